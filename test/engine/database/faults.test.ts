@@ -107,6 +107,7 @@ describe('case F5', () => {
 describe('R26', () => {
   test.each(['25006', '57P03', '53300'])(
     'R26 %s: reports database_unavailable, and recovers',
+    { tags: 'slow' },
     async (code) => {
       http.endpoint.faults.next({ kind: 'sql_error', code }, { times: 50 });
       for (let call = 0; call < 10; call += 1) {

@@ -167,6 +167,7 @@ describe('operations work the same with both drivers', () => {
 
   test.each(PAYLOADS)(
     'a job with payload %j: each call by one driver can be repeated by the other',
+    { tags: 'slow' },
     async (payload) => {
       for (const [one, other] of [order(http.sql), order(db.sql)]) {
         const job = {
@@ -211,7 +212,7 @@ describe('operations work the same with both drivers', () => {
     },
   );
 
-  test('failing, listing, due queues and the schema version', async () => {
+  test('failing, listing, due queues and the schema version', { tags: 'slow' }, async () => {
     const jobs = PAYLOADS.map((payload) => ({
       id: uuidv7(),
       queue: 'k5 list',

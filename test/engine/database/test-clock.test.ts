@@ -19,19 +19,23 @@ async function select<Value>(expression: string): Promise<Value | undefined> {
   return (await db.select<Value>(`select ${expression}`))[0];
 }
 
-test('a lease outlasts its length in real time, and ends when the test moves the clock', async () => {
-  await addJob(db.sql);
-  await callSql(db.sql, 'configure_queue', {
-    queue: 'emails',
-    settings: { lease_seconds: 1 },
-    actor: 'test',
-  });
-  const lease = { ...(await claimJob(db.sql)), step: '1' };
-  await select('pg_sleep(1.1)');
-  expect(await callSql(db.sql, 'heartbeat', lease)).toMatchObject([{ outcome: 'held' }]);
-  await advanceClock(db.pool, '1 s');
-  expect(await callSql(db.sql, 'heartbeat', lease)).toMatchObject([{ outcome: 'lease_lost' }]);
-});
+test(
+  'a lease outlasts its length in real time, and ends when the test moves the clock',
+  { tags: 'slow' },
+  async () => {
+    await addJob(db.sql);
+    await callSql(db.sql, 'configure_queue', {
+      queue: 'emails',
+      settings: { lease_seconds: 1 },
+      actor: 'test',
+    });
+    const lease = { ...(await claimJob(db.sql)), step: '1' };
+    await select('pg_sleep(1.1)');
+    expect(await callSql(db.sql, 'heartbeat', lease)).toMatchObject([{ outcome: 'held' }]);
+    await advanceClock(db.pool, '1 s');
+    expect(await callSql(db.sql, 'heartbeat', lease)).toMatchObject([{ outcome: 'lease_lost' }]);
+  },
+);
 
 test('all jobs of a large batch are due at once', async () => {
   await addBatch(

@@ -224,7 +224,7 @@ describe('the request and its response', () => {
     expect(received).toHaveLength(1);
   });
 
-  test('a refused connection is retried', async () => {
+  test('a refused connection is retried', { tags: 'slow' }, async () => {
     const { work } = await run({ url: 'http://127.0.0.1:2/', body: {} });
     expect(work).toMatchObject({ outcome: 'retrying', code: 'http_unreachable' });
   });

@@ -9,7 +9,6 @@ import type { OfficialDriver } from '../../cli/sql-endpoint/support/official-dri
 import { useDatabase } from '../../support/fixture.ts';
 import type { Driver } from '../transaction/support/drivers.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
-import { createPrismaClient } from '../transaction/support/prisma-client.ts';
 import { listLibraries } from '../transaction/support/libraries.ts';
 import { openDriver } from '../transaction/support/drivers.ts';
 
@@ -156,20 +155,25 @@ describe('in one batch over HTTP', () => {
   });
 });
 
-test("S4.5 in Prisma's list of queries, a duplicate changes nothing", async () => {
-  const prisma = createPrismaClient(db.pgUrl);
-  const apply = (one: Receipt, note: string): Promise<unknown> =>
-    processListOnce(one, ({ text, values }) =>
-      prisma.$transaction([
-        prisma.$queryRawUnsafe(text, ...values),
-        prisma.$executeRawUnsafe('insert into notes (note) values ($1)', note),
-      ]),
-    );
-  const one = receipt({ policy: 'strict' });
-  expect(await apply(later(one, 2), 'two')).toEqual({ outcome: 'gap', expectedVersion: 1 });
-  expect(await apply(one, 'one')).toMatchObject({ outcome: 'applied' });
-  expect(await apply(one, 'again')).toEqual({ outcome: 'duplicate' });
-  expect(await apply(later(one, 1), 'old')).toEqual({ outcome: 'stale' });
-  expect(await notes(db.pool)).toEqual(['one']);
-  await prisma.$disconnect();
-});
+test(
+  "S4.5 in Prisma's list of queries, a duplicate changes nothing",
+  { tags: 'slow' },
+  async () => {
+    const { createPrismaClient } = await import('../transaction/support/prisma-client.ts');
+    const prisma = createPrismaClient(db.pgUrl);
+    const apply = (one: Receipt, note: string): Promise<unknown> =>
+      processListOnce(one, ({ text, values }) =>
+        prisma.$transaction([
+          prisma.$queryRawUnsafe(text, ...values),
+          prisma.$executeRawUnsafe('insert into notes (note) values ($1)', note),
+        ]),
+      );
+    const one = receipt({ policy: 'strict' });
+    expect(await apply(later(one, 2), 'two')).toEqual({ outcome: 'gap', expectedVersion: 1 });
+    expect(await apply(one, 'one')).toMatchObject({ outcome: 'applied' });
+    expect(await apply(one, 'again')).toEqual({ outcome: 'duplicate' });
+    expect(await apply(later(one, 1), 'old')).toEqual({ outcome: 'stale' });
+    expect(await notes(db.pool)).toEqual(['one']);
+    await prisma.$disconnect();
+  },
+);

@@ -30,24 +30,28 @@ const { app, jobs, work, stored } = withJobs(await useApp({ jobs: [bill, count, 
 const countStored = async (type: string) =>
   (await app.database.pool.query('select from leasehold.jobs where type = $1', [type])).rowCount;
 
-test('a spawn of more than 1,000 children returns their ids, also if its response is lost', async () => {
-  const { id } = await jobs.enqueue(parent, { items: 1001, bytes: 1 });
-  app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /leasehold\.spawn/ });
-  await work('parent');
-  const { rows } = await app.database.pool.query<{ child_id: string }>(
-    'select child_id from leasehold.children where parent_id = $1 order by position',
-    [id],
-  );
-  expect(spawned).toEqual([rows.map((row) => row.child_id)]);
-  expect(await countStored('item')).toBe(1001);
-});
+test(
+  'a spawn of more than 1,000 children returns their ids, also if its response is lost',
+  { tags: 'slow' },
+  async () => {
+    const { id } = await jobs.enqueue(parent, { items: 1001, bytes: 1 });
+    app.http.endpoint.faults.next({ kind: 'drop_after_commit' }, { match: /leasehold\.spawn/ });
+    await work('parent');
+    const { rows } = await app.database.pool.query<{ child_id: string }>(
+      'select child_id from leasehold.children where parent_id = $1 order by position',
+      [id],
+    );
+    expect(spawned).toEqual([rows.map((row) => row.child_id)]);
+    expect(await countStored('item')).toBe(1001);
+  },
+);
 
 test('too many jobs get an error that names the limit', () => {
   expect(() => toBatchJson(Array(100_000).fill(0))).not.toThrow();
   expect(() => toBatchJson(Array(100_001).fill(0))).toThrow('one call takes 100,000, not 100001');
 });
 
-test('too many bytes get an error that names the limit', async () => {
+test('too many bytes get an error that names the limit', { tags: 'slow' }, async () => {
   await expect(runOnce(parent, { items: 34, bytes: 1_000_000 })).rejects.toMatchObject({
     code: 'invalid_step',
     message: expect.stringContaining('32 MiB') as string,
@@ -74,7 +78,7 @@ test('publish with a list stores all events or none, and is safe to repeat', asy
   expect(await jobs.publish([unheard.event()])).toMatchObject([{ jobs: [] }]);
 });
 
-test('jobs counts, reads and sets a queue', async () => {
+test('jobs counts, reads and sets a queue', { tags: 'slow' }, async () => {
   const mail = defineJob({ type: 'mail' });
   expect(await jobs.queues.get(mail)).toBeUndefined();
   expect(await jobs.queues.count(mail)).toMatchObject({ queued: 0, capped: false });

@@ -77,32 +77,36 @@ describe('a cancel reaches all descendants', () => {
     expect((await jobs.cancel(id)).outcome).toBe('already_ended');
   });
 
-  test('the children of earlier iterations of a loop, but no duplicate', async () => {
-    const leaf = defineJob({ type: 'iteration.leaf', run: () => undefined });
-    const root = defineJob({
-      type: 'iteration.root',
-      run: async (_, ctx) => {
-        await ctx.loop('pages', 0, async (page, iteration) => {
-          const later = { delay: '1 h' } as const;
-          await iteration.spawn('all', [
-            leaf.job(undefined, later),
-            leaf.job(undefined, { ...later, dedupKey: 'shared' }),
-          ]);
-          return page < 2 ? page + 1 : undefined;
-        });
-        await sleep(ctx);
-      },
-    });
-    const jobs = leasehold({ ...app, jobs: [root, leaf] });
-    const other = await jobs.enqueue(leaf, undefined, { delay: '1 h', dedupKey: 'shared' });
-    const { id } = await jobs.enqueue(root);
-    await jobs.runDue();
-    await jobs.cancel(id);
-    expect(await countStates('iteration.leaf')).toEqual({ cancelled: 3, scheduled: 1 });
-    expect(await jobs.get(other.id)).toMatchObject({ state: 'scheduled' });
-  });
+  test(
+    'the children of earlier iterations of a loop, but no duplicate',
+    { tags: 'slow' },
+    async () => {
+      const leaf = defineJob({ type: 'iteration.leaf', run: () => undefined });
+      const root = defineJob({
+        type: 'iteration.root',
+        run: async (_, ctx) => {
+          await ctx.loop('pages', 0, async (page, iteration) => {
+            const later = { delay: '1 h' } as const;
+            await iteration.spawn('all', [
+              leaf.job(undefined, later),
+              leaf.job(undefined, { ...later, dedupKey: 'shared' }),
+            ]);
+            return page < 2 ? page + 1 : undefined;
+          });
+          await sleep(ctx);
+        },
+      });
+      const jobs = leasehold({ ...app, jobs: [root, leaf] });
+      const other = await jobs.enqueue(leaf, undefined, { delay: '1 h', dedupKey: 'shared' });
+      const { id } = await jobs.enqueue(root);
+      await jobs.runDue();
+      await jobs.cancel(id);
+      expect(await countStates('iteration.leaf')).toEqual({ cancelled: 3, scheduled: 1 });
+      expect(await jobs.get(other.id)).toMatchObject({ state: 'scheduled' });
+    },
+  );
 
-  test('below jobs that retention has deleted', async () => {
+  test('below jobs that retention has deleted', { tags: 'slow' }, async () => {
     const link: Job = defineJob({
       type: 'chain',
       schema: z.number(),
@@ -122,7 +126,7 @@ describe('a cancel reaches all descendants', () => {
     expect(await countStates('chain')).toEqual({ cancelled: 2, succeeded: 1 });
   });
 
-  test('a child that a worker has prefetched', async () => {
+  test('a child that a worker has prefetched', { tags: 'slow' }, async () => {
     let started = 0;
     let rootId = '';
     const step: Job = defineJob({
@@ -161,37 +165,45 @@ describe('a cancel reaches all descendants', () => {
 const ticked = defineEvent({ type: 'ticked' });
 const listener = defineJob({ type: 'listener', on: [ticked], run: () => undefined });
 
-test.for<[string, (ctx: JobContext) => unknown]>([
+const WRITES: [string, (ctx: JobContext) => unknown][] = [
   ['step', (ctx) => ctx.step('one', () => 1)],
   ['log line', (ctx) => ctx.log.info('Still here.')],
   ['spawn', (ctx) => ctx.spawn('all', [listener.job()])],
   ['enqueue', (ctx) => ctx.enqueue(listener).catch(() => undefined)],
   ['publish', (ctx) => ctx.publish(ticked)],
-])('a running job hears of its cancel at its next %s, and adds nothing', async ([name, write]) => {
-  let reason: unknown;
-  const job = defineJob({
-    type: `hears ${name}`,
-    lease: '1 h',
-    run: async ({ id }, ctx) => {
-      const stopped = new Promise((resolve) =>
-        ctx.signal.addEventListener('abort', () => resolve((reason = ctx.signal.reason))),
-      );
-      await jobs.cancel(id);
-      await write(ctx);
-      await stopped;
+];
+for (const [name, write] of WRITES) {
+  test(
+    `a running job hears of its cancel at its next ${name}, and adds nothing`,
+    name === 'log line' ? { tags: 'slow' } : {},
+    async () => {
+      let reason: unknown;
+      const job = defineJob({
+        type: `hears ${name}`,
+        lease: '1 h',
+        run: async ({ id }, ctx) => {
+          const stopped = new Promise((resolve) =>
+            ctx.signal.addEventListener('abort', () => resolve((reason = ctx.signal.reason))),
+          );
+          await jobs.cancel(id);
+          await write(ctx);
+          await stopped;
+        },
+      });
+      const jobs = leasehold({ ...app, jobs: [job, listener] });
+      await jobs.enqueue(job);
+      await jobs.runDue();
+      expect(reason).toMatchObject({ why: 'cancelled' });
+      expect(await countStates(job.type)).toEqual({ cancelled: 1 });
+      expect(await countStates('listener')).toEqual({});
     },
-  });
-  const jobs = leasehold({ ...app, jobs: [job, listener] });
-  await jobs.enqueue(job);
-  await jobs.runDue();
-  expect(reason).toMatchObject({ why: 'cancelled' });
-  expect(await countStates(job.type)).toEqual({ cancelled: 1 });
-  expect(await countStates('listener')).toEqual({});
-});
+  );
+}
 
 describe('a cancel by a filter', () => {
   test.for(['tag', 'type', 'queue'] as const)(
     'by %s wins against jobs that add jobs',
+    { tags: 'slow' },
     async (field) => {
       const name = `crawl by ${field}`;
       const cleaned = new Set<string>();

@@ -158,7 +158,7 @@ test('each entry of `cron` adds a job with its payload, which knows its schedule
   expect(await api.getJob({ id: us })).toMatchObject({ result: 'us,-01-01T08:00:00.000Z' });
 });
 
-test('the unique key of a definition does not stop its schedules', async () => {
+test('the unique key of a definition does not stop its schedules', { tags: 'slow' }, async () => {
   const first = await jobs.enqueue(report, { id: 'asia' });
   await jobs.schedules.upsert('in code', report, { cron: '@hourly', payload: { id: 'asia' } });
   const ids = [await fire('in code'), await fire('in code')];

@@ -157,24 +157,28 @@ test('an unfinished descendant is listed as kept, and the repeat finds it', asyn
   expect(await search()).toEqual([]);
 });
 
-test('a child that another parent has too stays, unless both are deleted', async () => {
-  const addTwo = async (uniqueKey: string) => {
-    const own = await jobs.enqueue(tree, { uniqueKey });
-    await runner.runDue();
-    const other = await jobs.enqueue(tree, { uniqueKey });
-    await runner.runDue();
-    return [own, other] as const;
-  };
-  expect((await jobs.delete(await addTwo('a'))).results).toHaveLength(2);
-  expect(await search()).toEqual([]);
-  const [own] = await addTwo('b');
-  expect(await jobs.delete(own)).toMatchObject({
-    count: 1,
-    outcome: 'deleted',
-    results: [{ outcome: 'deleted' }, { outcome: 'shared' }],
-  });
-  expect(await search()).toEqual(['jobs']);
-});
+test(
+  'a child that another parent has too stays, unless both are deleted',
+  { tags: 'slow' },
+  async () => {
+    const addTwo = async (uniqueKey: string) => {
+      const own = await jobs.enqueue(tree, { uniqueKey });
+      await runner.runDue();
+      const other = await jobs.enqueue(tree, { uniqueKey });
+      await runner.runDue();
+      return [own, other] as const;
+    };
+    expect((await jobs.delete(await addTwo('a'))).results).toHaveLength(2);
+    expect(await search()).toEqual([]);
+    const [own] = await addTwo('b');
+    expect(await jobs.delete(own)).toMatchObject({
+      count: 1,
+      outcome: 'deleted',
+      results: [{ outcome: 'deleted' }, { outcome: 'shared' }],
+    });
+    expect(await search()).toEqual(['jobs']);
+  },
+);
 
 test('a token deletes no descendant in a queue that it lacks', async () => {
   const { id } = await jobs.enqueue(tree, {});
@@ -206,7 +210,7 @@ test.each([
   expect(await search()).toEqual(tables);
 });
 
-test('a tag is deleted in pages, past the jobs that stay', async () => {
+test('a tag is deleted in pages, past the jobs that stay', { tags: 'slow' }, async () => {
   const added = await jobs.enqueue(
     Array.from({ length: 1002 }, () => ask.job('', { tags: [secret] })),
   );

@@ -135,6 +135,7 @@ test('an event without listeners adds nothing', async () => {
 
 test.each(['publish', 'transaction', 'finish'] as const)(
   'a job publishes with ctx.%s',
+  { tags: 'slow' },
   async (way) => {
     await jobs.enqueue(relayer, way);
     await jobs.runDue();

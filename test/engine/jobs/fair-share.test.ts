@@ -22,24 +22,29 @@ async function declare(options: NodeOptions): Promise<void> {
   await (await leasehold(options).start()).stop();
 }
 
-test('a small tenant waits for ten jobs of a large one, and a dead job stops neither', async () => {
-  const started: string[] = [];
-  const report = fairJob('report').implement(({ payload }) => {
-    if (started.push(payload.tenant) === 1) throw new PermanentError('Broken.', { code: 'broken' });
-  });
-  const options = { ...app, jobs: [report], queues: { report: { concurrency: 1 } } };
-  await declare(options);
-  const jobs = leasehold(options);
-  await jobs.enqueue(Array.from({ length: 30 }, () => report.job({ tenant: 'large' })));
-  await jobs.enqueue(report, { tenant: 'small' });
+test(
+  'a small tenant waits for ten jobs of a large one, and a dead job stops neither',
+  { tags: 'slow' },
+  async () => {
+    const started: string[] = [];
+    const report = fairJob('report').implement(({ payload }) => {
+      if (started.push(payload.tenant) === 1)
+        throw new PermanentError('Broken.', { code: 'broken' });
+    });
+    const options = { ...app, jobs: [report], queues: { report: { concurrency: 1 } } };
+    await declare(options);
+    const jobs = leasehold(options);
+    await jobs.enqueue(Array.from({ length: 30 }, () => report.job({ tenant: 'large' })));
+    await jobs.enqueue(report, { tenant: 'small' });
 
-  const running = await jobs.start();
-  onTestFinished(() => running.stop());
-  await expect.poll(() => started, { timeout: 25_000 }).toHaveLength(31);
-  expect(started.indexOf('small')).toBe(10);
-});
+    const running = await jobs.start();
+    onTestFinished(() => running.stop());
+    await expect.poll(() => started, { timeout: 25_000 }).toHaveLength(31);
+    expect(started.indexOf('small')).toBe(10);
+  },
+);
 
-test('a recursive walk through the folders of one tenant ends', async () => {
+test('a recursive walk through the folders of one tenant ends', { tags: 'slow' }, async () => {
   const { jobs, root } = await startWalk(db, 'walk', 40);
   expect(await jobs.result(root.id)).toBe(40);
 });

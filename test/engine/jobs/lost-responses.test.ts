@@ -150,31 +150,34 @@ test('the table has every call that writes', () => {
   expect(missing).toEqual([]);
 });
 
-test.each(CALLS)(
-  '%s gives the same answer and wake-ups after a lost response',
-  async (_, state, call) => {
-    const observe = async (isLost: boolean): Promise<string> => {
-      await app.database.pool.query('delete from leasehold.job_state');
-      await jobs.queues.resume(order);
-      const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
-      if (state !== 'new') await fixture.work('order');
-      await fixture.wakeUps();
-      const { sql, sent } = app.deps();
-      sent.pokes.length = app.launched.length = app.wakes.length = 0;
-      const query = sql.query.bind(sql);
-      using _spy = vi.spyOn(sql, 'query').mockImplementation((...args) => {
-        if (isLost) app.http.endpoint.faults.next({ kind: 'drop_after_commit' });
-        return query(...args);
-      });
-      const answer = await call(id);
-      const wakeUps = (await fixture.wakeUps()).length + app.launched.length + app.wakes.length;
-      return JSON.stringify({ answer, wakeUps }).replaceAll(
-        /[\da-f-]{36}|\d{4}-[\d-]+T[\d:.]+Z/g,
-        '',
-      );
-    };
-    const undisturbed = await observe(false);
-    expect(undisturbed).not.toMatch(/"answer":\[[45]\d\d,/);
-    expect(await observe(true)).toBe(undisturbed);
-  },
-);
+for (const [name, state, call] of CALLS) {
+  test(
+    `${name} gives the same answer and wake-ups after a lost response`,
+    /^(POST|PUT|PATCH|DELETE) /.test(name) ? { tags: 'slow' } : {},
+    async () => {
+      const observe = async (isLost: boolean): Promise<string> => {
+        await app.database.pool.query('delete from leasehold.job_state');
+        await jobs.queues.resume(order);
+        const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
+        if (state !== 'new') await fixture.work('order');
+        await fixture.wakeUps();
+        const { sql, sent } = app.deps();
+        sent.pokes.length = app.launched.length = app.wakes.length = 0;
+        const query = sql.query.bind(sql);
+        using _spy = vi.spyOn(sql, 'query').mockImplementation((...args) => {
+          if (isLost) app.http.endpoint.faults.next({ kind: 'drop_after_commit' });
+          return query(...args);
+        });
+        const answer = await call(id);
+        const wakeUps = (await fixture.wakeUps()).length + app.launched.length + app.wakes.length;
+        return JSON.stringify({ answer, wakeUps }).replaceAll(
+          /[\da-f-]{36}|\d{4}-[\d-]+T[\d:.]+Z/g,
+          '',
+        );
+      };
+      const undisturbed = await observe(false);
+      expect(undisturbed).not.toMatch(/"answer":\[[45]\d\d,/);
+      expect(await observe(true)).toBe(undisturbed);
+    },
+  );
+}

@@ -62,39 +62,43 @@ beforeEach(() => {
 
 const names = async () => (await jobs.schedules.list()).schedules.map(({ name }) => name);
 
-test('a bulk mailing lists its failed rows in pages, and retries or cancels them', async () => {
-  const rows = ['bad-1', 'ada', 'bad-2', 'bad-3'];
-  await jobs.enqueue(rows.map((to) => mail.job({ to }, { tags: ['march'] })));
-  await jobs.enqueue(mail, { to: 'bad-4' }, { tags: ['april'] });
-  await jobs.runDue();
+test(
+  'a bulk mailing lists its failed rows in pages, and retries or cancels them',
+  { tags: 'slow' },
+  async () => {
+    const rows = ['bad-1', 'ada', 'bad-2', 'bad-3'];
+    await jobs.enqueue(rows.map((to) => mail.job({ to }, { tags: ['march'] })));
+    await jobs.enqueue(mail, { to: 'bad-4' }, { tags: ['april'] });
+    await jobs.runDue();
 
-  const filter = { state: 'dead', tag: 'march', limit: 2 } as const;
-  const first = await jobs.list(mail, filter);
-  const second = await jobs.list(mail, { ...filter, cursor: first.nextCursor });
-  const failed = [...first.jobs, ...second.jobs];
-  expectTypeOf(failed[0]?.payload).toEqualTypeOf<{ to: string } | undefined>();
-  expect(failed.map(({ payload }) => payload?.to)).toEqual(['BAD-3', 'BAD-2', 'BAD-1']);
-  expect(second.nextCursor).toBeUndefined();
-  expect(failed[0]).toMatchObject({
-    attempts: 1,
-    error: { code: 'bounced', message: 'No box.' },
-    createdAt: expect.any(Date) as unknown,
-  });
-  expect((await jobs.list({ tag: 'march', until: new Date(0) })).jobs).toEqual([]);
+    const filter = { state: 'dead', tag: 'march', limit: 2 } as const;
+    const first = await jobs.list(mail, filter);
+    const second = await jobs.list(mail, { ...filter, cursor: first.nextCursor });
+    const failed = [...first.jobs, ...second.jobs];
+    expectTypeOf(failed[0]?.payload).toEqualTypeOf<{ to: string } | undefined>();
+    expect(failed.map(({ payload }) => payload?.to)).toEqual(['BAD-3', 'BAD-2', 'BAD-1']);
+    expect(second.nextCursor).toBeUndefined();
+    expect(failed[0]).toMatchObject({
+      attempts: 1,
+      error: { code: 'bounced', message: 'No box.' },
+      createdAt: expect.any(Date) as unknown,
+    });
+    expect((await jobs.list({ tag: 'march', until: new Date(0) })).jobs).toEqual([]);
 
-  const [three = '', two = '', one = ''] = failed.map(({ id }) => id);
-  expect((await jobs.cancel(one, { state: 'dead' })).outcome).toBe('cancelled');
-  expect((await jobs.retry(one)).outcome).toBe('not_dead');
-  expect(await jobs.retry([])).toEqual({ count: 0, results: [] });
-  expect((await jobs.retry([two, three], { reason: 'mended' })).results).toEqual([
-    { id: two, outcome: 'retried' },
-    { id: three, outcome: 'retried' },
-  ]);
-  isMailDown = false;
-  await jobs.runDue();
-  const states = (await jobs.list({ tag: 'march' })).jobs.map(({ state }) => state);
-  expect(states).toEqual(['succeeded', 'succeeded', 'succeeded', 'cancelled']);
-});
+    const [three = '', two = '', one = ''] = failed.map(({ id }) => id);
+    expect((await jobs.cancel(one, { state: 'dead' })).outcome).toBe('cancelled');
+    expect((await jobs.retry(one)).outcome).toBe('not_dead');
+    expect(await jobs.retry([])).toEqual({ count: 0, results: [] });
+    expect((await jobs.retry([two, three], { reason: 'mended' })).results).toEqual([
+      { id: two, outcome: 'retried' },
+      { id: three, outcome: 'retried' },
+    ]);
+    isMailDown = false;
+    await jobs.runDue();
+    const states = (await jobs.list({ tag: 'march' })).jobs.map(({ state }) => state);
+    expect(states).toEqual(['succeeded', 'succeeded', 'succeeded', 'cancelled']);
+  },
+);
 
 test('the app moves a pending job, and pauses a queue even before its first job', async () => {
   expect(await jobs.queues.pause(unused, { reason: 'not yet' })).toMatchObject({
@@ -245,7 +249,7 @@ test('a deployment deletes the schedules of its cron lines, and none that the ap
   expect(await names()).toEqual(['own', 'taken']);
 });
 
-test('schedules fall due together, and each adds one job', async () => {
+test('schedules fall due together, and each adds one job', { tags: 'slow' }, async () => {
   const customers = 11;
   await jobs.transaction(pool, async (tx) => {
     for (let at = 0; at < customers; at += 1)

@@ -61,16 +61,23 @@ test.for([declined, () => Promise.reject(declined())])(
   },
 );
 
-test('mapError sees an error once, its own bug hides nothing, and onDead gets an Error', async () => {
-  let calls = 0;
-  const mapError = () => Promise.reject(new Error(`Bug ${(calls += 1)}.`));
-  const { deaths, log } = await run((ctx) => ctx.step('a', down), [{ mapError }], 1);
-  expect(calls).toBe(1);
-  expect(log).toContain('middleware_failed');
-  expect(deaths[0]).toBeInstanceOf(Error);
-  expect([deaths[0], deaths[0]?.cause].map(String)).toEqual(['TypeError: Down.', 'Error: Reset.']);
-  expect(deaths[0]?.stack).toContain('map-error.test.ts');
-});
+test(
+  'mapError sees an error once, its own bug hides nothing, and onDead gets an Error',
+  { tags: 'slow' },
+  async () => {
+    let calls = 0;
+    const mapError = () => Promise.reject(new Error(`Bug ${(calls += 1)}.`));
+    const { deaths, log } = await run((ctx) => ctx.step('a', down), [{ mapError }], 1);
+    expect(calls).toBe(1);
+    expect(log).toContain('middleware_failed');
+    expect(deaths[0]).toBeInstanceOf(Error);
+    expect([deaths[0], deaths[0]?.cause].map(String)).toEqual([
+      'TypeError: Down.',
+      'Error: Reset.',
+    ]);
+    expect(deaths[0]?.stack).toContain('map-error.test.ts');
+  },
+);
 
 test('a run hook cannot replace the stored error of a step, and is pointed to mapError', async () => {
   const late: Middleware = {

@@ -181,7 +181,7 @@ describe('running', () => {
     throw boom;
   };
 
-  test.for<[string, JobOptions<string, undefined, undefined>['run'], unknown, object]>([
+  const ENDINGS: [string, JobOptions<string, undefined, undefined>['run'], unknown, object][] = [
     ['returns', () => 7, { outcome: 'returned', result: 7 }, { state: 'succeeded', result: 7 }],
     ['sleeps', (_job, ctx) => ctx.sleep('nap', '1 h'), { outcome: 'waiting' }, {}],
     ['waits', (_job, ctx) => ctx.waitFor('go'), { outcome: 'waiting' }, {}],
@@ -204,13 +204,20 @@ describe('running', () => {
       expect.objectContaining({ code: 'run_deadline_exceeded' }),
       { state: 'dead' },
     ],
-  ])('a hook sees a job that %s, and cannot hide a failure', async ([name, run, end, job]) => {
-    const [outer, inner] = [[], []];
-    const timeout = name === 'hangs' ? '1 s' : '1 min';
-    const options = { run: run ?? fail, maxAttempts: 1, timeout } as const;
-    expect(await runWith([watch(outer), watch(inner)], options)).toMatchObject(job);
-    expect([outer, inner]).toEqual([[end], [end]]);
-  });
+  ];
+  for (const [name, run, end, job] of ENDINGS) {
+    test(
+      `a hook sees a job that ${name}, and cannot hide a failure`,
+      name === 'hangs' ? { tags: 'slow' } : {},
+      async () => {
+        const [outer, inner] = [[], []];
+        const timeout = name === 'hangs' ? '1 s' : '1 min';
+        const options = { run: run ?? fail, maxAttempts: 1, timeout } as const;
+        expect(await runWith([watch(outer), watch(inner)], options)).toMatchObject(job);
+        expect([outer, inner]).toEqual([[end], [end]]);
+      },
+    );
+  }
 
   test('a hook sees a job that was cancelled as stopped', async () => {
     const seen: unknown[] = [];

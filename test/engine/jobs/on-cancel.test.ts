@@ -85,6 +85,7 @@ test.for([
   ['replace', {}, { dedupKey: 'k', onDuplicate: 'replace', delay: '1 h' }],
 ] as const)(
   'onCancel starts at once for a job that %s has replaced',
+  { tags: 'slow' },
   async ([type, defined, given]) => {
     const { job, calls } = createApp(type, defined);
     const { jobs, idle } = createFunctionApp({ ...app, jobs: [job] });
@@ -119,7 +120,7 @@ test('onCancel does not run for a job that succeeds, dies or is cancelled when d
   expect(calls).toEqual([]);
 });
 
-test('in a function, onCancel starts by itself', async () => {
+test('in a function, onCancel starts by itself', { tags: 'slow' }, async () => {
   const { job, calls } = createApp('function', {
     run: async ({ id }, ctx) => {
       await jobs.cancel(id);

@@ -69,7 +69,7 @@ describe('onDead gets the job and its error', () => {
   const hang: JobOptions<string, Payload, Payload>['run'] = (_, { signal }) =>
     new Promise((_resolve, reject) => signal.addEventListener('abort', reject));
 
-  test.for([
+  for (const [type, options, reason, code, attempt] of [
     ['permanent', {}, 'permanent_failure', 'broken', 1],
     ['attempts', { run: flaky, maxAttempts: 2 }, 'attempts_used_up', 'handler_error', 2],
     [
@@ -80,24 +80,29 @@ describe('onDead gets the job and its error', () => {
       1,
     ],
     ['batch', { runBatch: broken }, 'permanent_failure', 'broken', 1],
-  ] as const)('after a death by: %s', async ([type, options, reason, code, attempt]) => {
-    const { job, calls } = dying(type, options);
-    const jobs = await deploy(job);
-    const { id } = await jobs.enqueue(job, FILE);
-    await jobs.runDue();
-    expect(calls).toMatchObject([
-      { job: { id, type, payload: FILE, hasValidPayload: true, reason, attempt }, error: { code } },
-    ]);
-    const [added] = await onDeadJobs(type);
-    expect(await callValue(db.sql, 'get_job', { job_id: id })).toMatchObject({
-      on_dead_job_id: added,
-      dead_job_id: null,
+  ] as const) {
+    test(`after a death by: ${type}`, type === 'timeout' ? { tags: 'slow' } : {}, async () => {
+      const { job, calls } = dying(type, options);
+      const jobs = await deploy(job);
+      const { id } = await jobs.enqueue(job, FILE);
+      await jobs.runDue();
+      expect(calls).toMatchObject([
+        {
+          job: { id, type, payload: FILE, hasValidPayload: true, reason, attempt },
+          error: { code },
+        },
+      ]);
+      const [added] = await onDeadJobs(type);
+      expect(await callValue(db.sql, 'get_job', { job_id: id })).toMatchObject({
+        on_dead_job_id: added,
+        dead_job_id: null,
+      });
+      expect(await callValue(db.sql, 'get_job', { job_id: added ?? '' })).toMatchObject({
+        state: 'succeeded',
+        dead_job_id: id,
+      });
     });
-    expect(await callValue(db.sql, 'get_job', { job_id: added ?? '' })).toMatchObject({
-      state: 'succeeded',
-      dead_job_id: id,
-    });
-  });
+  }
 
   test('after a death by an invalid payload, which it can only read raw', async () => {
     const { job, calls } = dying('invalid');
@@ -110,18 +115,22 @@ describe('onDead gets the job and its error', () => {
     expect(() => dead?.payload).toThrow('check "hasValidPayload"');
   });
 
-  test('with a payload of 1 MiB, while the dead job blocks its ordering key', async () => {
-    const { job, calls } = dying('large');
-    const jobs = await deploy(job);
-    const file = 'x'.repeat(1024 * 1024 - '{"file":""}'.length);
-    await jobs.enqueue(job, { file }, { orderingKey: 'k', dedupKey: 'd' });
-    const next = await jobs.enqueue(job, FILE, { orderingKey: 'k' });
-    await jobs.runDue();
-    expect(calls.map((call) => call.job.payload.file.length)).toEqual([file.length]);
-    expect(await jobs.get(next.id)).toMatchObject({ state: 'queued' });
-  });
+  test(
+    'with a payload of 1 MiB, while the dead job blocks its ordering key',
+    { tags: 'slow' },
+    async () => {
+      const { job, calls } = dying('large');
+      const jobs = await deploy(job);
+      const file = 'x'.repeat(1024 * 1024 - '{"file":""}'.length);
+      await jobs.enqueue(job, { file }, { orderingKey: 'k', dedupKey: 'd' });
+      const next = await jobs.enqueue(job, FILE, { orderingKey: 'k' });
+      await jobs.runDue();
+      expect(calls.map((call) => call.job.payload.file.length)).toEqual([file.length]);
+      expect(await jobs.get(next.id)).toMatchObject({ state: 'queued' });
+    },
+  );
 
-  test('with the dates of its payload', async () => {
+  test('with the dates of its payload', { tags: 'slow' }, async () => {
     const seen: Date[] = [];
     const job = defineJob({
       type: 'dated',
@@ -153,54 +162,62 @@ describe('onDead gets the job and its error', () => {
 });
 
 describe('onDead is added once per death', () => {
-  test('after a crash on the last attempt, when two claimers reap at once', async () => {
-    const { job, calls } = dying('crash');
-    const jobs = await deploy(job);
-    const id = await crash('crash');
-    const claim = `select type from leasehold.claim('crash', $1, gen_random_uuid())`;
-    const first = await db.pool.connect();
-    onTestFinished(() => first.release());
+  test(
+    'after a crash on the last attempt, when two claimers reap at once',
+    { tags: 'slow' },
+    async () => {
+      const { job, calls } = dying('crash');
+      const jobs = await deploy(job);
+      const id = await crash('crash');
+      const claim = `select type from leasehold.claim('crash', $1, gen_random_uuid())`;
+      const first = await db.pool.connect();
+      onTestFinished(() => first.release());
 
-    // A reap that is rolled back leaves nothing.
-    await first.query('begin');
-    await first.query(`select leasehold.reap('crash', 10, 'first')`);
-    await first.query('rollback');
-    expect(await onDeadJobs('crash')).toEqual([]);
+      // A reap that is rolled back leaves nothing.
+      await first.query('begin');
+      await first.query(`select leasehold.reap('crash', 10, 'first')`);
+      await first.query('rollback');
+      expect(await onDeadJobs('crash')).toEqual([]);
 
-    await first.query('begin');
-    const taken = await first.query(claim, ['first']);
-    expect(taken.rows).toEqual([{ type: 'crash.onDead' }]);
-    expect((await db.pool.query(claim, ['second'])).rows).toEqual([]);
-    await first.query('commit');
-    expect((await db.pool.query(claim, ['second'])).rows).toEqual([]);
-    const added = await onDeadJobs('crash');
-    expect(added).toHaveLength(1);
+      await first.query('begin');
+      const taken = await first.query(claim, ['first']);
+      expect(taken.rows).toEqual([{ type: 'crash.onDead' }]);
+      expect((await db.pool.query(claim, ['second'])).rows).toEqual([]);
+      await first.query('commit');
+      expect((await db.pool.query(claim, ['second'])).rows).toEqual([]);
+      const added = await onDeadJobs('crash');
+      expect(added).toHaveLength(1);
 
-    // The first claimer crashes too, and the handler still runs.
-    await expireLease(db.pool, added[0] ?? '');
-    await jobs.runDue();
-    expect(calls).toMatchObject([{ job: { id }, error: { code: 'lease_expired' } }]);
-  });
+      // The first claimer crashes too, and the handler still runs.
+      await expireLease(db.pool, added[0] ?? '');
+      await jobs.runDue();
+      expect(calls).toMatchObject([{ job: { id }, error: { code: 'lease_expired' } }]);
+    },
+  );
 
-  test('when the response to the report is lost, and once more only after a second death', async () => {
-    const { job, calls } = dying('twice');
-    const jobs = await deploy(job);
-    const id = await addJob(db.sql, { queue: 'twice', type: 'twice', payload: FILE });
-    const { owner, fencing_token } = await claimJob(db.sql, 'twice');
-    const report = { job_id: id, owner, fencing_token, error: 'First.', class: 'permanent' };
-    for (const _ of ['lost', 'repeated'])
-      expect(await callRow(db.sql, 'fail', report)).toMatchObject({
-        outcome: 'dead',
-        more_due: true,
-      });
-    const decision = { job_ids: [id], reason: 'Test.', actor: 'ada' };
-    await callSql(db.sql, 'retry', decision);
-    expect(await onDeadJobs('twice')).toHaveLength(1);
-    await jobs.runDue({ concurrency: 1 });
-    await callSql(db.sql, 'cancel_dead', decision);
-    await jobs.runDue();
-    expect(calls.map(({ error }) => error.message)).toEqual(['First.', 'The file is broken.']);
-  });
+  test(
+    'when the response to the report is lost, and once more only after a second death',
+    { tags: 'slow' },
+    async () => {
+      const { job, calls } = dying('twice');
+      const jobs = await deploy(job);
+      const id = await addJob(db.sql, { queue: 'twice', type: 'twice', payload: FILE });
+      const { owner, fencing_token } = await claimJob(db.sql, 'twice');
+      const report = { job_id: id, owner, fencing_token, error: 'First.', class: 'permanent' };
+      for (const _ of ['lost', 'repeated'])
+        expect(await callRow(db.sql, 'fail', report)).toMatchObject({
+          outcome: 'dead',
+          more_due: true,
+        });
+      const decision = { job_ids: [id], reason: 'Test.', actor: 'ada' };
+      await callSql(db.sql, 'retry', decision);
+      expect(await onDeadJobs('twice')).toHaveLength(1);
+      await jobs.runDue({ concurrency: 1 });
+      await callSql(db.sql, 'cancel_dead', decision);
+      await jobs.runDue();
+      expect(calls.map(({ error }) => error.message)).toEqual(['First.', 'The file is broken.']);
+    },
+  );
 
   test('and never for a job that needs a person, or whose queue is pulled', async () => {
     for (const [queue, settings, outcome] of [
@@ -238,15 +255,19 @@ test('onDead is a job with its own attempts and steps, and has no onDead', async
   expect(await Promise.all(added.map((id) => jobs.get(id)))).toMatchObject([{ state: 'dead' }]);
 });
 
-test('in a function, onDead starts by itself, also before the first tick of a deployment', async () => {
-  const { job, calls } = dying('first');
-  const { jobs, idle } = createFunctionApp({ ...app, jobs: [job] });
-  await jobs.enqueue(job, FILE);
-  await idle();
-  expect(calls).toHaveLength(1);
-});
+test(
+  'in a function, onDead starts by itself, also before the first tick of a deployment',
+  { tags: 'slow' },
+  async () => {
+    const { job, calls } = dying('first');
+    const { jobs, idle } = createFunctionApp({ ...app, jobs: [job] });
+    await jobs.enqueue(job, FILE);
+    await idle();
+    expect(calls).toHaveLength(1);
+  },
+);
 
-test('in a process, onDead starts by itself after a crash', async () => {
+test('in a process, onDead starts by itself after a crash', { tags: 'slow' }, async () => {
   const { job, calls } = dying('resident');
   const id = await crash('resident');
   const running = await leasehold({ ...app, jobs: [job] }).start({ pollInterval: false });
@@ -257,7 +278,7 @@ test('in a process, onDead starts by itself after a crash', async () => {
 test.for([
   ['named', { name: 'shop' }, {}],
   ['nameless', {}, { onDead: null }],
-] as const)('a %s app can remove onDead', async ([type, name, removal]) => {
+] as const)('a %s app can remove onDead', { tags: 'slow' }, async ([type, name, removal]) => {
   const before = leasehold({ ...app, ...name, jobs: [dying(type).job] });
   await (await before.start()).stop();
   const job = defineJob({ type, run: broken, ...removal });

@@ -61,28 +61,32 @@ test.each<[Backoff, Error, [least: number, most: number][]]>([
       [120, 160],
     ],
   ],
-])('a job and a step pause alike with the backoff %j, after %s', async (backoff, error, ranges) => {
-  await setRandom(pool, 'real');
-  const fail = () => Promise.reject(error);
-  const job = defineJob({ type: 'job', backoff, run: fail });
-  const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
-  const app = createApp([job, step]);
-  // Only a range needs several jobs, to show that their pauses differ.
-  const length = ranges.some(([least, most]) => least < most) ? 10 : 2;
-  await app.enqueue(Array.from({ length }, () => [job.job(), step.job()]).flat());
-  for (const [least, most] of ranges) {
-    expect((await app.runDue()).failed).toBe(2 * length);
-    const { rows } = await pool.query<{ pauses: number[] }>(
-      `select array_agg(distinct round(extract(epoch from run_at - $1))::int) as pauses from leasehold.job_state group by queue`,
-      [new Date(await readClock(pool))],
-    );
-    expect(rows.map(({ pauses }) => pauses.length > 1)).toEqual([least < most, least < most]);
-    expect(
-      rows.flatMap(({ pauses }) => pauses).filter((pause) => pause < least || pause > most),
-    ).toEqual([]);
-    await advanceClock(pool, '170 s');
-  }
-});
+])(
+  'a job and a step pause alike with the backoff %j, after %s',
+  { tags: 'slow' },
+  async (backoff, error, ranges) => {
+    await setRandom(pool, 'real');
+    const fail = () => Promise.reject(error);
+    const job = defineJob({ type: 'job', backoff, run: fail });
+    const step = defineJob({ type: 'step', run: (_, ctx) => ctx.step('a', fail, { backoff }) });
+    const app = createApp([job, step]);
+    // Only a range needs several jobs, to show that their pauses differ.
+    const length = ranges.some(([least, most]) => least < most) ? 10 : 2;
+    await app.enqueue(Array.from({ length }, () => [job.job(), step.job()]).flat());
+    for (const [least, most] of ranges) {
+      expect((await app.runDue()).failed).toBe(2 * length);
+      const { rows } = await pool.query<{ pauses: number[] }>(
+        `select array_agg(distinct round(extract(epoch from run_at - $1))::int) as pauses from leasehold.job_state group by queue`,
+        [new Date(await readClock(pool))],
+      );
+      expect(rows.map(({ pauses }) => pauses.length > 1)).toEqual([least < most, least < most]);
+      expect(
+        rows.flatMap(({ pauses }) => pauses).filter((pause) => pause < least || pause > most),
+      ).toEqual([]);
+      await advanceClock(pool, '170 s');
+    }
+  },
+);
 
 test.each([
   'Sun, 06 Nov 1994 08:49:37 GMT',
@@ -127,25 +131,29 @@ test('the priority of a listener may depend on the event', async () => {
   expect(rows).toEqual(['urgent', 'normal', 'low'].map((priority) => ({ priority })));
 });
 
-test('a delay may last ten years, and a signal may be as large as a payload', async () => {
-  const job = defineJob({
-    type: 'job',
-    run: async (_, ctx) => String((await ctx.waitFor('go'))?.payload).length,
-  });
-  const app = createApp([job]);
-  const late = await app.enqueue(job, undefined, { delay: '3660 days' });
-  await expect(app.enqueue(job, undefined, { delay: '3661 days' })).rejects.toThrow('delay');
-  const { id } = await app.enqueue(job);
-  await app.runDue();
-  const length = 1024 * 1024 - 2;
-  await expect(app.sendSignal(id, 'go', 'x'.repeat(length + 1))).rejects.toThrow('payload');
-  await app.sendSignal(id, 'go', 'x'.repeat(length));
-  await app.runDue();
-  expect([await app.get(id), await app.get(late.id)]).toMatchObject([
-    { result: length },
-    { state: 'scheduled' },
-  ]);
-});
+test(
+  'a delay may last ten years, and a signal may be as large as a payload',
+  { tags: 'slow' },
+  async () => {
+    const job = defineJob({
+      type: 'job',
+      run: async (_, ctx) => String((await ctx.waitFor('go'))?.payload).length,
+    });
+    const app = createApp([job]);
+    const late = await app.enqueue(job, undefined, { delay: '3660 days' });
+    await expect(app.enqueue(job, undefined, { delay: '3661 days' })).rejects.toThrow('delay');
+    const { id } = await app.enqueue(job);
+    await app.runDue();
+    const length = 1024 * 1024 - 2;
+    await expect(app.sendSignal(id, 'go', 'x'.repeat(length + 1))).rejects.toThrow('payload');
+    await app.sendSignal(id, 'go', 'x'.repeat(length));
+    await app.runDue();
+    expect([await app.get(id), await app.get(late.id)]).toMatchObject([
+      { result: length },
+      { state: 'scheduled' },
+    ]);
+  },
+);
 
 test.each<[Parameters<JobContext['progress']>, object]>([
   [[{ rows: 2 }], { progress: { fraction: null, text: null, data: { rows: 2 } } }],
@@ -179,27 +187,31 @@ test('a wrong jitter names the option', () => {
   );
 });
 
-test('a process runs only its queues, each in its own slots, and declares the whole app', async () => {
-  const mayEnd = Promise.withResolvers<void>();
-  const started = { export: 0, mail: 0, other: 0 };
-  const all = (['export', 'other', 'mail'] as const).map((type) =>
-    defineJob({ type, cron: '0 0 29 2 *', run: () => ((started[type] += 1), mayEnd.promise) }),
-  );
-  const app = createApp(all);
-  await expect(app.start({ queues: { mial: 1 } })).rejects.toThrow(
-    /queues\.mial.*export, other, mail/,
-  );
-  await expect(app.start({ queues: { mail: 0 } })).rejects.toThrow('queues.mail');
-  await app.start({ queues: {} }); // If this started a worker, the next call would be rejected.
-  const running = await app.start({ queues: { mail: 12, export: 2 } });
-  onTestFinished(() => (mayEnd.resolve(), running.stop()));
-  await expect(app.start({ queues: { other: 1 } })).rejects.toThrow('in one call');
-  for (const job of all) await app.enqueue(Array.from({ length: 15 }, () => job.job()));
-  await expect.poll(() => started).toEqual({ export: 2, mail: 12, other: 0 });
-  mayEnd.resolve();
-  await expect.poll(() => started).toEqual({ export: 15, mail: 15, other: 0 });
-  expect(await app.schedules.get('other')).toBeDefined();
-});
+test(
+  'a process runs only its queues, each in its own slots, and declares the whole app',
+  { tags: 'slow' },
+  async () => {
+    const mayEnd = Promise.withResolvers<void>();
+    const started = { export: 0, mail: 0, other: 0 };
+    const all = (['export', 'other', 'mail'] as const).map((type) =>
+      defineJob({ type, cron: '0 0 29 2 *', run: () => ((started[type] += 1), mayEnd.promise) }),
+    );
+    const app = createApp(all);
+    await expect(app.start({ queues: { mial: 1 } })).rejects.toThrow(
+      /queues\.mial.*export, other, mail/,
+    );
+    await expect(app.start({ queues: { mail: 0 } })).rejects.toThrow('queues.mail');
+    await app.start({ queues: {} }); // If this started a worker, the next call would be rejected.
+    const running = await app.start({ queues: { mail: 12, export: 2 } });
+    onTestFinished(() => (mayEnd.resolve(), running.stop()));
+    await expect(app.start({ queues: { other: 1 } })).rejects.toThrow('in one call');
+    for (const job of all) await app.enqueue(Array.from({ length: 15 }, () => job.job()));
+    await expect.poll(() => started).toEqual({ export: 2, mail: 12, other: 0 });
+    mayEnd.resolve();
+    await expect.poll(() => started).toEqual({ export: 15, mail: 15, other: 0 });
+    expect(await app.schedules.get('other')).toBeDefined();
+  },
+);
 
 const oddText = fc.string({
   unit: fc.constantFrom(
@@ -233,32 +245,36 @@ test('any string survives as a value or a key, beside other types', () => {
   );
 });
 
-test('any string survives in a payload, a default, a signal, a child and a result', async () => {
-  const child = defineJob({
-    type: 'child',
-    schema: unchecked<string>(),
-    run: ({ payload }) => payload,
-  });
-  const parent = defineJob({
-    type: 'parent',
-    schema: z.object({ text: z.string(), end: z.string().default('\0') }),
-    run: async ({ payload }, ctx) => ({
-      [payload.text]: [
-        payload.end,
-        (await ctx.waitFor('go'))?.payload,
-        await ctx.call('child', child, payload.text),
-      ],
-    }),
-  });
-  const app = createApp([parent, child]);
-  const texts = ['😀'.slice(0, 1), ...fc.sample(oddText, { numRuns: 10 })];
-  const added = await app.enqueue(texts.map((text) => parent.job({ text })));
-  for (const [at, { id }] of added.entries()) await app.sendSignal(id, 'go', texts[at]);
-  await app.runDue();
-  expect(await Promise.all(added.map((job) => app.result(job)))).toEqual(
-    texts.map((text) => ({ [text]: ['\0', text, text] })),
-  );
-});
+test(
+  'any string survives in a payload, a default, a signal, a child and a result',
+  { tags: 'slow' },
+  async () => {
+    const child = defineJob({
+      type: 'child',
+      schema: unchecked<string>(),
+      run: ({ payload }) => payload,
+    });
+    const parent = defineJob({
+      type: 'parent',
+      schema: z.object({ text: z.string(), end: z.string().default('\0') }),
+      run: async ({ payload }, ctx) => ({
+        [payload.text]: [
+          payload.end,
+          (await ctx.waitFor('go'))?.payload,
+          await ctx.call('child', child, payload.text),
+        ],
+      }),
+    });
+    const app = createApp([parent, child]);
+    const texts = ['😀'.slice(0, 1), ...fc.sample(oddText, { numRuns: 10 })];
+    const added = await app.enqueue(texts.map((text) => parent.job({ text })));
+    for (const [at, { id }] of added.entries()) await app.sendSignal(id, 'go', texts[at]);
+    await app.runDue();
+    expect(await Promise.all(added.map((job) => app.result(job)))).toEqual(
+      texts.map((text) => ({ [text]: ['\0', text, text] })),
+    );
+  },
+);
 
 function speak(_: unknown, { log }: JobContext): void {
   const order: Record<string, unknown> = { cents: 125n, tags: new Set(['gift']) };
@@ -357,7 +373,7 @@ test('the tags of an event let its jobs be erased', async () => {
   expect(await app.delete({ tag: 'user:42' })).toEqual({ count: 1, results: [] });
 });
 
-test('a shutdown before the first step repeats no log line', async () => {
+test('a shutdown before the first step repeats no log line', { tags: 'slow' }, async () => {
   const [began, isStopping] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const job = defineJob({
     type: 'job',

@@ -92,56 +92,59 @@ interface Caller {
   result(job: Enqueued | string, options?: ResultOptions): Promise<unknown>;
 }
 
-describe.each<[string, Caller]>([
+const CALLERS: [string, Caller][] = [
   ['the app', jobs],
   ['the client', client],
-])('%s', (_name, caller) => {
-  test.each([
-    [
-      'dead',
-      { code: 'card_declined', message: 'The job "troubled" has failed: The bank said no.' },
-    ],
-    ['escalated', { message: 'The job "troubled" needs a person: Is this Ada?' }],
-    ['result_not_stored', { job: { state: 'succeeded' } }],
-  ] as const)('throws why a job has no result: %s', async (reason, details) => {
-    const error = await thrownBy(caller.result(await jobs.enqueue(troubled, reason)));
-    expect(error).toBeInstanceOf(JobFailedError);
-    expect(error).toMatchObject({ reason, ...details });
-  });
-
-  test('throws when the job is cancelled', async () => {
-    const job = await jobs.enqueue(double, 1, LATER);
-    const waiting = thrownBy(caller.result(job));
-    await jobs.cancel(job.id, { reason: 'The user has left.' });
-    expect(await waiting).toMatchObject({
-      reason: 'cancelled',
-      message: 'The job "double" was cancelled: The user has left.',
+];
+for (const [name, caller] of CALLERS) {
+  describe(name, name === 'the client' ? { tags: 'slow' } : {}, () => {
+    test.each([
+      [
+        'dead',
+        { code: 'card_declined', message: 'The job "troubled" has failed: The bank said no.' },
+      ],
+      ['escalated', { message: 'The job "troubled" needs a person: Is this Ada?' }],
+      ['result_not_stored', { job: { state: 'succeeded' } }],
+    ] as const)('throws why a job has no result: %s', async (reason, details) => {
+      const error = await thrownBy(caller.result(await jobs.enqueue(troubled, reason)));
+      expect(error).toBeInstanceOf(JobFailedError);
+      expect(error).toMatchObject({ reason, ...details });
     });
+
+    test('throws when the job is cancelled', async () => {
+      const job = await jobs.enqueue(double, 1, LATER);
+      const waiting = thrownBy(caller.result(job));
+      await jobs.cancel(job.id, { reason: 'The user has left.' });
+      expect(await waiting).toMatchObject({
+        reason: 'cancelled',
+        message: 'The job "double" was cancelled: The user has left.',
+      });
+    });
+
+    test('a time-out and a signal end the wait, and leave the job alone', async () => {
+      gate = Promise.withResolvers();
+      const job = await jobs.enqueue(held);
+      const stop = new AbortController();
+      const stopped = thrownBy(caller.result(job, { timeout: '1 hour', signal: stop.signal }));
+      const late = await thrownBy(caller.result(job, { timeout: '200 ms' }));
+      expect(late).toBeInstanceOf(ResultTimeoutError);
+      expect(late).toMatchObject({ job: { id: job.id } });
+      stop.abort('the user has left');
+      expect(await stopped).toBe('the user has left');
+      gate.resolve();
+      expect(await caller.result(job.id)).toBe('released');
+    });
+
+    test.each(['01980000-0000-7000-8000-000000000000', 'no-id'])(
+      'does not wait for a job that does not exist: %s',
+      async (id) => {
+        await expect(caller.result(id)).rejects.toMatchObject({ code: 'not_found' });
+      },
+    );
   });
+}
 
-  test('a time-out and a signal end the wait, and leave the job alone', async () => {
-    gate = Promise.withResolvers();
-    const job = await jobs.enqueue(held);
-    const stop = new AbortController();
-    const stopped = thrownBy(caller.result(job, { timeout: '1 hour', signal: stop.signal }));
-    const late = await thrownBy(caller.result(job, { timeout: '200 ms' }));
-    expect(late).toBeInstanceOf(ResultTimeoutError);
-    expect(late).toMatchObject({ job: { id: job.id } });
-    stop.abort('the user has left');
-    expect(await stopped).toBe('the user has left');
-    gate.resolve();
-    expect(await caller.result(job.id)).toBe('released');
-  });
-
-  test.each(['01980000-0000-7000-8000-000000000000', 'no-id'])(
-    'does not wait for a job that does not exist: %s',
-    async (id) => {
-      await expect(caller.result(id)).rejects.toMatchObject({ code: 'not_found' });
-    },
-  );
-});
-
-test('waits through a failed attempt', async () => {
+test('waits through a failed attempt', { tags: 'slow' }, async () => {
   expect(await jobs.result(await jobs.enqueue(flaky))).toBe(2);
 });
 
@@ -166,7 +169,7 @@ test('a parent reads the results of its children', async () => {
   expect(await jobs.result(await jobs.enqueue(sum))).toBe(6);
 });
 
-test('get has the progress of a job, also after its end', async () => {
+test('get has the progress of a job, also after its end', { tags: 'slow' }, async () => {
   gate = Promise.withResolvers();
   const job = await jobs.enqueue(held);
   const progress = { fraction: null, text: 'page 7' };

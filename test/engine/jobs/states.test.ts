@@ -65,7 +65,7 @@ test('counts and metrics have each unfinished job once', async () => {
   expect(samples.map(({ labels, value }) => [labels['state'], value])).toEqual(counts);
 });
 
-test('a cancel selects the one job in each state', async () => {
+test('a cancel selects the one job in each state', { tags: 'slow' }, async () => {
   for (const state of JOB_STATES.filter(isCounted))
     expect(await jobs.cancel({ state }, { dryRun: true }), `cancel ${state}`).toMatchObject({
       count: 1,

@@ -234,25 +234,28 @@ describe('types survive', () => {
     expect(await jobs.result(job as Enqueued)).toEqual(VALUE);
   });
 
-  test('in batches', async () => {
+  test('in batches', { tags: 'slow' }, async () => {
     const keys = [{}, {}, {}, { dedupKey: 'a' }];
     const added = await jobs.enqueue(keys.map((key) => batch.job(VALUE, key)));
     for (const job of added) expect(await resultOf(job)).toEqual(VALUE);
   });
 
-  test.for(['the app', 'the client'])(
-    'in steps, children, loops, and a signal from %s',
-    async (who) => {
-      const sender = who === 'the app' ? jobs : client;
-      const job = await jobs.enqueue(flow);
-      await jobs.runDue();
-      await sender.sendSignal(job.id, 'data', VALUE);
-      expect((await sender.sendSignal(job.id, 'go')).outcome).toBe('woken');
-      expect(await resultOf(job)).toEqual(FLOW);
-    },
-  );
+  for (const who of ['the app', 'the client']) {
+    test(
+      `in steps, children, loops, and a signal from ${who}`,
+      who === 'the client' ? { tags: 'slow' } : {},
+      async () => {
+        const sender = who === 'the app' ? jobs : client;
+        const job = await jobs.enqueue(flow);
+        await jobs.runDue();
+        await sender.sendSignal(job.id, 'data', VALUE);
+        expect((await sender.sendSignal(job.id, 'go')).outcome).toBe('woken');
+        expect(await resultOf(job)).toEqual(FLOW);
+      },
+    );
+  }
 
-  test('in leasehold/testing', async () => {
+  test('in leasehold/testing', { tags: 'slow' }, async () => {
     const replies = {
       signals: [{ signal: 'go' }, { signal: 'data', payload: VALUE }],
       children: ({ payload }: { payload: unknown }) => ({ result: payload }),
@@ -272,19 +275,23 @@ describe('types survive', () => {
     expect((await jobs.get(id))?.result).toEqual([VALUE]);
   });
 
-  test('in a schedule, with a date as default, also after an edit of its payload', async () => {
-    const times = { cron: '@daily', time_zone: 'UTC', type: 'dated' };
-    const job = { payload: { at: new Date(0) }, payload_types: { at: 'Date' } };
-    await call('PUT', '/schedules/daily', { ...times, ...job });
-    expect((await call('PATCH', '/schedules/daily', { payload: { at: ISO } })).status).toBe(200);
-    await advanceAllClocksTo(db.pool, NEXT_SLOT, ['dated']);
-    await jobs.runDue();
-    const id = (await call('GET', '/schedules/daily')).body['last_job_id'];
-    const { payload } = (await call('GET', `/jobs/${String(id)}`)).body as {
-      payload: { now: string };
-    };
-    expect(await resultOf({ id })).toEqual({ at: AT, now: new Date(payload.now) });
-  });
+  test(
+    'in a schedule, with a date as default, also after an edit of its payload',
+    { tags: 'slow' },
+    async () => {
+      const times = { cron: '@daily', time_zone: 'UTC', type: 'dated' };
+      const job = { payload: { at: new Date(0) }, payload_types: { at: 'Date' } };
+      await call('PUT', '/schedules/daily', { ...times, ...job });
+      expect((await call('PATCH', '/schedules/daily', { payload: { at: ISO } })).status).toBe(200);
+      await advanceAllClocksTo(db.pool, NEXT_SLOT, ['dated']);
+      await jobs.runDue();
+      const id = (await call('GET', '/schedules/daily')).body['last_job_id'];
+      const { payload } = (await call('GET', `/jobs/${String(id)}`)).body as {
+        payload: { now: string };
+      };
+      expect(await resultOf({ id })).toEqual({ at: AT, now: new Date(payload.now) });
+    },
+  );
 
   test('in the schedules and lists of the app', async () => {
     const options = { cron: '0 3 1 1 *', payload: VALUE };
@@ -299,7 +306,7 @@ describe('types survive', () => {
     expect(await resultOf(job)).toEqual(VALUE);
   });
 
-  test('from the payload of cron to onDead', async () => {
+  test('from the payload of cron to onDead', { tags: 'slow' }, async () => {
     await jobs.runDue();
     mourned.length = 0;
     await advanceAllClocksTo(db.pool, NEXT_SLOT, ['dying']);
@@ -314,46 +321,56 @@ describe('types survive', () => {
     expect(first).toEqual({ at: AT, now: expect.any(Date) as Date });
   });
 
-  test('in any value, and its JSON is that of JSON.stringify if it has no annotations', () => {
-    const key = fc.oneof(fc.string(), fc.constantFrom('__proto__', 'length', 'toJSON', '0'));
-    const { value } = fc.letrec<{ value: unknown }>((tie) => ({
-      value: fc.oneof(
-        { maxDepth: 4 },
-        fc.constantFrom(null, true, 'Date', ISO, '12'),
-        fc.integer(),
-        fc.date({ noInvalidDate: true }),
-        fc.bigInt(),
-        fc.uint8Array(),
-        fc.array(tie('value'), { maxLength: 4 }),
-        fc.dictionary(key, tie('value'), { maxKeys: 4, noNullPrototype: true }),
-        fc.array(tie('value'), { maxLength: 4 }).map((items) => new Set(items)),
-        fc.array(fc.tuple(tie('value'), tie('value')), { maxLength: 4 }).map((all) => new Map(all)),
-      ),
-    }));
-    const roundTrip = (given: unknown): void => {
-      const [text = '', types = null] = encode(given);
-      expect(decode(JSON.parse(text), JSON.parse(JSON.stringify(types)))).toEqual(given);
-    };
-    fc.assert(fc.property(value, roundTrip), { numRuns: 200 });
-    fc.assert(
-      fc.property(fc.jsonValue(), (json) => {
-        expect(encode(json)).toEqual([JSON.stringify(json), undefined]);
-      }),
-    );
-  });
+  test(
+    'in any value, and its JSON is that of JSON.stringify if it has no annotations',
+    { tags: 'slow' },
+    () => {
+      const key = fc.oneof(fc.string(), fc.constantFrom('__proto__', 'length', 'toJSON', '0'));
+      const { value } = fc.letrec<{ value: unknown }>((tie) => ({
+        value: fc.oneof(
+          { maxDepth: 4 },
+          fc.constantFrom(null, true, 'Date', ISO, '12'),
+          fc.integer(),
+          fc.date({ noInvalidDate: true }),
+          fc.bigInt(),
+          fc.uint8Array(),
+          fc.array(tie('value'), { maxLength: 4 }),
+          fc.dictionary(key, tie('value'), { maxKeys: 4, noNullPrototype: true }),
+          fc.array(tie('value'), { maxLength: 4 }).map((items) => new Set(items)),
+          fc
+            .array(fc.tuple(tie('value'), tie('value')), { maxLength: 4 })
+            .map((all) => new Map(all)),
+        ),
+      }));
+      const roundTrip = (given: unknown): void => {
+        const [text = '', types = null] = encode(given);
+        expect(decode(JSON.parse(text), JSON.parse(JSON.stringify(types)))).toEqual(given);
+      };
+      fc.assert(fc.property(value, roundTrip), { numRuns: 200 });
+      fc.assert(
+        fc.property(fc.jsonValue(), (json) => {
+          expect(encode(json)).toEqual([JSON.stringify(json), undefined]);
+        }),
+      );
+    },
+  );
 });
 
 describe('others see plain JSON', () => {
-  test('the API shows readable JSON, search finds it, and a copy runs as the original', async () => {
-    const job = await jobs.enqueue(typed, VALUE);
-    await jobs.runDue();
-    const { payload, payload_types, result } = (await call('GET', `/jobs/${job.id}`)).body;
-    expect([payload, result]).toEqual([JSON_FORM, JSON_FORM]);
-    const found = await client.api.listJobs({ search: `cents:${JSON_FORM.cents}` });
-    expect(found.jobs[0]?.id).toBe(job.id);
-    const copy = await call('POST', '/jobs', { type: 'typed', payload, payload_types });
-    expect(await resultOf(copy.body)).toEqual(VALUE);
-  });
+  test(
+    'the API shows readable JSON, search finds it, and a copy runs as the original',
+    { tags: 'slow' },
+    async () => {
+      const job = await jobs.enqueue(typed, VALUE);
+      await jobs.runDue();
+      const { payload, payload_types, result } = (await call('GET', `/jobs/${job.id}`)).body;
+      expect([payload, result]).toEqual([JSON_FORM, JSON_FORM]);
+      const found = await client.api.listJobs({ search: `cents:${JSON_FORM.cents}` });
+      expect(found.jobs[0]?.id).toBe(job.id);
+      const copy = await call('POST', '/jobs', { type: 'typed', payload, payload_types });
+      expect(await resultOf(copy.body)).toEqual(VALUE);
+    },
+  );
 
   test('a plain job has no annotations, even if it looks like one with annotations', async () => {
     const body = { at: ISO, payload: { at: ISO }, payload_types: { at: 'Date' }, $type: 'Date' };
@@ -385,9 +402,13 @@ describe('annotations from outside do no harm', () => {
     ['no base64', '"%"', '"Uint8Array"'],
     ['no pairs', '[1, 2]', '"Map"'],
     ['no annotations', '{"a": {}, "b": [1]}', '{"a": "Set", "b": [7, null], "c": 3}'],
-  ] as const)('the handler gets the JSON as it is: %s', async ([, payload, types]) => {
-    expect(await resultOf(await addBySql('echo', payload, types))).toEqual(JSON.parse(payload));
-  });
+  ] as const)(
+    'the handler gets the JSON as it is: %s',
+    { tags: 'slow' },
+    async ([, payload, types]) => {
+      expect(await resultOf(await addBySql('echo', payload, types))).toEqual(JSON.parse(payload));
+    },
+  );
 
   test('they share the size limit of their value', async () => {
     const half = 'x'.repeat(600_000);
@@ -407,14 +428,18 @@ describe('annotations from outside do no harm', () => {
 });
 
 describe('errors, and what cannot be stored', () => {
-  test('an error keeps its cause: as a value, from a step, and from a child', async () => {
-    const errors = (await resultOf(await jobs.enqueue(catching))) as Error[];
-    expect(errors.map((error) => `${String(error)}, ${String(error.cause)}`)).toEqual(
-      Array(3).fill('TypeError: fetch failed, Error: refused'),
-    );
-    for (const error of errors.slice(0, 2))
-      expect(error).toHaveProperty('cause.code', 'ECONNREFUSED');
-  });
+  test(
+    'an error keeps its cause: as a value, from a step, and from a child',
+    { tags: 'slow' },
+    async () => {
+      const errors = (await resultOf(await jobs.enqueue(catching))) as Error[];
+      expect(errors.map((error) => `${String(error)}, ${String(error.cause)}`)).toEqual(
+        Array(3).fill('TypeError: fetch failed, Error: refused'),
+      );
+      for (const error of errors.slice(0, 2))
+        expect(error).toHaveProperty('cause.code', 'ECONNREFUSED');
+    },
+  );
 
   test('an error in a payload keeps its members, and loses cycles and instances of classes', async () => {
     const error = new AggregateError([refused()], 'all failed');
@@ -465,7 +490,7 @@ describe('errors, and what cannot be stored', () => {
 });
 
 describe('what cannot survive', () => {
-  test('changes as in JSON, and its type says so', async () => {
+  test('changes as in JSON, and its type says so', { tags: 'slow' }, async () => {
     class Order {
       readonly at = AT;
       total(): number {

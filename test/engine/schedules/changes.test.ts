@@ -150,17 +150,21 @@ describe('a schedule that is changed', () => {
     });
   });
 
-  test('loses no slot between two pauses that both end before the next tick', async () => {
-    await schedules.put('twice', { missed: 'all', missed_limit: 50 });
-    for (const paused of [true, false, true, false]) {
-      await schedules.pass(300);
-      await pause('twice', paused);
-    }
-    const wanted = await undecidedSlots();
-    expect(wanted).toHaveLength(10);
-    await fireSchedules(app.deps());
-    expect(await firedSlots('twice')).toEqual(wanted);
-  });
+  test(
+    'loses no slot between two pauses that both end before the next tick',
+    { tags: 'slow' },
+    async () => {
+      await schedules.put('twice', { missed: 'all', missed_limit: 50 });
+      for (const paused of [true, false, true, false]) {
+        await schedules.pass(300);
+        await pause('twice', paused);
+      }
+      const wanted = await undecidedSlots();
+      expect(wanted).toHaveLength(10);
+      await fireSchedules(app.deps());
+      expect(await firedSlots('twice')).toEqual(wanted);
+    },
+  );
 
   test('records nothing for a pause without a slot', async () => {
     await schedules.put('daily', { cron: dailyAt(60) });

@@ -43,7 +43,7 @@ describe('a daily schedule fires exactly once per local day', () => {
 });
 
 describe('an interval schedule follows real time', () => {
-  test.each([
+  for (const [expression, zone, from, minutes] of [
     ['*/30 * * * *', NEW_YORK, '2026-03-08T00:00Z', 30],
     ['*/30 * * * *', NEW_YORK, '2026-11-01T00:00Z', 30],
     ['*/30 * * * *', LORD_HOWE, '2026-04-04T06:00Z', 30],
@@ -51,11 +51,18 @@ describe('an interval schedule follows real time', () => {
     ['0 * * * *', NEW_YORK, '2026-11-01T00:00Z', 60],
     ['0 0-23 * * *', NEW_YORK, '2026-11-01T00:00Z', 60],
     ['* * * * *', 'Africa/Cairo', '2026-10-29T12:00Z', 1],
-  ])('%s %s from %s', (expression, zone, from, minutes) => {
-    const slots = following(expression, zone, Date.parse(from), (DAY_MS / MINUTE_MS / minutes) * 2);
-    const gaps = new Set(slots.slice(1).map((slot, at) => (slot - (slots[at] ?? 0)) / MINUTE_MS));
-    expect([...gaps]).toEqual([minutes]);
-  });
+  ] as const) {
+    test(`${expression} ${zone} from ${from}`, minutes === 1 ? { tags: 'slow' } : {}, () => {
+      const slots = following(
+        expression,
+        zone,
+        Date.parse(from),
+        (DAY_MS / MINUTE_MS / minutes) * 2,
+      );
+      const gaps = new Set(slots.slice(1).map((slot, at) => (slot - (slots[at] ?? 0)) / MINUTE_MS));
+      expect([...gaps]).toEqual([minutes]);
+    });
+  }
 });
 
 describe('a tick that comes two hours late, after a clock change', () => {

@@ -26,20 +26,24 @@ const OLD = { schedules: { changed: 1, removed: 1 }, concurrency: 10, seconds: 9
 const NEW = { schedules: { changed: 2, added: 2 }, concurrency: 2, seconds: 3600 };
 const BOTH = { ...NEW, schedules: { ...NEW.schedules, removed: 1 } };
 
-test('an old process that restarts during a deployment undoes nothing', async () => {
-  const [first, second] = [await start('old'), await start('old')];
-  await start('new');
-  expect(await stored()).toEqual(BOTH);
-  await first.stop();
-  const restarted = await start('old');
-  expect(await stored()).toEqual(BOTH);
-  await second.stop();
-  expect(await stored()).toEqual(BOTH);
-  await restarted.stop();
-  expect(await stored()).toEqual(NEW);
-  await start('old');
-  expect(await stored()).toEqual(NEW);
-});
+test(
+  'an old process that restarts during a deployment undoes nothing',
+  { tags: 'slow' },
+  async () => {
+    const [first, second] = [await start('old'), await start('old')];
+    await start('new');
+    expect(await stored()).toEqual(BOTH);
+    await first.stop();
+    const restarted = await start('old');
+    expect(await stored()).toEqual(BOTH);
+    await second.stop();
+    expect(await stored()).toEqual(BOTH);
+    await restarted.stop();
+    expect(await stored()).toEqual(NEW);
+    await start('old');
+    expect(await stored()).toEqual(NEW);
+  },
+);
 
 test('a rollback takes effect when the last new process stops, and so does the next try', async () => {
   await (await start('old')).stop();
@@ -54,18 +58,22 @@ test('a rollback takes effect when the last new process stops, and so does the n
   expect(await stored()).toEqual(NEW);
 });
 
-test('without a name, the newer version wins too, and nothing is removed', async () => {
-  await (await start('old', {})).stop();
-  const newer = await start('new', {});
-  await start('old', {});
-  expect(await stored()).toEqual(BOTH);
-  await newer.stop();
-  expect(await stored()).toEqual({
-    ...OLD,
-    schedules: { ...OLD.schedules, added: 2 },
-    seconds: 3600,
-  });
-});
+test(
+  'without a name, the newer version wins too, and nothing is removed',
+  { tags: 'slow' },
+  async () => {
+    await (await start('old', {})).stop();
+    const newer = await start('new', {});
+    await start('old', {});
+    expect(await stored()).toEqual(BOTH);
+    await newer.stop();
+    expect(await stored()).toEqual({
+      ...OLD,
+      schedules: { ...OLD.schedules, added: 2 },
+      seconds: 3600,
+    });
+  },
+);
 
 test('a limit stays while another app declares it', async () => {
   await start('new', { name: 'office' });
@@ -90,6 +98,7 @@ test('apps that do not disagree ask for no extra pass, so the database can sleep
 
 test.each([{ name: 'shop' }, {}])(
   'waiting jobs follow their type to a new queue, in the app %j',
+  { tags: 'slow' },
   async (app) => {
     const deploy = (queue: string, name = app) => {
       const job = defineJob({ type: 'report', queue, run: () => queue });

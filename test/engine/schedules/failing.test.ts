@@ -24,7 +24,7 @@ async function quarantine(): Promise<readonly { readonly id: string }[]> {
   return rows;
 }
 
-test('a hundred schedules that fail do not stop a healthy one', async () => {
+test('a hundred schedules that fail do not stop a healthy one', { tags: 'slow' }, async () => {
   await schedules.put('healthy');
   await schedules.pass(61);
   await db.pool.query(

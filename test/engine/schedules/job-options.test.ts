@@ -111,7 +111,7 @@ describe.each(Object.entries({ ...OPTIONS, ...DEBOUNCE }))('the option %s', (nam
     'utf8',
   );
 
-  test('is a field of the type leasehold.new_job, in a migration', async () => {
+  test('is a field of the type leasehold.new_job, in a migration', { tags: 'slow' }, async () => {
     expect(await selectValue('leasehold.new_job_options()')).toContain(name);
   });
 
@@ -119,7 +119,7 @@ describe.each(Object.entries({ ...OPTIONS, ...DEBOUNCE }))('the option %s', (nam
     expect(new RegExp(`'${name}', (to_jsonb\\()?p_${name}\\b`).test(source)).toBe(true);
   });
 
-  test('is described above leasehold.enqueue_batch, in jobs/enqueue.sql', () => {
+  test('is described above leasehold.enqueue_batch, in jobs/enqueue.sql', { tags: 'slow' }, () => {
     expect(new RegExp(`^-- {14}(\\w+, )?${name}\\b`, 'm').test(source)).toBe(true);
   });
 
@@ -139,9 +139,13 @@ describe.each(Object.entries({ ...OPTIONS, ...DEBOUNCE }))('the option %s', (nam
     expect(await selectValue('leasehold.get_job($1)', id)).toHaveProperty(name, value);
   });
 
-  test('is in the schema of a job, by `response` in shared/jobs/options.ts', () => {
-    expect(Object.keys(jobSchema.shape)).toContain(name);
-  });
+  test(
+    'is in the schema of a job, by `response` in shared/jobs/options.ts',
+    { tags: 'slow' },
+    () => {
+      expect(Object.keys(jobSchema.shape)).toContain(name);
+    },
+  );
 });
 
 async function selectValue(expression: string, ...values: string[]): Promise<unknown> {

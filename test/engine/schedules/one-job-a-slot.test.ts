@@ -62,7 +62,7 @@ describe('each scheduled time creates exactly one job', () => {
     expect(await countFired('shared')).toBe(1);
   });
 
-  test('with many ticks at once over many schedules', async () => {
+  test('with many ticks at once over many schedules', { tags: 'slow' }, async () => {
     const names = Array.from({ length: 10 }, (_, at) => `many ${at}`);
     for (const name of names) {
       await schedules.put(name, { missed: 'all' });
@@ -195,7 +195,7 @@ describe('one schedule does not stop the others', () => {
     expect(await countFired('whole')).toBeGreaterThan(0);
   });
 
-  test('one tick handles more schedules than fit into one read', async () => {
+  test('one tick handles more schedules than fit into one read', { tags: 'slow' }, async () => {
     await db.pool.query(
       `select leasehold.put_schedule(
          jsonb_build_object('name', 's' || i, 'cron', '* * * * *', 'time_zone', 'UTC', 'queue', 'q', 'type', 't',

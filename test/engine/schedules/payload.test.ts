@@ -34,53 +34,56 @@ const PAYLOADS: readonly (readonly [name: string, payload: JsonValue])[] = [
 ];
 
 describe('the payload of a schedule never changes', () => {
-  test.each(PAYLOADS)(
-    '%s, after firing, a retry and two retries of the dead job',
-    async (name, payload) => {
-      const queue = `queue of ${name}`;
-      await schedules.put(name, { queue, payload, max_attempts: 2 });
-      // Save the schedule again, as each deployment does. The payload must not be encoded twice.
-      await schedules.put(name, { queue, payload, max_attempts: 2 });
-      await schedules.pass(61);
-      await fireSchedules(app.deps());
-      const [first] = await schedules.fired(name);
-      const jobId = first?.jobId ?? '';
+  for (const [name, payload] of PAYLOADS) {
+    test(
+      `${name}, after firing, a retry and two retries of the dead job`,
+      name !== 'a text that reads as JSON' ? { tags: 'slow' } : {},
+      async () => {
+        const queue = `queue of ${name}`;
+        await schedules.put(name, { queue, payload, max_attempts: 2 });
+        // Save the schedule again, as each deployment does. The payload must not be encoded twice.
+        await schedules.put(name, { queue, payload, max_attempts: 2 });
+        await schedules.pass(61);
+        await fireSchedules(app.deps());
+        const [first] = await schedules.fired(name);
+        const jobId = first?.jobId ?? '';
 
-      for (let round = 0; round < 2; round += 1) {
-        for (const attempt of [1, 2]) {
-          const job = await claimNow(queue, jobId);
-          expect(job).toMatchObject({ job_id: jobId, attempt });
-          expect(job.payload).toEqual(payload);
-          const { fencing_token: fencingToken } = job;
-          await callRow(app.http.sql, 'fail', {
-            job_id: jobId,
-            owner: 'worker',
-            fencing_token: fencingToken,
-            error,
-            class: 'transient',
+        for (let round = 0; round < 2; round += 1) {
+          for (const attempt of [1, 2]) {
+            const job = await claimNow(queue, jobId);
+            expect(job).toMatchObject({ job_id: jobId, attempt });
+            expect(job.payload).toEqual(payload);
+            const { fencing_token: fencingToken } = job;
+            await callRow(app.http.sql, 'fail', {
+              job_id: jobId,
+              owner: 'worker',
+              fencing_token: fencingToken,
+              error,
+              class: 'transient',
+            });
+          }
+          const [retried] = await callSql(app.http.sql, 'retry', {
+            job_ids: [jobId],
+            reason: 'again',
+            actor: 'maria',
           });
+          expect(retried).toMatchObject({ outcome: 'retried' });
         }
-        const [retried] = await callSql(app.http.sql, 'retry', {
-          job_ids: [jobId],
-          reason: 'again',
-          actor: 'maria',
-        });
-        expect(retried).toMatchObject({ outcome: 'retried' });
-      }
-      expect(
-        (await callValue<'get_job', Job | null>(app.http.sql, 'get_job', { job_id: jobId }))
-          ?.payload,
-      ).toEqual(payload);
-      const { rows } = await db.pool.query<{ stored: unknown; same: boolean }>(
-        `select j.payload as stored, j.payload = s.payload as same
+        expect(
+          (await callValue<'get_job', Job | null>(app.http.sql, 'get_job', { job_id: jobId }))
+            ?.payload,
+        ).toEqual(payload);
+        const { rows } = await db.pool.query<{ stored: unknown; same: boolean }>(
+          `select j.payload as stored, j.payload = s.payload as same
        from leasehold.jobs j
        join leasehold.schedules s on s.name = $2
        where j.id = $1`,
-        [jobId, name],
-      );
-      expect(rows).toEqual([{ stored: payload, same: true }]);
-    },
-  );
+          [jobId, name],
+        );
+        expect(rows).toEqual([{ stored: payload, same: true }]);
+      },
+    );
+  }
 });
 
 async function claimNow(queue: string, jobId: string): Promise<ClaimedJob> {

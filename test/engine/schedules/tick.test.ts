@@ -102,7 +102,7 @@ describe('the first tick after an idle time fails', () => {
     ['the database does not wake', { kind: 'sql_error', code: '57P03' }],
     ['the platform in between answers 500', { kind: 'status', status: 500 }],
     ['the connection drops', { kind: 'drop_before' }],
-  ] as const)('%s: the next one covers everything', async (_, fault) => {
+  ] as const)('%s: the next one covers everything', { tags: 'slow' }, async (_, fault) => {
     await schedules.put('idle', { missed: 'all' });
     await schedules.pass(300);
     app.http.endpoint.faults.next(fault, { times: 1000 });
@@ -175,44 +175,52 @@ describe('a tick takes long, and its caller disconnects and calls again', () => 
     expect(rows).toEqual([{ extra: 0 }]);
   }
 
-  test('the tick stops between two transactions, and the next tick does the rest', async () => {
-    await hangUpDuringFirings();
-    const undecided = await db.pool.query(
-      'select 1 from leasehold.schedules where next_slot_at <= clock_timestamp()',
-    );
-    expect(undecided.rows.length).toBeGreaterThan(0);
-    expect(app.wakes.at(-1)).toBeLessThan(Date.now() + 1000);
-    expect(app.log.events).not.toContain('maintenance_failed');
-    app.http.endpoint.faults.clear();
-    await schedules.tick();
-    await expectEachSlotOnce();
-  });
+  test(
+    'the tick stops between two transactions, and the next tick does the rest',
+    { tags: 'slow' },
+    async () => {
+      await hangUpDuringFirings();
+      const undecided = await db.pool.query(
+        'select 1 from leasehold.schedules where next_slot_at <= clock_timestamp()',
+      );
+      expect(undecided.rows.length).toBeGreaterThan(0);
+      expect(app.wakes.at(-1)).toBeLessThan(Date.now() + 1000);
+      expect(app.log.events).not.toContain('maintenance_failed');
+      app.http.endpoint.faults.clear();
+      await schedules.tick();
+      await expectEachSlotOnce();
+    },
+  );
 
-  test('if the platform lets the first tick continue, the ticks share the work and no slot is lost or doubled', async () => {
-    // All three read the same schedules, and each fires its first one before any fires a second.
-    const [haveRead, haveFired] = [new Set<number>(), new Set<number>()];
-    const all = (ticks: Set<number>) => vi.waitUntil(() => ticks.size === 3, { timeout: 20_000 });
-    const tick = (start: number) => {
-      let firings = 0;
-      const query: Sql['query'] = async (text, ...rest) => {
-        const isFiring = text.includes('fire_schedule');
-        if (isFiring) await all(firings++ === 0 ? haveRead : haveFired);
-        const rows = await app.http.sql.query(text, ...rest);
-        if (text.includes('due_schedules')) haveRead.add(start);
-        if (isFiring) haveFired.add(start);
-        return rows as never;
+  test(
+    'if the platform lets the first tick continue, the ticks share the work and no slot is lost or doubled',
+    { tags: 'slow' },
+    async () => {
+      // All three read the same schedules, and each fires its first one before any fires a second.
+      const [haveRead, haveFired] = [new Set<number>(), new Set<number>()];
+      const all = (ticks: Set<number>) => vi.waitUntil(() => ticks.size === 3, { timeout: 20_000 });
+      const tick = (start: number) => {
+        let firings = 0;
+        const query: Sql['query'] = async (text, ...rest) => {
+          const isFiring = text.includes('fire_schedule');
+          if (isFiring) await all(firings++ === 0 ? haveRead : haveFired);
+          const rows = await app.http.sql.query(text, ...rest);
+          if (text.includes('due_schedules')) haveRead.add(start);
+          if (isFiring) haveFired.add(start);
+          return rows as never;
+        };
+        return schedules.tick({ random: { next: () => start }, sql: { ...app.http.sql, query } });
       };
-      return schedules.tick({ random: { next: () => start }, sql: { ...app.http.sql, query } });
-    };
-    await Promise.all([0, 0.37, 0.74].map(tick));
-    await expectEachSlotOnce();
-    const decided = app.log.lines
-      .filter(({ event }) => event === 'schedules_fired')
-      .map(({ fields }) => Number(fields['decided']));
-    expect(decided).toHaveLength(3);
-    expect(decided.every((count) => count > 0)).toBe(true);
-    expect(decided.reduce((sum, count) => sum + count, 0)).toBe(NAMES.length);
-  });
+      await Promise.all([0, 0.37, 0.74].map(tick));
+      await expectEachSlotOnce();
+      const decided = app.log.lines
+        .filter(({ event }) => event === 'schedules_fired')
+        .map(({ fields }) => Number(fields['decided']));
+      expect(decided).toHaveLength(3);
+      expect(decided.every((count) => count > 0)).toBe(true);
+      expect(decided.reduce((sum, count) => sum + count, 0)).toBe(NAMES.length);
+    },
+  );
 });
 
 /** Runs a tick in one transaction, whose statistics count the rows that it writes. */

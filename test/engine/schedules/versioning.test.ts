@@ -64,14 +64,18 @@ describe('before any worker has started', () => {
     expect(rows).toEqual([{ max_unknown_attempts: 100 }]);
   });
 
-  test('jobs of plain SQL get those attempts from the first worker, unless they have their own', async () => {
-    const ids = [
-      await addJob(sql, { queue: 'pay', type: 'pay' }),
-      await addJob(sql, { queue: 'pay', type: 'pay', max_attempts: 15 }),
-    ];
-    await deploy([pay], { queues }).runDue();
-    expect(await Promise.all(ids.map(getState))).toEqual(['dead', 'retrying']);
-  });
+  test(
+    'jobs of plain SQL get those attempts from the first worker, unless they have their own',
+    { tags: 'slow' },
+    async () => {
+      const ids = [
+        await addJob(sql, { queue: 'pay', type: 'pay' }),
+        await addJob(sql, { queue: 'pay', type: 'pay', max_attempts: 15 }),
+      ];
+      await deploy([pay], { queues }).runDue();
+      expect(await Promise.all(ids.map(getState))).toEqual(['dead', 'retrying']);
+    },
+  );
 
   test('a claim over HTTP respects the limits of the code', async () => {
     const pulled = defineJob({ type: 'pay' });
@@ -188,7 +192,7 @@ describe('an open wait', () => {
     expect(await after().get(id)).toMatchObject({ result: 'declined' });
   });
 
-  test('takes such a signal also if old code has seen it first', async () => {
+  test('takes such a signal also if old code has seen it first', { tags: 'slow' }, async () => {
     const id = await open();
     expect((await before().app.sendSignal(id, 'declined')).outcome).toBe('buffered');
     await before().app.runDue();
@@ -196,151 +200,166 @@ describe('an open wait', () => {
     expect(await after().get(id)).toMatchObject({ result: 'declined' });
   });
 
-  test('ignores a signal that a deployment has removed, and then rests', async () => {
-    const id = await open();
-    await after().sendSignal(id, 'postponed');
-    expect(await after().runDue()).toMatchObject({ succeeded: 0 });
-    expect(await after().runDue()).toMatchObject({ succeeded: 0, other: 0 });
-  });
+  test(
+    'ignores a signal that a deployment has removed, and then rests',
+    { tags: 'slow' },
+    async () => {
+      const id = await open();
+      await after().sendSignal(id, 'postponed');
+      expect(await after().runDue()).toMatchObject({ succeeded: 0 });
+      expect(await after().runDue()).toMatchObject({ succeeded: 0, other: 0 });
+    },
+  );
 });
 
-test('without a name, a deleted cron line goes, and what may belong to another app is logged', async () => {
-  const job = (name: string, more?: object) => defineJob({ type: name, run: () => 1, ...more });
-  const cron = `0 0 ${FAR_DAY} *`;
-  await deploy([job('report', { cron, concurrency: 1 }), job('gone', { cron })]).runDue();
-  const app = deploy([job('report')]);
-  await app.runDue();
-  expect(await app.schedules.get('report')).toBeTruthy();
-  await endOtherVersions();
-  await app.runDue();
-  expect((await pool.query('select name from leasehold.schedules')).rows).toEqual([
-    { name: 'gone' },
-  ]);
-  expect(log.lines.filter(({ event }) => event === 'declaration_left_over')).toMatchObject([
-    { fields: { what: 'schedule "gone", concurrency of queue "report"' } },
-  ]);
-});
-
-describe.each([{ name: 'shop' }, {}])('after a change of queue, in the app %j', (name) => {
-  test('a job that cannot move yet keeps its settings and its onCancel', async () => {
-    const cancelled: string[] = [];
-    const [before, after] = ['old', 'new'].map((queue) =>
-      defineJob({
-        type: 'sync',
-        queue,
-        concurrency: 1,
-        run: () => 1,
-        onCancel: ({ id }) => void cancelled.push(id),
-      }),
-    ) as [Job, Job];
-    const old = deploy([before], name);
-    await old.runDue();
-    await old.queues.pause('old');
-    const { id } = await old.enqueue(before);
-    await endOtherVersions();
-    const app = deploy([after], name);
+test(
+  'without a name, a deleted cron line goes, and what may belong to another app is logged',
+  { tags: 'slow' },
+  async () => {
+    const job = (name: string, more?: object) => defineJob({ type: name, run: () => 1, ...more });
+    const cron = `0 0 ${FAR_DAY} *`;
+    await deploy([job('report', { cron, concurrency: 1 }), job('gone', { cron })]).runDue();
+    const app = deploy([job('report')]);
     await app.runDue();
-    await app.cancel(id);
-    expect(await app.queues.get('old')).toMatchObject({ settings: { concurrency: 1 } });
-    await app.queues.resume('old');
-    await app.runDue();
-    expect(cancelled).toEqual([id]);
-  });
-
-  test('the old queue stays closed to tokens while an internal job waits there', async () => {
-    const other = defineJob({ type: 'other', queue: 'old', run: () => 1 });
-    const [before, after] = ['old', 'new'].map((queue) =>
-      defineJob({ type: 'sync', queue, internal: true, run: () => 1 }),
-    ) as [Job, Job];
-    const isClosed = async () =>
-      (await pool.query(`select where leasehold.is_internal_queue('old')`)).rowCount === 1;
-    const old = deploy([before, other], name);
-    await old.runDue();
-    await old.queues.pause('old');
-    const { id } = await old.enqueue(before);
-    await endOtherVersions();
-    const app = deploy([after, other], name);
-    await app.runDue();
-    expect(await isClosed()).toBe(true);
-    await app.cancel(id);
-    await app.runDue();
-    expect(await isClosed()).toBe(false);
-  });
-
-  test('the unique key of a job counts in both queues', async () => {
-    const type = 'book';
-    const [before, after] = ['old', 'new'].map((queue): Job =>
-      defineJob({ type, queue, run: () => 1 }),
-    ) as [Job, Job];
-    const [old, app] = [deploy([before], name), deploy([after], name)];
-    const ended = await old.enqueue(before, null, { uniqueKey: 'ended' });
-    await old.runDue();
-    const waiting = await old.enqueue(before, null, { uniqueKey: 'waiting' });
-    // No worker of the new version has declared its queue yet.
-    const early = await app.enqueue(after, null, { uniqueKey: 'early' });
-
-    const expectDuplicates = async () => {
-      for (const [uniqueKey, { id }] of Object.entries({ ended, waiting, early }))
-        for (const job of [before, after]) {
-          const added = await app.enqueue(job, null, { uniqueKey });
-          expect(added).toMatchObject({ id, outcome: 'duplicate' });
-          expect(await app.get({ job, uniqueKey })).toMatchObject({ id });
-        }
-    };
-    await expectDuplicates();
+    expect(await app.schedules.get('report')).toBeTruthy();
     await endOtherVersions();
     await app.runDue();
-    await expectDuplicates();
-  });
+    expect((await pool.query('select name from leasehold.schedules')).rows).toEqual([
+      { name: 'gone' },
+    ]);
+    expect(log.lines.filter(({ event }) => event === 'declaration_left_over')).toMatchObject([
+      { fields: { what: 'schedule "gone", concurrency of queue "report"' } },
+    ]);
+  },
+);
 
-  test('the jobs of an ordering key run one after another in both queues', async () => {
-    const ran: number[] = [];
-    const [began, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-    onTestFinished(() => mayEnd.resolve());
-    const [old, app] = ['old', 'new'].map((queue) => {
-      const job = defineJob({
-        type: 'sync',
-        queue,
-        schema: z.number(),
-        orderingKey: () => 'acme',
-        run: async ({ payload }) => {
-          began.resolve();
-          if (payload === 1) await mayEnd.promise;
-          ran.push(payload);
-        },
+for (const name of [{ name: 'shop' }, {}]) {
+  describe(
+    `after a change of queue, in the app ${JSON.stringify(name)}`,
+    !('name' in name) ? { tags: 'slow' } : {},
+    () => {
+      test('a job that cannot move yet keeps its settings and its onCancel', async () => {
+        const cancelled: string[] = [];
+        const [before, after] = ['old', 'new'].map((queue) =>
+          defineJob({
+            type: 'sync',
+            queue,
+            concurrency: 1,
+            run: () => 1,
+            onCancel: ({ id }) => void cancelled.push(id),
+          }),
+        ) as [Job, Job];
+        const old = deploy([before], name);
+        await old.runDue();
+        await old.queues.pause('old');
+        const { id } = await old.enqueue(before);
+        await endOtherVersions();
+        const app = deploy([after], name);
+        await app.runDue();
+        await app.cancel(id);
+        expect(await app.queues.get('old')).toMatchObject({ settings: { concurrency: 1 } });
+        await app.queues.resume('old');
+        await app.runDue();
+        expect(cancelled).toEqual([id]);
       });
-      const jobs = deploy([job], name);
-      return { add: (payload: number) => jobs.enqueue(job, payload), run: () => jobs.runDue() };
-    });
-    await old?.add(1);
-    const running = old?.run();
-    await began.promise;
-    await app?.add(2);
-    await app?.run();
-    await old?.add(3);
-    await app?.add(4);
-    mayEnd.resolve();
-    await running;
-    await app?.run();
-    expect(ran).toEqual([1, 2]);
-    await endOtherVersions();
-    await app?.run();
-    expect(ran).toEqual([1, 2, 3, 4]);
-    await app?.run();
-    await advanceClock(pool, '10 min');
-    await app?.run();
-    const shared = await pool.query(
-      'select from leasehold.queues where shares_keys_with is not null',
-    );
-    expect(shared.rowCount).toBe(0);
-  });
-});
+
+      test('the old queue stays closed to tokens while an internal job waits there', async () => {
+        const other = defineJob({ type: 'other', queue: 'old', run: () => 1 });
+        const [before, after] = ['old', 'new'].map((queue) =>
+          defineJob({ type: 'sync', queue, internal: true, run: () => 1 }),
+        ) as [Job, Job];
+        const isClosed = async () =>
+          (await pool.query(`select where leasehold.is_internal_queue('old')`)).rowCount === 1;
+        const old = deploy([before, other], name);
+        await old.runDue();
+        await old.queues.pause('old');
+        const { id } = await old.enqueue(before);
+        await endOtherVersions();
+        const app = deploy([after, other], name);
+        await app.runDue();
+        expect(await isClosed()).toBe(true);
+        await app.cancel(id);
+        await app.runDue();
+        expect(await isClosed()).toBe(false);
+      });
+
+      test('the unique key of a job counts in both queues', async () => {
+        const type = 'book';
+        const [before, after] = ['old', 'new'].map((queue): Job =>
+          defineJob({ type, queue, run: () => 1 }),
+        ) as [Job, Job];
+        const [old, app] = [deploy([before], name), deploy([after], name)];
+        const ended = await old.enqueue(before, null, { uniqueKey: 'ended' });
+        await old.runDue();
+        const waiting = await old.enqueue(before, null, { uniqueKey: 'waiting' });
+        // No worker of the new version has declared its queue yet.
+        const early = await app.enqueue(after, null, { uniqueKey: 'early' });
+
+        const expectDuplicates = async () => {
+          for (const [uniqueKey, { id }] of Object.entries({ ended, waiting, early }))
+            for (const job of [before, after]) {
+              const added = await app.enqueue(job, null, { uniqueKey });
+              expect(added).toMatchObject({ id, outcome: 'duplicate' });
+              expect(await app.get({ job, uniqueKey })).toMatchObject({ id });
+            }
+        };
+        await expectDuplicates();
+        await endOtherVersions();
+        await app.runDue();
+        await expectDuplicates();
+      });
+
+      test('the jobs of an ordering key run one after another in both queues', async () => {
+        const ran: number[] = [];
+        const [began, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+        onTestFinished(() => mayEnd.resolve());
+        const [old, app] = ['old', 'new'].map((queue) => {
+          const job = defineJob({
+            type: 'sync',
+            queue,
+            schema: z.number(),
+            orderingKey: () => 'acme',
+            run: async ({ payload }) => {
+              began.resolve();
+              if (payload === 1) await mayEnd.promise;
+              ran.push(payload);
+            },
+          });
+          const jobs = deploy([job], name);
+          return { add: (payload: number) => jobs.enqueue(job, payload), run: () => jobs.runDue() };
+        });
+        await old?.add(1);
+        const running = old?.run();
+        await began.promise;
+        await app?.add(2);
+        await app?.run();
+        await old?.add(3);
+        await app?.add(4);
+        mayEnd.resolve();
+        await running;
+        await app?.run();
+        expect(ran).toEqual([1, 2]);
+        await endOtherVersions();
+        await app?.run();
+        expect(ran).toEqual([1, 2, 3, 4]);
+        await app?.run();
+        await advanceClock(pool, '10 min');
+        await app?.run();
+        const shared = await pool.query(
+          'select from leasehold.queues where shares_keys_with is not null',
+        );
+        expect(shared.rowCount).toBe(0);
+      });
+    },
+  );
+}
 
 test.each([
   ['the same ordering key', ['a'], ['a']],
   ['crossed ordering keys', ['a', 'b'], ['b', 'a']],
 ])(
   'old and new jobs with one dedup key and %s do not wait for each other',
+  { tags: 'slow' },
   async (_title, oldKeys, newKeys) => {
     const ran: string[] = [];
     const [before, after] = ['old', 'new'].map((queue) =>
@@ -393,21 +412,25 @@ test.each([
   ['pull workers', {}, {}, {}],
   ['the pull workers of a second app', { name: 'shop' }, { name: 'office' }, {}],
   ['a second app that has never started', { name: 'shop' }, { name: 'office' }, { run: () => 1 }],
-])('the queue of %s has its own unique keys', async (title, first, second, handler) => {
-  const own = defineJob({ type: 'notify', run: () => 1 });
-  const foreign = defineJob({ type: 'notify', queue: 'other', ...handler });
-  const sides = [
-    { job: own as Job, jobs: deploy([own], first) },
-    { job: foreign as Job, jobs: deploy([foreign], second) },
-  ];
-  await sides[0]?.jobs.runDue();
-  for (const [index, order] of [sides, sides.toReversed()].entries())
-    for (const { job, jobs } of order) {
-      const uniqueKey = `${title} ${index}`;
-      expect(await jobs.get({ job, uniqueKey })).toBeUndefined();
-      expect(await jobs.enqueue(job, null, { uniqueKey })).toMatchObject({ outcome: 'created' });
-    }
-});
+])(
+  'the queue of %s has its own unique keys',
+  { tags: 'slow' },
+  async (title, first, second, handler) => {
+    const own = defineJob({ type: 'notify', run: () => 1 });
+    const foreign = defineJob({ type: 'notify', queue: 'other', ...handler });
+    const sides = [
+      { job: own as Job, jobs: deploy([own], first) },
+      { job: foreign as Job, jobs: deploy([foreign], second) },
+    ];
+    await sides[0]?.jobs.runDue();
+    for (const [index, order] of [sides, sides.toReversed()].entries())
+      for (const { job, jobs } of order) {
+        const uniqueKey = `${title} ${index}`;
+        expect(await jobs.get({ job, uniqueKey })).toBeUndefined();
+        expect(await jobs.enqueue(job, null, { uniqueKey })).toMatchObject({ outcome: 'created' });
+      }
+  },
+);
 
 test.each([
   ['its handler', {}, { run: () => 1 }],
@@ -454,49 +477,61 @@ test('a token for another queue can neither take nor reach the unique keys of a 
   expect(await send('jobs', { ...toKey('bob'), payload: null })).toMatchObject(created);
 });
 
-test('in a rollback, limits hold at once, and a schedule that has to wait is logged', async () => {
-  const mail = defineJob({ type: 'mail', run: () => 1 });
-  const pay = defineJob({ type: 'pay', concurrency: 1, cron: `0 0 ${FAR_DAY} *`, run: () => 1 });
-  await deploy([mail, pay], { name: 'shop' }).runDue();
-  await endOtherVersions();
-  await deploy([mail], { name: 'shop' }).runDue();
-  const app = deploy([mail, pay], { name: 'shop' });
-  await app.runDue();
-  expect(await app.queues.get('pay')).toMatchObject({ settings: { concurrency: 1 } });
-  expect(log.events).toContain('schedule_not_applied');
-});
+test(
+  'in a rollback, limits hold at once, and a schedule that has to wait is logged',
+  { tags: 'slow' },
+  async () => {
+    const mail = defineJob({ type: 'mail', run: () => 1 });
+    const pay = defineJob({ type: 'pay', concurrency: 1, cron: `0 0 ${FAR_DAY} *`, run: () => 1 });
+    await deploy([mail, pay], { name: 'shop' }).runDue();
+    await endOtherVersions();
+    await deploy([mail], { name: 'shop' }).runDue();
+    const app = deploy([mail, pay], { name: 'shop' });
+    await app.runDue();
+    expect(await app.queues.get('pay')).toMatchObject({ settings: { concurrency: 1 } });
+    expect(log.events).toContain('schedule_not_applied');
+  },
+);
 
-test('the job of an old producer that outlives its workers keeps its place in its key', async () => {
-  const ran: string[] = [];
-  const [before, after] = ['old', 'new'].map((queue) =>
-    defineJob({
-      type: 'sync',
-      queue,
-      orderingKey: () => 'acme',
-      run: ({ id }) => void ran.push(id),
-    }),
-  ) as [Job, Job];
-  const [old, app] = [deploy([before]), deploy([after])];
-  await old.runDue();
-  await endOtherVersions();
-  await app.runDue();
-  const ids = [(await old.enqueue(before)).id, (await app.enqueue(after)).id];
-  await app.runDue();
-  expect(ran).toEqual(ids);
-});
+test(
+  'the job of an old producer that outlives its workers keeps its place in its key',
+  { tags: 'slow' },
+  async () => {
+    const ran: string[] = [];
+    const [before, after] = ['old', 'new'].map((queue) =>
+      defineJob({
+        type: 'sync',
+        queue,
+        orderingKey: () => 'acme',
+        run: ({ id }) => void ran.push(id),
+      }),
+    ) as [Job, Job];
+    const [old, app] = [deploy([before]), deploy([after])];
+    await old.runDue();
+    await endOtherVersions();
+    await app.runDue();
+    const ids = [(await old.enqueue(before)).id, (await app.enqueue(after)).id];
+    await app.runDue();
+    expect(ran).toEqual(ids);
+  },
+);
 
-test('a job that has taken the id of a slot does not stand in for it', async () => {
-  let runs = 0;
-  const hourly = defineJob({ type: 'hourly', cron: '0 * * * *', run: () => (runs += 1) });
-  const app = deploy([hourly]);
-  await app.runDue();
-  const { rows } = await pool.query<{ at: Date }>(
-    'select next_slot_at as at from leasehold.schedules',
-  );
-  const slot = Number(rows[0]?.at);
-  const id = await slotJobId({ schedule: 'hourly', slot, now: slot, round: 0 });
-  await app.enqueue(hourly, undefined, { id, delay: '300 days' });
-  await advanceClock(pool, '1 h');
-  await app.runDue();
-  expect(runs).toBe(1);
-});
+test(
+  'a job that has taken the id of a slot does not stand in for it',
+  { tags: 'slow' },
+  async () => {
+    let runs = 0;
+    const hourly = defineJob({ type: 'hourly', cron: '0 * * * *', run: () => (runs += 1) });
+    const app = deploy([hourly]);
+    await app.runDue();
+    const { rows } = await pool.query<{ at: Date }>(
+      'select next_slot_at as at from leasehold.schedules',
+    );
+    const slot = Number(rows[0]?.at);
+    const id = await slotJobId({ schedule: 'hourly', slot, now: slot, round: 0 });
+    await app.enqueue(hourly, undefined, { id, delay: '300 days' });
+    await advanceClock(pool, '1 h');
+    await app.runDue();
+    expect(runs).toBe(1);
+  },
+);

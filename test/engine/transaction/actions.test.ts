@@ -186,6 +186,7 @@ describe('leasehold.cancel_at_commit', () => {
     ['commit', 'cancelled'],
   ])(
     'stays open for three leases, and the job keeps its own: after a %s, it has %s',
+    { tags: 'slow' },
     async (end, outcome) => {
       const added = await add();
       const [lease] = (await claim()) as [Lease];
@@ -297,6 +298,7 @@ describe('leasehold.cancel_at_commit', () => {
 
   test.each([0, 20])(
     'leasehold.lock_if_waiting frees a job that was claimed while it waited, after %i other cancels',
+    { tags: 'slow' },
     async (others) => {
       const [tx, worker] = [await begin(), await begin()];
       await jobs.cancel(await jobs.enqueue(Array.from({ length: others }, () => child.job())), {

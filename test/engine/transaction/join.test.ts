@@ -82,7 +82,7 @@ describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
     },
   );
 
-  test('a transaction may hold the only connection of the pool', async () => {
+  test('a transaction may hold the only connection of the pool', { tags: 'slow' }, async () => {
     const single = new pg.Pool({ connectionString: pgUrl, max: 1 });
     const job = defineJob({ type: 'alone', run: () => 'done', onCancel: () => undefined });
     const own = await startHost({ jobs: [job], database: single });
@@ -97,54 +97,60 @@ describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
   });
 });
 
-describe.each(Object.keys(DRIVERS))('with %s', (name) => {
-  let driver: Driver;
-  beforeAll(async () => {
-    driver = await openDriver(name, pgUrl);
-    return () => driver.close();
-  });
+for (const name of Object.keys(DRIVERS)) {
+  describe(
+    `with ${name}`,
+    !['pg', 'postgres', 'Drizzle over pg'].includes(name) ? { tags: 'slow' } : {},
+    () => {
+      let driver: Driver;
+      beforeAll(async () => {
+        driver = await openDriver(name, pgUrl);
+        return () => driver.close();
+      });
 
-  test('batches and events join too, and a savepoint takes its jobs back', async () => {
-    const addAll = async (tx: object) => [
-      ...(await jobs.enqueue([mail.job(unique())], { tx })),
-      ...(await jobs.enqueue(
-        Array.from({ length: 20 }, () => parent.job(undefined, { delay: '1 h' })),
-        { tx },
-      )),
-      ...(await jobs.publish(placed, unique(), { tx })).jobs,
-      ...(await jobs.publish([placed.event(unique())], { tx })).flatMap((event) => event.jobs),
-    ];
-    const lists = await driver.begin(async ({ tx, execute }) => {
-      await execute('savepoint mine');
-      const undone = await addAll(tx);
-      await execute('rollback to mine');
-      return [undone, await addAll(tx)];
-    });
-    const stored = lists.map((list) =>
-      pool.query('select from leasehold.jobs where id = any ($1)', [list.map(({ id }) => id)]),
-    );
-    expect(await Promise.all(stored)).toMatchObject([{ rowCount: 0 }, { rowCount: 23 }]);
-  });
+      test('batches and events join too, and a savepoint takes its jobs back', async () => {
+        const addAll = async (tx: object) => [
+          ...(await jobs.enqueue([mail.job(unique())], { tx })),
+          ...(await jobs.enqueue(
+            Array.from({ length: 20 }, () => parent.job(undefined, { delay: '1 h' })),
+            { tx },
+          )),
+          ...(await jobs.publish(placed, unique(), { tx })).jobs,
+          ...(await jobs.publish([placed.event(unique())], { tx })).flatMap((event) => event.jobs),
+        ];
+        const lists = await driver.begin(async ({ tx, execute }) => {
+          await execute('savepoint mine');
+          const undone = await addAll(tx);
+          await execute('rollback to mine');
+          return [undone, await addAll(tx)];
+        });
+        const stored = lists.map((list) =>
+          pool.query('select from leasehold.jobs where id = any ($1)', [list.map(({ id }) => id)]),
+        );
+        expect(await Promise.all(stored)).toMatchObject([{ rowCount: 0 }, { rowCount: 23 }]);
+      });
 
-  test('a `tx` that has ended, or the client in its place, adds nothing', async () => {
-    const id = uuidv7();
-    const ended = await driver.begin(async ({ tx }) => ({ tx }));
-    await expect(jobs.enqueue(mail, unique(), { id, ...ended })).rejects.toThrow(
-      /transaction|released/i,
-    );
-    await expect(jobs.enqueue(mail, unique(), { id, tx: driver.db as object })).rejects.toThrow(
-      '"tx" is not',
-    );
-    expect(await readJob(id)).toBeNull();
-  });
+      test('a `tx` that has ended, or the client in its place, adds nothing', async () => {
+        const id = uuidv7();
+        const ended = await driver.begin(async ({ tx }) => ({ tx }));
+        await expect(jobs.enqueue(mail, unique(), { id, ...ended })).rejects.toThrow(
+          /transaction|released/i,
+        );
+        await expect(jobs.enqueue(mail, unique(), { id, tx: driver.db as object })).rejects.toThrow(
+          '"tx" is not',
+        );
+        expect(await readJob(id)).toBeNull();
+      });
 
-  test('an error of ours has the code that it has without `tx`', async () => {
-    const { id } = await jobs.enqueue(mail, unique());
-    await expect(
-      driver.begin(({ tx }) => jobs.enqueue(mail, unique(), { id, tx })),
-    ).rejects.toMatchObject({ code: 'job_id_conflict' });
-  });
-});
+      test('an error of ours has the code that it has without `tx`', async () => {
+        const { id } = await jobs.enqueue(mail, unique());
+        await expect(
+          driver.begin(({ tx }) => jobs.enqueue(mail, unique(), { id, tx })),
+        ).rejects.toMatchObject({ code: 'job_id_conflict' });
+      });
+    },
+  );
+}
 
 test.each([
   'postgres',
@@ -155,7 +161,7 @@ test.each([
   'TypeORM',
   'Sequelize',
   'MikroORM',
-])('an open transaction of %s cannot open another', async (name) => {
+])('an open transaction of %s cannot open another', { tags: 'slow' }, async (name) => {
   const driver = await openDriver(name, pgUrl);
   await driver.save(jobs, async ({ tx }) => {
     await expect(jobs.transaction(tx as pg.Pool, async () => 1)).rejects.toThrow(
@@ -173,7 +179,7 @@ async function begin(): Promise<pg.PoolClient> {
   return tx;
 }
 
-test('any library joins through a function, on which nothing polls', async () => {
+test('any library joins through a function, on which nothing polls', { tags: 'slow' }, async () => {
   const client = await begin();
   let statements = 0;
   const { id } = await jobs.enqueue(mail, unique(), {

@@ -85,64 +85,74 @@ test.each(listLibraries())(
   },
 );
 
-describe.each(['repeatable read', 'serializable'] as const)('at %s', (isolationLevel) => {
-  /** A step commits after the transaction's first snapshot. The level is only the pool's default. */
-  async function runBesideStep(more?: (ctx: JobContext) => void) {
-    const options = `-c default_transaction_isolation=${isolationLevel.replace(' ', '\\ ')}`;
-    const db = new pg.Pool({ connectionString: pgUrl, options });
-    onTestFinished(() => db.end());
-    let runs = 0;
-    const job = await run(async (ctx) => {
-      const begun = Promise.withResolvers<void>();
-      const plain = ctx.step('plain', () => begun.promise);
-      await ctx.transaction('save', db, async (tx) => {
-        await write(tx, `run ${(runs += 1)}`);
-        more?.(ctx);
-        begun.resolve();
-        await plain;
+for (const isolationLevel of ['repeatable read', 'serializable'] as const) {
+  describe(
+    `at ${isolationLevel}`,
+    isolationLevel === 'repeatable read' ? { tags: 'slow' } : {},
+    () => {
+      /** A step commits after the transaction's first snapshot. The level is only the pool's default. */
+      async function runBesideStep(more?: (ctx: JobContext) => void) {
+        const options = `-c default_transaction_isolation=${isolationLevel.replace(' ', '\\ ')}`;
+        const db = new pg.Pool({ connectionString: pgUrl, options });
+        onTestFinished(() => db.end());
+        let runs = 0;
+        const job = await run(async (ctx) => {
+          const begun = Promise.withResolvers<void>();
+          const plain = ctx.step('plain', () => begun.promise);
+          await ctx.transaction('save', db, async (tx) => {
+            await write(tx, `run ${(runs += 1)}`);
+            more?.(ctx);
+            begun.resolve();
+            await plain;
+          });
+        });
+        return { job, runs };
+      }
+
+      test('a step that is newer than the snapshot repeats the transaction, and is not taken for a failover', async () => {
+        expect(await runBesideStep()).toMatchObject({ job: SUCCEEDED, runs: 2 });
+        expect(await notes(pool)).toEqual(['run 2']);
       });
-    });
-    return { job, runs };
-  }
 
-  test('a step that is newer than the snapshot repeats the transaction, and is not taken for a failover', async () => {
-    expect(await runBesideStep()).toMatchObject({ job: SUCCEEDED, runs: 2 });
-    expect(await notes(pool)).toEqual(['run 2']);
-  });
-
-  test('a callback that has streamed is not repeated within its attempt', async () => {
-    const { job, runs } = await runBesideStep((ctx) => ctx.stream('Hello'));
-    expect(JSON.stringify(job)).toContain('Pass the isolation level');
-    expect([runs, await notes(pool)]).toEqual([1, []]);
-  });
-
-  test('a cancel during the callback rolls it back, without a repeat', async () => {
-    let runs = 0;
-    const job = await run((ctx) =>
-      ctx.finish(
-        pool,
-        async (tx) => {
-          await write(tx, `run ${(runs += 1)}`);
-          await jobs.cancel(ctx.lease.jobId, { tx: null });
+      test(
+        'a callback that has streamed is not repeated within its attempt',
+        { tags: 'slow' },
+        async () => {
+          const { job, runs } = await runBesideStep((ctx) => ctx.stream('Hello'));
+          expect(JSON.stringify(job)).toContain('Pass the isolation level');
+          expect([runs, await notes(pool)]).toEqual([1, []]);
         },
-        { isolationLevel },
-      ),
-    );
-    expect([job?.state, runs, await notes(pool)]).toEqual(['cancelled', 1, []]);
-  });
+      );
 
-  test('concurrent jobs all succeed in their first attempt', async () => {
-    const transaction = { isolationLevel };
-    script = async (ctx) => {
-      await ctx.transaction('save', pool, (tx) => write(tx, 'step'), { transaction });
-      await ctx.finish(pool, (tx) => ctx.enqueue(mail, undefined, { tx }), transaction);
-    };
-    const added = await jobs.enqueue(Array.from({ length: 8 }, () => book.job()));
-    await Promise.all(added.map(() => work('book')));
-    for (const { id } of added) expect(await stored(id)).toMatchObject(SUCCEEDED);
-    expect(await notes(pool)).toHaveLength(8);
-  });
-});
+      test('a cancel during the callback rolls it back, without a repeat', async () => {
+        let runs = 0;
+        const job = await run((ctx) =>
+          ctx.finish(
+            pool,
+            async (tx) => {
+              await write(tx, `run ${(runs += 1)}`);
+              await jobs.cancel(ctx.lease.jobId, { tx: null });
+            },
+            { isolationLevel },
+          ),
+        );
+        expect([job?.state, runs, await notes(pool)]).toEqual(['cancelled', 1, []]);
+      });
+
+      test('concurrent jobs all succeed in their first attempt', { tags: 'slow' }, async () => {
+        const transaction = { isolationLevel };
+        script = async (ctx) => {
+          await ctx.transaction('save', pool, (tx) => write(tx, 'step'), { transaction });
+          await ctx.finish(pool, (tx) => ctx.enqueue(mail, undefined, { tx }), transaction);
+        };
+        const added = await jobs.enqueue(Array.from({ length: 8 }, () => book.job()));
+        await Promise.all(added.map(() => work('book')));
+        for (const { id } of added) expect(await stored(id)).toMatchObject(SUCCEEDED);
+        expect(await notes(pool)).toHaveLength(8);
+      });
+    },
+  );
+}
 
 const RUN_AT = new Date(Date.now() + 86_400_000);
 type Target = { readonly id: string; readonly key: string; readonly tx: object };
@@ -208,7 +218,7 @@ test.each(WRITES)(
   },
 );
 
-test('a step and `finish` work with odd settings and type parsers', async () => {
+test('a step and `finish` work with odd settings and type parsers', { tags: 'slow' }, async () => {
   const getTypeParser = (oid: number) => (oid === 25 ? String : () => 'parsed by the app');
   const db = new pg.Pool({ connectionString: pgUrl, types: { getTypeParser } });
   onTestFinished(() => db.end());
@@ -220,7 +230,7 @@ test('a step and `finish` work with odd settings and type parsers', async () => 
   expect(job).toMatchObject({ ...SUCCEEDED, result: ['a \\ b', 'a \\ b'] });
 });
 
-test('`finish` asks for `worker` if the connection lacks it too', async () => {
+test('`finish` asks for `worker` if the connection lacks it too', { tags: 'slow' }, async () => {
   const db = new pg.Pool({ connectionString: pgUrl, options: `-c role=${TENANT}` });
   onTestFinished(() => db.end());
   const job = await run((ctx) => ctx.finish(db, (tx) => write(tx, 'own end')));
@@ -231,7 +241,7 @@ test('`finish` asks for `worker` if the connection lacks it too', async () => {
 test.each([
   ['set transaction read only', 'read-only transaction'],
   [`set local role ${TENANT}; insert into notes (note) values ('foreign')`, 'row-level security'],
-])('Postgres explains its own refusal (%#)', async (text, reason) => {
+])('Postgres explains its own refusal (%#)', { tags: 'slow' }, async (text, reason) => {
   const job = await run((ctx) => ctx.finish(pool, async (tx) => void (await tx.query(text))));
   expect(JSON.stringify(job)).toContain(reason);
 });

@@ -86,19 +86,22 @@ test('a connection that breaks fails the transaction, and not the process', asyn
   expect(await jobs.transaction(db.pool, async () => 'still works')).toBe('still works');
 });
 
-test.each(['pg', 'Drizzle over postgres', 'Kysely', 'Prisma'])(
-  'without the tables of Leasehold, the error over %s says what to do',
-  async (name) => {
-    const bare = new URL('/postgres', db.pgUrl).href;
-    const driver = await openDriver(name, bare);
-    const failing = driver.save(jobs, ({ enqueue }) => enqueue(send, ADA));
-    await expect(failing).rejects.toMatchObject({
-      code: 'schema_mismatch',
-      message: expect.stringContaining('npx leasehold migrate') as string,
-    });
-    await driver.close();
-  },
-);
+for (const name of ['pg', 'Drizzle over postgres', 'Kysely', 'Prisma']) {
+  test(
+    `without the tables of Leasehold, the error over ${name} says what to do`,
+    ['Kysely', 'Prisma'].includes(name) ? { tags: 'slow' } : {},
+    async () => {
+      const bare = new URL('/postgres', db.pgUrl).href;
+      const driver = await openDriver(name, bare);
+      const failing = driver.save(jobs, ({ enqueue }) => enqueue(send, ADA));
+      await expect(failing).rejects.toMatchObject({
+        code: 'schema_mismatch',
+        message: expect.stringContaining('npx leasehold migrate') as string,
+      });
+      await driver.close();
+    },
+  );
+}
 
 describe('a client without transactions is refused, with a message that says what to do', () => {
   // The compiler refuses these too, so they arrive as another type.

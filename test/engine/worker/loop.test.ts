@@ -262,16 +262,20 @@ test.each([1, 8])('with %i slots, two backlogs take turns by their weights', asy
   expect(started.slice(0, 80).filter((queue) => queue === 'a').length).toBeCloseTo(20, -1);
 });
 
-test('the weights also count for jobs that are so short that they are prefetched', async () => {
-  const started: string[] = [];
-  const run = ({ queue }: { queue: string }) => (started.push(queue), time.timer.sleep(2));
-  const { add, time } = setUp(6, { a: { run }, b: { run } });
-  add('a', 3000);
-  add('b', 3000, { weight: 3 });
-  while (started.length < 2000) await time.advance(10);
-  const share = started.slice(0, 2000).filter((queue) => queue === 'a').length / 2000;
-  expect(share).toBeCloseTo(0.25, 1);
-});
+test(
+  'the weights also count for jobs that are so short that they are prefetched',
+  { tags: 'slow' },
+  async () => {
+    const started: string[] = [];
+    const run = ({ queue }: { queue: string }) => (started.push(queue), time.timer.sleep(2));
+    const { add, time } = setUp(6, { a: { run }, b: { run } });
+    add('a', 3000);
+    add('b', 3000, { weight: 3 });
+    while (started.length < 2000) await time.advance(10);
+    const share = started.slice(0, 2000).filter((queue) => queue === 'a').length / 2000;
+    expect(share).toBeCloseTo(0.25, 1);
+  },
+);
 
 describe('stop', () => {
   test('releases the jobs of a claim that was on its way', async () => {

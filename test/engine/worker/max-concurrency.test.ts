@@ -29,14 +29,20 @@ test('a second process gets no slot while the first has all', async () => {
   expect([(await first).succeeded, second.succeeded]).toEqual([5, 0]);
 });
 
-test('queues take turns in the one slot that another process leaves', async () => {
-  const order: string[] = [];
-  const jobs = ['a', 'b', 'c'].map((type) => defineJob({ type, run: () => void order.push(type) }));
-  await add('abc'.repeat(12));
-  await claimJob(db.sql, 'a');
-  await createApp(2, jobs).runDue();
-  expect([order.length, new Set(order.slice(0, 9)).size]).toEqual([35, 3]);
-});
+test(
+  'queues take turns in the one slot that another process leaves',
+  { tags: 'slow' },
+  async () => {
+    const order: string[] = [];
+    const jobs = ['a', 'b', 'c'].map((type) =>
+      defineJob({ type, run: () => void order.push(type) }),
+    );
+    await add('abc'.repeat(12));
+    await claimJob(db.sql, 'a');
+    await createApp(2, jobs).runDue();
+    expect([order.length, new Set(order.slice(0, 9)).size]).toEqual([35, 3]);
+  },
+);
 
 test('one slot is enough for a whole batch, and for a parent with its child', async () => {
   const sizes: number[] = [];
@@ -48,7 +54,7 @@ test('one slot is enough for a whole batch, and for a parent with its child', as
   expect([sizes, succeeded]).toEqual([[3], 5]);
 });
 
-test('no queue loses its slot to a report that is still on its way', async () => {
+test('no queue loses its slot to a report that is still on its way', { tags: 'slow' }, async () => {
   let order = '';
   const jobs = ['a', 'b', 'c'].map((type) => defineJob({ type, run: () => void (order += type) }));
   await add('abc'.repeat(12));

@@ -69,23 +69,27 @@ describe('a recovered job on its last attempt', () => {
     await worker.idle();
   });
 
-  test('waits while another worker of the process has a recovered job', async () => {
-    const ofProcess = { last: 0, others: 0 };
-    await addRecovered('a', 3, ['second']);
-    const first = startWorker(ofProcess, 'a');
-    expect(await next(1)).toEqual(['second']);
-    await addRecovered('b', 2, ['last']);
-    await addRecovered('b', 3, ['also second']);
-    const other = startWorker(ofProcess, 'b');
-    expect(await next(1)).toEqual(['also second']);
-    end('second', 'also second');
-    await first.idle();
-    other.wake('b');
-    expect(await next(1)).toEqual(['last']);
-    end('last');
-    await other.idle();
-    expect(ofProcess).toEqual({ last: 0, others: 0 });
-  });
+  test(
+    'waits while another worker of the process has a recovered job',
+    { tags: 'slow' },
+    async () => {
+      const ofProcess = { last: 0, others: 0 };
+      await addRecovered('a', 3, ['second']);
+      const first = startWorker(ofProcess, 'a');
+      expect(await next(1)).toEqual(['second']);
+      await addRecovered('b', 2, ['last']);
+      await addRecovered('b', 3, ['also second']);
+      const other = startWorker(ofProcess, 'b');
+      expect(await next(1)).toEqual(['also second']);
+      end('second', 'also second');
+      await first.idle();
+      other.wake('b');
+      expect(await next(1)).toEqual(['last']);
+      end('last');
+      await other.idle();
+      expect(ofProcess).toEqual({ last: 0, others: 0 });
+    },
+  );
 
   test('gets its turn, also if the claim of another queue always comes first', async () => {
     await addRecovered('b', 2, ['last']);
@@ -101,7 +105,7 @@ describe('a recovered job on its last attempt', () => {
     await worker.idle();
   });
 
-  test("runs beside no other in the client's work", async () => {
+  test("runs beside no other in the client's work", { tags: 'slow' }, async () => {
     await addRecovered('pulled', 2, ['last 1', 'last 2']);
     const stop = new AbortController();
     const working = work(client, 'pulled', hold, { concurrency: 10, signal: stop.signal });

@@ -49,7 +49,7 @@ test('runs a backlog, children, their parent and the jobs of a key, and tells wh
   expect(Math.abs(Number(nextRunAt) - Number(runAt))).toBeLessThan(5000);
 });
 
-test('a job of another queue starts while a backlog still runs', async () => {
+test('a job of another queue starts while a backlog still runs', { tags: 'slow' }, async () => {
   const gate = Promise.withResolvers<void>();
   const started: string[] = [];
   const bulk = defineJob({ type: 'bulk', run: () => (started.push('bulk'), gate.promise) });
@@ -71,21 +71,25 @@ test.each([
   ['plain', {}],
   ['ordered', { orderingKey: () => 'k' }],
   ['fair', { fairShare: () => 'k' }],
-])('a %s job of an unknown type rests until a version knows it', async (queue, options) => {
-  const known = defineJob({ ...options, queue, type: `${queue}.old`, run: () => undefined });
-  const added = defineJob({ ...options, queue, type: `${queue}.new`, run: () => undefined });
-  const listed = () => db.sql.query('select from leasehold.quarantined_jobs(10)', []);
-  const older = createJobs([known]);
-  await older.runDue();
-  await older.enqueue([added.job()]);
-  expect(await older.runDue()).toMatchObject({ failed: 1 });
-  expect(await listed()).toHaveLength(0);
-  await advanceAllClocks(db.pool, '30 min');
-  expect(await older.runDue()).toMatchObject({ failed: 0 });
-  expect(await listed()).toHaveLength(1);
-  expect(await createJobs([known, added]).runDue()).toMatchObject({ succeeded: 1 });
-  expect(await listed()).toHaveLength(0);
-});
+])(
+  'a %s job of an unknown type rests until a version knows it',
+  { tags: 'slow' },
+  async (queue, options) => {
+    const known = defineJob({ ...options, queue, type: `${queue}.old`, run: () => undefined });
+    const added = defineJob({ ...options, queue, type: `${queue}.new`, run: () => undefined });
+    const listed = () => db.sql.query('select from leasehold.quarantined_jobs(10)', []);
+    const older = createJobs([known]);
+    await older.runDue();
+    await older.enqueue([added.job()]);
+    expect(await older.runDue()).toMatchObject({ failed: 1 });
+    expect(await listed()).toHaveLength(0);
+    await advanceAllClocks(db.pool, '30 min');
+    expect(await older.runDue()).toMatchObject({ failed: 0 });
+    expect(await listed()).toHaveLength(1);
+    expect(await createJobs([known, added]).runDue()).toMatchObject({ succeeded: 1 });
+    expect(await listed()).toHaveLength(0);
+  },
+);
 
 test('runs a cron that is due', async () => {
   const jobs = createJobs([

@@ -37,16 +37,20 @@ test('default privileges open no table and no routine', async () => {
   expect(await closedFinding()).toContain('"ok"');
 });
 
-test('doctor names each other role with a right, and migrate keeps what was granted on purpose', async () => {
-  onTestFinished(async () => void (await db.pool.query(`drop owned by ${ANALYST}`)));
-  await db.pool.query(`grant select on leasehold.jobs to ${ANALYST};
+test(
+  'doctor names each other role with a right, and migrate keeps what was granted on purpose',
+  { tags: 'slow' },
+  async () => {
+    onTestFinished(async () => void (await db.pool.query(`drop owned by ${ANALYST}`)));
+    await db.pool.query(`grant select on leasehold.jobs to ${ANALYST};
     grant execute on function leasehold.get_job to ${ANON}`);
-  expect(await closedFinding()).toMatch(new RegExp(`"fail".*${ANALYST}.*jobs.*${ANON}.*get_job`));
-  await migrate({ connectionString: db.pgUrl });
-  const finding = await closedFinding();
-  expect(finding).toMatch(new RegExp(`"warn".*${ANALYST}.*jobs`));
-  expect(finding).not.toContain(ANON);
-});
+    expect(await closedFinding()).toMatch(new RegExp(`"fail".*${ANALYST}.*jobs.*${ANON}.*get_job`));
+    await migrate({ connectionString: db.pgUrl });
+    const finding = await closedFinding();
+    expect(finding).toMatch(new RegExp(`"warn".*${ANALYST}.*jobs`));
+    expect(finding).not.toContain(ANON);
+  },
+);
 
 test('a user with default privileges keeps its role, and gains no other', async () => {
   onTestFinished(

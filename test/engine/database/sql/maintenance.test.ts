@@ -29,47 +29,55 @@ describe('the work of one call of retention is bounded', () => {
     expect(left).toEqual([2501, 1501, 501, 1, 0]);
   });
 
-  test('jobs that are kept longer are not read again, until their setting changes', async () => {
-    await addOldJobs({ jobs: 10_000, queue: 'long', days: 50 });
-    await addOldJobs({ jobs: 1, queue: 'short' });
-    await db.pool.query(`select leasehold.configure_queue('long', '{"retention_days": 90}')`);
-    await repeat(RETAIN, 11);
-    expect(await count('jobs')).toBe(10_000);
-
-    await addOldJobs({ jobs: 1, queue: 'short', days: 39 });
-    const client = await db.pool.connect();
-    try {
-      await client.query(RETAIN); // also reads the catalogs
+  test(
+    'jobs that are kept longer are not read again, until their setting changes',
+    { tags: 'slow' },
+    async () => {
+      await addOldJobs({ jobs: 10_000, queue: 'long', days: 50 });
+      await addOldJobs({ jobs: 1, queue: 'short' });
+      await db.pool.query(`select leasehold.configure_queue('long', '{"retention_days": 90}')`);
+      await repeat(RETAIN, 11);
       expect(await count('jobs')).toBe(10_000);
-      const reads = (await explain(client, RETAIN, [])).filter(({ text }) =>
-        /leasehold\.(old_)?jobs\b/.test(text),
-      );
-      expect(reads).not.toEqual([]);
-      expect(Math.max(...reads.map((read) => pagesOf([read])))).toBeLessThan(30);
-    } finally {
-      client.release();
-    }
 
-    await db.pool.query(`select leasehold.configure_queue('long', '{"retention_days": 45}')`);
-    await db.pool.query(RETAIN);
-    expect(await count('jobs')).toBe(9900);
-  });
+      await addOldJobs({ jobs: 1, queue: 'short', days: 39 });
+      const client = await db.pool.connect();
+      try {
+        await client.query(RETAIN); // also reads the catalogs
+        expect(await count('jobs')).toBe(10_000);
+        const reads = (await explain(client, RETAIN, [])).filter(({ text }) =>
+          /leasehold\.(old_)?jobs\b/.test(text),
+        );
+        expect(reads).not.toEqual([]);
+        expect(Math.max(...reads.map((read) => pagesOf([read])))).toBeLessThan(30);
+      } finally {
+        client.release();
+      }
 
-  test('young idempotency keys and starts of rate limits are not read', async () => {
-    await db.pool.query(`
+      await db.pool.query(`select leasehold.configure_queue('long', '{"retention_days": 45}')`);
+      await db.pool.query(RETAIN);
+      expect(await count('jobs')).toBe(9900);
+    },
+  );
+
+  test(
+    'young idempotency keys and starts of rate limits are not read',
+    { tags: 'slow' },
+    async () => {
+      await db.pool.query(`
       insert into leasehold.idempotency_keys (actor, key, fingerprint, seed)
       select 'a', i, 'f', gen_random_uuid() from generate_series(1, 5000) i;
       insert into leasehold.rate_starts (queue, at) select 'q', now() from generate_series(1, 5000) i`);
-    const client = await db.pool.connect();
-    try {
-      const scans = (await explain(client, RETAIN, []))
-        .flatMap(({ plan }) => nodes(plan))
-        .filter((node) => /^(idempotency_keys|rate_starts)$/.test(node['Relation Name'] ?? ''));
-      expect(scans.map((scan) => buffers(scan) < 10)).toEqual([true, true]);
-    } finally {
-      client.release();
-    }
-  });
+      const client = await db.pool.connect();
+      try {
+        const scans = (await explain(client, RETAIN, []))
+          .flatMap(({ plan }) => nodes(plan))
+          .filter((node) => /^(idempotency_keys|rate_starts)$/.test(node['Relation Name'] ?? ''));
+        expect(scans.map((scan) => buffers(scan) < 10)).toEqual([true, true]);
+      } finally {
+        client.release();
+      }
+    },
+  );
 });
 
 describe('after a time-out, maintenance goes on with smaller pages', () => {
@@ -184,14 +192,18 @@ describe('what retention keeps', () => {
   });
 });
 
-test('the index for readers of the log takes less than 31 bytes per event', async () => {
-  await db.pool.query('reindex index leasehold.job_events_feed');
-  await addOldJobs({ jobs: 1, events: 30_000 });
-  const { rows } = await db.pool.query<{ bytes: number }>(
-    `select pg_relation_size('leasehold.job_events_feed') / 30000::float8 as bytes`,
-  );
-  expect(rows[0]?.bytes).toBeLessThan(31);
-});
+test(
+  'the index for readers of the log takes less than 31 bytes per event',
+  { tags: 'slow' },
+  async () => {
+    await db.pool.query('reindex index leasehold.job_events_feed');
+    await addOldJobs({ jobs: 1, events: 30_000 });
+    const { rows } = await db.pool.query<{ bytes: number }>(
+      `select pg_relation_size('leasehold.job_events_feed') / 30000::float8 as bytes`,
+    );
+    expect(rows[0]?.bytes).toBeLessThan(31);
+  },
+);
 
 /** Adds jobs that succeeded `days` ago, each with `events` rows of history. Returns their ids. */
 async function addOldJobs({ jobs = 1, events = 1, days = 40, queue = 'q' }): Promise<string[]> {

@@ -190,20 +190,24 @@ describe('leasehold.grant_role and revoke_role', () => {
     );
   });
 
-  test('the doctor lists who has which rights, also through a group', async () => {
-    const [group, member, stranger] = [
-      await userWith(db.pool, 'producer'),
-      await userWith(db.pool, 'reader'),
-      await userWith(db.pool),
-    ];
-    await rows(`grant ${group}, pg_read_all_data to ${member}`);
-    const findings = await checkRoles(rows as Query);
-    expect(findings.map(({ status }) => status)).toEqual(['ok', 'ok', 'ok']);
-    expect(findings[0]?.found).toContain(
-      `${member} (producer through ${group}, reader, pg_read_all_data)`,
-    );
-    expect(findings[0]?.found).not.toContain(stranger);
-  });
+  test(
+    'the doctor lists who has which rights, also through a group',
+    { tags: 'slow' },
+    async () => {
+      const [group, member, stranger] = [
+        await userWith(db.pool, 'producer'),
+        await userWith(db.pool, 'reader'),
+        await userWith(db.pool),
+      ];
+      await rows(`grant ${group}, pg_read_all_data to ${member}`);
+      const findings = await checkRoles(rows as Query);
+      expect(findings.map(({ status }) => status)).toEqual(['ok', 'ok', 'ok']);
+      expect(findings[0]?.found).toContain(
+        `${member} (producer through ${group}, reader, pg_read_all_data)`,
+      );
+      expect(findings[0]?.found).not.toContain(stranger);
+    },
+  );
 
   test('the doctor says how to keep the other users of the server out', async () => {
     const found = async () => (await checkRoles(rows as Query))[1]?.found ?? '';

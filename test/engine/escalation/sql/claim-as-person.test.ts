@@ -18,16 +18,20 @@ const take = async (owner: string, wanted: { queues?: string[]; job_id?: string 
   await tryClaimAsPerson(db.sql, { owner, claim_id: uuidv7(), ...wanted });
 
 describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.claimed_leases', () => {
-  test('S2.1 twenty people want ten jobs at the same time: each gets a different job, or none', async () => {
-    await createEscalatingQueue(db, 'race');
-    const ids: string[] = [];
-    for (let i = 0; i < 10; i += 1) ids.push(await addEscalatedJob(db, { queue: 'race' }));
-    const taken = await Promise.all(
-      Array.from({ length: 20 }, (_, i) => take(`person-${i}`, { queues: ['race'] })),
-    );
-    const got = taken.flatMap((job) => (job === undefined ? [] : [job.job_id]));
-    expect(got.toSorted()).toEqual(ids.toSorted());
-  });
+  test(
+    'S2.1 twenty people want ten jobs at the same time: each gets a different job, or none',
+    { tags: 'slow' },
+    async () => {
+      await createEscalatingQueue(db, 'race');
+      const ids: string[] = [];
+      for (let i = 0; i < 10; i += 1) ids.push(await addEscalatedJob(db, { queue: 'race' }));
+      const taken = await Promise.all(
+        Array.from({ length: 20 }, (_, i) => take(`person-${i}`, { queues: ['race'] })),
+      );
+      const got = taken.flatMap((job) => (job === undefined ? [] : [job.job_id]));
+      expect(got.toSorted()).toEqual(ids.toSorted());
+    },
+  );
 
   test('S2.1 ten people want one job at the same time: one of them gets it', async () => {
     await createEscalatingQueue(db, 'one');

@@ -153,7 +153,7 @@ test('cancel_matching finds a job that is being added by a job that then ends', 
   expect(await states()).toEqual(['succeeded', 'cancelled']);
 });
 
-test('a tree of more than one page starts nothing after the first', async () => {
+test('a tree of more than one page starts nothing after the first', { tags: 'slow' }, async () => {
   const root = await scene.start();
   const rest = `${scene.queue} rest`;
   await scene.spawn(root, [{ priority: 'high' }]);

@@ -169,7 +169,7 @@ describe('a dedup key', () => {
     });
   });
 
-  test('a batch has the same result as adding its jobs one by one', async () => {
+  test('a batch has the same result as adding its jobs one by one', { tags: 'slow' }, async () => {
     const keys = fc.record({
       dedup_key: fc.constantFrom('K', 'L'),
       ordering_key: fc.constantFrom('A', 'B', undefined),
@@ -231,7 +231,7 @@ describe('a dedup key', () => {
     },
   );
 
-  test('in a race, every answer names the one job that exists', async () => {
+  test('in a race, every answer names the one job that exists', { tags: 'slow' }, async () => {
     const racers = Array.from({ length: 60 }, (_, i) => add(`race ${i % 3}`));
     const answers = await Promise.all(racers);
     for (const queue of ['race 0', 'race 1', 'race 2']) {

@@ -88,22 +88,28 @@ describe('leasehold.enqueue_batch', () => {
     expect(await count('jobs')).toBe(before);
   });
 
-  test('a batch of 1,000 keeps its order, and 100,001 jobs are refused', async () => {
-    const jobs = Array.from({ length: 1000 }, (_, i) => newJob({ queue: 'thousand', payload: i }));
-    const added = await enqueueBatch(db.sql, { jobs, actor: 'shop' });
-    expect(added.map((one) => one.job_id)).toEqual(jobs.map((one) => one.id));
-    for (const expected of [0, 1, 2]) {
-      expect((await claimJob(db.sql, 'thousand')).payload).toBe(expected);
-    }
-    const tooMany = `select leasehold.enqueue_batch(to_jsonb(array_fill(1, '{100001}')), 'shop')`;
-    await expect(db.sql.query(tooMany, [])).rejects.toMatchObject({
-      message: 'jobs: give an array of 1 to 100000 jobs',
-      code: 'invalid_request',
-    });
-    await expect(enqueueBatch(db.sql, { jobs: [], actor: 'shop' })).rejects.toMatchObject({
-      code: 'invalid_request',
-    });
-  });
+  test(
+    'a batch of 1,000 keeps its order, and 100,001 jobs are refused',
+    { tags: 'slow' },
+    async () => {
+      const jobs = Array.from({ length: 1000 }, (_, i) =>
+        newJob({ queue: 'thousand', payload: i }),
+      );
+      const added = await enqueueBatch(db.sql, { jobs, actor: 'shop' });
+      expect(added.map((one) => one.job_id)).toEqual(jobs.map((one) => one.id));
+      for (const expected of [0, 1, 2]) {
+        expect((await claimJob(db.sql, 'thousand')).payload).toBe(expected);
+      }
+      const tooMany = `select leasehold.enqueue_batch(to_jsonb(array_fill(1, '{100001}')), 'shop')`;
+      await expect(db.sql.query(tooMany, [])).rejects.toMatchObject({
+        message: 'jobs: give an array of 1 to 100000 jobs',
+        code: 'invalid_request',
+      });
+      await expect(enqueueBatch(db.sql, { jobs: [], actor: 'shop' })).rejects.toMatchObject({
+        code: 'invalid_request',
+      });
+    },
+  );
 
   test('the same id twice in a batch is one job', async () => {
     const job = newJob({ queue: 'twice' });

@@ -135,7 +135,7 @@ describe('leasehold.list_jobs', () => {
     ).not.toHaveProperty('payload');
   });
 
-  test('finds jobs by state without reading other jobs in full', async () => {
+  test('finds jobs by state without reading other jobs in full', { tags: 'slow' }, async () => {
     const dead = await addJob(db.sql, { queue: 'fallen' });
     const error = { code: 'x', message: 'X.' };
     await callRow(db.sql, 'fail', {

@@ -85,7 +85,7 @@ describe('behind many newer jobs', () => {
     }
   });
 
-  test('a backlog hides no other state', async () => {
+  test('a backlog hides no other state', { tags: 'slow' }, async () => {
     await addBacklog();
     expect(await pages({ state: 'running' })).toEqual([[running]]);
     expect(await pages({ state: 'scheduled' })).toEqual([[retrying]]);

@@ -33,7 +33,7 @@ describe('leasehold.complete', () => {
     });
   });
 
-  test('stores a result at the size limit, whatever it contains', async () => {
+  test('stores a result at the size limit, whatever it contains', { tags: 'slow' }, async () => {
     const jobId = await addJob(db.sql, { queue: 'full', payload: zeros(MAX_PAYLOAD_BYTES) });
     const job = await claimJob(db.sql, 'full');
     await callRow(db.sql, 'complete', { ...job, result: zeros(MAX_RESULT_BYTES) });

@@ -72,7 +72,7 @@ async function writeWatermarks(queue: string): Promise<void> {
 describe('low watermarks', () => {
   // Not more than 100 claims: an open transaction in any database of the server keeps dead entries, and then a watermark
   // is right.
-  test('a healthy database needs none during 100 claims', async () => {
+  test('a healthy database needs none during 100 claims', { tags: 'slow' }, async () => {
     const queue = 'healthy';
     const jobs = Array.from({ length: 100 }, () => newJob({ queue }));
     await addBatch(db.sql, jobs);
@@ -84,67 +84,75 @@ describe('low watermarks', () => {
     expect(await rowsOf(queue)).toEqual([]);
   });
 
-  test(`a claim stays fast behind ${DEAD} dead entries that a long query keeps; without watermarks it reads over twenty times as many pages`, async () => {
-    const client = await db.pool.connect();
-    await fillQueue(db.pool, 'clean', 1_000);
-    await pagesOf(client, 'clean'); // the first calls of a session read catalogs
-    await pagesOf(client, 'clean');
-    const clean = {
-      pages: await pagesOf(client, 'clean'),
-      entries: await entriesOf(client, 'clean'),
-    };
+  test(
+    `a claim stays fast behind ${DEAD} dead entries that a long query keeps; without watermarks it reads over twenty times as many pages`,
+    { tags: 'slow' },
+    async () => {
+      const client = await db.pool.connect();
+      await fillQueue(db.pool, 'clean', 1_000);
+      await pagesOf(client, 'clean'); // the first calls of a session read catalogs
+      await pagesOf(client, 'clean');
+      const clean = {
+        pages: await pagesOf(client, 'clean'),
+        entries: await entriesOf(client, 'clean'),
+      };
 
-    const old = await holdSnapshot(db.pool);
-    let unwatermarked: number;
-    try {
-      await leaveDeadEntries(db.pool, 'held', DEAD, 1_000);
-      expect(await entriesOf(client, 'held')).toBeGreaterThan(2 * DEAD);
-      await advanceClock(db.pool, '1 s');
-      await pagesOf(client, 'held');
-      expect(await rowsOf('held')).toHaveLength(2);
-      const pages: number[] = [];
-      for (let i = 0; i < 5; i += 1) {
-        expect(await entriesOf(client, 'held')).toBeLessThan(clean.entries + 20);
-        pages.push(await pagesOf(client, 'held'));
-      }
-      // The median, because a claim that refreshes the watermarks or has to plan again reads more.
-      expect(median(pages)).toBeLessThan(2 * clean.pages);
+      const old = await holdSnapshot(db.pool);
+      let unwatermarked: number;
+      try {
+        await leaveDeadEntries(db.pool, 'held', DEAD, 1_000);
+        expect(await entriesOf(client, 'held')).toBeGreaterThan(2 * DEAD);
+        await advanceClock(db.pool, '1 s');
+        await pagesOf(client, 'held');
+        expect(await rowsOf('held')).toHaveLength(2);
+        const pages: number[] = [];
+        for (let i = 0; i < 5; i += 1) {
+          expect(await entriesOf(client, 'held')).toBeLessThan(clean.entries + 20);
+          pages.push(await pagesOf(client, 'held'));
+        }
+        // The median, because a claim that refreshes the watermarks or has to plan again reads more.
+        expect(median(pages)).toBeLessThan(2 * clean.pages);
 
-      await db.pool.query(`
+        await db.pool.query(`
         create function public.swallow() returns trigger language plpgsql as 'begin return null; end';
         create trigger no_watermarks before insert on leasehold.claim_watermarks
           for each row execute function public.swallow();
       `);
-      await db.pool.query('delete from leasehold.claim_watermarks');
-      unwatermarked = await pagesOf(client, 'held');
-    } finally {
-      await db.pool.query('drop trigger if exists no_watermarks on leasehold.claim_watermarks');
-      client.release();
-      await old.release();
-    }
-    expect(unwatermarked).toBeGreaterThan(20 * clean.pages);
-  });
+        await db.pool.query('delete from leasehold.claim_watermarks');
+        unwatermarked = await pagesOf(client, 'held');
+      } finally {
+        await db.pool.query('drop trigger if exists no_watermarks on leasehold.claim_watermarks');
+        client.release();
+        await old.release();
+      }
+      expect(unwatermarked).toBeGreaterThan(20 * clean.pages);
+    },
+  );
 
-  test('leasehold.peek_ms measures a claim without the dead entries that it skips', async () => {
-    const queue = 'peeked';
-    const old = await holdSnapshot(db.pool);
-    const client = await db.pool.connect();
-    const peek = () => client.query('select leasehold.peek_ms($1)', [queue]);
-    try {
-      await leaveDeadEntries(db.pool, queue, 2_000, 100);
-      expect(await entriesOf(client, queue, peek)).toBeGreaterThan(2_000);
-      await writeWatermarks(queue);
-      expect(await entriesOf(client, queue, peek)).toBeLessThan(100);
-      // A paused clock would measure nothing.
-      await resumeClock(db.pool);
-      const metrics: Metrics = await callValue(db.sql, 'metrics', {});
-      await pauseClock(db.pool);
-      expect(metrics.queues.find(({ name }) => name === queue)?.peek_ms).toBeGreaterThan(0);
-    } finally {
-      client.release();
-      await old.release();
-    }
-  });
+  test(
+    'leasehold.peek_ms measures a claim without the dead entries that it skips',
+    { tags: 'slow' },
+    async () => {
+      const queue = 'peeked';
+      const old = await holdSnapshot(db.pool);
+      const client = await db.pool.connect();
+      const peek = () => client.query('select leasehold.peek_ms($1)', [queue]);
+      try {
+        await leaveDeadEntries(db.pool, queue, 2_000, 100);
+        expect(await entriesOf(client, queue, peek)).toBeGreaterThan(2_000);
+        await writeWatermarks(queue);
+        expect(await entriesOf(client, queue, peek)).toBeLessThan(100);
+        // A paused clock would measure nothing.
+        await resumeClock(db.pool);
+        const metrics: Metrics = await callValue(db.sql, 'metrics', {});
+        await pauseClock(db.pool);
+        expect(metrics.queues.find(({ name }) => name === queue)?.peek_ms).toBeGreaterThan(0);
+      } finally {
+        client.release();
+        await old.release();
+      }
+    },
+  );
 
   test('a claim removes them after the long query has ended and vacuum has run', async () => {
     const queue = 'over';
@@ -205,20 +213,24 @@ describe('low watermarks', () => {
     expect(counts).toEqual([1, 0]);
   });
 
-  test('two refreshes at once write one row, and so do two in a row', async () => {
-    const queue = 'two';
-    const [a, b] = [await db.pool.connect(), await db.pool.connect()];
-    const refresh = 'select leasehold.refresh_claim_watermarks($1)';
-    await a.query('begin');
-    await a.query(refresh, [queue]);
-    await a.query(refresh, [queue]);
-    await b.query(refresh, [queue]); // does not wait, and leaves it to the other
-    expect(await rowsOf(queue)).toHaveLength(0);
-    await a.query('commit');
-    a.release();
-    b.release();
-    expect(await rowsOf(queue)).toHaveLength(1);
-  });
+  test(
+    'two refreshes at once write one row, and so do two in a row',
+    { tags: 'slow' },
+    async () => {
+      const queue = 'two';
+      const [a, b] = [await db.pool.connect(), await db.pool.connect()];
+      const refresh = 'select leasehold.refresh_claim_watermarks($1)';
+      await a.query('begin');
+      await a.query(refresh, [queue]);
+      await a.query(refresh, [queue]);
+      await b.query(refresh, [queue]); // does not wait, and leaves it to the other
+      expect(await rowsOf(queue)).toHaveLength(0);
+      await a.query('commit');
+      a.release();
+      b.release();
+      expect(await rowsOf(queue)).toHaveLength(1);
+    },
+  );
 
   test('leasehold.usable_watermarks uses the newest row for one minute, and none from the future', async () => {
     const queue = 'newest';

@@ -25,32 +25,36 @@ async function addAndClaim(queue: string, options: Partial<NewJob> = {}) {
 }
 
 describe('leasehold.complete_batch', () => {
-  test('fifty jobs keep their order, and each gets its own result and history', async () => {
-    const queue = 'fifty';
-    // The order of the ids is not the order of the batch.
-    const jobs = Array.from({ length: 50 }, () => newJob({ queue })).toReversed();
-    await addBatch(db.sql, jobs);
-    const claim = { queue, owner, claim_id: uuidv7(), limit: 50, seconds_per_job: 0.1 };
-    const taken = await claimJobs(db.sql, claim);
-    expect(taken.map(({ job_id: jobId }) => jobId)).toEqual(jobs.map(({ id }) => id));
-    const reports = taken.map((job, result) => ({ ...job, result }));
-    expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toEqual(
-      reports.map(({ job_id }) => ({
-        job_id,
-        outcome: 'succeeded',
-        keyed_queue: null,
-        wakes_parent: null,
-        unread_signals: null,
-      })),
-    );
-    for (const { job_id: jobId, result } of reports) {
-      expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-        state: 'succeeded',
-        result,
-      });
-      expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'completed']);
-    }
-  });
+  test(
+    'fifty jobs keep their order, and each gets its own result and history',
+    { tags: 'slow' },
+    async () => {
+      const queue = 'fifty';
+      // The order of the ids is not the order of the batch.
+      const jobs = Array.from({ length: 50 }, () => newJob({ queue })).toReversed();
+      await addBatch(db.sql, jobs);
+      const claim = { queue, owner, claim_id: uuidv7(), limit: 50, seconds_per_job: 0.1 };
+      const taken = await claimJobs(db.sql, claim);
+      expect(taken.map(({ job_id: jobId }) => jobId)).toEqual(jobs.map(({ id }) => id));
+      const reports = taken.map((job, result) => ({ ...job, result }));
+      expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toEqual(
+        reports.map(({ job_id }) => ({
+          job_id,
+          outcome: 'succeeded',
+          keyed_queue: null,
+          wakes_parent: null,
+          unread_signals: null,
+        })),
+      );
+      for (const { job_id: jobId, result } of reports) {
+        expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
+          state: 'succeeded',
+          result,
+        });
+        expect(await eventTypes(db.pool, jobId)).toEqual(['created', 'claimed', 'completed']);
+      }
+    },
+  );
 
   test('each job has its own outcome, and a repeat returns the same', async () => {
     const expired = await addAndClaim('expired');

@@ -134,52 +134,60 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect(attempts).toEqual([2, 2, 1, 1]);
   });
 
-  test('leasehold.next_expired_lease: when many leases expire together, the urgent job is taken first and the low one last', async () => {
-    const priorities = [
-      'low',
-      ...Array.from({ length: 39 }, () => 'normal' as const),
-      'urgent',
-    ] as const;
-    const ids = [];
-    for (const priority of priorities) {
-      ids.push(await addJob(db.sql, { queue: 'outage', priority }));
-      await claimJob(db.sql, 'outage', 'dies');
-    }
-    await advanceClock(db.pool, '31 s');
-    const order = [];
-    for (const _ of ids) order.push((await claimJob(db.sql, 'outage', 'lives')).job_id);
-    expect([order[0], order.at(-1)]).toEqual([ids.at(-1), ids[0]]);
-  });
+  test(
+    'leasehold.next_expired_lease: when many leases expire together, the urgent job is taken first and the low one last',
+    { tags: 'slow' },
+    async () => {
+      const priorities = [
+        'low',
+        ...Array.from({ length: 39 }, () => 'normal' as const),
+        'urgent',
+      ] as const;
+      const ids = [];
+      for (const priority of priorities) {
+        ids.push(await addJob(db.sql, { queue: 'outage', priority }));
+        await claimJob(db.sql, 'outage', 'dies');
+      }
+      await advanceClock(db.pool, '31 s');
+      const order = [];
+      for (const _ of ids) order.push((await claimJob(db.sql, 'outage', 'lives')).job_id);
+      expect([order[0], order.at(-1)]).toEqual([ids.at(-1), ids[0]]);
+    },
+  );
 
-  test('the tick ends expired leases while a producer adds jobs with their ordering keys', async () => {
-    const queue = 'held keys';
-    const keyed = Array.from({ length: 120 }, (_, i) =>
-      newJob({ queue, max_attempts: 1, ordering_key: `key ${i}` }),
-    );
-    await addBatch(db.sql, keyed);
-    for (const limit of [100, 20]) {
-      await claimJobs(db.sql, {
-        queue,
-        owner: 'dies',
-        claim_id: uuidv7(),
-        limit,
-        lease_seconds: 600,
-      });
-    }
-    await advanceClock(db.pool, '601 s');
-    const producer = await db.pool.connect();
-    try {
-      await producer.query('begin');
-      await producer.query(`select leasehold.enqueue_batch($1, 'producer')`, [
-        JSON.stringify(keyed.map((job) => ({ ...job, id: uuidv7() }))),
-      ]);
-      expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'tick' })).toBe(100);
-    } finally {
-      await producer.query('rollback');
-      producer.release();
-    }
-    expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'tick' })).toBe(20);
-  });
+  test(
+    'the tick ends expired leases while a producer adds jobs with their ordering keys',
+    { tags: 'slow' },
+    async () => {
+      const queue = 'held keys';
+      const keyed = Array.from({ length: 120 }, (_, i) =>
+        newJob({ queue, max_attempts: 1, ordering_key: `key ${i}` }),
+      );
+      await addBatch(db.sql, keyed);
+      for (const limit of [100, 20]) {
+        await claimJobs(db.sql, {
+          queue,
+          owner: 'dies',
+          claim_id: uuidv7(),
+          limit,
+          lease_seconds: 600,
+        });
+      }
+      await advanceClock(db.pool, '601 s');
+      const producer = await db.pool.connect();
+      try {
+        await producer.query('begin');
+        await producer.query(`select leasehold.enqueue_batch($1, 'producer')`, [
+          JSON.stringify(keyed.map((job) => ({ ...job, id: uuidv7() }))),
+        ]);
+        expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'tick' })).toBe(100);
+      } finally {
+        await producer.query('rollback');
+        producer.release();
+      }
+      expect(await callValue(db.sql, 'reap', { queue, limit: 100, actor: 'tick' })).toBe(20);
+    },
+  );
 
   test('a locked row is skipped', async () => {
     const locked = await addJob(db.sql, { queue: 'locked' });
@@ -201,7 +209,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect((await claimJob(db.sql, 'locked')).job_id).toBe(locked);
   });
 
-  test('each of 16 queues returns exactly its own 3 jobs', async () => {
+  test('each of 16 queues returns exactly its own 3 jobs', { tags: 'slow' }, async () => {
     const odd = ['"quoted"', "it's", 'émoji 🦖', 'semi;colon', 'q'.repeat(128)];
     const queues = [...odd, ...Array.from({ length: 11 }, (_, i) => `bulk ${i}`)];
     await addBatch(

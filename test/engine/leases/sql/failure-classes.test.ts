@@ -45,7 +45,7 @@ describe('the number of attempts', () => {
     ).toBe('attempts_used_up');
   });
 
-  test('survives an outage of an hour by default', async () => {
+  test('survives an outage of an hour by default', { tags: 'slow' }, async () => {
     await updateQueue('outage', {});
     const { rows } = await withSeededRandom(db, ({ pool }) =>
       pool.query<{ dead: number }>(

@@ -8,38 +8,46 @@ const db = await useDatabase();
 const { http } = db;
 
 describe('many workers at one queue', () => {
-  test('S3.2 over HTTP, 8 workers and 80 jobs: each job is taken and completed exactly once', async () => {
-    const race = await raceThrough({ sql: http.sql, queue: 'http', jobs: 80, claimers: 8 });
-    expect(race.claims).toHaveLength(80);
-    expect(new Set(race.claims).size).toBe(80);
-    expect(new Set(race.completions)).toEqual(race.added);
-    expect(race.completions).toHaveLength(80);
-    const { rows } = await db.pool.query(
-      `select
+  test(
+    'S3.2 over HTTP, 8 workers and 80 jobs: each job is taken and completed exactly once',
+    { tags: 'slow' },
+    async () => {
+      const race = await raceThrough({ sql: http.sql, queue: 'http', jobs: 80, claimers: 8 });
+      expect(race.claims).toHaveLength(80);
+      expect(new Set(race.claims).size).toBe(80);
+      expect(new Set(race.completions)).toEqual(race.added);
+      expect(race.completions).toHaveLength(80);
+      const { rows } = await db.pool.query(
+        `select
          (select count(*)::int from leasehold.job_state where queue = 'http') as left_over,
          (select count(*)::int from leasehold.finished_jobs) as finished,
          (select count(*)::int from leasehold.attempts) as attempts,
          (select count(*)::int from leasehold.job_events where type = 'claimed') as claimed`,
-    );
-    expect(rows).toEqual([{ left_over: 0, finished: 80, attempts: 80, claimed: 80 }]);
-  });
+      );
+      expect(rows).toEqual([{ left_over: 0, finished: 80, attempts: 80, claimed: 80 }]);
+    },
+  );
 
-  test('with ordering keys and a concurrency limit: no deadlock, none lost', async () => {
-    const queue = 'limited';
-    await callValue(db.sql, 'configure_queue', {
-      queue,
-      settings: { concurrency: 4 },
-      actor: 'test',
-    });
-    const input = { sql: db.sql, queue, jobs: 48, keys: 16 };
-    const first = await raceThrough({ ...input, claimers: 8 });
-    // Workers that met the limit have stopped. One more worker takes the rest.
-    const rest = await raceThrough({ ...input, jobs: 0, claimers: 1 });
-    const claims = [...first.claims, ...rest.claims];
-    expect(new Set(claims).size).toBe(48);
-    expect(claims).toHaveLength(48);
-    expect(new Set([...first.completions, ...rest.completions])).toEqual(first.added);
-  });
+  test(
+    'with ordering keys and a concurrency limit: no deadlock, none lost',
+    { tags: 'slow' },
+    async () => {
+      const queue = 'limited';
+      await callValue(db.sql, 'configure_queue', {
+        queue,
+        settings: { concurrency: 4 },
+        actor: 'test',
+      });
+      const input = { sql: db.sql, queue, jobs: 48, keys: 16 };
+      const first = await raceThrough({ ...input, claimers: 8 });
+      // Workers that met the limit have stopped. One more worker takes the rest.
+      const rest = await raceThrough({ ...input, jobs: 0, claimers: 1 });
+      const claims = [...first.claims, ...rest.claims];
+      expect(new Set(claims).size).toBe(48);
+      expect(claims).toHaveLength(48);
+      expect(new Set([...first.completions, ...rest.completions])).toEqual(first.added);
+    },
+  );
 
   test('S1.1 two claims at the same time take two different jobs, and the second does not wait', async () => {
     await raceThrough({ sql: db.sql, queue: 'overlap', jobs: 2, claimers: 0 });

@@ -129,11 +129,15 @@ describe('recovered jobs', () => {
   const withPriority = (priority: Priority, count = 1) =>
     times(count, { type: priority, priority });
 
-  test('they keep their priority, however many have expired before them', async () => {
-    const order = ['urgent', 'high', 'normal', 'low'] as const;
-    const queue = await crash(order.toReversed().flatMap((name) => withPriority(name, 100)));
-    for (const name of order) expect(await claim(queue, 100)).toEqual(times(100, `${name}*`));
-  });
+  test(
+    'they keep their priority, however many have expired before them',
+    { tags: 'slow' },
+    async () => {
+      const order = ['urgent', 'high', 'normal', 'low'] as const;
+      const queue = await crash(order.toReversed().flatMap((name) => withPriority(name, 100)));
+      for (const name of order) expect(await claim(queue, 100)).toEqual(times(100, `${name}*`));
+    },
+  );
 
   test('they keep their priority beside fresh jobs, and overtake after five minutes per class', async () => {
     const queue = await crash([...withPriority('low', 10), ...withPriority('high', 10)]);
@@ -152,6 +156,7 @@ describe('recovered jobs', () => {
 
   test.each(['urgent', 'normal'] as const)(
     'a claim reads few index entries, however many %s leases have expired',
+    { tags: 'slow' },
     async (priority) => {
       const queue = await crash(withPriority(priority, 500));
       const client = await db.pool.connect();

@@ -111,7 +111,7 @@ describe('versions of an aggregate', () => {
     expect((await append(db.sql, { aggregateId: 'new' })).version).toBe(1);
   });
 
-  test('have no gaps and no duplicates with concurrent producers', async () => {
+  test('have no gaps and no duplicates with concurrent producers', { tags: 'slow' }, async () => {
     const producers = Array.from({ length: 8 }, async () => {
       for (let i = 0; i < 25; i += 1) await append(db.sql, { aggregateId: 'busy' });
     });

@@ -109,40 +109,48 @@ describe('an event that fails (leasehold.sort_held_events)', () => {
     expect(publisher.sent('42')).toHaveLength(1);
   });
 
-  test('S4.4 does not slow down other aggregates, even with 700 events waiting behind it', async () => {
-    const [bad = '', good = ''] = await sameShard(2);
-    await append(db.sql, { aggregateId: bad });
-    publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
-    await relay(db.sql, publisher);
-    await appendMany(db.pool, bad, 700);
-    const { eventId } = await append(db.sql, { aggregateId: good });
-    expect(await relay(db.sql, publisher)).toMatchObject({ published: 1, failed: 0 });
-    expect(publisher.sent(good)).toEqual([eventId]);
-    expect(publisher.sent(bad)).toHaveLength(1);
-
-    publisher.script = () => undefined;
-    await makeHoldsDue(db.pool);
-    const started = publisher.published.length;
-    while ((await relay(db.sql, publisher)).batches > 0);
-    const versions = publisher.published.slice(started).map(({ version }) => version);
-    expect(versions).toEqual(Array.from({ length: 701 }, (_, i) => i + 1));
-    expect(await pendingCount(db.pool)).toBe(0);
-  });
-
-  test('keeps the order when its aggregate fails again halfway through the backlog', async () => {
-    await append(db.sql);
-    await appendMany(db.pool, '42', 600);
-    publisher.script = (one) => (one.version === 1 && one.attempt === 1 ? failed : undefined);
-    await relay(db.sql, publisher);
-    publisher.script = (one) => (one.version === 300 && one.attempt < 3 ? failed : undefined);
-    for (let pass = 0; pass < 10 && (await pendingCount(db.pool)) > 0; pass += 1) {
-      await makeHoldsDue(db.pool);
+  test(
+    'S4.4 does not slow down other aggregates, even with 700 events waiting behind it',
+    { tags: 'slow' },
+    async () => {
+      const [bad = '', good = ''] = await sameShard(2);
+      await append(db.sql, { aggregateId: bad });
+      publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
       await relay(db.sql, publisher);
-    }
-    const firsts = [...new Set(publisher.published.map(({ version }) => version))];
-    expect(firsts).toEqual(Array.from({ length: 601 }, (_, i) => i + 1));
-    expect(publisher.published).toHaveLength(601 + 3);
-  });
+      await appendMany(db.pool, bad, 700);
+      const { eventId } = await append(db.sql, { aggregateId: good });
+      expect(await relay(db.sql, publisher)).toMatchObject({ published: 1, failed: 0 });
+      expect(publisher.sent(good)).toEqual([eventId]);
+      expect(publisher.sent(bad)).toHaveLength(1);
+
+      publisher.script = () => undefined;
+      await makeHoldsDue(db.pool);
+      const started = publisher.published.length;
+      while ((await relay(db.sql, publisher)).batches > 0);
+      const versions = publisher.published.slice(started).map(({ version }) => version);
+      expect(versions).toEqual(Array.from({ length: 701 }, (_, i) => i + 1));
+      expect(await pendingCount(db.pool)).toBe(0);
+    },
+  );
+
+  test(
+    'keeps the order when its aggregate fails again halfway through the backlog',
+    { tags: 'slow' },
+    async () => {
+      await append(db.sql);
+      await appendMany(db.pool, '42', 600);
+      publisher.script = (one) => (one.version === 1 && one.attempt === 1 ? failed : undefined);
+      await relay(db.sql, publisher);
+      publisher.script = (one) => (one.version === 300 && one.attempt < 3 ? failed : undefined);
+      for (let pass = 0; pass < 10 && (await pendingCount(db.pool)) > 0; pass += 1) {
+        await makeHoldsDue(db.pool);
+        await relay(db.sql, publisher);
+      }
+      const firsts = [...new Set(publisher.published.map(({ version }) => version))];
+      expect(firsts).toEqual(Array.from({ length: 601 }, (_, i) => i + 1));
+      expect(publisher.published).toHaveLength(601 + 3);
+    },
+  );
 });
 
 describe('quarantine (leasehold.check_chosen)', () => {

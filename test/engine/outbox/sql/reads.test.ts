@@ -123,16 +123,20 @@ describe('leasehold.list_outbox_events', () => {
     expect(await listed({ ...aggregate, state: 'held' })).toEqual(ids.slice(2).toReversed());
   });
 
-  test('reads at most 2,000 events per call and continues with a cursor', async () => {
-    await append(db.sql, { aggregateId: 'many' });
-    await multiplyEvent(2100);
-    const page = await callValue(db.sql, 'list_outbox_events', {
-      filter: { aggregate_type: 'order', aggregate_id: 'many', state: 'published' },
-      cursor: null,
-      limit: 10,
-    });
-    expect(page).toEqual({ events: [], next_cursor: '101' });
-  });
+  test(
+    'reads at most 2,000 events per call and continues with a cursor',
+    { tags: 'slow' },
+    async () => {
+      await append(db.sql, { aggregateId: 'many' });
+      await multiplyEvent(2100);
+      const page = await callValue(db.sql, 'list_outbox_events', {
+        filter: { aggregate_type: 'order', aggregate_id: 'many', state: 'published' },
+        cursor: null,
+        limit: 10,
+      });
+      expect(page).toEqual({ events: [], next_cursor: '101' });
+    },
+  );
 
   test.each([
     ['limit', { limit: 0 }],
@@ -288,7 +292,7 @@ describe('leasehold.outbox_metrics', () => {
     });
   });
 
-  test('stop counting at 10,000', async () => {
+  test('stop counting at 10,000', { tags: 'slow' }, async () => {
     await append(db.sql);
     await multiplyEvent(10_001);
     const metrics: OutboxMetrics = await callValue(db.sql, 'outbox_metrics', {});

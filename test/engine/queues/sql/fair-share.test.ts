@@ -191,29 +191,33 @@ test('in strict order a sleeping job holds up its key, until the queue becomes f
   expect(await claimAll()).toMatchObject([{ job_id: next }]);
 });
 
-test('a sleeping job without a place shows as sleeping, and its history does not grow', async () => {
-  const sleeping = await lab.start(ACME);
-  await sleep(sleeping);
-  const history = await eventTypes(pool, sleeping.job_id);
-  await complete(await lab.start(ACME));
-  await lab.start(ACME);
-  expect(await eventTypes(pool, sleeping.job_id)).toEqual(history);
-  expect(await lab.value('leasehold.get_job($1)', sleeping.job_id)).toMatchObject({
-    waiting_for: 'sleep',
-    wait_reason: null,
-  });
+test(
+  'a sleeping job without a place shows as sleeping, and its history does not grow',
+  { tags: 'slow' },
+  async () => {
+    const sleeping = await lab.start(ACME);
+    await sleep(sleeping);
+    const history = await eventTypes(pool, sleeping.job_id);
+    await complete(await lab.start(ACME));
+    await lab.start(ACME);
+    expect(await eventTypes(pool, sleeping.job_id)).toEqual(history);
+    expect(await lab.value('leasehold.get_job($1)', sleeping.job_id)).toMatchObject({
+      waiting_for: 'sleep',
+      wait_reason: null,
+    });
 
-  const due = await add();
-  expect(await lab.value('leasehold.get_job($1)', due)).toMatchObject({
-    waiting_for: 'ordering_key',
-  });
-  expect(
-    await callSql(sql, 'blocked_keys', { queue: lab.queue, after: null, limit: 9 }),
-  ).toMatchObject([{ waiting: 1 }]);
-  expect(
-    await lab.value(
-      'select to_jsonb(c) from leasehold.queue_counts($1, clock_timestamp(), 9) c',
-      lab.queue,
-    ),
-  ).toMatchObject({ waiting: 1, parked: 1 });
-});
+    const due = await add();
+    expect(await lab.value('leasehold.get_job($1)', due)).toMatchObject({
+      waiting_for: 'ordering_key',
+    });
+    expect(
+      await callSql(sql, 'blocked_keys', { queue: lab.queue, after: null, limit: 9 }),
+    ).toMatchObject([{ waiting: 1 }]);
+    expect(
+      await lab.value(
+        'select to_jsonb(c) from leasehold.queue_counts($1, clock_timestamp(), 9) c',
+        lab.queue,
+      ),
+    ).toMatchObject({ waiting: 1, parked: 1 });
+  },
+);

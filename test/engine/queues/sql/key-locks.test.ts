@@ -153,18 +153,22 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
     expect(await nextId()).toBe(next);
   });
 
-  test('leasehold.lock_ordering_key: a commit gives up on a key that stays locked', async () => {
-    await lab.configure({});
-    const waiting = await lab.inTransaction(async (holder) => {
-      await add(holder, { ordering_key: 'a' });
-      await holder.query('set constraints all immediate', []);
-      const id = await add(sql, { ordering_key: 'a' });
-      await holder.query('rollback', []);
-      return id;
-    });
-    await dispatch();
-    expect(await nextId()).toBe(waiting);
-  });
+  test(
+    'leasehold.lock_ordering_key: a commit gives up on a key that stays locked',
+    { tags: 'slow' },
+    async () => {
+      await lab.configure({});
+      const waiting = await lab.inTransaction(async (holder) => {
+        await add(holder, { ordering_key: 'a' });
+        await holder.query('set constraints all immediate', []);
+        const id = await add(sql, { ordering_key: 'a' });
+        await holder.query('rollback', []);
+        return id;
+      });
+      await dispatch();
+      expect(await nextId()).toBe(waiting);
+    },
+  );
 });
 
 describe('leasehold.check_deferred_tenants and leasehold.claims_check_tenants', () => {
@@ -274,6 +278,7 @@ describe('leasehold.lock_keys and leasehold.job_of_dedup_key', () => {
 
   test.each(['read committed', 'repeatable read'])(
     'at %s, 100 calls with keys keep at most 16 subtransactions',
+    { tags: 'slow' },
     async (level) => {
       const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
       for (const dedup_key of keys) await add(sql, { dedup_key });
@@ -348,25 +353,29 @@ describe('leasehold.lock_keys and leasehold.job_of_dedup_key', () => {
     });
   });
 
-  test('batches with many keys wait only for one that has the same key', async () => {
-    await lab.configure({});
-    const addMany = (on: Sql, name: string, count: number) =>
-      enqueueBatch(on, {
-        jobs: Array.from({ length: count }, (_, i) =>
-          newJob({ queue: lab.queue, ordering_key: `${i}`, dedup_key: `${name}/${i}` }),
-        ),
-        actor: 'test',
+  test(
+    'batches with many keys wait only for one that has the same key',
+    { tags: 'slow' },
+    async () => {
+      await lab.configure({});
+      const addMany = (on: Sql, name: string, count: number) =>
+        enqueueBatch(on, {
+          jobs: Array.from({ length: count }, (_, i) =>
+            newJob({ queue: lab.queue, ordering_key: `${i}`, dedup_key: `${name}/${i}` }),
+          ),
+          actor: 'test',
+        });
+      const { same } = await lab.inTransaction(async (producer) => {
+        await addMany(producer, 'first', 100);
+        expect(await lab.value(ADVISORY_LOCKS)).toBe(0);
+        await addMany(sql, 'second', 100);
+        const waiting = addMany(sql, 'first', 1);
+        await lab.untilBlocked(() => 1);
+        return { same: waiting };
       });
-    const { same } = await lab.inTransaction(async (producer) => {
-      await addMany(producer, 'first', 100);
-      expect(await lab.value(ADVISORY_LOCKS)).toBe(0);
-      await addMany(sql, 'second', 100);
-      const waiting = addMany(sql, 'first', 1);
-      await lab.untilBlocked(() => 1);
-      return { same: waiting };
-    });
-    expect(await same).toMatchObject([{ outcome: 'duplicate' }]);
-  });
+      expect(await same).toMatchObject([{ outcome: 'duplicate' }]);
+    },
+  );
 });
 
 const ADVISORY_LOCKS = `select count(*)::int from pg_locks

@@ -30,18 +30,22 @@ const addJobs = (queue: string, count: number, more = {}) =>
   );
 
 describe('a concurrency limit', () => {
-  test('S1.15 holds for many workers at the same time, and a completed job makes room for another', async () => {
-    await updateQueue('three', { concurrency: 3 });
-    await addJobs('three', 20);
-    const answers = await Promise.all(Array.from({ length: 12 }, () => claimOne('three')));
-    const taken = answers.flatMap((answer) => (answer !== undefined ? [answer] : []));
-    expect(taken).toHaveLength(3);
-    const [first] = taken;
-    if (first === undefined) throw new Error('nothing taken');
-    await callRow(db.sql, 'complete', { ...first, owner: 'w' });
-    expect(await claimOne('three')).toBeDefined();
-    expect(await claimOne('three')).toBeUndefined();
-  });
+  test(
+    'S1.15 holds for many workers at the same time, and a completed job makes room for another',
+    { tags: 'slow' },
+    async () => {
+      await updateQueue('three', { concurrency: 3 });
+      await addJobs('three', 20);
+      const answers = await Promise.all(Array.from({ length: 12 }, () => claimOne('three')));
+      const taken = answers.flatMap((answer) => (answer !== undefined ? [answer] : []));
+      expect(taken).toHaveLength(3);
+      const [first] = taken;
+      if (first === undefined) throw new Error('nothing taken');
+      await callRow(db.sql, 'complete', { ...first, owner: 'w' });
+      expect(await claimOne('three')).toBeDefined();
+      expect(await claimOne('three')).toBeUndefined();
+    },
+  );
 
   test('does not count expired leases, and counts such a job when it is taken again', async () => {
     await updateQueue('expired', { concurrency: 1 });
@@ -143,7 +147,7 @@ describe('taking a batch', () => {
     expect(again).toHaveLength(3);
   });
 
-  test('takes every job once, also with many workers', async () => {
+  test('takes every job once, also with many workers', { tags: 'slow' }, async () => {
     await addJobs('race', 500);
     const seen: string[] = [];
     await Promise.all(

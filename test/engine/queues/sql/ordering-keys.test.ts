@@ -200,7 +200,7 @@ describe('an ordering key', () => {
     expect((await claimJob(db.sql, 'pair')).job_id).toBe(ids[2]);
   });
 
-  test('2,000 jobs of a blocked key do not delay other keys', async () => {
+  test('2,000 jobs of a blocked key do not delay other keys', { tags: 'slow' }, async () => {
     const head = await addKeyedJob('deep', 'A');
     await callRow(db.sql, 'fail', {
       ...(await claimJob(db.sql, 'deep')),
@@ -234,6 +234,7 @@ describe('an ordering key', () => {
 
   test.each([8, 50])(
     'two batches with the same %i keys in opposite order do not deadlock',
+    { tags: 'slow' },
     async (count) => {
       const { queue } = lab;
       const keys = Array.from({ length: count }, (_, i) => `k${i}`);
@@ -260,56 +261,60 @@ describe('an ordering key', () => {
     },
   );
 
-  test('completing, ending, retrying and cancelling jobs of the same keys at once does not deadlock', async () => {
-    // Postgres counts deadlocks per database, and other files cause some in that of the fixture.
-    const db = await createTestDatabase();
-    onTestFinished(() => db.drop());
-    await callValue(db.sql, 'configure_queue', {
-      queue: 'mixed',
-      settings: { key_after_death: 'continue', backoff_initial_ms: 0 },
-      actor: 'test',
-    });
-    const work = async (owner: string): Promise<boolean> => {
-      const taken = await tryClaim(db.sql, { queue: 'mixed', owner, claim_id: uuidv7() });
-      if (taken === undefined) return false;
-      await callRow(db.sql, 'complete', { ...taken, owner });
-      return true;
-    };
-    for (let round = 0; round < 6; round += 1) {
-      const jobs = Array.from({ length: 15 }, (_, i) =>
-        newJob({ queue: 'mixed', ordering_key: `k${i % 5}`, max_attempts: 1 }),
+  test(
+    'completing, ending, retrying and cancelling jobs of the same keys at once does not deadlock',
+    { tags: 'slow', timeout: 60_000 },
+    async () => {
+      // Postgres counts deadlocks per database, and other files cause some in that of the fixture.
+      const db = await createTestDatabase();
+      onTestFinished(() => db.drop());
+      await callValue(db.sql, 'configure_queue', {
+        queue: 'mixed',
+        settings: { key_after_death: 'continue', backoff_initial_ms: 0 },
+        actor: 'test',
+      });
+      const work = async (owner: string): Promise<boolean> => {
+        const taken = await tryClaim(db.sql, { queue: 'mixed', owner, claim_id: uuidv7() });
+        if (taken === undefined) return false;
+        await callRow(db.sql, 'complete', { ...taken, owner });
+        return true;
+      };
+      for (let round = 0; round < 6; round += 1) {
+        const jobs = Array.from({ length: 15 }, (_, i) =>
+          newJob({ queue: 'mixed', ordering_key: `k${i % 5}`, max_attempts: 1 }),
+        );
+        await addBatch(db.sql, jobs);
+        const leases = [];
+        for (const seconds of [30, 30, 30, 1, 1])
+          leases.push(await claimJob(db.sql, 'mixed', 'w', seconds));
+        await advanceClock(db.pool, '2 s');
+        // In every second round, claims take expired leases first.
+        await setRandom(db.pool, round % 2 === 0 ? JITTER : 0);
+        const { rows } = await db.pool.query<{ job_id: string }>(
+          `select job_id from leasehold.dead_jobs where queue = 'mixed'`,
+        );
+        const dead = rows.map((row) => row.job_id);
+        await Promise.all([
+          ...leases.slice(0, 3).map((lease) => callRow(db.sql, 'complete', lease)),
+          work('x'),
+          work('y'),
+          ...(dead.length > 0
+            ? [
+                callSql(db.sql, 'retry', { job_ids: dead, reason: 'round', actor: 'test' }),
+                callSql(db.sql, 'cancel_dead', {
+                  job_ids: dead.toReversed(),
+                  reason: 'round',
+                  actor: 'test',
+                }),
+              ]
+            : []),
+        ]);
+        while (await work('z'));
+      }
+      const { rows: deadlocks } = await db.pool.query(
+        'select deadlocks::int from pg_stat_database where datname = current_database()',
       );
-      await addBatch(db.sql, jobs);
-      const leases = [];
-      for (const seconds of [30, 30, 30, 1, 1])
-        leases.push(await claimJob(db.sql, 'mixed', 'w', seconds));
-      await advanceClock(db.pool, '2 s');
-      // In every second round, claims take expired leases first.
-      await setRandom(db.pool, round % 2 === 0 ? JITTER : 0);
-      const { rows } = await db.pool.query<{ job_id: string }>(
-        `select job_id from leasehold.dead_jobs where queue = 'mixed'`,
-      );
-      const dead = rows.map((row) => row.job_id);
-      await Promise.all([
-        ...leases.slice(0, 3).map((lease) => callRow(db.sql, 'complete', lease)),
-        work('x'),
-        work('y'),
-        ...(dead.length > 0
-          ? [
-              callSql(db.sql, 'retry', { job_ids: dead, reason: 'round', actor: 'test' }),
-              callSql(db.sql, 'cancel_dead', {
-                job_ids: dead.toReversed(),
-                reason: 'round',
-                actor: 'test',
-              }),
-            ]
-          : []),
-      ]);
-      while (await work('z'));
-    }
-    const { rows: deadlocks } = await db.pool.query(
-      'select deadlocks::int from pg_stat_database where datname = current_database()',
-    );
-    expect(deadlocks).toEqual([{ deadlocks: 0 }]);
-  }, 60_000);
+      expect(deadlocks).toEqual([{ deadlocks: 0 }]);
+    },
+  );
 });

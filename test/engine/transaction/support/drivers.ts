@@ -3,13 +3,7 @@ import { sql as drizzleTag } from 'drizzle-orm';
 import { drizzle as drizzleOverNeon } from 'drizzle-orm/neon-serverless';
 import { drizzle as drizzleOverPg } from 'drizzle-orm/node-postgres';
 import { drizzle as drizzleOverPostgresJs } from 'drizzle-orm/postgres-js';
-import { CamelCasePlugin, Kysely, PostgresDialect, sql as kyselyTag } from 'kysely';
-import type { KyselyPlugin } from 'kysely';
-import {
-  Kysely as OldestKysely,
-  PostgresDialect as OldestPostgresDialect,
-  sql as oldestKyselyTag,
-} from 'kysely-oldest';
+import type { Kysely as KyselyClient, KyselyPlugin } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
 
@@ -24,7 +18,6 @@ import type {
 import type { JobContext } from '../../../../shared/handlers/context.ts';
 import type { Enqueue } from '../../../../shared/jobs/enqueue.ts';
 import type { Publish } from '../../../../shared/jobs/define-event.ts';
-import { createPrismaClient } from './prisma-client.ts';
 import { startWebSocketProxy } from './websocket-proxy.ts';
 
 /** A library as its user has it, connected to a database. */
@@ -116,9 +109,12 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
     );
   },
 
-  Kysely: async (url) => overKysely(url, []),
+  Kysely: (url) => overKysely(url, []),
 
-  'Kysely with camel-case columns': async (url) => overKysely(url, [new CamelCasePlugin()]),
+  'Kysely with camel-case columns': async (url) => {
+    const { CamelCasePlugin } = await import('kysely');
+    return await overKysely(url, [new CamelCasePlugin()]);
+  },
 
   // We use internals of these two, so the oldest supported version must have them too.
   'the oldest Drizzle': async (url) => {
@@ -135,8 +131,9 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
   },
 
   'the oldest Kysely': async (url) => {
-    const db = new OldestKysely<object>({
-      dialect: new OldestPostgresDialect({ pool: poolOf(url) }),
+    const { Kysely, PostgresDialect, sql: oldestKyselyTag } = await import('kysely-oldest');
+    const db = new Kysely<object>({
+      dialect: new PostgresDialect({ pool: poolOf(url) }),
     });
     return driverOf(
       db,
@@ -147,6 +144,7 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
   },
 
   Prisma: async (url) => {
+    const { createPrismaClient } = await import('./prisma-client.ts');
     const prisma = createPrismaClient(url);
     return driverOf(
       prisma,
@@ -279,8 +277,8 @@ function bindTx(from: Pick<Jobs, 'enqueue' | 'publish'>, tx: unknown) {
 }
 
 async function begin<Value>(db: unknown, run: (tx: object) => Promise<Value>): Promise<Value> {
-  if (db instanceof Kysely || db instanceof OldestKysely)
-    return await (db as Kysely<object>).transaction().execute(run);
+  if ('selectFrom' in (db as object))
+    return await (db as KyselyClient<object>).transaction().execute(run);
   const methods = db as Record<string, (callback: typeof run) => Promise<Value>>;
   const name = ['$transaction', 'transactional', 'transaction', 'begin'].find(
     (one) => methods[one],
@@ -309,7 +307,8 @@ function overPostgresJs(sql: postgres.Sql): Driver {
   );
 }
 
-function overKysely(connectionString: string, plugins: KyselyPlugin[]): Driver {
+async function overKysely(connectionString: string, plugins: KyselyPlugin[]): Promise<Driver> {
+  const { Kysely, PostgresDialect, sql: kyselyTag } = await import('kysely');
   const dialect = new PostgresDialect({ pool: poolOf(connectionString) });
   const db = new Kysely<object>({ dialect, plugins });
   return driverOf(
