@@ -21,7 +21,7 @@ import type {
 
 import type { JobContext } from '../../shared/handlers/context.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
-import { utf8Bytes } from '../../shared/lib/json.ts';
+import { jsonTextBytes } from '../../shared/lib/json.ts';
 import { MAX_STREAM_BYTES } from '../../shared/lib/limits.ts';
 import { createStreamMask, maskTokens } from '../../shared/lib/mask.ts';
 import { currentStep } from '../../shared/steps/run-step.ts';
@@ -174,7 +174,7 @@ export class AnswerWriter {
       const slot = key ?? tool.parts.size;
       const order = [Number(this.#ctx.fencingToken), this.agent.count('/part')] as const;
       const before = tool.parts.get(slot);
-      const bytes = tool.bytes + toBytes(chunk) - (before ? toBytes(before.chunk) : 0);
+      const bytes = tool.bytes + jsonTextBytes(chunk) - (before ? jsonTextBytes(before.chunk) : 0);
       if (bytes > MAX_TOOL_DATA_BYTES)
         throw new PermanentError(
           'The data parts of a tool may have 1 MiB. Store more in your own table.',
@@ -203,7 +203,7 @@ export class AnswerWriter {
   #limit(chunk: UIMessageChunk): UIMessageChunk {
     if (chunk.type !== 'tool-output-available') return chunk;
     // The database counts the line as a JSON string.
-    const bytes = this.#resultBytes + toBytes(JSON.stringify(chunk));
+    const bytes = this.#resultBytes + jsonTextBytes(JSON.stringify(chunk));
     if (bytes > MAX_SHOWN_RESULT_BYTES)
       return { type: 'tool-output-error', toolCallId: chunk.toolCallId, errorText: NOT_SHOWN };
     this.#resultBytes = bytes;
@@ -262,8 +262,4 @@ function toNumber(numbers: Map<string, number>, name: string): number {
   const number = numbers.get(name) ?? numbers.size;
   numbers.set(name, number);
   return number;
-}
-
-function toBytes(value: unknown): number {
-  return utf8Bytes(JSON.stringify(value));
 }

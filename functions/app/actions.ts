@@ -32,7 +32,7 @@ import {
 } from '../../shared/jobs/payload.ts';
 import type { JobSummary } from '../../shared/jobs/schemas.ts';
 import { defined } from '../../shared/lib/collections.ts';
-import { checkKnownOptions, LeaseholdError } from '../../shared/lib/errors.ts';
+import { checkKnownOptions, invalid } from '../../shared/lib/errors.ts';
 import {
   integer,
   oneOf,
@@ -372,10 +372,7 @@ export async function configureQueue(
   target: QueueRef,
   options: QueueOptions,
 ): Promise<QueueStatus> {
-  const settings = toQueueSettings(
-    options,
-    (option, rule) => new LeaseholdError('invalid_request', `"${option}" ${rule}.`),
-  );
+  const settings = toQueueSettings(options, (option, rule) => invalid(`"${option}" ${rule}.`));
   return toQueueStatus(
     await queues.configureQueue(app, {
       queue: toQueueName(target),
@@ -567,8 +564,4 @@ function parse<Schema extends z.ZodObject>(
     value instanceof Date ? value.toJSON() : value,
   ]);
   return parseOptions(schema, Object.fromEntries(fields) as object);
-}
-
-function invalid(message: string): LeaseholdError {
-  return new LeaseholdError('invalid_request', message);
 }

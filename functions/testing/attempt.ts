@@ -21,6 +21,7 @@ import type {
   Store,
 } from '../../shared/leases/store.ts';
 import { defined } from '../../shared/lib/collections.ts';
+import { invalid } from '../../shared/lib/errors.ts';
 import { MAX_RUN_SECONDS } from '../../shared/lib/limits.ts';
 import type { LogFields, Timer } from '../../shared/lib/ports.ts';
 import { toSeconds } from '../../shared/lib/time.ts';
@@ -32,7 +33,7 @@ import { Attempt } from '../../shared/worker/attempt.ts';
 import type { BatchCall } from '../../shared/worker/batch.ts';
 import { extendInTest } from './context.ts';
 import type { AroundStep, TestContext } from './context.ts';
-import { invalid, toStoredHeaders } from './memory-jobs.ts';
+import { toStoredHeaders } from './memory-jobs.ts';
 import type { MemoryJobs } from './memory-jobs.ts';
 import { asParent, getAttempts } from './memory-steps.ts';
 import type { MemoryUndos } from './memory-undos.ts';

@@ -10,7 +10,7 @@ import { createOptionSchemas } from '../../shared/jobs/options.ts';
 import type { EnqueueOptions, NewJob } from '../../shared/jobs/options.ts';
 import { readPayload } from '../../shared/jobs/payload.ts';
 import { defined } from '../../shared/lib/collections.ts';
-import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { invalid, LeaseholdError } from '../../shared/lib/errors.ts';
 import * as fields from '../../shared/lib/fields.ts';
 import { exceededJsonBound, utf8Bytes } from '../../shared/lib/json.ts';
 import {
@@ -235,10 +235,6 @@ function checkPayloadSize(payload: unknown, types?: unknown): void {
   if (exceeded !== undefined) throw invalid(`payload: ${exceeded}`);
   if (utf8Bytes(text) > MAX_PAYLOAD_BYTES)
     throw invalid(`payload: must be at most ${MAX_PAYLOAD_BYTES} bytes as JSON text`);
-}
-
-export function invalid(message: string): LeaseholdError {
-  return new LeaseholdError('invalid_request', message);
 }
 
 export function toAddedJob(job: NewJob): AddedJob {

@@ -3,7 +3,7 @@
  * such a description to size. Neither ever throws, because a job must fail with its own error.
  */
 import { isKind } from '../lib/errors.ts';
-import { safeText, utf8Bytes } from '../lib/json.ts';
+import { jsonTextBytes, safeText } from '../lib/json.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import {
   MAX_ERROR_BYTES,
@@ -188,7 +188,7 @@ function fittingMembers(object: object, room: Room, depth: number): JsonObject {
   const fitted: [string, JsonValue][] = [];
   for (const [name, member] of Object.entries(object)) {
     const key = safeText(name, MAX_ERROR_CODE_CHARS);
-    const bytes = jsonBytes(key) + 2; // with a colon and a comma
+    const bytes = jsonTextBytes(key) + 2; // with a colon and a comma
     if (!take(room, bytes)) break;
     const value = fitting(member, room, depth);
     if (value === undefined) room.bytes += bytes;
@@ -199,12 +199,12 @@ function fittingMembers(object: object, room: Room, depth: number): JsonObject {
 }
 
 function fittingText(text: string, room: Room): string {
-  if (take(room, jsonBytes(text))) return text;
+  if (take(room, jsonTextBytes(text))) return text;
   const end = '…';
-  let left = room.bytes - jsonBytes(end);
+  let left = room.bytes - jsonTextBytes(end);
   let fitted = '';
   for (const character of text) {
-    left -= jsonBytes(character) - 2;
+    left -= jsonTextBytes(character) - 2;
     if (left < 0) break;
     fitted += character;
   }
@@ -216,10 +216,6 @@ function take(room: Room, bytes: number): boolean {
   if (room.bytes < bytes) return false;
   room.bytes -= bytes;
   return true;
-}
-
-function jsonBytes(text: string): number {
-  return utf8Bytes(JSON.stringify(text));
 }
 
 function isFiniteNumber(value: unknown): value is number {

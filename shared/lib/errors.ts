@@ -127,6 +127,11 @@ function redactMessage({ name, message }: Error): string {
   return `${name}: ${redacted}`;
 }
 
+/** Creates the error `invalid_request` without a list of fields. */
+export function invalid(message: string): LeaseholdError {
+  return new LeaseholdError('invalid_request', message);
+}
+
 /** Creates an error from invalid fields. Its message names the first one. */
 export function invalidRequest(problems: readonly FieldProblem[]): LeaseholdError {
   const [first] = problems;

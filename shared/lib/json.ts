@@ -13,7 +13,7 @@ export function isJsonObject(value: JsonValue): value is JsonObject {
 }
 
 /** Size of a value as compact JSON text in UTF-8. All size limits use it. */
-export function jsonTextBytes(value: JsonValue): number {
+export function jsonTextBytes(value: unknown): number {
   return utf8Bytes(JSON.stringify(value));
 }
 

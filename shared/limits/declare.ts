@@ -1,5 +1,5 @@
 /** Checks the limits of an app, and gives them the form that `leasehold.declare_limits` reads. */
-import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, invalid, LeaseholdError } from '../lib/errors.ts';
 import { milliseconds } from '../lib/time.ts';
 import { isCost } from '../jobs/define-limit.ts';
 import type { Limit, LimitValues, StoredUse } from '../jobs/define-limit.ts';
@@ -55,8 +55,4 @@ export function checkListed(
     if (!limits?.some((limit) => limit.name === name))
       throw invalid(`The limit "${name}" is not declared. Add it to leasehold({ limits }).`);
   }
-}
-
-function invalid(message: string): LeaseholdError {
-  return new LeaseholdError('invalid_request', message);
 }

@@ -12,7 +12,7 @@ import type { EnqueueOptions, NewJob } from '../jobs/options.ts';
 import { checkStorable, encodePayload, parseNewPayload, readPayload } from '../jobs/payload.ts';
 import { toTopic } from '../jobs/topic.ts';
 import { defined } from '../lib/collections.ts';
-import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, invalid } from '../lib/errors.ts';
 import { MAX_TYPE_NAME_CHARS } from '../lib/limits.ts';
 import { isValidName, TYPE_NAME_RULE } from '../lib/names.ts';
 import { webIds } from '../lib/web-ports.ts';
@@ -145,8 +145,4 @@ async function toJobId(eventId: string, listener: string): Promise<string> {
     '',
   );
   return `${eventId.slice(0, 15)}${hex.slice(0, 3)}-8${hex.slice(3, 6)}-${hex.slice(6, 18)}`;
-}
-
-function invalid(message: string): LeaseholdError {
-  return new LeaseholdError('invalid_request', message);
 }

@@ -1,5 +1,5 @@
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
-import { objectAt } from './look-up.ts';
+import { objectAt, textOf } from './look-up.ts';
 import { ANSWER_WORDS, findNarrowing, REQUEST_WORDS } from './narrowing.ts';
 
 const METHODS = ['get', 'post', 'put', 'patch', 'delete'];
@@ -93,10 +93,6 @@ function parametersOf(document: JsonObject, operation: JsonObject): Map<string, 
       return [`${textOf(parameter['in'])} parameter ${textOf(parameter['name'])}`, parameter];
     }),
   );
-}
-
-function textOf(value: JsonValue | undefined): string {
-  return typeof value === 'string' ? value : '';
 }
 
 function narrowedBody({ base, next, before, after, place }: Pair): string[] {
