@@ -68,11 +68,11 @@ function chooseMutants(subject: string): LocatedMutant[] {
   const all = files.toSorted().flatMap((file) => {
     const source = readFileSync(file, 'utf8');
     return [...routines].flatMap(([name, text]) => {
-      const at = source.indexOf(text.slice(0, text.indexOf('$$')));
+      const at = source.indexOf(text.slice(0, text.indexOf('\nlanguage ')));
       return (at === -1 ? [] : generateMutants(name, routines)).map((mutant) => ({
         ...mutant,
         file,
-        line: source.slice(0, at + mutant.from).split('\n').length,
+        line: (source.slice(0, at) + text.slice(0, mutant.from)).split('\n').length,
       }));
     });
   });
