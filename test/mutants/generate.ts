@@ -98,8 +98,10 @@ function splitStatements(tokens: readonly Token[], bodyAt: number) {
     if (token.text === 'declare' || token.text === 'begin') isDeclaring = token.text === 'declare';
     if (!/^(?:;|begin|then|else|loop)$/.test(token.text) && token !== tokens.at(-1)) continue;
     const [first = token] = open;
-    const hasRoom = !isDeclaring && !/^(?:elsif|when|exception)$/.test(first.text);
-    statements.push({ tokens: open, probeAt: hasRoom ? first.from : entry });
+    const hasRoom = !isDeclaring && first.text !== 'elsif';
+    // The `or` in the head of an exception handler joins names, not conditions.
+    if (!/^(?:when|exception)$/.test(first.text))
+      statements.push({ tokens: open, probeAt: hasRoom ? first.from : entry });
     open = [];
   }
   return statements;

@@ -46,6 +46,9 @@ const options = command.opts<{
   list?: true;
 }>();
 
+// The command `vitest` sets these, but its API does not. The product reads them.
+Object.assign(process.env, { NODE_ENV: 'test', VITEST: 'true' });
+
 const routines = readRoutines();
 const mutants = command.args.flatMap(chooseMutants);
 const unknown = options.only?.filter((id) => !mutants.some((mutant) => mutant.id === id)) ?? [];

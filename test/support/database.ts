@@ -82,7 +82,7 @@ export async function createTestDatabase({
 }
 
 function createPool(connectionString: string): pg.Pool {
-  const pool = new pg.Pool({ connectionString, max: 20, idleTimeoutMillis: 0 });
+  const pool = new pg.Pool({ connectionString, max: 20 });
   // A test may end a connection on purpose.
   pool.on('error', () => undefined);
   return pool;

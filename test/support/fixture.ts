@@ -135,8 +135,8 @@ const BORROWER = 'test_borrower';
 // on the prototype, because the SQL endpoint creates its pool itself.
 const { connect } = Object.getPrototypeOf(pg.Pool.prototype) as { connect: () => never };
 pg.Pool.prototype.connect = function (this: pg.Pool, ...args: []) {
-  const { database, connectionString, user } = this.options;
-  if ((database === KEPT_NAME && user !== BORROWER) || (kept && connectionString === kept.pgUrl)) {
+  const { database, user } = this.options;
+  if ((database === KEPT_NAME && user !== BORROWER) || this.options === kept?.pool.options) {
     this.options.idleTimeoutMillis = 0;
     const idle = Reflect.get(this, '_idle') as { client: { processID: number } }[];
     idle.sort((a, b) => b.client.processID - a.client.processID);
@@ -277,6 +277,8 @@ export async function endLoan(): Promise<void> {
 /** Returns whether the database is as good as new, apart from its rows. */
 async function cleanUp({ pool, sqlPool, catalogHash }: KeptDatabase): Promise<boolean> {
   if ([pool, sqlPool].some((one) => one.totalCount > one.idleCount)) return false;
+  // Each app adds a listener.
+  for (const one of [pool, sqlPool]) one.removeAllListeners('error').on('error', ignore);
   const clients = await Promise.all(Array.from({ length: pool.idleCount }, () => pool.connect()));
   await Promise.all(clients.map((one) => one.query(RESET_SESSION).finally(() => one.release())));
   await pool.query(`alter role ${BORROWER} nologin`);
