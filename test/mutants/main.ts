@@ -24,6 +24,8 @@ interface LocatedMutant extends Mutant {
 
 /** What it costs to load one more test file, roughly. */
 const FILE_MS = 150;
+/** Its tests build on each other, so a selection of them would fail with any mutant. */
+const ORDERED_FILE = 'test/api/contract/answers.test.ts';
 
 const command = new Command('npm run mutants --')
   .argument(
@@ -99,7 +101,9 @@ async function runWithProbes(): Promise<TestCase[]> {
     );
     for (const file of testModules.filter((one) => !one.ok()))
       console.log(`Left out, because it fails without a mutant: ${describeFailure(file)}`);
-    const passed = testModules.flatMap((file) => [...file.children.allTests('passed')]);
+    const passed = testModules
+      .filter((file) => file.relativeModuleId !== ORDERED_FILE)
+      .flatMap((file) => [...file.children.allTests('passed')]);
     if (passed.length === 0) throw new Error('No test passed. Check --tests, and run npm test.');
     return passed;
   } finally {
