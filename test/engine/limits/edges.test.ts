@@ -8,6 +8,7 @@ import {
   RetryAfter,
 } from '../../../functions/package/index.ts';
 import { runOnCancelOnce, runOnDeadOnce } from '../../../functions/package/testing.ts';
+import { advanceClock } from '../../support/clock.ts';
 import { untilBlocked } from '../../support/locks.ts';
 import { withLimits } from './support/with-limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -37,6 +38,24 @@ async function createSpent() {
   return app;
 }
 
+const declareLimits = () => createApp([plain], [api, plan]).pass('0 s');
+const toRequests = (
+  { job_id, fencing_token }: Lease,
+  { step = 'call', key = 'plan:', cost = 1 } = {},
+) => JSON.stringify([{ job_id, fencing_token, step, limits: [{ key_id: key, cost }] }]);
+const acquire = (lease: Lease, use?: Parameters<typeof toRequests>[1]) =>
+  select(
+    'select outcome from leasehold.acquire_limits($1, $2)',
+    lease.owner,
+    toRequests(lease, use),
+  );
+const release = (lease: Lease) => select('select leasehold.release_limits($1)', toRequests(lease));
+
+async function startJob(leaseSeconds?: number) {
+  await addJob(db.sql);
+  return claimJob(db.sql, 'emails', 'worker-a', leaseSeconds);
+}
+
 async function begin() {
   const client = await db.pool.connect();
   onTestFinished(() => client.query('rollback').then(() => client.release()));
@@ -59,15 +78,7 @@ test('a release ends although another transaction holds the job', { tags: 'slow'
 });
 
 test('a stale attempt cannot release the permit of its successor', async () => {
-  await createApp([plain], [api, plan]).pass('0 s');
-  const toRequests = ({ job_id, fencing_token }: Lease) =>
-    JSON.stringify([
-      { job_id, fencing_token, step: 'call', limits: [{ key_id: 'plan:', cost: 1 }] },
-    ]);
-  const acquire = (lease: Lease) =>
-    select('select outcome from leasehold.acquire_limits($1, $2)', lease.owner, toRequests(lease));
-  const release = (lease: Lease) =>
-    select('select leasehold.release_limits($1)', toRequests(lease));
+  await declareLimits();
   await addJob(db.sql);
   const stale = await claimJob(db.sql);
   expect(await acquire(stale)).toEqual(['acquired']);
@@ -81,6 +92,139 @@ test('a stale attempt cannot release the permit of its successor', async () => {
   expect(await acquire(other)).toEqual(['waiting']);
   await release(successor);
   expect(await acquire(other)).toEqual(['acquired']);
+});
+
+test('a correction of a cost waits for its key, and ends only its own acquisition', async () => {
+  const roomy = defineLimit({ name: 'api', rate: { units: 2, per: '1 h', burst: 2 } });
+  await createApp([endless], [roomy]).pass('0 s');
+  const [mine, other] = [await startJob(), await startJob()];
+  for (const lease of [mine, other])
+    expect(await acquire(lease, { key: 'api:' })).toEqual(['acquired']);
+  const client = await begin();
+  await client.query(`select leasehold.lock_limits('{api:}')`);
+  let hasEnded = false;
+  const requests = toRequests(mine, { key: 'api:', cost: 2 });
+  const released = select('select leasehold.release_limits($1)', requests).finally(
+    () => (hasEnded = true),
+  );
+  await Promise.race([released, untilBlocked(db.pool, () => Number(!hasEnded))]);
+  expect(hasEnded).toBe(false);
+  await client.query('commit');
+  await released;
+  expect(await select('select round(debt) from leasehold.limit_keys')).toEqual([3]);
+  expect(await select('select job_id from leasehold.permits')).toEqual([other.job_id]);
+});
+
+test('a job whose lease ends while it asks for a limit joins no list', async () => {
+  await declareLimits();
+  const [holder, late] = [await startJob(60), await startJob(30)];
+  await acquire(holder);
+  const client = await begin();
+  // This stops the call after its first check of the lease.
+  await client.query('lock table leasehold.permits');
+  const outcome = acquire(late, { step: '' });
+  await untilBlocked(db.pool);
+  await expireLease(db.pool, late.job_id);
+  await client.query('commit');
+  expect(await outcome).toEqual(['lease_lost']);
+  expect(await select('select job_id from leasehold.tickets')).toEqual([]);
+});
+
+test('a step that has never failed keeps its start time when its turn comes', async () => {
+  await declareLimits();
+  const [holder, next] = [await startJob(), await startJob()];
+  await acquire(holder);
+  await acquire(next);
+  const started = await select('select started_at from leasehold.steps');
+  expect(started).toHaveLength(1);
+  await advanceClock(db.pool, '10 s');
+  await release(holder);
+  expect(
+    await select('select started_at from leasehold.steps where until <= clock_timestamp()'),
+  ).toEqual(started);
+});
+
+test('a promotion asks for the dispatcher if its key is locked', async () => {
+  await declareLimits();
+  const isDue = `select (leasehold.promote_keys('{plan:}') ->> 'at')::timestamptz <= clock_timestamp()`;
+  expect(await select(isDue)).toEqual([null]);
+  const client = await begin();
+  await client.query(`select leasehold.lock_limits('{plan:}')`);
+  expect(await select(isDue)).toEqual([true]);
+});
+
+test.for([
+  { turns: 7, flows: 7 },
+  { turns: 8, flows: 7 },
+  { turns: 9, flows: 8 },
+])('new flows get all but the eighth turn of a key: $flows of $turns', async ({ turns, flows }) => {
+  const wide = defineLimit({ name: 'wide', concurrency: turns });
+  const other = defineJob({ type: 'other', limit: wide.for('a'), run });
+  const { jobs, pass } = createApp([other], [wide]);
+  await pass('0 s');
+  await jobs.enqueue(other);
+  const types = Array.from({ length: 9 }, (_, index) =>
+    defineJob({ type: `type${index}`, limit: wide.for('b'), run }),
+  );
+  await jobs.enqueue(types.flatMap((type) => [type.job(), type.job()]));
+  const promoted = await select(
+    `select type from leasehold.tickets where key_id = 'wide:b' and due_at is not null`,
+  );
+  expect(promoted).toHaveLength(turns);
+  expect(new Set(promoted).size).toBe(flows);
+});
+
+test('a flow that moves to another list keeps its room only in the keys that sort before that one', async () => {
+  const job = defineJob({
+    type: 'three',
+    limit: [plan.for('a'), plan.for('b'), plan.for('c')],
+    run,
+  });
+  const { jobs, pass } = createApp([job], [plan]);
+  await pass('0 s');
+  await jobs.enqueue([job.job(), job.job()]);
+  const reserved = `select key_id from leasehold.permits where state = 'reserved' order by 1`;
+  expect(await select(reserved)).toEqual(['plan:a', 'plan:b', 'plan:c']);
+  await select(`select leasehold.move_flow(f, t, 'plan:b', 1)
+    from leasehold.limit_flows f join leasehold.tickets t on t.flow_id = f.id where t.due_at is not null`);
+  expect(await select(reserved)).toEqual(['plan:a']);
+});
+
+test('a job that is parked behind the one that it replaces takes no place in the list', async () => {
+  const { jobs, pass } = createApp([plain], [api]);
+  await pass('0 s');
+  const options = { dedupKey: 'one', onDuplicate: 'replace' } as const;
+  await jobs.enqueue(plain, undefined, options);
+  await acquire(await claimJob(db.sql, 'plain'), { step: '', key: 'api:' });
+  await jobs.enqueue(plain, undefined, options);
+  const other = await jobs.enqueue(plain);
+  expect(await select('select job_id from leasehold.tickets')).toEqual([other.id]);
+});
+
+test('after ten minutes, maintenance deletes the ticket and the permit of an ended job, and of no other', async () => {
+  const pair = defineLimit({ name: 'pair', concurrency: 2 });
+  const job = defineJob({ type: 'paired', limit: pair, run });
+  const { jobs, pass } = createApp([job], [pair]);
+  await pass('0 s');
+  await jobs.enqueue(job);
+  const ended = await claimJob(db.sql, 'paired');
+  const live = await jobs.enqueue(job);
+  await select(
+    'select leasehold.complete($1, $2, $3)',
+    ended.job_id,
+    ended.owner,
+    ended.fencing_token,
+  );
+  const retain = async () => {
+    await select('select leasehold.retain_limits(100, clock_timestamp())');
+    return select(
+      'select job_id from leasehold.tickets union all select job_id from leasehold.permits',
+    );
+  };
+  await advanceClock(db.pool, '9 min');
+  expect(await retain()).toHaveLength(4);
+  await advanceClock(db.pool, '2 min');
+  expect(await retain()).toEqual([live.id, live.id]);
 });
 
 test.for([plain, flow, endless])('a duplicate of $type has no time in a year', async (job) => {

@@ -1,5 +1,5 @@
 import { uuidv7 } from 'uuidv7';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import type { Query } from '../../../../infra/cli/doctor/database.ts';
 import { checkRoles } from '../../../../infra/cli/doctor/schema.ts';
@@ -170,8 +170,15 @@ describe('roles', () => {
 
 describe('leasehold.grant_role and revoke_role', () => {
   const rows = async (text: string) => (await db.pool.query<object>(text)).rows;
+  const schemaRights = (user: string) =>
+    db.select(
+      `select a.privilege_type from pg_namespace n, aclexplode(n.nspacl) a
+       where n.nspname = 'leasehold' and a.grantee = $1::regrole order by 1`,
+      user,
+    );
 
   test('a revoke leaves what another role gives, and the last one leaves nothing', async () => {
+    const other = await userWith(db.pool, 'producer');
     const user = await userWith(db.pool, 'worker', 'operator');
     await rows(`select leasehold.revoke_role('worker', '${user}')`);
     expect(
@@ -179,6 +186,27 @@ describe('leasehold.grant_role and revoke_role', () => {
       where proname in ('claim', 'heartbeat') and has_function_privilege('${user}', oid, 'execute')`),
     ).toEqual([{ proname: 'heartbeat' }]);
     await rows(`select leasehold.revoke_role('operator', '${user}'); drop role ${user}`);
+    expect(await schemaRights(other)).toEqual(['USAGE']);
+  });
+
+  test('a role opens the schema to a user that could only create in it', async () => {
+    const user = await userWith(db.pool);
+    onTestFinished(async () => void (await rows(`drop owned by ${user}`)));
+    await rows(`grant create on schema leasehold to ${user}`);
+    await rows(`select leasehold.grant_role('producer', '${user}')`);
+    expect(await schemaRights(user)).toEqual(['CREATE', 'USAGE']);
+  });
+
+  test('a user with default privileges cannot create in the schema, and gets no role of another user', async () => {
+    await userWith(db.pool, 'producer');
+    const user = await userWith(db.pool);
+    onTestFinished(async () => void (await rows(`drop owned by ${user}`)));
+    await rows(`alter default privileges grant all on schemas to ${user};
+      grant all on schema leasehold to ${user};
+      select leasehold.grant_role('signaler', '${user}')`);
+    expect(await schemaRights(user)).toEqual(['USAGE']);
+    const roles = 'select role from leasehold.role_holders() where grantee = $1::regrole';
+    expect(await db.select(roles, user)).toEqual(['signaler']);
   });
 
   test('an unknown role or user is refused', async () => {
