@@ -293,6 +293,16 @@ describe('health', () => {
     ).toMatchObject([{ blocked_by: id, blocked_by_state: 'cancelled' }]);
   });
 
+  test('does not blame a rollback that is over for a blocked key', async () => {
+    const id = await start((ctx) => book(ctx, 'a').then(refuse), { orderingKey: 'k' });
+    const next = await jobs.enqueue(saga, undefined, { orderingKey: 'k' });
+    expect((await fixture.stored(next.id))?.wait_reason).toEqual({
+      cause: 'ordering_key',
+      job_id: id,
+      job_state: 'dead',
+    });
+  });
+
   test('names an undo that no worker takes', async () => {
     await jobs.cancel(await start(trip()));
     await pool.query('select leasehold.wake_parents()');

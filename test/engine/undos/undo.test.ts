@@ -94,6 +94,24 @@ describe('the end of a job', () => {
     expect([await run(), await stateOf(id)]).toEqual(['+wallet', 'succeeded']);
   });
 
+  test('an undo looks up a result that could not be stored', async () => {
+    const send = (step: StepContext) => (land('card', step.idempotencyKey), 'x'.repeat(2 ** 22));
+    await jobs.cancel(
+      await start((ctx) => ctx.step('card', send, { undo: unbook.job() }).then(() => rest(ctx))),
+    );
+    expect(await run()).toBe('+card -card');
+  });
+
+  test('a deploy may drop a step that has not finished, which is then undone', async () => {
+    const send = (step: StepContext) => (land('card', step.idempotencyKey), timeOut());
+    const id = await start((ctx) =>
+      ctx.step('card', send, { undo: unbook.job(), maxAttempts: 2, backoff: '1 hour' }),
+    );
+    scripts.saga = () => 1;
+    await run('1 hour');
+    expect([await run('61 s'), await stateOf(id)]).toEqual(['+card -card', 'succeeded']);
+  });
+
   test('a transaction that has rolled back is not undone', async () => {
     await start(async (ctx) => {
       await ctx.transaction('one', pool, async () => 'row', { undo: blind.job() });
@@ -277,26 +295,50 @@ describe('children, races and loops', () => {
     expect(await run('1 min')).toBe('+flight +car -car -flight');
   });
 
-  test(
-    'a retry from a call cancels its old child, which would book too',
-    { tags: 'slow' },
-    async () => {
-      scripts.child = async (ctx) => [await rest(ctx), await book(ctx, 'car')];
-      let hasBug = true;
-      const id = await start(async (ctx) => {
-        await book(ctx, 'flight');
-        await Promise.all([
-          ctx.call('car', child),
-          ctx.sleep('nap', '1 s').then(() => hasBug && Promise.reject(new TypeError('A bug.'))),
-        ]);
+  test('a retry from a call cancels its old child, which would book too', async () => {
+    scripts.child = async (ctx) => [await rest(ctx), await book(ctx, 'car')];
+    let hasBug = true;
+    const id = await start(async (ctx) => {
+      await book(ctx, 'flight');
+      await Promise.all([
+        ctx.call('car', child),
+        ctx.sleep('nap', '1 s').then(() => hasBug && Promise.reject(new TypeError('A bug.'))),
+      ]);
+    });
+    await run('1 s');
+    hasBug = false;
+    expect(await retry(id, { fromStep: 'car' })).toBe('retried');
+    await run();
+    expect(await run('1 day')).toBe('+flight +car');
+  });
+
+  test('a dead child cannot be retried, even anyway, once its saga has gone on without it', async () => {
+    scripts.child = refuse;
+    await start(async (ctx) => {
+      await book(ctx, 'flight');
+      await ctx.call('car', child).catch(() => rest(ctx));
+    });
+    const dead = await findOne({ type: 'child', state: 'dead' });
+    expect(await retry(dead, { anyway: true })).toBe('error_handled');
+  });
+
+  test('a retry keeps a race that was over before the first undone step, with its losers', async () => {
+    scripts.child = rest;
+    const id = await start(async (ctx) => {
+      await ctx.race('way', {
+        road: () => ctx.call('car', child),
+        air: () => ctx.sleep('limit', '1 s'),
       });
-      await run('1 s');
-      hasBug = false;
-      expect(await retry(id, { fromStep: 'car' })).toBe('retried');
-      await run();
-      expect(await run('1 day')).toBe('+flight +car');
-    },
-  );
+      await book(ctx, 'flight');
+      await refuse();
+    });
+    expect([await run('1 s'), await retry(id)]).toEqual(['+flight -flight', 'retried']);
+    const { rows } = await pool.query<{ name: string }>(
+      'select name from leasehold.steps where job_id = $1 order by name',
+      [id],
+    );
+    expect(rows.map(({ name }) => name)).toEqual(['car', 'car/joined', 'limit', 'way']);
+  });
 
   test('a spawned child is a saga of its own', async () => {
     scripts.child = (ctx) => book(ctx, 'car');

@@ -1,9 +1,10 @@
+import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { addJob, expireLease } from '../../../support/sql/lease-core.ts';
-import { wakeParents } from '../../../support/sql/step-calls.ts';
+import { callStep, wakeParents } from '../../../support/sql/step-calls.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
@@ -53,6 +54,32 @@ describe('leasehold.spawn', () => {
     const before = await scene.snapshot(job);
     await expect(scene.spawn(job, [{}, child])).rejects.toThrow(problem);
     expect(await scene.snapshot(job)).toEqual(before);
+  });
+
+  test('the end of an iteration cancels its open calls, and no other child', async () => {
+    const job = await scene.start();
+    const addChild = async (name: string, { isCall = true } = {}) => {
+      const child = { id: uuidv7(), queue: scene.queue, type: 'child', payload: {} };
+      await callStep(db.sql, job, 'spawn', name, [child], isCall);
+      return { ...job, job_id: child.id };
+    };
+    const children = [
+      await addChild('copy/0/called'),
+      await addChild('copy/0/spawned', { isCall: false }),
+      await addChild('copyright'),
+    ];
+    await callStep(db.sql, job, 'next_iteration', 'copy', 1, '1');
+    expect(await Promise.all(children.map((child) => scene.stateOf(child)))).toEqual([
+      'cancelled',
+      'queued',
+      'queued',
+    ]);
+  });
+
+  test('a plain step cannot be joined', async () => {
+    const job = await scene.start();
+    await scene.save(job, 'parts');
+    await expect(scene.join(job)).rejects.toThrow(/no children were spawned/);
   });
 
   test('a join of no children is over at once', async () => {

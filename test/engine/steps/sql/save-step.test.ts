@@ -56,6 +56,36 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     },
   );
 
+  test('a rejection that comes again leaves the next run of its step alone', async () => {
+    const job = await scene.start();
+    const reject = () => scene.save(job, 'a', 'rejected', '{}', 1);
+    await scene.save(job, 'a');
+    expect((await reject()).state).toBe('retrying');
+    for (const state of ['begun', 'done']) {
+      await scene.save(job, 'a', state, '1', 1);
+      await reject();
+      expect(await scene.steps(job)).toEqual([`a ${state}`]);
+    }
+  });
+
+  test('a step that backs off loses what it has streamed, and the others keep theirs', async () => {
+    const job = await scene.start();
+    const chunks = ['a', 'b', 'c'].map((step, index) => ({
+      seq: index + 1,
+      kind: 'stream',
+      name: 'text',
+      value: 'Hi',
+      step,
+    }));
+    await callRow(db.sql, 'append_output', { ...job, chunks });
+    await scene.save(job, 'a');
+    await callRow(db.sql, 'save_step', { ...job, name: 'b', state: 'retrying', backoff_ms: 1000 });
+    expect(await db.select('select step from leasehold.output_chunks order by step')).toEqual([
+      'a',
+      'c',
+    ]);
+  });
+
   test('calls that come again or late change nothing', async () => {
     const job = await scene.start();
     const calls = [

@@ -114,6 +114,23 @@ describe('leasehold.wait and leasehold.suspend', () => {
     });
   });
 
+  test('leasehold.resume ends the backoff of its own attempt, but not of another', async () => {
+    const first = await scene.start();
+    await scene.waitFor(first);
+    const job = await scene.resumeAfterTimeout(first);
+    const resume = (token: number) =>
+      scene.value('leasehold.resume($1, $2, 100)', job.job_id, token);
+    expect(await resume(2)).toBe(false);
+    await scene.waitFor(job);
+    await callRow(db.sql, 'fail', {
+      ...job,
+      error: { code: 'busy', message: 'M.' },
+      class: 'transient',
+    });
+    expect([await resume(1), await resume(3), await scene.wakes()]).toEqual([false, false, false]);
+    expect([await resume(2), await scene.wakes()]).toEqual([true, true]);
+  });
+
   test('a cancelled job starts no child, and ends instead of waiting', async () => {
     const job = await scene.start();
     await callValue(db.sql, 'cancel', { job_id: job.job_id, actor: 'tom' });
