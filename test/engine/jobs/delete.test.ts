@@ -260,3 +260,17 @@ test('deadRetention counts from the death, and takes the onDead job along', asyn
   expect(await search()).toEqual([]);
   for (const job of [blocking, byDefault]) expect((await jobs.get(job.id))?.state).toBe('dead');
 });
+
+test('a delete erases why its job was cancelled, but not who did it, nor the reasons of other jobs', async () => {
+  const [gone, kept] = await jobs.enqueue([leaf.job('a'), leaf.job('b')]);
+  await pool.query(`select leasehold.cancel($1, 'maria', $2)`, [gone.id, secret]);
+  await pool.query(`select leasehold.cancel($1, 'tom', 'Ordered twice.')`, [kept.id]);
+  await jobs.delete(gone.id, { reason: 'Request 17.' });
+  const { rows } = await pool.query(
+    `select actor, details ->> 'reason' as reason from leasehold.queue_events where type = 'cancelled' order by actor`,
+  );
+  expect(rows).toEqual([
+    { actor: 'maria', reason: null },
+    { actor: 'tom', reason: 'Ordered twice.' },
+  ]);
+});

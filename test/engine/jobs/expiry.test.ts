@@ -96,6 +96,24 @@ test('a late job gives its dedup key to a new one, but keeps its unique key', as
   expect(await addJob(sql, { queue: 'keys', unique_key: 'u' })).toBe(old);
 });
 
+test('a job keeps its dedup key while it runs, but not once it snoozes past its expiry', async () => {
+  const job = { queue: 'snoozed', dedup_key: 'd', expires_in_seconds: 10 };
+  const old = await addJob(sql, job);
+  const lease = await claimJob(sql, job.queue);
+  expect(await addJob(sql, job)).toBe(old);
+  await callRow(sql, 'snooze', { ...lease, delay_ms: 60_000 });
+  expect(await addJob(sql, job)).not.toBe(old);
+});
+
+test('the dispatcher records the crash of a late job before it ends the job', async () => {
+  const id = await addJob(sql, { queue: 'crashed', ...HOUR });
+  await claimJob(sql, 'crashed');
+  await passTheHour();
+  await pool.query('select leasehold.expire_jobs()');
+  await pool.query('select leasehold.expire_jobs()');
+  expect(await read(id)).toMatchObject({ ...EXPIRED, attempts: [{ outcome: 'lease_expired' }] });
+});
+
 test('a running attempt may finish, but no retry starts late, after a failure or a crash', async () => {
   const queue = 'retries';
   const start = async (seconds: number) => {

@@ -1,7 +1,7 @@
 /** When an undo is owed, and what a retry does afterwards. */
 import { describe, expect, test } from 'vitest';
 
-import { StepNotDone } from '../../../functions/package/index.ts';
+import { PermanentError, StepNotDone } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
 import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
@@ -65,6 +65,16 @@ describe('the end of a job', () => {
       });
     });
   }
+
+  test('the final error of a step undoes its saga, even if its code is that of a bug', async () => {
+    const id = await start(async (ctx) => {
+      await book(ctx, 'card');
+      await ctx.step('ship', () =>
+        Promise.reject(new PermanentError('No such street.', { code: 'invalid_request' })),
+      );
+    });
+    expect([await run(), await stateOf(id)]).toEqual(['+card -card', 'dead']);
+  });
 
   test('a dead undo holds back the earlier ones, the retry and the ordering key', async () => {
     scripts.undo = refuse;

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import { runDeferredWork } from '../../../../shared/dispatch/poll.ts';
 import { unlessCancelled } from '../../../../shared/jobs/cancel-guard.ts';
-import { addJob } from '../../../support/sql/lease-core.ts';
+import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
 import { useDatabase } from '../../../support/fixture.ts';
@@ -151,6 +151,32 @@ test('cancel_matching finds a job that is being added by a job that then ends', 
     { count: 0, more: false },
   ]);
   expect(await states()).toEqual(['succeeded', 'cancelled']);
+});
+
+test('cancel_matching asks for another search after it has finished an earlier list', async () => {
+  const [root, child] = await startPair();
+  const cancelType = () => callRow(db.sql, 'cancel_matching', { actor: 'tom', type: root.type });
+  await scene.inTransaction(async (sql) => {
+    await callValue(sql, 'check_cancelled', child); // locks the child, so that it stays listed
+    expect(await cancelType()).toEqual({ count: 1, more: true });
+    await addJob(sql, { queue: scene.queue, type: root.type });
+  });
+  expect([await cancelType(), await cancelType()]).toEqual([
+    { count: 0, more: true },
+    { count: 1, more: false },
+  ]);
+});
+
+test('an unfinished cancel for some queues stops only the descendants in those', async () => {
+  const [root, child] = await startPair();
+  await scene.spawn(child, [{ queue: 'spared' }]);
+  const spared = await claimJob(db.sql, 'spared');
+  await scene.inTransaction(async (sql) => {
+    await callValue(sql, 'check_cancelled', child); // locks the child, so that it stays listed
+    await callValue(db.sql, 'cancel', { job_id: root.job_id, actor: 'tom', only: [scene.queue] });
+  });
+  expect(await callValue(db.sql, 'check_cancelled', spared)).toBe(false);
+  expect(await callValue(db.sql, 'check_cancelled', child)).toBe(true);
 });
 
 test('a tree of more than one page starts nothing after the first', { tags: 'slow' }, async () => {

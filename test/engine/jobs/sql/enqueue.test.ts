@@ -120,6 +120,7 @@ describe('leasehold.enqueue_batch', () => {
 
   test.each([
     ['id', { id: '6ba7b810-9dad-41d1-80b4-00c04fd430c8' }, /version 7/],
+    ['id', { id: '6ba7b810-9dad-71d1-c0b4-00c04fd430c8' }, /version 7/],
     ['id', { id: uuidv7().replace(/^.{8}/, '01000000') }, /within a day/],
     ['queue', { queue: '' }, /1 to 128/],
     ['queue', { queue: ' x' }, /white space/],

@@ -72,6 +72,7 @@ describe('leasehold.create_queues_at_commit, leasehold.create_queues_now and lea
   });
 
   test('a transaction can claim the first job that it has added', async () => {
+    await addJob(sql, { queue: 'another' });
     await scene.inTransaction(async (on) => {
       const id = await addJob(on, { queue: scene.queue });
       expect(await claimJob(on, scene.queue)).toMatchObject({ job_id: id });

@@ -14,6 +14,7 @@ import {
   snapshot,
   tryClaim,
 } from '../../../support/sql/lease-core.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
 
 const db = await useDatabase();
 
@@ -22,6 +23,17 @@ const cancelByMaria = (jobId: string) =>
   callValue(db.sql, 'cancel', { job_id: jobId, actor: 'maria', reason: 'ordered twice' });
 
 describe('leasehold.cancel and leasehold.end_cancelled', () => {
+  test('unless_started spares the children of a job that has begun or ended', async () => {
+    const scene = withQueue(db);
+    const parent = await scene.start();
+    await scene.spawn(parent, [{}]);
+    const args = { job_id: parent.job_id, actor: 'maria', unless_started: true };
+    expect(await callValue(db.sql, 'cancel', args)).toBe('already_started');
+    await callRow(db.sql, 'complete', parent);
+    expect(await callValue(db.sql, 'cancel', args)).toBe('already_ended');
+    expect(await scene.claim()).toMatchObject({ type: 'child' });
+  });
+
   test('a pending job ends at once, and stores who cancelled it and why', async () => {
     const jobId = await addJob(db.sql, { queue: 'pending', delay_ms: 60_000 });
     expect(await cancelByMaria(jobId)).toBe('cancelled');
@@ -330,5 +342,14 @@ describe('leasehold.edit_job', () => {
     await expect(
       db.pool.query(`select leasehold.edit_job($1, null, 'soon', 'm')`, [jobId]),
     ).rejects.toThrow(/priority/);
+  });
+
+  test('the actor has 1 to 200 characters', async () => {
+    const jobId = await addJob(db.sql);
+    const editAs = (actor: string | null) =>
+      db.pool.query(`select leasehold.edit_job($1, null, 'high', $2)`, [jobId, actor]);
+    for (const actor of [null, '', 'm'.repeat(201)])
+      await expect(editAs(actor)).rejects.toThrow('actor: give 1 to 200 characters');
+    await editAs('m'.repeat(200));
   });
 });

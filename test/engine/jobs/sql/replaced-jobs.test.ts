@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
+import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import {
   addJob,
@@ -202,4 +203,20 @@ describe('a job that replaces a running one', () => {
       expect(await take(queue)).toMatchObject({ job_id: last.job_id });
     },
   );
+});
+
+test('the id of a replaced job does not lead to a job of another type', async () => {
+  const key = { dedup_key: 'd', on_duplicate: 'replace' } as const;
+  const old = await addJob(db.sql, key);
+  const lease = await claimJob(db.sql);
+  // Another type may take the key only because the job in between is late.
+  await addJob(db.sql, { ...key, expires_in_seconds: 1 });
+  await advanceClock(db.pool, '2 s');
+  const other = await addJob(db.sql, { ...key, type: 'sms.send' });
+  await callRow(db.sql, 'fail', { ...lease, error: { code: 'timeout', message: 'No answer.' } });
+  expect(await callValue(db.sql, 'get_job', { job_id: old })).toMatchObject({
+    reason: `replaced by ${other}`,
+    replaced_by: null,
+  });
+  expect(await callValue(db.sql, 'cancel', { job_id: old, actor: 'maria' })).toBe('already_ended');
 });

@@ -211,3 +211,10 @@ describe('leasehold.claim', () => {
     ).rejects.toThrow(/queue/);
   });
 });
+
+test('a claim leaves the older job of another queue alone', async () => {
+  const older = await addJob(db.sql, { queue: 'a' });
+  const newer = await addJob(db.sql, { queue: 'b' });
+  expect(await claimJob(db.sql, 'b')).toMatchObject({ job_id: newer });
+  expect(await claimJob(db.sql, 'a')).toMatchObject({ job_id: older });
+});

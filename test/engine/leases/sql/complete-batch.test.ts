@@ -147,3 +147,12 @@ test('leasehold.lock_by_lane and leasehold.choose_lane: a batch has the order of
   const taken = await claimJobs(db.sql, { queue, owner, claim_id: uuidv7(), limit: 10 });
   expect(taken.map(({ priority, payload }) => [priority, payload])).toEqual(turns);
 });
+
+test('a report without a result is refused if a failover has lost its last step', async () => {
+  const lost = { ...(await addAndClaim('failover')), seen: { position: 1, name: 'charge' } };
+  const reports = [lost, await addAndClaim('failover')];
+  expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toMatchObject([
+    { outcome: 'lease_lost' },
+    { outcome: 'succeeded' },
+  ]);
+});

@@ -135,4 +135,18 @@ describe('leasehold.decline', () => {
     await makeDue(db.pool, first);
     expect((await claimJob(db.sql, 'keyed')).job_id).toBe(first);
   });
+
+  test('the error needs a code and a message, and may have 8 KiB besides its problems', async () => {
+    await addJob(db.sql);
+    const lease = await claimJob(db.sql);
+    const long = 'x'.repeat(8192);
+    for (const invalid of [{ code: 'c' }, { message: 'M.' }, { ...error, message: long }])
+      await expect(callRow(db.sql, 'decline', { ...lease, error: invalid })).rejects.toThrow(
+        'error: give an object with code and message, up to 8 KiB',
+      );
+    const problems = [{ path: 'to', message: long }];
+    expect(
+      await callRow(db.sql, 'decline', { ...lease, error: { ...error, problems } }),
+    ).toMatchObject({ outcome: 'scheduled' });
+  });
 });

@@ -56,6 +56,17 @@ describe('leasehold.note_lost_report', () => {
     ).toEqual([]);
   });
 
+  test('stores a report that first comes after another worker has taken the job', async () => {
+    const jobId = await addJob(db.sql);
+    const lease = await claimJob(db.sql);
+    await expireLease(db.pool, jobId);
+    await claimJob(db.sql, 'emails', 'worker-b');
+    await callRow(db.sql, 'complete', lease);
+    await callRow(db.sql, 'release', { ...lease, owner: 'stranger' });
+    await callRow(db.sql, 'release', { ...lease, fencing_token: '2' });
+    expect(await kindsOf(jobId)).toEqual(['complete']);
+  });
+
   test('stores nothing for an unknown lease, for the lease of another worker, or for one that its worker has ended', async () => {
     const jobId = await addJob(db.sql, { queue: 'others' });
     const { owner, fencing_token: fencingToken } = await claimJob(db.sql, 'others');
