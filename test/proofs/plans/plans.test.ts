@@ -195,6 +195,8 @@ describe('query plans of the most frequent calls', () => {
 
   test('due_queues reads a few rows per queue, however long the queues are', async () => {
     await client.query('select * from leasehold.due_queues(10, 10)');
+    // The first explanation reads the catalogs, so it is not measured.
+    await explain(client, 'select * from leasehold.due_queues(10, 10)', []);
     const statements = await explain(client, 'select * from leasehold.due_queues(10, 10)', []);
     const outer = statements.at(-1);
     // Five queues with 100,000 rows. For each: its name, settings and watermarks, five lanes, and its leases.
