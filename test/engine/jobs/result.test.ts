@@ -97,7 +97,7 @@ const CALLERS: [string, Caller][] = [
   ['the client', client],
 ];
 for (const [name, caller] of CALLERS) {
-  describe(name, name === 'the client' ? { tags: 'slow' } : {}, () => {
+  describe.each([name])('%s', name === 'the client' ? { tags: 'slow' } : {}, () => {
     test.each([
       [
         'dead',

@@ -219,7 +219,7 @@ describe('the text ends exactly right', () => {
   };
   for (const [title, create] of Object.entries(cases)) {
     const group = /parallel|is slow/.test(title) ? { tags: 'slow' } : {};
-    test.concurrent(title, group, async ({ expect }) => {
+    test.concurrent.for([title])('%s', group, async (_, { expect }) => {
       const job = await run(create());
       const early = await readAll(job);
       expect([early.state, early.text, (await readAll(job)).text]).toEqual([

@@ -90,7 +90,7 @@ describe('a cancel', () => {
   };
   for (const [way, cancel] of Object.entries(ways)) {
     const group = ['by id', 'by type'].includes(way) ? {} : { tags: 'slow' };
-    describe(way, group, () => {
+    describe.each([way])('%s', group, () => {
       test.each([
         ['counts its undos', {}, 3, ' -c -b -a'],
         ['can skip them', SKIP, 0, ''],
