@@ -17,6 +17,7 @@ const queue = (name: string, state?: Partial<QueueState>): Queue => ({
   ...state,
 });
 const [a, b, fast] = [queue('a'), queue('b'), queue('fast', { callMs: 5 })];
+const small = queue('small', { jobs: { batchSize: 3 } });
 const sent = (from: Queue): Claim<Queue> => ({ queue: from, calls: 1, recovered: 'any' });
 const IDLE: WorkerState<Queue> = {
   mode: 'own',
@@ -39,6 +40,7 @@ test.each<[string, Partial<WorkerState<Queue>>, string | undefined]>([
   ['all slots are in use', { calls: 10 }, undefined],
   ['two queues share by weight', { due: [queue('a', { weight: 4 }), b] }, 'a 8 any'],
   ['the queue with fewer calls goes first', { due: [queue('a', { calls: 2 }), b], calls: 2 }, 'b 4 any'],
+  ['calls count in relation to the weight', { due: [queue('a', { calls: 1 }), queue('b', { calls: 2, weight: 3 })], calls: 3 }, 'b 6 any'],
   ['virtual time decides a tie', { due: [queue('a', { virtualTime: 1 }), b] }, 'b 5 any'],
   ['a queue keeps to its own slots, also with fast jobs', { due: [{ ...fast, slots: 3, calls: 1 }], calls: 1 }, 'fast 2 any'],
   ['a full queue leaves the rest to others', { due: [queue('a', { slots: 1, calls: 1 }), queue('b', { calls: 2 })], calls: 3 }, 'b 7 any'],
@@ -48,6 +50,10 @@ test.each<[string, Partial<WorkerState<Queue>>, string | undefined]>([
   ['a small second claim waits for the first', { inFlight: [sent(a)], calls: 5 }, undefined],
   ['a large one does not', { inFlight: [sent(a)], slots: 35, calls: 5 }, 'a 30 any'],
   ['nor do the slots of an empty queue', { inFlight: [sent(a)], calls: 5, hasReturnedSlots: true }, 'a 5 any'],
+  ['nor does a full batch', { due: [small], inFlight: [sent(small)] }, 'small 3 any'],
+  ['nor a claim from another queue', { inFlight: [sent(b), sent(b)], calls: 5 }, 'a 5 any'],
+  ['one of two claims in flight is from the same queue', { inFlight: [sent(b), sent(a)], calls: 5 }, undefined],
+  ['open reports take no slots of the process', { unreported: 1000, hasReturnedSlots: true }, 'a 10 any'],
   ['three claims are in flight', { inFlight: [sent(b), sent(b), sent(b)] }, undefined],
   ['too many reports are open', { unreported: 1001 }, undefined],
 
@@ -58,10 +64,13 @@ test.each<[string, Partial<WorkerState<Queue>>, string | undefined]>([
   ['a claim leaves prefetch for other queues', { due: [fast, b], calls: 10 }, 'fast 25 any'],
   ['slow jobs are not prefetched', { due: [queue('a', { callMs: 25 })] }, 'a 10 any'],
   ['nor are children', { due: [{ ...fast, lastJobs: 'children' }] }, 'fast 10 any'],
+  ['nor jobs with a batchSize of 1', { due: [{ ...fast, jobs: { batchSize: 1 } }], calls: 10 }, undefined],
   ['nor any job beside last attempts', { due: [fast, queue('b', { lastJobs: 'last_attempts' })] }, 'fast 5 any'],
 
   ['the process holds a recovered job', { recovered: { last: 0, others: 1 } }, 'a 10 not_last'],
   ['that job is on its last attempt', { recovered: { last: 1, others: 0 } }, 'a 10 none'],
+  ['the process holds both kinds', { recovered: { last: 1, others: 1 } }, 'a 10 none'],
+  ['no claim in flight may take every recovered job', { due: [queue('a', { mayHaveRecovered: true })], inFlight: [{ ...sent(b), recovered: 'not_last' }] }, 'a 10 any'],
   ['recovered jobs wait for a claim that may take them', { due: [queue('a', { mayHaveRecovered: true })], inFlight: [sent(b)] }, undefined],
 
   ['a shared slot is free after its report, and has no prefetch', { mode: 'shared', due: [fast], unreported: 4 }, 'fast 6 any'],
