@@ -108,3 +108,21 @@ test('promoted jobs move up when work before them gives up its turn', async () =
   await db.pool.query('select leasehold.promote_waiting()');
   expect(await firstDue()).toEqual([0, 50, 250]);
 });
+
+test('a job under several rates pays the real cost of one, although the others stay as estimated', async () => {
+  const tokens = defineLimit({ name: 'tokens', rate: { units: 100, per: '1 h' } });
+  const ask = defineJob({
+    type: 'ask',
+    limit: () => [
+      tokens.for('a', { cost: 5, actual: () => -1 }),
+      tokens.for('b', { cost: 5, actual: () => 0 }),
+    ],
+    run: () => 1,
+  });
+  const { jobs, pass } = createApp([ask], [tokens]);
+  await jobs.enqueue(ask);
+  await pass('0 s');
+  await expect
+    .poll(() => select('select round(debt) from leasehold.limit_keys order by id'))
+    .toEqual([5, 0]);
+});

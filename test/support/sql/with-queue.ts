@@ -168,6 +168,15 @@ class QueueCalls {
     return (await this.db.select(`select (${expression})`, ...values))[0];
   }
 
+  /** Calls a routine with these arguments after the lease, and returns its row. Objects and arrays are sent as JSON. */
+  call(routine: string, lease: Lease, ...rest: unknown[]): Promise<unknown> {
+    const values = [lease.job_id, lease.owner, lease.fencing_token, ...rest].map((value) =>
+      typeof value === 'object' && value !== null ? JSON.stringify(value) : value,
+    );
+    const places = values.map((_, index) => `$${index + 1}`).join(', ');
+    return this.value(`to_jsonb(leasehold.${routine}(${places}))`, ...values);
+  }
+
   /** Resolves when this many connections wait for a lock. */
   async untilBlocked(count: () => number): Promise<void> {
     await untilBlocked(this.db.pool, count);

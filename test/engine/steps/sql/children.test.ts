@@ -307,3 +307,39 @@ test('a grandchild cannot have the ordering key of a grandparent that may wait f
   await callRow(db.sql, 'complete', child);
   expect((await scene.spawn(await scene.claim(), [{ ordering_key: 'a' }])).outcome).toBe('saved');
 });
+
+test('a join ignores the dead and the open children of another spawn', async () => {
+  const parent = await scene.start();
+  const others = [1, 2].map(() => ({
+    id: uuidv7(),
+    queue: scene.queue,
+    type: 'child',
+    payload: {},
+  }));
+  await scene.call('spawn', parent, 'others', others);
+  await scene.kill(await scene.claim());
+  await scene.spawn(parent, []);
+  expect(await scene.join(parent, 'fail')).toMatchObject({ state: 'done', result: '[]' });
+});
+
+test('on_dead_child: fail also ends the join for a cancelled child', async () => {
+  const parent = await scene.start();
+  const [id] = outcomes(await scene.spawn(parent, [{}, {}])) as [string];
+  await callValue(db.sql, 'cancel', { job_id: id, actor: 'tom' });
+  expect((await scene.join(parent, 'fail')).state).toBe('failed');
+});
+
+test('a called child outlives its caller if another job awaits it too', async () => {
+  const [caller, other] = [await scene.start(), await scene.start()];
+  const children = ['shared', 'own'].map((dedup_key) => ({
+    id: uuidv7(),
+    queue: scene.queue,
+    type: 'child',
+    payload: {},
+    dedup_key,
+  }));
+  await scene.call('spawn', caller, 'parts', children, true);
+  await scene.spawn(other, [{ dedup_key: 'shared' }]);
+  await callRow(db.sql, 'complete', caller);
+  expect(await db.select('select job_id from leasehold.jobs_to_cancel')).toEqual([children[1]?.id]);
+});
