@@ -147,3 +147,100 @@ test('each outage fires and ends beside a warning that stays open', async () => 
     ...outage,
   ]);
 });
+
+/** Reports one problem for each entry, by default dead jobs in `q100`. */
+function recordEach(minute: number, ...changes: object[]) {
+  const [problem] = toReport(minute, ['q100']).problems;
+  return record(minute, [], { problems: changes.map((change) => ({ ...problem, ...change })) });
+}
+
+test('errors that disappear or change their order do not fire again', async () => {
+  await recordEach(0, { errors: [1, 2] });
+  await recordEach(10, { errors: [2, 1] });
+  await recordEach(20, { errors: [2] });
+  expect(await told()).toHaveLength(1);
+});
+
+test('a new error fires after 2 minutes, then four times as long, up to an hour', async () => {
+  await recordEach(0, { errors: [0] });
+  for (const minute of [2, 10, 42, 102]) {
+    const errors = [0, minute];
+    expect((await recordEach(minute - 1, { errors })).check_at).toEqual(new Date(toTime(minute)));
+    expect((await recordEach(minute, { errors })).check_at).toBeNull();
+  }
+  for (const minute of [103, 105]) await recordEach(minute);
+  expect((await readAlerts()).map(({ message }) => message.split(' ')[0])).toEqual([
+    '1',
+    'A',
+    'A',
+    'A',
+    'A',
+    'Resolved',
+  ]);
+});
+
+test('each name is quoted only if it comes from the code itself, whatever its queue', async () => {
+  await recordEach(
+    0,
+    ...PROBLEM_KINDS.map((kind) => ({ kind, type: 'evil', schedule: 'evil', error: 'evil' })),
+  );
+  await recordEach(2, { kind: 'missed_schedule', queue: 'evil', schedule: 'q101' });
+  const text = (await readAlerts()).map(({ message }) => message).join();
+  expect(text).not.toContain('evil');
+  expect(text).toContain('q101');
+});
+
+test('the end tells the worst count, and the next incident counts anew', async () => {
+  for (const count of [2, 5, 3]) await recordEach(0, { count });
+  for (const minute of [1, 3]) await recordEach(minute);
+  await recordEach(4, { count: 1 });
+  expect((await readAlerts()).map(({ problems }) => problems[0]?.count)).toEqual([2, 5, 1]);
+});
+
+test('a problem ends while its kind lasts elsewhere, and its queue has another', async () => {
+  for (const minute of [0, 1, 2, 3])
+    await recordEach(minute, { queue: 'b' }, { kind: 'late' }, ...(minute === 0 ? [{}] : []));
+  expect((await readAlerts()).slice(2)).toMatchObject([
+    { status: 'resolved', kind: 'dead', queues: ['q100'] },
+  ]);
+});
+
+test('critical alerts of one kind are 30 seconds apart, and delay no other alert', async () => {
+  const critical = { severity: 'critical' };
+  await recordEach(0, critical);
+  const next = await recordEach(
+    0,
+    critical,
+    { ...critical, queue: 'b' },
+    { ...critical, kind: 'late', queue: 'c' },
+    { queue: 'd' },
+    { kind: 'late' },
+  );
+  expect(next.check_at).toEqual(new Date(Date.parse(toTime(0)) + 30_000));
+  expect((await told()).toSorted()).toEqual(['firing c', 'firing d', 'firing q100', 'firing q100']);
+});
+
+test('a problem that is gone before it was told gets no alert', async () => {
+  await record(0, ['a']);
+  await record(1, ['a', 'b']);
+  for (const minute of [2, 10]) await record(minute, ['a']);
+  expect(await told()).toEqual(['firing a']);
+});
+
+test('the queue of the alerts raises none, but a problem without a queue does', async () => {
+  await recordEach(0, { queue: 'leasehold.alert' }, { kind: 'stuck_relay', queue: null });
+  expect(await readAlerts()).toMatchObject([{ kind: 'stuck_relay', queues: [] }]);
+});
+
+test('the next check is the earlier of what the report and the alerts need', async () => {
+  await record(0, ['a']);
+  expect((await record(1, [], { check_at: toTime(2) })).check_at).toEqual(new Date(toTime(2)));
+  expect((await record(1, [], { check_at: toTime(9) })).check_at).toEqual(new Date(toTime(3)));
+});
+
+test('what may hold personal data is not stored', async () => {
+  await recordEach(0, { key: 'secret', step: 'secret', error_code: 'secret' });
+  expect(JSON.stringify((await db.pool.query('table leasehold.alerts')).rows)).not.toContain(
+    'secret',
+  );
+});

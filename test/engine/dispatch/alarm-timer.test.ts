@@ -287,3 +287,21 @@ describe('the alarm is always set again', () => {
     expect(firesIn()).toBe(0);
   });
 });
+
+describe('a tick that takes 10 seconds', () => {
+  beforeEach(async () => {
+    onTick = async () => time.jump(10_000);
+    await wakeTimer.wakeAt(time.now());
+  });
+
+  test('is followed by another if the time of a claim passes meanwhile', async () => {
+    await wakeTimer.wakeAt(time.now() + 5000, true);
+    await alarm.fireIfDue();
+    expect(firesIn()).toBe(TIMER_GAP_MS);
+  });
+
+  test('does not delay the sweep', async () => {
+    await alarm.fireIfDue();
+    expect(firesIn()).toBe(HOUR_MS - 10_000);
+  });
+});

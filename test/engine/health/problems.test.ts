@@ -420,3 +420,52 @@ describe('the severity of a backlog', () => {
     expect(await severities()).toEqual(['critical']);
   });
 });
+
+test('problems are ranked by severity first, dead jobs by their number, and others by age', async () => {
+  const ranked = [
+    { severity: 'critical', kind: 'late', count: 1, since: '2001' },
+    { severity: 'critical', kind: 'late', count: 5, since: '2002' },
+    { severity: 'warning', kind: 'dead', count: 10, since: '2002' },
+    { severity: 'warning', kind: 'dead', count: 9, since: '2001' },
+  ];
+  const { rows } = await db.pool.query('select leasehold.worst_first($1) as ranked', [
+    ranked.toReversed(),
+  ]);
+  expect(rows).toEqual([{ ranked }]);
+});
+
+test('only the overdue schedules of a queue count, and the longest overdue is named', async () => {
+  await db.pool.query(
+    `insert into leasehold.schedules (name, cron, time_zone, queue, type, payload, decided_until, next_slot_at, created_by)
+     select n, '0 * * * *', 'UTC', case n when 9 then 'other' else $1 end, 't', '{}', now(), now() - n * interval '1 min', 'ana'
+     from unnest(array[1, 3, 5, 9]) n`,
+    [queue],
+  );
+  expect((await read()).problems).toMatchObject([
+    { kind: 'missed_schedule', severity: 'critical', count: 2, schedule: '5' },
+  ]);
+});
+
+test('a blocked key is critical with ten jobs behind it, until another job succeeds', async () => {
+  const readSeverity = async () =>
+    (await read()).problems.find(({ kind }) => kind === 'blocked_key')?.severity;
+  await kill(await start({ ordering_key: 'k' }));
+  await addBatch(
+    db.sql,
+    Array.from({ length: 9 }, () => newJob({ queue, ordering_key: 'k' })),
+  );
+  await pass('5 min');
+  expect(await readSeverity()).toBe('warning');
+  await add({ ordering_key: 'k' });
+  expect(await readSeverity()).toBe('critical');
+  await complete(await start());
+  expect(await readSeverity()).toBe('warning');
+});
+
+test('dead jobs with the same error form one group for each type', async () => {
+  for (const type of ['a', 'a', 'b']) await kill(await start({ type }));
+  expect((await read()).problems.find(({ kind }) => kind === 'dead')).toHaveProperty(
+    'errors.length',
+    2,
+  );
+});

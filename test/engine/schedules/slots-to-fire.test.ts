@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 
 import { ON_TIME_SECONDS } from '../../../shared/lib/limits.ts';
-import { slotsToFire, slotTimes } from '../../../shared/schedules/slots.ts';
+import { slotsToFire, slotTimes, withEarlierCrons } from '../../../shared/schedules/slots.ts';
 import type { MissedPolicy } from '../../../shared/schedules/slots.ts';
 
 const MINUTE_MS = 60_000;
@@ -92,4 +92,37 @@ test('a slot counts as on time only up to a certain delay', () => {
 test('nothing fires when there is no new slot', () => {
   expect(fire('* * * * *', 10_000, 'all')).toEqual({ slots: [], dropped: false });
   expect(fire('* * * * *', -5000, 'all')).toEqual({ slots: [], dropped: false });
+});
+
+const toTime = (minute: number): number => SLOT + minute * MINUTE_MS;
+const toSpan = (after: number, until: number) => ({
+  after: new Date(toTime(after)).toISOString(),
+  until: new Date(toTime(until)).toISOString(),
+});
+
+test.each([
+  ['both have missed slots', [toSpan(-7, -5), toSpan(-4, -3)], 10, [-7, -4, -2, -1, 0]],
+  ['the limit counts across them', [toSpan(-7, -5), toSpan(-4, -3)], 2, [-4, -2, -1, 0]],
+  ['one has a slot that is on time', [toSpan(-7, -2), toSpan(-1, 0)], 10, [-7, -1]],
+  ['only one has slots', [toSpan(-7, -2), toSpan(-0.75, -0.5)], 10, [-7, -1, 0]],
+])('no slot within two pauses fires: %s', (_, pauses, missedLimit, minutes) => {
+  expect(
+    slotsToFire(slotTimes('* * * * *', 'UTC'), {
+      decidedUntil: toTime(-8),
+      now: NOW,
+      missed: 'all',
+      missedLimit,
+      pauses,
+    }),
+  ).toEqual({ slots: minutes.map(toTime), dropped: true });
+});
+
+test('each earlier expression counts only for its own period, and only if it can be read', () => {
+  const times = withEarlierCrons(slotTimes('* * * * *', 'UTC'), toTime(-1), [
+    { cron: '* * * * *', time_zone: 'Nowhere', ...toSpan(-50, -40) },
+    { cron: '*/10 * * * *', time_zone: 'UTC', ...toSpan(-40, -20) },
+    { cron: '15 * * * *', time_zone: 'Asia/Kolkata', ...toSpan(-20, -1) },
+  ]);
+  expect(times.between(toTime(-60), NOW, 9)).toEqual([-30, -20, -15, 0].map(toTime));
+  expect(times.between(toTime(-60), NOW, 2)).toEqual([-15, 0].map(toTime));
 });

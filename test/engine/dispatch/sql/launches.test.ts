@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
+import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { untilBlocked } from '../../../support/locks.ts';
 import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
@@ -103,4 +104,57 @@ describe('leasehold.elect_leader', () => {
       first.release();
     }
   });
+});
+
+test('only a launch that arrives in time ends an overdue one: the oldest of its queue', async () => {
+  for (const queue of ['q', 'other']) await addJob(sql, { queue });
+  const [theirs, oldest, newer, late, inTime] = [
+    launch('other'),
+    launch(),
+    launch(),
+    launch(),
+    launch(),
+  ];
+  for (const [index, one] of [theirs, oldest, newer, late].entries())
+    await addLaunches([one], index);
+  await addLaunches([inTime]);
+  await advanceClock(pool, '10 s');
+  await claim(late);
+  await claim(inTime);
+  const { rows } = await pool.query(
+    'select queue, id as launch_id from leasehold.launches order by expires_at',
+  );
+  expect(rows).toEqual([theirs, newer]);
+});
+
+test('a launch is overdue for five minutes, and only in its own queue', async () => {
+  for (const queue of ['q', 'other']) await addJob(sql, { queue });
+  await addLaunches([launch()], 0);
+  await addLaunches([launch('other')], 10);
+  const readOverdue = async () =>
+    (await callSql(sql, 'due_queues', { limit: 9, per_queue: 9 }))
+      .filter((row) => row.overdue_since !== null)
+      .map((row) => row.queue);
+  await advanceClock(pool, '1 s');
+  expect(await readOverdue()).toEqual(['q']);
+  await advanceClock(pool, '5 min');
+  expect(await readOverdue()).toEqual(['other']);
+});
+
+test('the queue with the longest waiting job comes first, whatever its priority', async () => {
+  await addJob(sql, { queue: 'q', priority: 'low' });
+  for (const queue of ['a', 'q']) {
+    await advanceClock(pool, '1 s');
+    await addJob(sql, { queue, priority: 'urgent' });
+  }
+  expect(await readQueue()).toMatchObject({ queue: 'q', due: 2 });
+});
+
+test('a concurrency limit counts all running jobs, also beyond the cap of the poll', async () => {
+  for (let job = 0; job < 3; job += 1) await addJob(sql, { queue: 'q' });
+  await claim({ limit: 2 });
+  await pool.query('update leasehold.queues set concurrency = 2');
+  expect(await callSql(sql, 'due_queues', { limit: 9, per_queue: 1 })).toMatchObject([
+    { due: 1, startable: 0 },
+  ]);
 });

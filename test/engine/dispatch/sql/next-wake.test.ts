@@ -104,3 +104,43 @@ describe('leasehold.next_wake', () => {
     expect(await nextIn()).toBeNull();
   });
 });
+
+test('a queue with due jobs needs a timer for later jobs of each priority, unless it is paused or not served', async () => {
+  await addJob(db.sql, { queue: 'mine' });
+  for (const [index, priority] of (['urgent', 'high', 'normal', 'low'] as const).entries()) {
+    await addJob(db.sql, { queue: 'mine', priority, delay_ms: (20 - index) * 1000 });
+    expect(await nextIn()).toBe(20 - index);
+  }
+  expect(await nextIn(['other'])).toBeNull();
+  await claimJob(db.sql, 'mine');
+  await callValue(db.sql, 'set_queue_paused', { queue: 'mine', paused: true, actor: 'test' });
+  // Only the lease still counts.
+  expect(await nextIn()).toBe(30);
+});
+
+test('the earliest quiet queue sets the timer, also behind a pull queue', async () => {
+  await configure('pull', { delivery: 'pull' });
+  await addJob(db.sql, { queue: 'pull', delay_ms: 5000 });
+  await addJob(db.sql, { queue: 'a', delay_ms: 30_000 });
+  await addJob(db.sql, { queue: 'b', delay_ms: 10_000, priority: 'high' });
+  await addJob(db.sql, { queue: 'b', delay_ms: 20_000 });
+  expect(await nextIn(['pull', 'a', 'b'])).toBe(10);
+});
+
+test('the earliest expiry sets the timer, in any queue', async () => {
+  for (const seconds of [20, 10])
+    await addJob(db.sql, { queue: 'elsewhere', expires_in_seconds: seconds });
+  expect(await nextIn()).toBe(10);
+});
+
+test('a rate limit counts from the oldest start of its own queue, and only while a job is due', async () => {
+  for (const queue of ['mine', 'mine', 'other']) {
+    await configure(queue, { rate_limit_jobs: 2, rate_limit_per_ms: 60_000 });
+    await addJob(db.sql, { queue });
+    await claimJob(db.sql, queue, 'worker', 600);
+    await advanceClock(db.pool, '10 s');
+  }
+  expect(await nextIn()).toBe(570);
+  await addJob(db.sql, { queue: 'mine' });
+  expect(await nextIn()).toBe(30);
+});
