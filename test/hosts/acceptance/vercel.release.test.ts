@@ -53,8 +53,11 @@ describe('with Queues', { timeout: 60_000 }, () => {
     const variables = { LEASEHOLD_SAFETY_SWEEP_MINUTES: '10080' };
     const shop = await withQueues.deploy({ variables, options: { version: 'old' } });
     const { vercel } = shop.host;
-    // This sweep comes every fifth day, and its message up to 2 s early.
-    const isSweep = ({ runAt }: { runAt: number }) => (runAt + 5000) % (5 * 86_400_000) < 10_000;
+    // This sweep comes every fifth day, and its message up to 2 s early. A far timer is cut to six days, which on every
+    // fifth date is the time of the sweep after that.
+    const sweepMs = 5 * 86_400_000;
+    const isSweep = ({ runAt }: { runAt: number }) =>
+      (runAt + 5000) % sweepMs < 10_000 && runAt <= Date.now() + sweepMs;
     await shop.add({ type: 'email.send', name: 'later', ms: 0, options: { delay: '10 min' } });
     await expect.poll(() => vercel.isIdle(), POLLING).toBe(true);
     const old = vercel.queues.delayed();
