@@ -24,7 +24,7 @@ import { poolerBinary } from './test/support/pooler.ts';
 const root = fileURLToPath(new URL('.', import.meta.url));
 
 const FOLDERS = {
-  /** `npm test`. It must take about 2 minutes on two cores. */
+  /** `npm test`. It should take at most 3 minutes on two cores. */
   quick: ['engine', 'api', 'dashboard'],
   /** The rest of what each change must pass. */
   slow: ['hosts', 'cli', 'repo'],
