@@ -1,0 +1,64 @@
+/** An attempt's view of its steps, loaded from pages of one row each. */
+import { expect, test } from 'vitest';
+
+import { StepJournal } from '../../../shared/steps/journal.ts';
+import { ManualClock } from '../../support/manual-clock.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+async function load(...steps: object[]) {
+  const [clock, log] = [new ManualClock(0), new RecordingLog()];
+  const rows = steps.map((step, at) => ({
+    id: at + 1,
+    position: at + 1,
+    name: `s${at}`,
+    kind: 'step',
+    state: 'done',
+    has_more: at + 1 < steps.length,
+    ...step,
+  }));
+  const store = {
+    load: (_lease: unknown, { after = 0 }) => Promise.resolve(rows.slice(after, after + 1)),
+  };
+  const journal = new StepJournal({
+    clock,
+    timer: clock.timer,
+    log,
+    store,
+    hooks: {},
+    lease: { mayReplay: true },
+    local: { stopAt: 1000 },
+    startedAt: 0,
+    deadlineAt: 1000,
+    stepBudget: { left: 1 },
+  } as never);
+  await journal.load();
+  return { journal, clock, log };
+}
+
+test('a replay reads all pages, and sorts their results across holes', async () => {
+  const { journal } = await load({ position: 7 }, {}, {});
+  expect(journal.results.map(({ position }) => position)).toEqual([2, 3, 7]);
+  expect(journal.knownUpTo).toBe(7);
+});
+
+test('a job pauses at half of its time, but only after a result', async () => {
+  const { journal, clock } = await load({});
+  clock.jump(500);
+  expect(journal.mustPause).toBe(false);
+  journal.hasProgress = true;
+  expect(journal.mustPause).toBe(true);
+});
+
+test('steps that are not replayed yet count towards the 1,000, and ended iterations do not', async () => {
+  const { journal } = await load({}, { state: 'withdrawn' });
+  for (let n = 0; n < 999; n += 1) journal.open(`loop/${n}`, 'step');
+  expect(() => journal.open('a', 'step')).toThrow('1,000 steps');
+  journal.closeIteration('loop/');
+  expect(journal.open('b', 'step')).toBeUndefined();
+});
+
+test('a replay is heavy by what all of its waits have made it read', async () => {
+  const [large, wait] = [{ result: 'x'.repeat(3_000_000) }, { kind: 'sleep' }];
+  expect((await load(large, wait, wait, {}, {})).log.events).toEqual([]);
+  expect((await load(large, wait, {}, wait, {})).log.events).toEqual(['heavy_replay']);
+});
