@@ -1,0 +1,65 @@
+/** Which jobs a deletion keeps. */
+import { expect, test } from 'vitest';
+
+import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
+import { useDatabase } from '../../../support/fixture.ts';
+import { addDead, addEscalated, BY_MARIA } from '../../../support/sql/job-states.ts';
+import { addJob } from '../../../support/sql/lease-core.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+
+const db = await useDatabase();
+const scene = withQueue(db);
+const remove = (args: object) => callValue(db.sql, 'delete_jobs', { ...BY_MARIA, ...args });
+
+test('a deletion keeps escalated jobs, other tags and other queues', async () => {
+  const tags = ['a'];
+  await addDead(db.sql, { tags });
+  await addDead(db.sql, { tags: ['b'] });
+  await addDead(db.sql, { tags, queue: 'other' });
+  const id = await addEscalated(db.sql, { tags });
+  expect(await remove({ tag: 'a', only: ['emails'] })).toMatchObject({
+    deleted: 1,
+    kept: [{ id, reason: 'not_ended' }],
+  });
+});
+
+test('a dead job stays only while a job of its own queue and key waits behind it', async () => {
+  const id = await addDead(db.sql, { ordering_key: 'a' });
+  const free = await addDead(db.sql, { ordering_key: 'b' });
+  await addJob(db.sql, { ordering_key: 'a' });
+  for (let count = 0; count < 2; count += 1)
+    await addJob(db.sql, { queue: 'other', ordering_key: 'b' });
+  expect(await remove({ job_ids: [id, free] })).toMatchObject({
+    deleted: 1,
+    kept: [{ id, reason: 'in_use' }],
+  });
+});
+
+test('a child stays for its dead parent, and goes with it without being counted', async () => {
+  const [parent, first, second] = await scene.family();
+  for (const job of [first, second]) await callRow(db.sql, 'complete', job);
+  await scene.kill(parent);
+  expect(await remove({ job_ids: [first.job_id] })).toMatchObject({ kept: [{ reason: 'in_use' }] });
+  expect(await remove({ job_ids: [parent.job_id] })).toMatchObject({ deleted: 1, kept: [] });
+  expect(await db.select('select id from leasehold.jobs')).toEqual([]);
+});
+
+test('a repeat by tag finds a child that was still running', async () => {
+  const parent = await scene.start({ tags: ['a'] });
+  await scene.spawn(parent, [{}]);
+  const child = await scene.claim();
+  await callRow(db.sql, 'complete', parent);
+  await remove({ tag: 'a' });
+  await callRow(db.sql, 'complete', child);
+  expect(await remove({ tag: 'a' })).toMatchObject({ deleted: 1, kept: [] });
+});
+
+test('deleting a child erases the copy of its result, but not that of its sibling', async () => {
+  const family = await scene.family();
+  for (const job of family.toReversed()) await callRow(db.sql, 'complete', { ...job, result: 7 });
+  await remove({ job_ids: [family[1].job_id] });
+  expect(await db.select('select result::text from leasehold.children order by position')).toEqual([
+    null,
+    '7',
+  ]);
+});

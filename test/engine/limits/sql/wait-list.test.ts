@@ -1,0 +1,36 @@
+/** The order in which waiting jobs get their turn. */
+import { expect, test } from 'vitest';
+
+import { callRow } from '../../../../shared/database/call-sql.ts';
+import { useDatabase } from '../../../support/fixture.ts';
+import { BY_MARIA, secondsUntil } from '../../../support/sql/job-states.ts';
+import { newJob } from '../../../support/sql/lease-core.ts';
+
+const db = await useDatabase();
+async function add(job: object = {}): Promise<string> {
+  await db.pool.query(
+    `insert into leasehold.limits (id, concurrency) values ('plan', 1) on conflict do nothing`,
+  );
+  const added = { ...newJob(job), limits: [{ key_id: 'plan:a', cost: 1 }] };
+  await callRow(db.sql, 'enqueue_batch', { jobs: [added], actor: 'test' });
+  return added.id;
+}
+const waiting = () =>
+  db.select('select job_id from leasehold.tickets where due_at is null order by id');
+
+test('a promoted job keeps its retry time, and a delayed one does not join the list', async () => {
+  const id = await add({ retry_for_seconds: 20 });
+  const next = await add();
+  await add({ delay_ms: 5000 });
+  expect(await secondsUntil(db.pool, id, 'retry_until')).toBe(20);
+  expect(await waiting()).toEqual([next]);
+});
+
+test('a replacement inherits its place in the list, and a cancelled job leaves it', async () => {
+  await add();
+  await add({ dedup_key: 'a' });
+  const [job_id, last] = [await add(), await add()];
+  const id = await add({ dedup_key: 'a', on_duplicate: 'replace' });
+  await callRow(db.sql, 'cancel', { job_id, ...BY_MARIA });
+  expect(await waiting()).toEqual([id, last]);
+});
