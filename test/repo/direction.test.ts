@@ -65,6 +65,7 @@ describe('the direction of imports', () => {
         ({ path, target }) =>
           target !== undefined &&
           !(path.startsWith('test/') && target.startsWith('migrations/')) &&
+          !(path === 'vitest.config.ts' && target.startsWith('test/')) &&
           (getLayer(path) < 0 || getLayer(target) < getLayer(path)),
       ),
     ).toEqual([]);

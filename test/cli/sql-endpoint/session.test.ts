@@ -58,8 +58,9 @@ describe('a request leaves nothing in its session', () => {
   });
 
   test('no changed role', async () => {
+    const before = await driver.sql`select current_user`;
     await driver.sql`set role pg_read_all_data`;
-    expect(await driver.sql`select current_user = session_user as self`).toEqual([{ self: true }]);
+    expect(await driver.sql`select current_user`).toEqual(before);
   });
 
   test('no warnings in the log from the reset', async () => {

@@ -122,10 +122,10 @@ describe('works without', () => {
 
 describe('names the cause and the remedy', () => {
   test.each([
-    ['datestyle=German', /DateStyle is .*German.*alter role postgres set datestyle = 'ISO'/],
+    ['datestyle=German', /DateStyle is .*German.*alter role test_borrower set datestyle = 'ISO'/],
     [
       'default_transaction_isolation=serializable',
-      /serializable.*alter role postgres set default_transaction_isolation = 'read committed'/,
+      /serializable.*alter role test_borrower set default_transaction_isolation = 'read committed'/,
     ],
   ])('for %s, at the start, in the doctor and in migrate', async (setting, remedy) => {
     const url = urlWithSettings(setting);

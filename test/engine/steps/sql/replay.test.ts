@@ -46,5 +46,5 @@ test('a join still lists a child as dead after its retry', async () => {
     name: 'parts/joined',
     after: 1,
   });
-  expect(JSON.parse(page.result)).toMatchObject([{ state: 'dead', result: null }]);
+  expect(JSON.parse(String(page.result))).toMatchObject([{ state: 'dead', result: null }]);
 });
