@@ -66,8 +66,9 @@ test('the success of a child asks to wake its parent, also in a repeat', async (
   }
 });
 
-test('a success in a batch starts the replacement of its job', async () => {
+test('a success in a batch starts the replacement of a job with steps', async () => {
   const job = await addRunning(db.sql, { dedup_key: 'a' });
+  await scene.save(job, 'first');
   const job_id = await addJob(db.sql, { dedup_key: 'a', on_duplicate: 'replace' });
   expect(
     await callSql(db.sql, 'complete_batch', { owner: job.owner, reports: [job] }),
