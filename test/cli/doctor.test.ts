@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { openDatabase } from '../../infra/cli/doctor/database.ts';
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
@@ -7,6 +7,7 @@ import { SCHEMA_VERSION } from '../../shared/database/schema.ts';
 import { useApp } from '../support/app.ts';
 import { advanceClock, useRealDate } from '../support/clock.ts';
 import { askDoctor } from '../support/ask-doctor.ts';
+import { createTestDatabase } from '../support/database.ts';
 import { withCli } from '../support/with-cli.ts';
 
 const HOUR_MS = 3_600_000;
@@ -14,7 +15,7 @@ const DAY_MS = 24 * HOUR_MS;
 
 // The doctor compares the clock with the times of sessions, which are real.
 useRealDate();
-const cli = await withCli(await useApp({ clock: 'running' }));
+const cli = await withCli(await useApp({ clock: 'running', changesSchema: true }));
 // The fixture turns autovacuum off, and the doctor would warn of that.
 const tables = await cli.app.database.select<string>(
   `select tablename from pg_tables where schemaname = 'leasehold'`,
@@ -268,8 +269,11 @@ describe('doctor', () => {
   });
 
   test('names the session that holds an old snapshot, and tables with dead rows', async () => {
-    const { pool, pgUrl } = cli.app.database;
-    await cli.client.enqueue('try', 1);
+    // The doctor names only the worst five tables, so the dead rows of other tests must not count.
+    const own = await createTestDatabase({ clock: 'real' });
+    onTestFinished(() => own.drop());
+    const { pool, pgUrl } = own;
+    await pool.query(`insert into leasehold.queues (name) values ('mail')`);
     const holder = await pool.connect();
     const writer = await pool.connect();
     const database = await openDatabase(pgUrl);

@@ -133,7 +133,10 @@ const BORROWER = 'test_borrower';
 // A pool reuses the connection that came back last. After a burst that is the slowest, and so the coldest one, until each of
 // twenty connections has compiled every routine. So our pools prefer their oldest connection, and close none. The patch is
 // on the prototype, because the SQL endpoint creates its pool itself.
-const { connect } = Object.getPrototypeOf(pg.Pool.prototype) as { connect: () => never };
+const { connect, end } = Object.getPrototypeOf(pg.Pool.prototype) as Record<
+  'connect' | 'end',
+  () => never
+>;
 pg.Pool.prototype.connect = function (this: pg.Pool, ...args: []) {
   const { database, user } = this.options;
   if ((database === KEPT_NAME && user !== BORROWER) || this.options === kept?.pool.options) {
@@ -142,6 +145,12 @@ pg.Pool.prototype.connect = function (this: pg.Pool, ...args: []) {
     idle.sort((a, b) => b.client.processID - a.client.processID);
   }
   return connect.apply(this, args);
+};
+
+// `pool.end()` resolves before its connections have closed. If a test then drops the database or stops the server, the pool can
+// still emit an error, which would fail the run. An open pool without a listener still does.
+pg.Pool.prototype.end = function (this: pg.Pool, ...args: []) {
+  return end.apply(this.on('error', ignore), args);
 };
 
 const INSTALL = `
