@@ -8,6 +8,8 @@
 -- inherits that from those that it follows, so a deploy changes no owner. Internal.
 create or replace function leasehold.declared_since(p_app text, p_types jsonb, p_schedules jsonb) returns jsonb
 language sql
+-- It joins the types of all versions, which have no index.
+set enable_hashjoin = on
 as $$
   with inherited as (
     select s.key, min(s.value::numeric) as since

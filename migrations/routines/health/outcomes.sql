@@ -21,6 +21,8 @@
 create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[], p_stats leasehold.stats[]) returns setof leasehold.finding
 language sql
 stable
+-- It joins counts per type, which have no index.
+set enable_hashjoin = on
 as $$
   with retrying as materialized (
     select t.queue, (select j.type from leasehold.jobs j where j.id = t.job_id) as type, t.job_id, t.ordering_key as key, n.failures

@@ -13,8 +13,6 @@ create or replace function leasehold.log_offset() returns bigint
 language plpgsql
 immutable
 set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set jit = off
 as $$
 begin
   return coalesce(

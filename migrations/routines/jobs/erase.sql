@@ -5,6 +5,8 @@
 -- leasehold.erase_traces needs once the jobs are gone. Internal.
 create or replace function leasehold.erase_copies(p_job_ids uuid[]) returns jsonb
 language plpgsql
+-- Only a bitmap scan can read a GIN index.
+set enable_bitmapscan = on
 as $$
 declare
   v_problem constant text := 'A job with a part in this result was deleted.';
@@ -71,6 +73,8 @@ $$;
 -- leasehold.erase_traces: removes what deleted jobs have left in rows that they may share with other jobs. Internal.
 create or replace function leasehold.erase_traces(p_traces jsonb) returns void
 language plpgsql
+-- It joins the traces of a page of jobs, which have no index.
+set enable_hashjoin = on
 as $$
 declare
   v_since constant timestamptz := (select min(t.since) from leasehold.traces(p_traces, 'job') t);
@@ -129,6 +133,8 @@ $$;
 -- leasehold.erase_tagged: removes what has a tag, and is no job: published events, and what is left of deleted schedules. Internal.
 create or replace function leasehold.erase_tagged(p_tag text, p_only jsonb, p_traces jsonb) returns void
 language plpgsql
+-- Only a bitmap scan can read a GIN index.
+set enable_bitmapscan = on
 as $$
 declare
   v_events uuid[];

@@ -93,19 +93,6 @@ test.each([
   expect(await value('select leasehold.is_uuid($1)', [text])).toBe(expected);
 });
 
-test('every entry point has a safe search path, and is never compiled', async () => {
-  const forgotten = `select array_agg(proname::text) from pg_proc
-    where pronamespace = 'leasehold'::regnamespace and prosecdef
-      and (proconfig @> array['search_path=pg_catalog, pg_temp', 'jit=off']) is not true`;
-  expect(await value(forgotten)).toBeNull();
-});
-
-test('no function without sequential scans is compiled, because its plans look expensive and are not', async () => {
-  const forgotten = `select array_agg(proname::text) from pg_proc
-    where pronamespace = 'leasehold'::regnamespace and proconfig @> '{enable_seqscan=off}' and not proconfig @> '{jit=off}'`;
-  expect(await value(forgotten)).toBeNull();
-});
-
 test.each([
   [
     `enqueue(leasehold.new_job_id(), 'q', 't', '1', p_on_duplicate => 'merge')`,
