@@ -63,6 +63,19 @@ export function titlesOf(file: SourceFile): string[] {
   return found;
 }
 
+/** Returns the object literals of a file, each with those of its fields that are plain strings. */
+export function objectsOf(file: SourceFile): Record<string, string | undefined>[] {
+  const found: Record<string, string | undefined>[] = [];
+  visit(file, (node) => {
+    if (node.type !== 'ObjectExpression') return;
+    const fields = (node['properties'] as Node[]).map(
+      ({ key, value }) => [dottedName(key) ?? '', literal(value)] as const,
+    );
+    found.push(Object.fromEntries(fields));
+  });
+  return found;
+}
+
 function visit(file: SourceFile, look: (node: Node) => void): void {
   const enter = (value: unknown): void => {
     if (Array.isArray(value)) return value.forEach(enter);
@@ -95,6 +108,6 @@ function literal(value: unknown): string | undefined {
   if (!isNode(value)) return undefined;
   if (value.type === 'Literal' && typeof value['value'] === 'string') return value['value'];
   if (value.type !== 'TemplateLiteral') return undefined;
-  const quasis = value['quasis'] as { readonly value: { readonly raw: string } }[];
-  return quasis.map(({ value: { raw } }) => raw).join('${…}');
+  const quasis = value['quasis'] as { readonly value: { readonly cooked: string } }[];
+  return quasis.map(({ value: { cooked } }) => cooked).join('${…}');
 }

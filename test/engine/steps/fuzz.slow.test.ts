@@ -1,6 +1,5 @@
 /** The first few of `npm run prove -- steps`. */
 import { expect, onTestFinished, test } from 'vitest';
-import { FAULTS, readSource } from '../../proofs/steps/faults.ts';
 import { Trial } from '../../proofs/steps/trial.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { useRealDate } from '../../support/clock.ts';
@@ -51,10 +50,6 @@ test.each([
   },
   120_000,
 );
-
-test.each(FAULTS)('the proof can still plant the fault that $name', (fault) => {
-  expect(readSource(fault)).toContain(fault.from);
-});
 
 test('a call that comes after the function of its branch has ended loses with that branch', async () => {
   const trial = new Trial(db.pool, 2532);

@@ -1,7 +1,6 @@
 /** The first few of `npm run prove -- sagas`. */
 import { expect, test } from 'vitest';
 
-import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import { FAULTS, findFault } from '../../proofs/sagas/faults.ts';
 import { Trial } from '../../proofs/sagas/trial.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -32,8 +31,3 @@ test.each(FAULTS.slice(0, 1))(
   },
   120_000,
 );
-
-test('the proof can still plant each of its faults', () => {
-  const routines = new Map(readRoutines());
-  expect(FAULTS.filter(({ routine, from }) => !routines.get(routine)?.includes(from))).toEqual([]);
-});

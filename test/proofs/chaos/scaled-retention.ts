@@ -7,7 +7,9 @@ import { RETENTION_MINUTES } from './plan.ts';
  * In these routines, a minute replaces a day. So retention, which normally takes weeks,
  * happens during the run. Nothing else changes. A text that is no longer in the routine is an error.
  */
-const SCALED: Readonly<Record<string, readonly (readonly [text: string, instead: string])[]>> = {
+export const SCALED: Readonly<
+  Record<string, readonly (readonly [text: string, instead: string])[]>
+> = {
   retain: [
     ['make_interval(days =>', 'make_interval(mins =>'],
     // If a day is a minute, an hour is 2.5 seconds.

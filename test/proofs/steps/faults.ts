@@ -1,6 +1,6 @@
 /**
  * Each rule of steps, taken out of the real code, to show that the fuzzer notices: `npm run prove -- steps --faults`.
- * A fault replaces a piece of text in a routine or a module. `test/engine/steps/fuzz.slow.test.ts` checks that each piece still exists.
+ * A fault replaces a piece of text in a routine or a module. `test/repo/mutations.test.ts` checks that each piece still exists.
  */
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -129,7 +129,7 @@ export const FAULTS: readonly Fault[] = [
 ];
 
 /** The text that a fault changes. */
-export function readSource(fault: Fault): string {
+function readSource(fault: Fault): string {
   if ('routine' in fault) return new Map(readRoutines()).get(fault.routine) ?? '';
   return readFileSync(new URL(`../../../${fault.file}`, import.meta.url), 'utf8');
 }
