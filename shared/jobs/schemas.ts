@@ -18,7 +18,7 @@ import { createOptionSchemas, PRIORITIES } from './options.ts';
 import { JOB_STATES } from './states.ts';
 
 /** How attempts end. `sent_back`: by a person. `suspended`: the handler waits, and continues later. */
-const ATTEMPT_OUTCOMES = [
+export const ATTEMPT_OUTCOMES = [
   'succeeded',
   'failed',
   'lease_expired',
