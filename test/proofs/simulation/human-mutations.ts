@@ -80,9 +80,9 @@ export const HUMAN_MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'escalate',
-        from: `'escalated', v_state, null`,
-        to: `'escalated', null, null`,
+        routine: 'end_lease',
+        from: 'v_actor, p_state, p_details',
+        to: `v_actor, case when p_type <> 'escalated' then p_state end, p_details`,
       },
     ],
   },

@@ -126,7 +126,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'retry resets the token',
     rule: 'tokens_grow',
     shownBy: 1,
-    faults: [{ routine: 'revive', from: 'attempt = 0,', to: 'attempt = 0, fencing_token = 0,' }],
+    faults: [{ routine: 'reopen', from: 'attempt = 0,', to: 'attempt = 0, fencing_token = 0,' }],
   },
   {
     name: 'fail retries a job without attempts left',
@@ -210,9 +210,14 @@ export const MUTATIONS: readonly Mutation[] = [
     shownBy: 1,
     faults: [
       {
-        routine: 'reap_expired_lease',
-        from: `jsonb_build_object('attempt', r.attempt, 'owner', r.owner));`,
-        to: `jsonb_build_object('attempt', r.attempt, 'owner', r.owner)) where false;`,
+        routine: 'end_lease',
+        from: 'insert into leasehold.job_events',
+        to: `if p_type <> 'lease_expired' or v_is_person then insert into leasehold.job_events`,
+      },
+      {
+        routine: 'end_lease',
+        from: 'e.result_problem);',
+        to: 'e.result_problem); end if;',
       },
     ],
   },

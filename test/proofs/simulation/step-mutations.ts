@@ -44,7 +44,13 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'a wait spends an attempt',
     rule: 'attempt_budget',
     shownBy: 3,
-    faults: [{ routine: 'suspend', from: 'r.attempt - 1', to: 'r.attempt' }],
+    faults: [
+      {
+        routine: 'end_lease',
+        from: 'r.attempt - 1',
+        to: "r.attempt - (p_type <> 'suspended')::int",
+      },
+    ],
   },
   {
     name: 'children are added without their step',
@@ -92,7 +98,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'a retried child stays dead for its parent',
     rule: 'children_match',
     shownBy: 3,
-    faults: [{ routine: 'revive', from: "and c.state = 'dead'", to: 'and false' }],
+    faults: [{ routine: 'reopen', from: "and c.state = 'dead'", to: 'and false' }],
   },
   {
     name: 'a late step of a finished iteration is saved',

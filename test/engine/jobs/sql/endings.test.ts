@@ -425,38 +425,8 @@ const COVERED_ELSEWHERE: Record<string, string> = {
   next_iteration: 'It cancels children and questions, as the cancel of a parent does.',
   retry: 'It cancels the children of the steps that it repeats.',
   wake_parents: 'It adds and withdraws questions, which no worker runs.',
+  resolve_step: 'It withdraws the question about a pivot.',
   retain: 'It deletes dead jobs with their history, so nothing is left to compare.',
-};
-
-/** Cells that are known to be wrong, by the title of their test. The test fails once such a cell is right. */
-const KNOWN_FAULTS: Record<string, string> = {
-  'a crash > after a cancel in a transaction':
-    'state reason events hooks signal parent orderingKey undo',
-  'a crash in a queue that escalates > after a cancel in a transaction':
-    'state reason events hooks signal parent orderingKey undo',
-  "a person's expired lease > after a cancel in a transaction":
-    'state reason events hooks signal parent orderingKey undo',
-  'the last crash > after a cancel in a transaction':
-    'state reason events hooks signal parent orderingKey',
-  'the last crash, found by a claim > after a cancel in a transaction':
-    'state reason events hooks signal parent orderingKey',
-  'the last crash in a paused queue > after a cancel in a transaction':
-    'state reason events hooks signal parent orderingKey',
-  'a crash in a deleted queue > after a cancel in a transaction':
-    'state reason events signal parent orderingKey',
-  'a crash in a deleted queue > after a cancel': 'state reason events signal parent orderingKey',
-  "a person's rerun > after a cancel": 'state reason attempts events dedupKey uniqueKey',
-  'an expiry > after a cancel in a transaction': 'reason',
-  'an expiry, found by a duplicate > after a cancel in a transaction': 'reason',
-  'a deleted queue > after a cancel in a transaction': 'events signal',
-  "a person's rerun > alone": 'signal',
-  'a rerun of an escalated job > alone': 'signal',
-  'a cancel of a dead job': 'signal',
-  "a cancel of a dead job's parent": 'signal',
-  'a rerun of a dead job': 'signal',
-  'a cancel of a queued job notes an unread signal from a transaction': 'signal',
-  'a cancel of a waiting job notes an unread signal from a transaction': 'signal',
-  'a cancel of a dead job notes an unread signal from a transaction': 'signal',
 };
 
 describe.each(Object.entries(ATTEMPTS))('%s', (_, ending) => {
@@ -565,12 +535,6 @@ async function check(
     if (column !== 'hooks' && !features.includes(column)) continue;
     found[column] = await READERS[column](job, now.events);
     expected[column] = cells[column];
-  }
-  for (const column of KNOWN_FAULTS[expect.getState().currentTestName ?? '']?.split(' ') ?? []) {
-    expect(found[column], `${column} is right now, so remove it from KNOWN_FAULTS`).not.toEqual(
-      expected[column],
-    );
-    found[column] = expected[column];
   }
   expect(found).toEqual(expected);
 }

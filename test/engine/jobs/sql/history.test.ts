@@ -1,4 +1,4 @@
-/** leasehold.end_attempt writes the history, and leasehold.job_end reads how a job ended. */
+/** leasehold.end_lease writes the history, and leasehold.job_end reads how a job ended. */
 import { expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';

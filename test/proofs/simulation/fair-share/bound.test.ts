@@ -52,7 +52,7 @@ const BROKEN: Readonly<Record<string, Fault>> = {
   },
   'a job that begins to wait keeps its place': {
     routine: 'requeue',
-    from: 'm.ordering_key is not null',
+    from: 'r.run_at > clock_timestamp()',
     to: 'false',
   },
   'a dead job does not pass its place on': {
@@ -62,8 +62,8 @@ const BROKEN: Readonly<Record<string, Fault>> = {
   },
   'a retry goes to the head of the queue': {
     routine: 'requeue',
-    from: 'stopped_at, p_run_at',
-    to: "stopped_at, p_run_at - interval '1 hour'",
+    from: 'stopped_at, r.run_at',
+    to: "stopped_at, r.run_at - interval '1 hour'",
   },
   'a claim takes the newest job': {
     routine: 'lock_oldest',

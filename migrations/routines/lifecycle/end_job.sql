@@ -1,0 +1,167 @@
+-- The three ends of a job: it succeeds, is cancelled, or stops until a person decides. Each end tells the parents and undos of the
+-- job (end_links), and lets the next job of its keys start (leave_keys). Only a stopped job can come back (reopen).
+
+-- leasehold.end_succeeded: ends a job as succeeded. The event of its last attempt holds the result. Internal: end_lease calls it.
+create or replace function leasehold.end_succeeded(r leasehold.job_state, p_result jsonb, p_result_types jsonb) returns void
+language plpgsql
+as $$
+begin
+  delete from leasehold.job_state s where s.job_id = r.job_id;
+  perform leasehold.end_links(r, 'succeeded', r.owner, p_result, p_result_types);
+  perform leasehold.leave_keys(r, r.owner);
+end
+$$;
+
+-- leasehold.end_cancelled: ends a job as cancelled. Every cancel, expiry, replacement and rerun goes through here. The
+-- caller has locked its row. p_result is stored if an attempt had already done the work. Internal.
+--   p_request_id  for leasehold.was_resolved_by
+create or replace function leasehold.end_cancelled(
+  r leasehold.job_state,
+  p_actor text,
+  p_reason text,
+  p_result jsonb default null,
+  p_result_problem text default null,
+  p_result_types jsonb default null,
+  p_request_id uuid default null
+)
+returns void
+language plpgsql
+as $$
+declare
+  -- A cancel that has yet to reach the job goes before an expiry, and before a replacement, after which its id would stand for
+  -- the next job of its key.
+  c constant leasehold.jobs_to_cancel := case when p_reason in ('replaced', 'expired') then leasehold.pending_cancel(r.job_id, r.is_linked) end;
+  v_details jsonb;
+begin
+  if c.job_id is not null then
+    p_actor := c.actor;
+    p_reason := c.reason;
+  end if;
+  v_details := jsonb_build_object('reason', left(p_reason, 1000));
+  delete from leasehold.job_state where job_id = r.job_id;
+  if r.waits_for is not null or r.has_steps then
+    perform leasehold.leave_wait_lists(r.job_id);
+  end if;
+  if p_reason = 'replaced' and r.replaced_by is not null then
+    v_details := v_details || jsonb_build_object('by', r.replaced_by);
+  end if;
+  -- Two ends add no onCancel job: a rerun goes on with the work, and a dead job has had its onDead.
+  v_details := v_details || jsonb_strip_nulls(case
+    when r.stopped_at is not null and r.replaced_by is not null then jsonb_build_object('note', r.note)
+    when r.lane = leasehold.lane('dead') then jsonb_build_object('state', 'dead', 'request_id', p_request_id)
+    else jsonb_build_object(
+      'on_cancel_job_id', leasehold.add_on_end_job(r, 'onCancel', p_actor, v_details || jsonb_build_object('actor', p_actor))
+    )
+  end);
+  if r.has_signals or r.has_steps then
+    perform leasehold.note_unread_signals(r.job_id);
+  end if;
+  if r.is_linked and r.has_steps then
+    v_details := v_details || leasehold.saga_details(r.job_id);
+  end if;
+  insert into leasehold.job_events (job_id, type, actor, fencing_token, attempt, details, result, result_types, result_problem)
+  values (r.job_id, 'cancelled', p_actor, r.fencing_token, r.attempt, v_details,
+    p_result, p_result_types, left(p_result_problem, 200));
+  perform leasehold.end_links(r, 'cancelled', p_actor);
+  perform leasehold.leave_keys(r, p_actor);
+end
+$$;
+
+-- leasehold.bury: moves a live job to the lane of dead or escalated jobs, as p_state says. The caller
+-- has locked its row. The queue's setting key_after_death decides whether the job blocks its
+-- ordering key. The job keeps the note of a person who sent it back earlier. Every death goes through here.
+-- It stores the attempt, failed_step and undone_by of r, which the caller may have set. A cancel overrules it. Internal.
+create or replace function leasehold.bury(
+  r leasehold.job_state,
+  p_now timestamptz,
+  p_actor text,
+  p_reason text,
+  p_error jsonb,
+  p_state text default 'dead',
+  p_step text default null
+)
+returns void
+language plpgsql
+as $$
+declare
+  -- For a job with a lease, leasehold.end_lease has checked this.
+  c constant leasehold.jobs_to_cancel := case when r.owner is null then leasehold.pending_cancel(r.job_id, r.is_linked) end;
+  v_blocks boolean := false;
+  v_details jsonb := jsonb_build_object('reason', p_reason);
+begin
+  if c.job_id is not null then
+    perform leasehold.end_cancelled(r, c.actor, c.reason);
+    return;
+  end if;
+  if r.ordering_key is not null then
+    select coalesce((select q.key_after_death = 'block' from leasehold.queues q where q.name = r.queue), true) into v_blocks;
+  end if;
+  update leasehold.job_state s
+  set lane = case p_state when 'dead' then leasehold.lane('dead') else leasehold.lane('escalated') end,
+    run_at = p_now,
+    stopped_at = p_now,
+    stop_reason = p_reason,
+    error = p_error,
+    fingerprint = leasehold.error_fingerprint(p_error, p_step),
+    step = 0,
+    (attempt, failed_step, undone_by) = (r.attempt, r.failed_step, r.undone_by),
+    ordering_key = case when v_blocks then s.ordering_key end,
+    (dedup_key, after_job_id, replaced_by, snoozes, releases, waits_for, is_resuming) = (null, null, null, null, null, null, null),
+    (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null),
+    (cancel_requested_at, cancel_requested_by, cancel_reason) = (null, null, null)
+  where s.job_id = r.job_id;
+  if p_state = 'dead' then
+    v_details := jsonb_strip_nulls(v_details || jsonb_build_object(
+      'on_dead_job_id', leasehold.add_on_end_job(r, 'onDead', p_actor, v_details || jsonb_build_object('error', p_error))
+    ));
+  end if;
+  -- If the worker has asked for a person, the event that ends its attempt says so already.
+  if p_reason <> 'asked_for_human' then
+    insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
+    values (r.job_id, p_now, p_state, p_actor, r.fencing_token, v_details);
+  end if;
+  if p_state = 'dead' then
+    perform leasehold.end_links(r, 'dead', p_actor, p_error);
+  end if;
+  perform leasehold.leave_keys(r, p_actor);
+end
+$$;
+
+-- leasehold.reopen: makes a dead or escalated job pending, with its keys and all its attempts. It stores the run_at, note and
+-- keeps_branch of r. leasehold.revive has checked that the dedup key is free. Internal.
+create or replace function leasehold.reopen(r leasehold.job_state, p_actor text) returns void
+language plpgsql
+as $$
+declare
+  j leasehold.jobs;
+  q leasehold.queues;
+begin
+  select * into j from leasehold.jobs where id = r.job_id;
+  select * into q from leasehold.queues where name = j.queue;
+  update leasehold.job_state s
+  set lane = case when j.ordering_key is null then s.home_lane else leasehold.lane('parked') end,
+    run_at = r.run_at,
+    attempt = 0,
+    unknown_failures = 0,
+    lease_expiries = 0,
+    max_unknown_attempts = coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
+    retry_until = r.run_at + leasehold.retry_for(j.id),
+    ordering_key = j.ordering_key,
+    dedup_key = j.dedup_key,
+    expires_at = null,
+    manual_retries = s.manual_retries + 1,
+    note = r.note,
+    keeps_branch = r.keeps_branch,
+    response_bytes = leasehold.response_bytes(jsonb_build_array(j.payload, j.headers, r.note))
+      + leasehold.response_bytes(j.payload_types) + leasehold.response_bytes(j.origin),
+    step = 0,
+    (stop_reason, stopped_at, error, fingerprint, assignee, failed_step, undone_by) = (null, null, null, null, null, null, null),
+    (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null)
+  where s.job_id = r.job_id;
+  -- A parent whose join is not decided waits for this child again.
+  update leasehold.children c set state = 'open', result = null, ended_by = null where c.awaited_id = r.job_id and c.state = 'dead';
+  if j.ordering_key is not null then
+    perform leasehold.check_key_at_commit('ordering', j.queue, j.ordering_key, p_actor);
+  end if;
+end
+$$;
