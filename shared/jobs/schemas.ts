@@ -37,6 +37,19 @@ export const { request: jobOptions, response: shownJobOptions } = createOptionSc
 
 const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
 export const DELAYS = ['time', 'snooze', 'limit', ...WAITS] as const;
+export const WAITING_FOR = [...DELAYS, 'ordering_key', 'dedup_key', 'pause'] as const;
+export const WAIT_CAUSES = [
+  'pause',
+  'concurrency_limit',
+  'rate_limit',
+  'ordering_key',
+  'rollback',
+  'no_handler',
+  'backlog',
+  'busy',
+  'worker',
+  'no_worker',
+] as const;
 /** `duplicate`: another job had the child's key or has replaced it. In a moment, the child shows the state of that job. */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
@@ -67,7 +80,7 @@ const summaryFields = {
   type: z.string(),
   state: openEnum(JOB_STATES),
   /** Why a pending job cannot start yet, or null. Of several open waits, it names one. A step's backoff counts as `sleep`. */
-  waiting_for: openEnum([...DELAYS, 'ordering_key', 'dedup_key', 'pause']).nullable(),
+  waiting_for: openEnum(WAITING_FOR).nullable(),
   /** Only while the job or one of its steps is in a wait list. `run_at` is then since when. */
   limit: awaitedLimit,
   priority: z.enum(PRIORITIES),
@@ -273,18 +286,7 @@ const retryPreview = named(
 export const waitReason = named(
   'WaitReason',
   z.object({
-    cause: openEnum([
-      'pause',
-      'concurrency_limit',
-      'rate_limit',
-      'ordering_key',
-      'rollback',
-      'no_handler',
-      'backlog',
-      'busy',
-      'worker',
-      'no_worker',
-    ]).meta({
+    cause: openEnum(WAIT_CAUSES).meta({
       description:
         'is `backlog` while workers take jobs, `busy` while they run long ones, `worker` while none has come yet, and `no_worker` after two minutes of that',
     }),

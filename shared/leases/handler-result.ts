@@ -43,8 +43,8 @@ export type HandlerResult =
    * attempt only if no step has finished.
    */
   | { readonly kind: 'paused' }
-  /** A wait has ended the lease, so there is nothing to report. */
-  | { readonly kind: 'suspended'; readonly runAt: Date }
+  /** A wait has ended the lease, so there is nothing to report. A job in a wait list has no `runAt`. */
+  | { readonly kind: 'suspended'; readonly runAt: Date | null }
   /** A wait has found that the job was cancelled, and has ended it. */
   | { readonly kind: 'cancelled' }
   /** The database said that the lease is lost, so there is nothing to report. */

@@ -348,7 +348,7 @@ export type StepWritten =
       /** Set if an undo is owed. */
       readonly run_at?: Date | null;
     })
-  | { readonly outcome: 'suspended'; readonly run_at: Date }
+  | { readonly outcome: 'suspended'; readonly run_at: Date | null }
   | { readonly outcome: 'cancelled' | 'cancel_requested' | 'lease_lost' }
   | {
       readonly outcome:
@@ -385,8 +385,7 @@ export type Acquired =
       readonly notice?: LimitNotice | null;
     }
   | { readonly outcome: 'rejected'; readonly notice: LimitNotice }
-  | { readonly outcome: 'suspended'; readonly run_at: Date }
-  | { readonly outcome: 'waiting' | Exclude<StepWritten['outcome'], 'saved' | 'suspended'> };
+  | { readonly outcome: 'waiting' | Exclude<StepWritten['outcome'], 'saved'> };
 
 /** No wait is over. The earliest timeout is in `due_ms`. */
 export type StillOpen = { readonly outcome: 'open'; readonly due_ms: string | null };

@@ -120,8 +120,7 @@ function getActual(input: AcquireInput, use: LimitUse | undefined, value: unknow
 
 function toError(row: Acquired, step: string, lease: HeldLease): Error {
   if (row.outcome === 'rejected') return describeRejection(row.notice);
-  if (row.outcome === 'suspended')
-    return new Interruption({ kind: 'suspended', runAt: row.run_at });
+  if (row.outcome === 'suspended') return new Interruption({ kind: 'suspended', runAt: null });
   if (row.outcome === 'cancel_requested') return new Interruption(CANCELLED);
   // The journal explains these cases, and notices them first, so no advice is needed here.
   if (row.outcome !== 'cancelled' && row.outcome !== 'lease_lost')

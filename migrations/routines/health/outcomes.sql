@@ -329,7 +329,8 @@ end
 $$;
 
 -- leasehold.longest_waiting: the unfinished jobs of a queue that may have waited longest. No index has that order, because each job
--- would pay for it. So this reads both ends of each lane, and the jobs of all queues that were added first. Internal.
+-- would pay for it. So this reads both ends of each lane, the fronts of the wait lists, and the jobs of all queues that were added
+-- first. Internal.
 create or replace function leasehold.longest_waiting(p_queue text, p_cap int)
 returns table (job_id uuid, lane smallint, run_at timestamptz, type text, first_due_at timestamptz)
 language sql
@@ -348,6 +349,14 @@ as $$
       )
       (select * from lane order by run_at limit p_cap + 1) union all (select * from lane order by run_at desc limit p_cap)
     ) x
+    union
+    (
+      select x.job_id, x.lane, x.run_at
+      from (select y.id, y.queue, y.min_ticket_id from leasehold.limit_flows y order by y.id limit least(p_cap, 500)) w
+      cross join lateral (select y.job_id from leasehold.tickets y where y.flow_id = w.id and y.due_at is null and y.id >= w.min_ticket_id order by y.id limit 1) t
+      cross join lateral (select y.* from leasehold.job_state y where y.job_id = t.job_id offset 0) x
+      where w.queue = p_queue and x.run_at = 'infinity'
+    )
     union
     select r.job_id, leasehold.lane('leased'), r.run_at from watermarks, leasehold.running_leases(p_queue, statement_timestamp(), f, 2 * p_cap) r
     union

@@ -6,7 +6,7 @@
 -- With "replace", the new job takes the place of the job that has the dedup key:
 --   that job has not begun          it ends at once as cancelled
 --   it is running                   the new job is parked until it has ended. It is not tried again, unless it records a step
---   it has recorded a step or wait  the new job is parked until it has ended, with all its waits and retries
+--   it has progress (has_begun.sql) the new job is parked until it has ended, with all its waits and retries
 -- So a dedup key has at most two live jobs, and the second has after_job_id. Later jobs find, or replace, the second.
 
 -- leasehold.add_job_with_keys: adds one valid job, or finds its duplicate. Returns its row for leasehold.enqueue_batch. The
@@ -173,7 +173,7 @@ end
 $$;
 
 -- leasehold.lock_if_waiting: locks a job that the caller has read, if it waits to be claimed. Returns its current row. Internal.
---   p_if_begun  also if it has recorded a step or a wait
+--   p_if_begun  also if it has begun
 -- If the job starts while we wait for its lock, we must release the lock, or it would block the worker. That takes a
 -- subtransaction, but Postgres caches only 64 committed ones per transaction, and more slow down all sessions. So after 16, we
 -- always roll back, and lock again without waiting. If a whole claim fits into that gap, the job's heartbeats and report wait
@@ -206,24 +206,6 @@ begin
   end loop;
   return r;
 end
-$$;
-
--- leasehold.has_begun: whether a job is running, or has recorded a step or a wait. Internal.
-create or replace function leasehold.has_begun(r leasehold.job_state) returns boolean
-language plpgsql
-stable
-as $$
-begin
-  return r.lane = leasehold.lane('leased') or r.fencing_token > 0 and leasehold.has_progress(r.job_id);
-end
-$$;
-
--- leasehold.has_progress: whether a job has recorded a step or a wait, as leasehold.write_step counts them. Internal.
-create or replace function leasehold.has_progress(p_job_id uuid) returns boolean
-language sql
-stable
-as $$
-  select exists (select from leasehold.steps t where t.job_id = p_job_id and t.state not in ('begun', 'retrying'))
 $$;
 
 -- leasehold.take_position: a debounced job that is past max_wait_seconds takes the queue position of the job r that it has

@@ -71,7 +71,7 @@ returns table (next_state text, retry_at timestamptz, more_due boolean)
 language sql
 stable
 as $$
-  select leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff), a.retry_at, leasehold.has_due(j.queue)
+  select leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff), nullif(a.retry_at, 'infinity'), leasehold.has_due(j.queue)
   from leasehold.attempts a
   join leasehold.jobs j on j.id = a.job_id
   where a.job_id = p_job_id and a.fencing_token = p_fencing_token and a.owner = p_owner and a.outcome = p_outcome

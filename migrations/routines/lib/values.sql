@@ -1,4 +1,4 @@
--- leasehold.iso: a time as ISO 8601 in UTC with milliseconds, in any time zone of the session.
+-- leasehold.iso: a time as ISO 8601 in UTC with milliseconds, in any time zone of the session. Null for infinity.
 create or replace function leasehold.iso(p_at timestamptz) returns text
 language sql
 stable

@@ -1,4 +1,4 @@
--- Wait lists as people see them. Work in a list is stored as due in a year, which no document may show.
+-- Wait lists as people see them.
 
 -- leasehold.describe_ticket: {"name", "key", "step", "since"} of the list in which a ticket stands now. Internal.
 create or replace function leasehold.describe_ticket(t leasehold.tickets) returns jsonb
@@ -34,6 +34,21 @@ begin
     order by t.step
     limit 1
   );
+end
+$$;
+
+-- leasehold.was_in_wait_list: whether a job that no worker had claimed yet waited for a limit at this time. A new job joins its
+-- list without an event, so only its ticket tells, until one of its first events does. Internal.
+create or replace function leasehold.was_in_wait_list(p_job_id uuid, p_at timestamptz) returns boolean
+language plpgsql
+stable
+as $$
+begin
+  return exists (select from leasehold.tickets t where t.job_id = p_job_id and t.step = '' and t.since <= p_at and p_at < coalesce(t.due_at, 'infinity'))
+    or exists (
+      select from (select x.type, x.details from leasehold.job_events x where x.job_id = p_job_id order by x.id limit 20) e
+      where case when e.type = 'throttled' then (e.details ->> 'since')::timestamptz <= p_at and p_at < (e.details ->> 'until')::timestamptz end
+    );
 end
 $$;
 

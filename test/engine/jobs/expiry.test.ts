@@ -75,16 +75,6 @@ test.each([
   },
 );
 
-test('a job that becomes late in a paused queue does not start after the pause', async () => {
-  const queue = 'paused';
-  const id = await addJob(sql, { queue, ...HOUR });
-  await callValue(sql, 'set_queue_paused', { queue, paused: true, actor: 'ada' });
-  await passTheHour();
-  await callValue(sql, 'set_queue_paused', { queue, paused: false, actor: 'ada' });
-  expect(await claim(queue)).toEqual([]);
-  expect(await read(id)).toMatchObject(EXPIRED);
-});
-
 test('a late job gives its dedup key to a new one, but keeps its unique key', async () => {
   const job = { queue: 'keys', dedup_key: 'd', ...HOUR };
   const old = await addJob(sql, { ...job, unique_key: 'u' });

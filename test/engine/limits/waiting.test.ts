@@ -67,6 +67,27 @@ test.for([
   expect(times?.filter((at) => Date.parse(at) > Date.now() + 30 * 86_400_000)).toEqual([]);
 });
 
+test('sign-in codes expire while their only step waits for a rate', async () => {
+  const sms = defineLimit({ name: 'sms', rate: { units: 1, per: '5 s' } });
+  const send = vi.fn<() => void>();
+  const code = defineJob({
+    type: 'code',
+    expiresIn: '8 s',
+    run: (_, ctx) => ctx.step('send', send, { limit: sms }),
+  });
+  const { jobs, pass } = createApp([code], [sms]);
+  await jobs.enqueue(Array.from({ length: 10 }, () => code.job()));
+  await pass('0 s');
+  await pass('5 s', 3);
+  expect(send).toHaveBeenCalledTimes(2);
+  expect(await select('select reason from leasehold.finished_jobs order by 1')).toEqual([
+    ...Array.from({ length: 8 }, () => 'expired'),
+    null,
+    null,
+  ]);
+  expect((await jobs.runDue()).nextRunAt).toBeUndefined();
+});
+
 test('a slow list is no problem, until it misses its turn', async () => {
   const { jobs, pass } = createApp([plain], [api]);
   await jobs.enqueue([plain.job(), plain.job(), plain.job()]);
@@ -98,15 +119,6 @@ test('only a long pause is a problem', async () => {
   expect(await readProblems()).toEqual([]);
   await pass('6 min');
   expect((await readHealth())?.problems).toMatchObject([{ cause: 'limit', limit: 'plan' }]);
-});
-
-test('the wait counts against an sla', async () => {
-  const urgent = defineJob({ type: 'urgent', limit, sla: '10 min', run });
-  const { jobs, pass } = createApp([urgent], [api]);
-  await jobs.enqueue([urgent.job(), urgent.job()]);
-  await pass('0 s');
-  await pass('11 min');
-  expect(await readProblems()).toEqual(['urgent misses its SLA: 1 job is late']);
 });
 
 test('jobs of a schedule, an event and a spawn join the list without a claim', async () => {

@@ -175,7 +175,7 @@ function* checkDrops({ plan, jobs, notes }: Evidence): Iterable<string> {
         type === 'step' ? [[details?.name, details?.state]] : [],
       ),
     );
-    const isRetried = (name?: string) => ['begun', 'retrying'].includes(states.get(name) ?? '');
+    const isRetried = (name?: string) => states.get(name) === 'retrying';
     // Nor has a step begun that has only waited for its limit.
     const isThrottled = (name = '') =>
       job.planned?.stepUses && !states.has(name) && getStepNames(job.planned).includes(name);

@@ -70,8 +70,8 @@ async function findFaults(): Promise<string[]> {
 /** Copies a ticket. The tests never reach these, so they need no jobs. */
 const addTickets = (count: number, id: string, flowId: string, dueAt: string) =>
   client.query(`
-    insert into leasehold.tickets (id, job_id, flow_id, due_at, since, lane, is_paid, has_tenant, step, key_id, limits, queue, type)
-    select ${id}, gen_random_uuid(), ${flowId}, ${dueAt}, t.since, t.lane, t.is_paid, t.has_tenant, t.step, t.key_id, t.limits, t.queue, t.type
+    insert into leasehold.tickets (id, job_id, flow_id, due_at, since, joined_at, lane, is_paid, has_tenant, step, key_id, limits, queue, type)
+    select ${id}, gen_random_uuid(), ${flowId}, ${dueAt}, t.since, t.joined_at, t.lane, t.is_paid, t.has_tenant, t.step, t.key_id, t.limits, t.queue, t.type
     from (select * from leasehold.tickets where flow_id not between 1 and 10000 limit 1) t, generate_series(1, ${count}) n`);
 
 test('adding jobs reads no other job, even with the plan for an empty table', async () => {

@@ -63,8 +63,8 @@ test.each<[string, number, ...Fault[]]>([
     1,
     {
       routine: 'next_wake',
-      from: 'return least(',
-      to: `return least(statement_timestamp() + interval '1 s', `,
+      from: 'return nullif(least(',
+      to: `return nullif(least(statement_timestamp() + interval '1 s', `,
     },
   ],
 ])(

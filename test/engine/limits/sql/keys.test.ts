@@ -165,6 +165,8 @@ test('a wait for a limit keeps the counts of errors and the retry time of its jo
     'update leasehold.job_state set attempt = 4, unknown_failures = 2, lease_expiries = 1',
   );
   expect([await acquire(job), await acquire(job)]).toEqual(['suspended', 'suspended']);
+  await advanceClock(db.pool, '1 min');
+  await scene.value('leasehold.promote_waiting()');
   expect(
     await scene.value(
       `select array[attempt, unknown_failures, lease_expiries, date_part('epoch', retry_until - run_at)::int]

@@ -245,23 +245,3 @@ describe('signals, and leasehold.decide_wait', () => {
     expect(await scene.signal(job)).toBe('buffered');
   });
 });
-
-test('leasehold.step_awaits_limit: the backoff of a step that started a year ago is no wait for a limit', async () => {
-  const job = await scene.start();
-  const { job_id } = job;
-  await scene.save(job, 'poll', 'begun');
-  const readWith = async (delay: string) => {
-    const { rows } = await db.pool.query<{ backs_off: boolean }>(
-      `update leasehold.steps t
-      set state = 'retrying', result = '{}', started_at = now() - interval '400 days', until = now() + $2::interval
-      where t.job_id = $1 returning leasehold.is_in_backoff(t) as backs_off`,
-      [job_id, delay],
-    );
-    const { steps }: Job = await callValue(db.sql, 'get_job', { job_id });
-    return [rows[0]?.backs_off, steps?.[0]?.until];
-  };
-  expect(await readWith('1 hour')).toEqual([true, expect.any(String)]);
-  expect(await readWith('366 days')).toEqual([false, null]);
-  await advanceClock(db.pool, '18 h');
-  expect(await readWith('365 days 6 hours')).toEqual([false, null]);
-});

@@ -1,0 +1,403 @@
+/** Each way in which a job can wait, against each rule that holds for all jobs. */
+import { uuidv7 } from 'uuidv7';
+import { beforeEach, describe, expect, test } from 'vitest';
+
+import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
+import type { Problems } from '../../../../shared/health/problems.ts';
+import { job as jobSchema, WAIT_CAUSES, WAITING_FOR } from '../../../../shared/jobs/schemas.ts';
+import { advanceClock, advanceClockTo, readClock } from '../../../support/clock.ts';
+import { useDatabase } from '../../../support/fixture.ts';
+import { BY_MARIA, failAs, secondsUntil } from '../../../support/sql/job-states.ts';
+import { claimJob, claimJobs, newJob } from '../../../support/sql/lease-core.ts';
+import type { Lease } from '../../../support/sql/lease-core.ts';
+import { callStep } from '../../../support/sql/step-calls.ts';
+import { withQueue } from '../../../support/sql/with-queue.ts';
+
+const db = await useDatabase();
+const scene = withQueue(db);
+const { sql, pool } = db;
+const { queue } = scene;
+
+/**
+ * - shown: the job's `state`, its `waiting_for`, and the cause of its `wait_reason`
+ * - work: a job that has `begun` is spared by `unlessStarted` and by a replacement, and a cancel in a transaction only lists it
+ * - expiry: what has become of a job with an expiry of one minute, after two
+ * - run now: whether it starts after it is rescheduled to now. A handler then finds its wait still open, or its limit still full
+ * - wake-up: the dispatcher's `timer`, or the `commit` that ends the wait
+ * - health: the problem after ten minutes, and the one with an SLA of five
+ */
+// prettier-ignore
+const TABLE = [
+  // way                     shown                                work     expiry     run now   wake-up   health  with an SLA
+  ['a delay',                'scheduled time -',                  'new',   'stays',   'starts', 'timer',  '-',    '-'],
+  ['a snooze',               'scheduled snooze -',                'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['a backoff',              'retrying time -',                   'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['the backoff of a step',  'retrying sleep -',                  'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['the check of a step',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
+  ['a step with an undo',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
+  ['a handler',              'scheduled time no_handler',         'new',   'expired', 'starts', 'timer',  'no_worker unknown_type', 'late no_worker unknown_type'],
+  ['a pause',                'queued pause pause',                'new',   'expired', 'waits',  'commit', '-',    'late'],
+  ['a slot of its queue',    'queued - concurrency_limit',        'new',   'expired', 'waits',  'commit', '-',    'late'],
+  ['the rate of its queue',  'queued - rate_limit',               'new',   'expired', 'waits',  'timer',  '-',    'late'],
+  ['its ordering key',       'queued ordering_key ordering_key',  'new',   'expired', 'waits',  'commit', 'late', 'late'],
+  ['a rollback',             'queued ordering_key rollback',      'new',   'expired', 'waits',  'commit', '-',    'late'],
+  ['its tenant',             'queued ordering_key ordering_key',  'new',   'expired', 'waits',  'commit', 'late', 'late'],
+  ['the job it replaces',    'queued dedup_key -',                'new',   'expired', 'waits',  'commit', '-',    'late'],
+  ['a limit since enqueue',  'waiting limit -',                   'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['a limit since a claim',  'waiting limit -',                   'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['a permit',               'waiting limit -',                   'new',   'expired', 'starts', 'commit', 'late', 'late'],
+  ['the limit of a step',    'waiting limit -',                   'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['a later limited step',   'waiting limit -',                   'begun', 'stays',   'starts', 'timer',  '-',    'late'],
+  ['a sleep',                'waiting sleep -',                   'begun', 'stays',   'starts', 'timer',  '-',    'late'],
+  ['a signal',               'waiting signal -',                  'begun', 'stays',   'starts', 'commit', '-',    'late'],
+  ['a child',                'waiting join -',                    'begun', 'stays',   'starts', 'commit', '-',    'late'],
+  ['a person',               'waiting question -',                'begun', 'stays',   'starts', 'commit', 'unanswered', 'late unanswered'],
+] as const;
+
+const WAIT_MS = 1_800_000;
+const RATE = [{ key_id: 'api:', cost: 1 }];
+const PERMIT = [{ key_id: 'plan:', cost: 1 }];
+const KEY = { ordering_key: 'k' };
+const REPLACING = { dedup_key: 'd', on_duplicate: 'replace' };
+
+/** Adds the job, and makes it wait. Unless time ends the wait, it returns the function that does. */
+type Way = (job: object) => Promise<(() => Promise<unknown>) | void>;
+
+const WAYS: Record<(typeof TABLE)[number][0], Way> = {
+  'a delay': (job) => add({ ...job, delay_ms: WAIT_MS }),
+  'a snooze': async (job) => void (await scene.call('snooze', await start(job), WAIT_MS)),
+  'a backoff': async (job) => void (await failAs(sql, await start(job), 'transient')),
+  'the backoff of a step': async (job) => failStep(await start(job), 'retrying'),
+  'the check of a step': async (job) => failStep(await start(job), 'begun'),
+  'a step with an undo': async (job) => failStep(await startSaga(job), 'retrying'),
+  'a handler': async (job) => {
+    await callRow(sql, 'decline', {
+      ...(await start(job)),
+      error: { code: 'unknown_type', message: 'M.' },
+    });
+  },
+  'a pause': async (job) => {
+    await add(job);
+    await callValue(sql, 'set_queue_paused', { queue, paused: true, ...BY_MARIA });
+    return () => callValue(sql, 'set_queue_paused', { queue, paused: false, ...BY_MARIA });
+  },
+  'a slot of its queue': async (job) => {
+    await scene.configure({ concurrency: 1 });
+    return addBehind(job, {});
+  },
+  'the rate of its queue': async (job) => {
+    await scene.configure({ rate_limit_jobs: 1, rate_limit_per_ms: WAIT_MS });
+    await complete(await start());
+    await add(job);
+  },
+  'its ordering key': (job) => addBehind(job, KEY),
+  'a rollback': async (job) => {
+    const saga = await startSaga(KEY);
+    await scene.save(saga, 'call');
+    await scene.waitFor(saga);
+    await cancel(saga.job_id);
+    await dispatch();
+    await add({ ...job, ...KEY });
+    return completeOther;
+  },
+  'its tenant': async (job) => {
+    await scene.configure({ key_mode: 'fair' });
+    return addBehind(job, KEY);
+  },
+  'the job it replaces': (job) => addBehind(job, REPLACING),
+  'a limit since enqueue': async (job) => {
+    await spendRate();
+    await add({ ...job, limits: RATE });
+  },
+  'a limit since a claim': async (job) => {
+    await spendRate();
+    await acquire(await start(job), '');
+  },
+  'a permit': async (job) => {
+    const holder = await start();
+    await acquire(holder, '', PERMIT);
+    await add({ ...job, limits: PERMIT });
+    return () => callRow(sql, 'release_limits', { requests: [{ ...holder, limits: PERMIT }] });
+  },
+  'the limit of a step': async (job) => {
+    await spendRate();
+    await throttleStep(await start(job));
+  },
+  'a later limited step': async (job) => {
+    await spendRate();
+    const lease = await start(job);
+    await scene.save(lease, 'first');
+    await throttleStep(lease);
+  },
+  'a sleep': async (job) => {
+    await callStep(sql, await start(job), 'wait', 'nap', 'sleep', WAIT_MS);
+  },
+  'a signal': async (job) => {
+    const lease = await start(job);
+    await scene.waitFor(lease, { forever: true });
+    return () => scene.signal(lease);
+  },
+  'a child': async (job) => {
+    const lease = await start(job);
+    await scene.spawn(lease, [{ queue: 'other' }]);
+    await scene.join(lease);
+    return completeOther;
+  },
+  'a person': async (job) => {
+    await scene.ask(await start(job), sql, { forever: true });
+    return async () => scene.call('complete_as_person', await scene.claimAsPerson(), '"yes"');
+  },
+};
+
+beforeEach(async () => {
+  await pool.query(`insert into leasehold.limits (id, units, per_ms, burst, concurrency)
+    values ('api', 1, ${WAIT_MS}, 1, null), ('plan', null, null, null, 1)`);
+  await scene.configure({
+    lease_seconds: 3600,
+    timeout_seconds: 3600,
+    backoff_initial_ms: WAIT_MS,
+    backoff_jitter: 0,
+  });
+});
+
+test('the table has each kind of wait that a job can show', () => {
+  const column = (index: number) => new Set(TABLE.map(([, shown]) => shown.split(' ')[index]));
+  expect(column(1)).toEqual(new Set(['-', ...WAITING_FOR]));
+  // With these causes, nothing holds the job back, and the next claim takes it.
+  const free = ['backlog', 'busy', 'worker', 'no_worker'];
+  expect(new Set([...column(2), ...free])).toEqual(new Set(['-', ...WAIT_CAUSES]));
+});
+
+describe.for(TABLE)('a job that waits for %s', (row) => {
+  const [way, shown, work, expiry, runNow, wakeUp, health, healthWithSla] = row;
+  const [state, waitingFor] = shown.split(' ');
+  const hasBegun = work === 'begun';
+  const wait = async (options = {}) => {
+    const id = uuidv7();
+    return { id, end: await WAYS[way]({ id, ...options }) };
+  };
+
+  test(`is shown as ${shown}, and its history agrees after a cancel and until a delete`, async () => {
+    const { id } = await wait();
+    await advanceClock(pool, 400);
+    const job = await read(id);
+    expect(`${job.state} ${job.waiting_for ?? '-'} ${job.wait_reason?.cause ?? '-'}`).toBe(shown);
+    const at = await inMs(0);
+    expect(await stateAt(id, at)).toBe(state);
+    const remove = () => callValue(sql, 'delete_jobs', { job_ids: [id], ...BY_MARIA });
+    expect(await remove()).toMatchObject({ deleted: 0, kept: [{ id, reason: 'not_ended' }] });
+
+    await advanceClock(pool, 400);
+    expect(await cancel(id, { skip_undos: true })).toBe('cancelled');
+    await dispatch();
+    await expectCancelled(id, 'checked');
+    expect(await stateAt(id, at)).toBe(state);
+    expect(await remove()).toMatchObject({ deleted: 1 });
+  });
+
+  test('is cancelled in a transaction', async () => {
+    const { id } = await wait();
+    expect(await callValue(sql, 'cancel_at_commit', { job_id: id, ...BY_MARIA })).toBe(
+      hasBegun ? 'cancel_requested' : 'cancelled',
+    );
+    await dispatch();
+    await expectCancelled(id, 'checked');
+  });
+
+  test(`counts as ${work} for unlessStarted`, async () => {
+    const { id } = await wait();
+    expect(await cancel(id, { unless_started: true })).toBe(
+      hasBegun ? 'already_started' : 'cancelled',
+    );
+  });
+
+  test(`counts as ${work} for a replacement`, async () => {
+    const { id } = await wait(REPLACING);
+    await add(REPLACING);
+    expect((await read(id)).state).toBe(hasBegun ? state : 'cancelled');
+  });
+
+  test(`after its expiry: ${expiry}`, async () => {
+    const { id } = await wait({ expires_in_seconds: 60 });
+    await advanceClock(pool, '2 min');
+    await dispatch();
+    if (expiry === 'expired') await expectCancelled(id, 'expired');
+    else expect((await read(id)).state).toBe(state);
+  });
+
+  test(`${runNow} if it is rescheduled to now`, async () => {
+    const { id } = await wait();
+    await reschedule(id, 0);
+    expect(await isClaimed(id)).toBe(runNow === 'starts');
+  });
+
+  test('waits longer if it is postponed, unless its handler gets what it waits for', async () => {
+    const { id, end } = await wait();
+    await reschedule(id, 1.5 * WAIT_MS);
+    await end?.();
+    await advanceClock(pool, WAIT_MS);
+    await dispatch();
+    const isWoken = hasBegun && wakeUp === 'commit';
+    expect(await isClaimed(id)).toBe(isWoken);
+    await advanceClock(pool, WAIT_MS / 2);
+    expect(await isClaimed(id)).toBe(!isWoken);
+  });
+
+  test(`is woken by a ${wakeUp}`, async () => {
+    const { id, end } = await wait({ retry_for_seconds: 7200 });
+    await dispatch();
+    expect(await isClaimed(id)).toBe(false);
+    const latest = (await readClock(pool)) + WAIT_MS + 1000;
+    if (wakeUp === 'commit') await end?.();
+    else await advanceClockTo(pool, 'select leasehold.next_wake()');
+    await dispatch();
+    if (waitingFor === 'limit') {
+      // A list promotes its front a second ahead, so that takes a second timer. The wait uses none of the retry time.
+      if (wakeUp === 'timer') await advanceClockTo(pool, 'select leasehold.next_wake()');
+      expect(await secondsUntil(pool, id, 'retry_until')).toBe(7200);
+    }
+    expect(await isClaimed(id)).toBe(true);
+    expect(await readClock(pool)).toBeLessThan(latest);
+  });
+
+  test(`has the problems ${health}, and with an SLA ${healthWithSla}`, async () => {
+    await wait();
+    await advanceClock(pool, '10 min');
+    const found = await readProblems();
+    await pool.query('update leasehold.queues set sla_seconds = 300');
+    expect([found, await readProblems()]).toEqual([health, healthWithSla]);
+  });
+});
+
+test('a job goes on if a person resolves its step while that waits for a limit', async () => {
+  await spendRate();
+  const lease = await start();
+  await scene.save(lease, 'call', 'begun');
+  await throttleStep(lease);
+  await scene.value(`leasehold.resolve_step($1, 'call', true, '1', 'maria')`, lease.job_id);
+  await advanceClock(pool, WAIT_MS);
+  await dispatch();
+  expect(await isClaimed(lease.job_id)).toBe(true);
+});
+
+test('a signal does not take a job out of its own wait list', async () => {
+  await acquire(await start(), '', PERMIT);
+  const lease = await start();
+  await scene.waitFor(lease, { forever: true });
+  await acquire(await scene.resumeEarly(lease), '', PERMIT);
+  await scene.signal(lease);
+  expect(await read(lease.job_id)).toMatchObject({ state: 'waiting', waiting_for: 'limit' });
+});
+
+test('a job that begins a step with a check is no longer replaced', async () => {
+  const lease = await start(REPLACING);
+  await add(REPLACING);
+  await failStep(lease, 'begun');
+  expect(await scene.stateOf(lease)).toBe('retrying');
+});
+
+describe.for(['', 'call'])('a backlog that keeps growing behind a limit (step: "%s")', (step) => {
+  // The set-up stands apart, so that only the missing problem can make the test fail.
+  beforeEach(async () => {
+    await pool.query(`update leasehold.limits set per_ms = 180000 where id = 'api'`);
+    for (let minute = 0; minute < 36; minute += 3) {
+      await advanceClock(pool, '3 min');
+      await dispatch();
+      for (let added = 0; added < 3; added += 1) await add();
+      for (const lease of await claimAll()) {
+        const { outcome } = await acquire(lease, step);
+        if (outcome === 'acquired') await complete(lease);
+        else if (step) await callStep(sql, lease, 'wait', step, 'step');
+      }
+    }
+  });
+
+  // Health only notices a wait list that stands still.
+  test.fails('is a problem', async () => expect(await readProblems()).toBe('late'));
+});
+
+async function add(job: object = {}): Promise<void> {
+  await callRow(sql, 'enqueue_batch', { jobs: [newJob({ queue, ...job })], actor: 'test' });
+}
+
+async function start(job: object = {}): Promise<Lease> {
+  await add(job);
+  return scene.claim();
+}
+
+async function startSaga(job: object): Promise<Lease> {
+  const lease = await start(job);
+  const undo = newJob({ queue: 'other' });
+  await callRow(sql, 'begin_undo', { ...lease, name: 'call', key: 'key', job: undo });
+  return lease;
+}
+
+/** Adds the job behind a running one with the same options. */
+async function addBehind(job: object, options: object) {
+  const first = await start(options);
+  await add({ ...job, ...options });
+  return () => complete(first);
+}
+
+async function failStep(lease: Lease, state: string): Promise<void> {
+  const failure = { result: '{"code": "busy"}', failures: 1, backoff_ms: WAIT_MS };
+  await callRow(sql, 'save_step', { ...lease, name: 'call', state, ...failure });
+  await callStep(sql, lease, 'wait', 'call', 'step');
+}
+
+async function throttleStep(lease: Lease): Promise<void> {
+  await acquire(lease, 'call');
+  await callStep(sql, lease, 'wait', 'call', 'step');
+}
+
+async function spendRate(): Promise<void> {
+  const lease = await start();
+  await acquire(lease, '');
+  await complete(lease);
+}
+
+function acquire({ job_id, fencing_token, owner }: Lease, step: string, limits = RATE) {
+  const requests = [{ job_id, fencing_token, step, limits }];
+  return callRow(sql, 'acquire_limits', { owner, requests });
+}
+
+/** Does what commits have left to the dispatcher, but only if a poll would notice it. */
+async function dispatch(): Promise<void> {
+  await pool.query(`select leasehold.continue_cancel(), leasehold.expire_jobs(), leasehold.wake_parents(), leasehold.promote_waiting()
+    where leasehold.has_deferred_work()`);
+}
+
+async function claimAll(): Promise<Lease[]> {
+  const jobs = await claimJobs(sql, { queue, owner: 'w', claim_id: uuidv7(), limit: 10 });
+  return jobs.map((job) => ({ ...job, owner: 'w' }));
+}
+
+async function reschedule(job_id: string, delayMs: number): Promise<void> {
+  const edit = { job_id, run_at: await inMs(delayMs), priority: null, actor: 'maria' };
+  expect(await callValue(sql, 'edit_job', edit)).toBe('edited');
+}
+
+async function expectCancelled(id: string, reason: string): Promise<void> {
+  expect(await read(id)).toMatchObject({ state: 'cancelled', reason, waiting_for: null });
+  expect(await db.select('select step from leasehold.tickets')).toEqual([]);
+}
+
+async function readProblems(): Promise<string> {
+  const { problems }: Problems = await callValue(sql, 'problems', { queues: [queue] });
+  const kinds = problems.map(({ kind }) => kind);
+  return kinds.toSorted().join(' ') || '-';
+}
+
+const complete = (lease: Lease) => callRow(sql, 'complete', lease);
+const completeOther = async () => complete(await claimJob(sql, 'other'));
+const cancel = (job_id: string, options = {}) =>
+  callValue(sql, 'cancel', { job_id, ...BY_MARIA, ...options });
+const read = async (job_id: string) => jobSchema.parse(await callValue(sql, 'get_job', { job_id }));
+const isClaimed = async (id: string) => (await claimAll()).some(({ job_id }) => job_id === id);
+const inMs = async (ms: number) => new Date((await readClock(pool)) + ms).toISOString();
+const stateAt = (id: string, at: string) =>
+  scene.value(
+    `select leasehold.past_job_document(j, $2) ->> 'state' from leasehold.jobs j where j.id = $1`,
+    id,
+    at,
+  );
