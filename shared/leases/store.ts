@@ -76,7 +76,7 @@ export interface Claimed {
 export type ReportName = 'fail' | 'decline' | 'escalate' | 'snooze' | 'release' | 'pause';
 
 /** The arguments of a routine, without the owner: the store knows it. */
-export type Request<Name extends ReportName | 'claim' | 'complete' | 'heartbeat'> = Omit<
+export type Request<Name extends ReportName | 'claim_as_app' | 'complete' | 'heartbeat'> = Omit<
   Args<Name>,
   'owner'
 >;
@@ -139,7 +139,7 @@ export interface Store {
   readonly owner: string;
   /** @param stop fires when the worker stops. Jobs that were claimed all the same must be returned, so that it releases them */
   claim(
-    request: Request<'claim'> & { readonly queue: string; readonly claim_id: string },
+    request: Request<'claim_as_app'> & { readonly queue: string; readonly claim_id: string },
     stop: AbortSignal,
   ): Promise<Claimed>;
   heartbeat(request: Request<'heartbeat'>, signal?: AbortSignal): Promise<Heartbeat>;

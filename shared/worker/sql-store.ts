@@ -91,7 +91,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       const sentAt = clock.now();
       launchId = undefined;
       // Unlike writes under a lease, claims get no spare connection, so that a full pool is backpressure.
-      const claim = (): Promise<ClaimedJob[]> => callSql(deps.sql, 'claim', args);
+      const claim = (): Promise<ClaimedJob[]> => callSql(deps.sql, 'claim_as_app', args);
       const jobs = await queryClaim(deps.sql, args.queue, claim);
       const metLastChance = jobs.at(-1)?.job_id === null;
       if (metLastChance) jobs.pop();

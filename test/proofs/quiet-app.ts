@@ -44,7 +44,7 @@ export const rateLimit: Experiment = {
       // Here a worker starts at once, so its claim would always be over before the next poll. On a real host, that takes a while.
       faults.next(
         { kind: 'delay', ms: () => drawDelay(randomInt(200)) },
-        { match: /leasehold\.claim\(/, times: Infinity },
+        { match: /leasehold\.claim_as_app\(/, times: Infinity },
       );
       faults.next({ kind: 'delay', ms: () => drawDelay(0) }, { times: Infinity });
       const startedAt = Date.now();

@@ -4,7 +4,7 @@
 
 -- leasehold.first_last_chance: the position in p_ctids of the first job that would be dead or escalated if its next lease expired,
 -- or null. The conditions are those of leasehold.reap_expired_lease, which we expect within the time of a second lease.
--- The caller has locked the rows. Internal: claim calls it.
+-- The caller has locked the rows. Internal: claim_as_app calls it.
 create or replace function leasehold.first_last_chance(q leasehold.queues, p_ctids tid[], p_lease_seconds int) returns int
 language plpgsql
 as $$

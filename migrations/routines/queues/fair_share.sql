@@ -125,10 +125,10 @@ begin
 end
 $$;
 
--- leasehold.check_deferred_tenants: checks the tenants that producers have left to the next claim. Returns whether there were any.
+-- leasehold.check_deferred_tenants: checks the tenants that producers have left to the next claim.
 -- A commit holds the lock of a key until it is on disk. If the producers of a tenant waited for it, they would commit one by one.
 -- So a claim waits instead, once for them all. A key that it cannot check goes to the dispatcher, and delays no later claim. Internal.
-create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns boolean
+create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns void
 language plpgsql
 as $$
 declare
@@ -144,7 +144,7 @@ begin
     limit v_max_rows
   ) l;
   if v_keys is null then
-    return false;
+    return;
   end if;
   delete from leasehold.keys_to_check c
   where c.ctid = any (array(
@@ -152,7 +152,6 @@ begin
   ));
   perform leasehold.check_key_at_commit('ordering', p_queue, k.key, p_actor) from (select distinct unnest(v_keys)) k (key);
   perform leasehold.check_keys(true);
-  return true;
 end
 $$;
 

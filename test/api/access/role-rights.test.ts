@@ -25,6 +25,7 @@ const WORKER = [
   'append_output_batch',
   'check_cancelled',
   'claim',
+  'claim_as_app',
   'complete_batch',
   'has_due',
   'complete',

@@ -58,7 +58,7 @@ describe('the dispatcher launches the difference', () => {
     expect(host.ran).toEqual([BATCH_SIZE, BATCH_SIZE, 1]);
     await add('batches', 100);
     await pool.query(
-      `select from leasehold.claim('batches', 'w', gen_random_uuid(), p_limit => 10, p_worker_id => gen_random_uuid())`,
+      `select from leasehold.claim_as_app('batches', 'w', gen_random_uuid(), p_limit => 10, p_worker_id => gen_random_uuid())`,
     );
     expect(await launched()).toEqual({ batches: MAX_CONCURRENCY - 1 });
   });

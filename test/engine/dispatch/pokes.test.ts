@@ -128,7 +128,7 @@ describe('a poked worker', () => {
     const order: string[] = [];
     const { sql } = host.deps();
     const query: typeof sql.query = (text, values, options) => {
-      if (text.includes('leasehold.claim(')) order.push('claim');
+      if (text.includes('leasehold.claim_as_app(')) order.push('claim_as_app');
       return sql.query(text, values, options);
     };
     const wakeAt = async (time: number): Promise<void> => {
@@ -137,7 +137,7 @@ describe('a poked worker', () => {
     };
     const overrides = { sql: { query }, timer: clock.timer, invocationMs: 60_000 };
     await runTask(host.deps({ ...overrides, platform: { wakeAt } }), POKE);
-    expect(order).toEqual(['timer in 32000 ms', 'claim']);
+    expect(order).toEqual(['timer in 32000 ms', 'claim_as_app']);
   });
 
   test('sets the timer again if the queue gives it a shorter lease', async () => {
@@ -213,7 +213,7 @@ describe('a poked worker', () => {
   });
 
   test('S1.16 sets the timer to a second from now if its claim fails', async () => {
-    host.breakRoutine('claim');
+    host.breakRoutine('claim_as_app');
     await runTask(host.deps(), POKE);
     expect(app.log.events).toEqual(['background_task_failed']);
     expect(app.wakes.at(-1)).toBe(clock.now() + 1000);

@@ -57,7 +57,7 @@ test('a call takes two more functions, seven statements in a row, and no dispatc
   expect(await poke('parent')).toEqual([]);
   // The first wait runs beside the claim of the child.
   expect(statements.slice(statements.indexOf('spawn')).join(' ')).toBe(
-    'spawn wait claim complete wake_successors claim load_steps wait complete wake_successors',
+    'spawn wait claim_as_app complete wake_successors claim_as_app load_steps wait complete wake_successors',
   );
 });
 
@@ -165,7 +165,7 @@ test('a process resumes a parent without a poll', async () => {
   await loop.platform.launch([{ task: 'work', queue: 'child' }]);
   await resumed;
   await loop.stop(5000);
-  expect(statements.filter((name) => name !== 'claim').slice(0, 4)).toEqual([
+  expect(statements.filter((name) => name !== 'claim_as_app').slice(0, 4)).toEqual([
     'complete',
     'wake_parents',
     'load_steps',

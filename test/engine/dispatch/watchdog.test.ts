@@ -56,7 +56,7 @@ test('a lone job starts after two round trips: the enqueue beside the alarm, and
   expect([calls.splice(0), app.launched]).toEqual([['alarm', 'enqueue_batch'], []]);
   confirmed.resolve();
   await work(overrides);
-  expect([calls, host.ran.length]).toEqual([['claim'], 1]);
+  expect([calls, host.ran.length]).toEqual([['claim_as_app'], 1]);
 });
 
 test('a job without an alarm of its own runs again when its lease ends', async () => {
@@ -95,7 +95,7 @@ test('a claim that outlasts its shared alarm sets another', async () => {
   await app.backgroundDone();
   clock.jump(21_000);
   const query: Sql['query'] = (text, ...rest) => {
-    if (text.includes('leasehold.claim(')) clock.jump(11_000);
+    if (text.includes('leasehold.claim_as_app(')) clock.jump(11_000);
     return host.deps().sql.query(text, ...rest);
   };
   await work({ sql: { query } });

@@ -73,7 +73,11 @@ test('when a call outlasts the migration, the next migration drops the old routi
   await open.query('begin isolation level repeatable read');
   await open.query('select 1');
   await nextRelease.migrate({ connectionString: url });
-  expect(await retiredRoutines()).toEqual(['retired_claim', 'retired_complete']);
+  expect(await retiredRoutines()).toEqual([
+    'retired_claim',
+    'retired_claim_as_app',
+    'retired_complete',
+  ]);
   await open.query('rollback');
   open.release();
   await nextRelease.migrate({ connectionString: url });

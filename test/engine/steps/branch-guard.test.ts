@@ -81,6 +81,6 @@ test('the retry of a job without steps reads none before its finish', async () =
   const query = vi.spyOn(sql, 'query');
   expect(await runLater({ sql })).toMatchObject({ outcome: 'succeeded' });
   const routines = query.mock.calls.map(([text]) => /leasehold\.(\w+)/.exec(text)?.[1]);
-  expect(routines).toContain('claim');
+  expect(routines).toContain('claim_as_app');
   expect(routines).not.toContain('load_steps');
 });

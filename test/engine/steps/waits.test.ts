@@ -142,7 +142,9 @@ test('jobs that sleep in an automatic batch do not hold up the others', async ()
   const deps = { config: { ...app.deps().config, jobsPerInvocation: 100 } };
   while ((await run(deps))['outcome'] !== 'empty');
   const claimed = query.mock.calls.flatMap(([text], at) =>
-    text.includes('leasehold.claim(') ? [query.mock.settledResults[at]?.value as object[]] : [],
+    text.includes('leasehold.claim_as_app(')
+      ? [query.mock.settledResults[at]?.value as object[]]
+      : [],
   );
   expect(Math.max(...claimed.map((rows) => rows.length))).toBe(7);
   const states = await Promise.all(ran.map(async (id) => (await jobs.get(id))?.state));

@@ -34,7 +34,7 @@ async function add(queue: string, attempts: number, names: readonly string[]): P
 async function addRecovered(queue: string, attempts: number, names: string[]): Promise<void> {
   await add(queue, attempts, names);
   await pool.query(
-    `select leasehold.claim($1, 'dies', gen_random_uuid(), p_limit => 10, p_lease_seconds => 5, p_recovered => 'none')`,
+    `select leasehold.claim_as_app($1, 'dies', gen_random_uuid(), p_limit => 10, p_lease_seconds => 5, p_recovered => 'none')`,
     [queue],
   );
   await advanceClock(pool, '5 s');

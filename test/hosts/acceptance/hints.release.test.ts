@@ -70,8 +70,13 @@ describe('on Cloudflare', { timeout: 120_000 }, () => {
       const body = JSON.stringify([{ name: 'step', count: steps }]);
       await (await fetch(`${shop.host.url}/steps`, { method: 'POST', body })).text();
       await shop.finish();
-      const starts = shop.proxy.statements.filter((name) => /^(?:claim|add_launches)$/.test(name));
-      expect([shop.observer.runs().length, starts]).toEqual([steps, Array(claims).fill('claim')]);
+      const starts = shop.proxy.statements.filter((name) =>
+        /^(?:claim_as_app|add_launches)$/.test(name),
+      );
+      expect([shop.observer.runs().length, starts]).toEqual([
+        steps,
+        Array(claims).fill('claim_as_app'),
+      ]);
     },
   );
 });

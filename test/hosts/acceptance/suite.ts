@@ -464,7 +464,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
         await nextWakeUpAfter(shop, runAt - 60_000);
         shop.proxy.statements.length = 0;
         await shop.add({ type: 'email.send', name: 'plain', ms: 0 });
-        await expect.poll(() => shop.proxy.statements, POLLING).toContain('claim');
+        await expect.poll(() => shop.proxy.statements, POLLING).toContain('claim_as_app');
         const hasRead = async (): Promise<boolean> => {
           await nextWakeUpAfter(shop, runAt - 60_000);
           return shop.proxy.statements.includes('due_queues');

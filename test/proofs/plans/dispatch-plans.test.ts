@@ -17,7 +17,7 @@ test('a claim with maxConcurrency reads no backlog', async () => {
        ), 'test') from generate_series(1, ${hundreds}) n`,
     );
     await client.query('vacuum analyze');
-    const text = `select * from leasehold.claim('b', 'w', gen_random_uuid(), p_max_concurrency => 9, p_spare_only => true)`;
+    const text = `select * from leasehold.claim_as_app('b', 'w', gen_random_uuid(), p_max_concurrency => 9, p_spare_only => true)`;
     await client.query(text);
     return pagesOf(await explain(client, text, []));
   };
@@ -40,7 +40,7 @@ test('leasehold.due_queues reads a bounded number of leases, and no expired laun
          select jsonb_agg(jsonb_build_object('id', leasehold.new_job_id(), 'queue', 'q', 'type', 't', 'payload', n + m))
          from generate_series(1, 100) m
        ), 'test') from generate_series(1, 100) n;
-       select count(*) from generate_series(1, 90) n, leasehold.claim('q', 'w' || n, gen_random_uuid(), 600, null, 100, 0.001);
+       select count(*) from generate_series(1, 90) n, leasehold.claim('q', 'w' || n, gen_random_uuid(), 600, 100, 0.001);
        insert into leasehold.launches (id, queue, expires_at)
        select gen_random_uuid(), 'q', now() + interval '10 minutes' - n * interval '1 minute' from generate_series(1, 20000) n`,
     );

@@ -40,7 +40,7 @@ test.each(SEEDS)(
   120_000,
 );
 
-const NO_LIMIT: Fault = { routine: 'claim', from: 'if v_slots <= 0', to: 'if false' };
+const NO_LIMIT: Fault = { routine: 'claim_as_app', from: 'if v_slots <= 0', to: 'if false' };
 
 test.each<[string, number, ...Fault[]]>([
   ['too many workers', 109, NO_LIMIT],
@@ -170,7 +170,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       query: (text, values) =>
         new Promise((resolve, reject) => {
           if (!isAlive) return;
-          const isSlow = hasSlowClaims && text.includes('leasehold.claim(');
+          const isSlow = hasSlowClaims && text.includes('leasehold.claim_as_app(');
           schedule(isSlow ? 250 : random.pick([1, 3, 30]), async () => {
             lastStatementAt = now;
             await client.query(

@@ -101,7 +101,7 @@ export const WATERMARK_FAULTS: readonly WatermarkFault[] = [
   {
     name: 'a plain claim ignores in_flight_xids that have ended',
     faults: [
-      { routine: 'lock_oldest', from: 'not leasehold.may_hide_jobs(v_watermarks)', to: 'true' },
+      { routine: 'fast_path_start', from: 'leasehold.may_hide_jobs(v_watermarks)', to: 'false' },
     ],
     shownBy: [...LATE, commit, claim()],
   },

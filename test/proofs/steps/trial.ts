@@ -359,7 +359,7 @@ export class Trial {
         if (this.#random() < 0.06) {
           // The driver repeats a statement that gets no response. The first one may even arrive after the second.
           this.witness.count('lost responses');
-          void send(routine === 'claim' ? 0 : this.#draw(0, 0, 500));
+          void send(routine === 'claim_as_app' ? 0 : this.#draw(0, 0, 500));
           await timer.sleep(100);
         }
         const rows = await send(drawLagMs());

@@ -61,7 +61,7 @@ export async function claimJob(
 /** Takes one job, if one is due. */
 export async function tryClaim(
   sql: Sql,
-  args: Args<'claim'>,
+  args: Args<'claim_as_app'>,
   options?: SqlOptions,
 ): Promise<ClaimedJob | undefined> {
   return (await claimJobs(sql, args, options))[0];
@@ -70,10 +70,10 @@ export async function tryClaim(
 /** Claims as a worker does: a broken job is quarantined, and the claim is repeated. */
 export function claimJobs(
   sql: Sql,
-  args: Args<'claim'>,
+  args: Args<'claim_as_app'>,
   options?: SqlOptions,
 ): Promise<ClaimedJob[]> {
-  const claim = (): Promise<ClaimedJob[]> => callSql(sql, 'claim', args, options);
+  const claim = (): Promise<ClaimedJob[]> => callSql(sql, 'claim_as_app', args, options);
   return queryClaim(sql, args.queue ?? '', claim, options);
 }
 

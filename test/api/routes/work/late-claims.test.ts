@@ -28,7 +28,7 @@ describe('after a slow answer, a job that another worker has taken is not starte
     const ids = await addJobs(scripted, behaviours);
     const time = new ManualClock(Date.now());
     let answers = 0;
-    const sql = afterStatement(scripted, 'claim', async () => {
+    const sql = afterStatement(scripted, 'claim_as_app', async () => {
       if (answers++ !== at) return;
       time.jump(25_000);
       await takeOver(scripted.app, 'scripted', ids[at] ?? '');
@@ -53,7 +53,7 @@ describe('after a slow answer, no attempt is wasted', () => {
     const repeated: Sql = {
       query: async (text, values, options) => {
         const rows = await sql.query<never>(text, values, options);
-        if (!text.includes('leasehold.claim(') || rows.length === 0) return rows;
+        if (!text.includes('leasehold.claim_as_app(') || rows.length === 0) return rows;
         // This answer is lost. The same claim, repeated 20 seconds later, returns the rest of the same lease.
         time.jump(20_000);
         await advanceClock(scripted.app.database.pool, '20 s');
@@ -70,7 +70,7 @@ describe('after a slow answer, no attempt is wasted', () => {
     scripted.behaviours.set('run', () => (runs += 1));
     const [id = ''] = await addJobs(scripted, ['run']);
     const time = new ManualClock(Date.now());
-    const sql = afterStatement(scripted, 'claim', () => time.jump(28_500));
+    const sql = afterStatement(scripted, 'claim_as_app', () => time.jump(28_500));
     const { body } = await workOnce(scripted, { clock: time, sql });
     expect(body).toMatchObject({ outcome: 'released' });
     expect(runs).toBe(0);

@@ -36,7 +36,7 @@ test.each([1, 5])(
     const work = createBatchWork(app, recording(`sized ${maxAttempts}`, batches, { batchSize: 3 }));
     await work.add(4, { max_attempts: maxAttempts });
     expect(await work.poke()).toMatchObject({ jobs_run: 3, more_due: true });
-    expect(['claim', 'complete_batch', 'complete'].map(work.calls)).toEqual([1, 1, 0]);
+    expect(['claim_as_app', 'complete_batch', 'complete'].map(work.calls)).toEqual([1, 1, 0]);
     expect(await work.poke()).toMatchObject({ jobs_run: 1, more_due: false });
     expect(batches).toEqual([[0, 1, 2], [3]]);
   },

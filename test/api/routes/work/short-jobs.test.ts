@@ -31,7 +31,7 @@ test('short jobs run in batches, in order, and within the limit of the invocatio
   const work = worker('short', () => place++);
   await work.add(41);
   expect(await work.poke()).toMatchObject({ jobs_run: 40, more_due: true });
-  expect(['claim', 'complete_batch', 'release'].map(work.calls)).toEqual([2, 1, 0]);
+  expect(['claim_as_app', 'complete_batch', 'release'].map(work.calls)).toEqual([2, 1, 0]);
   expect(await work.read()).toMatchObject(
     work.ids.map((_, result) => (result < 40 ? { ...SUCCEEDED, result } : { attempts: [] })),
   );
@@ -45,7 +45,7 @@ test.each([
   const work = worker(name, () => (now += ms), batchSize);
   await work.add(5);
   expect(await work.poke({ clock: { now: () => now } })).toMatchObject({ jobs_run: 5 });
-  expect(work.calls('claim')).toBeGreaterThan(5);
+  expect(work.calls('claim_as_app')).toBeGreaterThan(5);
 });
 
 test('each job of a batch has its own outcome', async () => {

@@ -18,7 +18,7 @@ const addLaunches = async (launches: readonly object[], seconds = 600) =>
   )[0]?.add_launches;
 const claim = (
   more: { limit?: number; lease_seconds?: number; launch_id?: string; worker_id?: string } = {},
-) => callSql(sql, 'claim', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });
+) => callSql(sql, 'claim_as_app', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });
 const readQueue = async () => (await callSql(sql, 'due_queues', { limit: 9, per_queue: 9 }))[0];
 const elect = async (holder: string, seconds = 600, served = ['q']) =>
   (await callSql(sql, 'elect_leader', { served, holder, seconds }))[0]?.elect_leader;

@@ -86,7 +86,7 @@ export function withRecordingHost(app: TestApp) {
       for (const task of app.launched.splice(0, count)) {
         if (task.task !== 'work') continue;
         await pool.query(
-          `select from leasehold.claim($1, 'w', gen_random_uuid(), 600, p_launch_id => $2)`,
+          `select from leasehold.claim_as_app($1, 'w', gen_random_uuid(), 600, p_launch_id => $2)`,
           [task.queue, task.launch_id],
         );
       }

@@ -62,7 +62,7 @@ describe.each(FAULTS)('a repeat after a lost answer ($kind)', (fault) => {
   test('claim: the same lease, without a second attempt', async () => {
     const jobId = await addJob(db.sql, { queue: `${queue} claim` });
     await addJob(db.sql, { queue: `${queue} claim` });
-    const answerLost = loseAnswerOf('claim');
+    const answerLost = loseAnswerOf('claim_as_app');
     const taken = await tryClaim(http.sql, {
       queue: `${queue} claim`,
       owner: 'w',

@@ -20,7 +20,7 @@ async function createQueue(settings: object, ...jobs: object[]): Promise<string>
 /** Returns the numbers of the jobs, and null if the claim has met one on its last chance. */
 async function claim(queue: string, prefetch: boolean): Promise<unknown[]> {
   const args = { queue, owner: 'w', claim_id: uuidv7(), limit: 10, lease_seconds: 30, prefetch };
-  return (await callSql(db.sql, 'claim', args)).map(({ payload }) => payload);
+  return (await callSql(db.sql, 'claim_as_app', args)).map(({ payload }) => payload);
 }
 
 describe('leasehold.claim with leasehold.first_last_chance', () => {

@@ -36,7 +36,7 @@ async function claim(
   claimId = uuidv7(),
 ): Promise<string[]> {
   const { rows } = await session.query<{ type: string; recovered: boolean }>(
-    `select type, recovered from leasehold.claim($1, 'w', $2, 600, p_limit => $3, p_recovered => $4)`,
+    `select type, recovered from leasehold.claim_as_app($1, 'w', $2, 600, p_limit => $3, p_recovered => $4)`,
     [queue, claimId, limit, recovered],
   );
   return rows.map((row) => row.type + (row.recovered ? '*' : '')).toSorted();

@@ -16,6 +16,8 @@ const NEXT: Edits = {
   [MIGRATION]: () => readFileSync(new URL(MIGRATION, import.meta.url), 'utf8'),
   'routines/leases/claim.sql': (text) =>
     addParameter(addColumn(text), 'p_rehearsal int default null'),
+  'routines/leases/claim_as_app.sql': (text) =>
+    addParameter(addColumn(text), 'p_rehearsal int default null'),
   'routines/escalation/claim_as_person.sql': addColumn,
   'routines/leases/complete.sql': (text) => addParameter(text, 'out rehearsal int'),
 };

@@ -15,10 +15,10 @@ beforeEach(async () => {
 });
 
 /** Returns the number of jobs. The queues `a` and `b` share two slots. */
-async function claim(queue: string, more: Partial<Args<'claim'>> = {}): Promise<number> {
+async function claim(queue: string, more: Partial<Args<'claim_as_app'>> = {}): Promise<number> {
   const slots = { max_concurrency: 2, served: ['a', 'b'] };
   const args = { queue, owner: 'w', claim_id: randomUUID(), ...slots, ...more };
-  return (await callSql(sql, 'claim', args)).length;
+  return (await callSql(sql, 'claim_as_app', args)).length;
 }
 
 describe('leasehold.claim with leasehold.slots_left', () => {
@@ -61,7 +61,7 @@ describe('leasehold.claim with leasehold.slots_left', () => {
     const first = await pool.connect();
     try {
       await first.query(
-        `begin; select leasehold.claim('a', 'w', gen_random_uuid(), p_limit => 2, p_max_concurrency => 2)`,
+        `begin; select leasehold.claim_as_app('a', 'w', gen_random_uuid(), p_limit => 2, p_max_concurrency => 2)`,
       );
       const second = claim('b');
       await untilBlocked(pool);

@@ -8,7 +8,13 @@ import { addJob } from '../../../support/sql/lease-core.ts';
 
 const db = await useDatabase();
 const claim = (args = {}) =>
-  callSql(db.sql, 'claim', { queue: 'emails', owner: 'a', claim_id: uuidv7(), limit: 5, ...args });
+  callSql(db.sql, 'claim_as_app', {
+    queue: 'emails',
+    owner: 'a',
+    claim_id: uuidv7(),
+    limit: 5,
+    ...args,
+  });
 
 test('the concurrency of a queue holds while its rate has room', async () => {
   for (let count = 0; count < 3; count += 1) await addJob(db.sql);

@@ -1,0 +1,104 @@
+-- leasehold.claim_as_app: leasehold.claim for our own worker and for the API. It takes the same steps, with these extras:
+--
+--   p_lease_at_most    1 to 3600: the time that the caller has left; no lease is longer
+--   p_launch_id        the launch that has started this worker. The claim deletes it: see leasehold.add_launches
+--   p_recovered        which recovered jobs (a lease of theirs has expired) the caller can take: none, not_last (not on their last
+--                      attempt) or any (default). See leasehold.may_take
+--   p_worker_id        a UUID for a worker that runs one handler at a time. All its leases take one slot (default: one each)
+--   p_max_concurrency  1 or more: how many slots the queues of p_served have together (default: no limit)
+--   p_served           a JSON array with the queues that share these slots (default: all)
+--   p_spare_only       true: take only slots that the due jobs of the other queues don't need
+--   p_by_token         true: the worker is a caller of the API, so a queue with a handler is an error
+--   p_prefetch         true: the jobs may have to wait for a slot, so stop before one on its last chance (prefetch.sql). With true
+--                      or false, a last row of nulls says that the claim has met such a job (default: no check)
+--
+-- is_limited says that other jobs may wait for the slot: see dispatch/wake_successors.sql. With is_first_lease, no attempt has
+-- run yet, so the worker has nothing to load.
+-- Example: select * from leasehold.claim_as_app('emails', 'worker-7', gen_random_uuid(), p_max_concurrency => 10);
+create or replace function leasehold.claim_as_app(
+  p_queue text,
+  p_owner text,
+  p_claim_id uuid,
+  p_lease_seconds int default null,
+  p_limit int default 1,
+  p_seconds_per_job double precision default null,
+  p_environment text default null,
+  p_lease_at_most int default null,
+  p_launch_id uuid default null,
+  p_recovered text default null,
+  p_worker_id uuid default null,
+  p_max_concurrency int default null,
+  p_served jsonb default null,
+  p_spare_only boolean default null,
+  p_by_token boolean default null,
+  p_prefetch boolean default null
+)
+returns setof leasehold.claimed_job
+language plpgsql
+security definer
+as $$
+declare
+  q leasehold.queues := leasehold.begin_claim(p_queue, p_owner, p_claim_id, p_lease_seconds, p_limit, p_seconds_per_job, p_environment);
+  v_problem constant text := case
+    when p_lease_at_most not between 1 and 3600 then 'lease_at_most: must be between 1 and 3600'
+    when p_recovered not in ('none', 'not_last', 'any') then 'recovered: must be none, not_last or any'
+    when p_max_concurrency < 1 then 'max_concurrency: must be 1 or more'
+    when p_by_token is not true then null
+    when leasehold.is_internal_queue(p_queue, true) then 'queue: has internal jobs, which only the app may claim'
+    when leasehold.has_handler(p_queue)
+      then 'queue: has a handler, so only the app may claim from it; use another queue, or remove the handler and set the delivery to pull'
+  end;
+  v_is_limited boolean := p_max_concurrency is not null or q.concurrency is not null;
+  v_slots int;
+  v_locked record;
+  v_last_chance int;
+begin
+  if v_problem is not null then
+    raise exception using errcode = 'LH001', message = v_problem;
+  elsif p_launch_id is not null then
+    v_is_limited := leasehold.end_launch(p_launch_id) or v_is_limited;
+  end if;
+  if leasehold.is_repeated_claim(p_claim_id, p_owner) then
+    return query
+    select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
+      lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
+      note, recovered, origin, v_is_limited, is_first_lease, has_steps
+    from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
+    return;
+  end if;
+
+  if p_max_concurrency is not null then
+    v_slots := leasehold.slots_left(p_queue, p_worker_id, p_max_concurrency, p_served, p_spare_only);
+    if v_slots <= 0 then
+      return;
+    elsif p_worker_id is null then
+      p_limit := least(p_limit, v_slots);
+    end if;
+    -- While we waited for the lock of the slots, the queue may have been paused, or got watermarks.
+    select * into q from leasehold.queues x where x.name = p_queue;
+  end if;
+
+  v_locked := leasehold.lock_due_jobs(q, p_owner, least(coalesce(p_lease_seconds, q.lease_seconds), p_lease_at_most), p_limit,
+    p_seconds_per_job, p_recovered);
+  if v_locked.ctids is not null then
+    if p_prefetch is not null then
+      v_last_chance := leasehold.first_last_chance(q, v_locked.ctids, v_locked.lease_seconds);
+    end if;
+    return query
+    select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
+      lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
+      note, recovered, origin, v_is_limited, is_first_lease, has_steps
+    from leasehold.start_leases(
+      case when p_prefetch and v_last_chance > 0 then v_locked.ctids[:v_last_chance - 1] else v_locked.ctids end,
+      v_locked.run_ats, leasehold.lane('leased'), p_owner, p_claim_id, v_locked.lease_seconds, q.timeout_seconds, p_worker_id
+    );
+    if v_last_chance > 0 then
+      return next null;
+    end if;
+  end if;
+  if v_locked.needs_upkeep then
+    perform leasehold.finish_claim(q, v_locked);
+  end if;
+end
+$$;
+comment on function leasehold.claim_as_app is 'roles: worker; internal';
