@@ -265,3 +265,23 @@ describe('defaults and transforms', () => {
     );
   });
 });
+
+test('each missed slot of a schedule gets its own defaults', async () => {
+  const body = {
+    ...TIMES,
+    cron: '* * * * *',
+    missed: 'all',
+    type: 'stored',
+    payload: { cents: 1 },
+  };
+  await app.call('PUT', '/v1/schedules/often', { body });
+  await advanceAllClocksTo(
+    pool,
+    `select next_slot_at + interval '2 min' from leasehold.schedules`,
+    [],
+  );
+  await fireSchedules(app.deps());
+  expect(
+    await app.database.select(`select count(distinct payload ->> 'key')::int from leasehold.jobs`),
+  ).toEqual([3]);
+});

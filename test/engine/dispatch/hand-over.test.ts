@@ -2,8 +2,10 @@
 import { beforeEach, describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
+import { handOver } from '../../../shared/dispatch/wake-timer.ts';
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
+import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { Snooze, TransientError } from '../../../shared/jobs/errors.ts';
 import { useApp } from '../../support/app.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
@@ -236,4 +238,24 @@ describe('S1.16 a wake-up timer that fails', () => {
     expect(line).toMatchObject({ level: 'warn', fields: { reason: 'error' } });
     expect(app.log.text).not.toContain('a secret name');
   });
+});
+
+test('a dispatcher that waits in place of the timer relieves only those with the same queues', async () => {
+  const wakeAt = () => Promise.reject(new Error('The timer is down.'));
+  const deps = app.deps({ platform: { wakeAt, leaderWaitMs: 60_000, deadline: () => Infinity } });
+  const other = { ...deps, handlers: createRegistry([defineJob({ type: 'other', run })]) };
+  const time = Date.now() + 3_600_000;
+  const stop = new AbortController();
+  const waiting = Promise.allSettled([deps, other].map((one) => handOver(one, time, stop.signal)));
+  try {
+    await expect
+      .poll(() =>
+        app.database.select(`select 1 from leasehold.maintenance where kind = 'dispatcher'`),
+      )
+      .toHaveLength(2);
+    expect(await handOver(deps, time, stop.signal)).toBe('dispatcher');
+  } finally {
+    stop.abort();
+    await waiting;
+  }
 });

@@ -221,6 +221,22 @@ test.for(['job', 'step'])(
   },
 );
 
+test('a RetryAfter also pauses the key of a job that holds no permit', async () => {
+  const call = (name: string) => {
+    if (name === '429') throw new RetryAfter('30 min', 'Too many.');
+    note(name);
+  };
+  const ask = job('ask', () => llm.for('a'), call, { maxAttempts: 1 });
+  const { jobs, pass } = createApp([ask], ALL);
+  for (const name of ['429', 'next']) {
+    await jobs.enqueue(ask, name);
+    await pass('0 s');
+  }
+  expect(ran).toEqual([]);
+  await pass('31 min');
+  expect(ran).toEqual(['next']);
+});
+
 test.for([
   [defineLimit({ name: 'other', concurrency: 1 }), 'Add it to leasehold({ limits })'],
   [llm.for('', { cost: 101 }), 'at most 100'],

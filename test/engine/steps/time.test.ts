@@ -79,3 +79,25 @@ test('the error of a step is reported, also if a step beside it hangs until the 
   await run.time.advance(100_000);
   expect(await ending).toMatchObject({ code: 'away' });
 });
+
+test.for(['step', 'job'])(
+  'a step that returns early because of the signal of its %s has no result',
+  async (whose) => {
+    const run = scriptedRun();
+    const results: unknown[] = [];
+    const ending = run.start(
+      async (ctx) => {
+        const result = await ctx.step('export', (step) =>
+          run.time.timer.sleep(200_000, (whose === 'step' ? step : ctx).signal).catch(() => 'half'),
+        );
+        results.push(result);
+      },
+      { steps: store(), invocationMs: 100_000 },
+    );
+    await run.time.advance(0);
+    await vi.dynamicImportSettled();
+    await run.time.advance(100_000);
+    expect(await ending).toMatchObject({ code: 'run_deadline_exceeded' });
+    expect(results).toEqual([]);
+  },
+);
