@@ -10,7 +10,8 @@
 -- attempt runs the missing steps again. Missing output fails no job: it is marked as truncated.
 
 -- leasehold.fence: returns the fencing token, or 0 if a failover has lost the claim or a step. No lease has the token 0, so
--- the caller then returns lease_lost. Each write under a lease calls it first. Internal.
+-- the caller then returns lease_lost. It raises LH001 if the job is internal and the caller is not the service. Each write under a
+-- lease calls it first, also on a fast path. Internal.
 create or replace function leasehold.fence(p_job_id uuid, p_owner text, p_fencing_token bigint, p_claim_id uuid, p_seen jsonb)
 returns bigint
 language plpgsql
