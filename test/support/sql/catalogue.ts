@@ -31,3 +31,20 @@ export function reachedCode(
   }
   return [...reached].map((routine) => routine?.code).join(';');
 }
+
+/** Returns the columns of these types in our tables, as `table.column`. */
+export async function readColumns(pool: pg.Pool, types: readonly string[]): Promise<string[]> {
+  const { rows } = await pool.query<{ name: string }>(
+    `select c.relname || '.' || a.attname as name from pg_class c join pg_attribute a on a.attrelid = c.oid
+     where c.relnamespace = 'leasehold'::regnamespace and c.relkind = 'r' and a.atttypid = any ($1::regtype[])`,
+    [types],
+  );
+  return rows.map(({ name }) => name);
+}
+
+/** Expands a list such as `jobs(id type) steps(name)` to `jobs.id`, `jobs.type` and `steps.name`. */
+export function toColumns(list: string): string[] {
+  return [...list.matchAll(/(\w+)\(([^)]+)\)/g)].flatMap(([, table, columns = '']) =>
+    columns.split(/\s+/).map((column) => `${table}.${column}`),
+  );
+}

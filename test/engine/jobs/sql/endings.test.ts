@@ -245,6 +245,12 @@ const ATTEMPTS: Record<string, Ending> = {
     call: claim,
     gives: { attempt: 'lease_expired', state: 'dead', reason: 'lease_expired' },
   },
+  "the last crash, found by our worker's claim": {
+    job: { max_attempts: 1 },
+    passes: '1 min',
+    call: call('claim_as_app', () => ({ owner: 'other', claim_id: uuidv7() })),
+    gives: { attempt: 'lease_expired', state: 'dead', reason: 'lease_expired' },
+  },
   'the last crash in a paused queue': {
     job: { max_attempts: 1 },
     after: [call('set_queue_paused', { paused: true, actor: 'maria' })],
@@ -511,14 +517,12 @@ async function check(
   const { attempt, state, reason, ...exceptions }: Result = requestCancel
     ? { attempt: ending.gives.attempt, ...CANCELLED, ...ending.ifCancelled }
     : ending.gives;
-  const cells: Cells = {
-    ...((CONSEQUENCES as Record<string, Cells>)[state] ?? CONSEQUENCES.pending),
-    ...exceptions,
-  };
+  const cells: Cells = { ...CONSEQUENCES[toGroup(state)], ...exceptions };
   const now = await readHistory(job);
   const found: Record<string, unknown> = {
     state: now.state,
     reason: now.reason,
+    cancelledBy: now.reason === BY_MARIA.reason ? now.finishedBy : undefined,
     attempts: now.attempts.slice(before.attempts.length),
     events: now.events
       .slice(before.events.length)
@@ -527,7 +531,8 @@ async function check(
   const expected: Record<string, unknown> = {
     state,
     reason,
-    attempts: attempt ? [attempt] : [],
+    attempts: attempt ? [[attempt, toGroup(state)]] : [],
+    cancelledBy: reason === BY_MARIA.reason ? BY_MARIA.actor : undefined,
     events: state === 'dead' || state === 'cancelled' ? [state] : [],
   };
   await callRow(sql, 'wake_parents', {});
@@ -537,6 +542,10 @@ async function check(
     expected[column] = cells[column];
   }
   expect(found).toEqual(expected);
+}
+
+function toGroup(state: string): keyof typeof CONSEQUENCES {
+  return state in CONSEQUENCES ? (state as keyof typeof CONSEQUENCES) : 'pending';
 }
 
 /** Starts a job that has these features. */
@@ -625,7 +634,8 @@ async function readHistory({ job_id }: Lease) {
   return {
     state: job.state,
     reason: (job.dead ?? job.escalated ?? job).reason?.split(' by ')[0],
-    attempts: job.attempts.map((attempt) => attempt.outcome),
+    attempts: job.attempts.map((attempt) => [attempt.outcome, toGroup(attempt.next_state)]),
+    finishedBy: job.finished_by,
     events: await db.select<string>(
       `select jsonb_path_query(leasehold.job_history($1, null, 200), '$.events[*].type')`,
       job_id,

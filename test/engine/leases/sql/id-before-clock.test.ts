@@ -1,12 +1,16 @@
 /**
  * "Transaction id before clock", the rule of low watermarks in ARCHITECTURE.md. A breach hides a job only in a rare race, which
  * watermark-scripts.test.ts forces for some routines. Here a trigger checks the rule itself, so no race is needed.
+ * The trigger also records which function has written, and the test fails if the catalogue has a writer that no call has reached.
  */
+import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../../shared/jobs/options.ts';
-import { addJob, expireLease } from '../../../support/sql/lease-core.ts';
+import { advanceClock } from '../../../support/clock.ts';
+import { readCatalogue } from '../../../support/sql/catalogue.ts';
+import { addJob, expireLease, newJob } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 
@@ -25,12 +29,16 @@ await pool.query(`
     return plain_clock_timestamp();
   end $$;
 
-  create table test_clock.writes (keeps_rule boolean);
+  create table test_clock.writes (keeps_rule boolean, writer text);
   create function test_clock.record_write() returns trigger language plpgsql as $$
+  declare
+    v_stack text;
   begin
+    get diagnostics v_stack = pg_context;
     if (new.queue, new.lane, new.run_at) is distinct from (old.queue, old.lane, old.run_at) then
       perform clock_timestamp();
-      insert into test_clock.writes values (new.run_at >= current_setting('test_clock.first')::timestamptz);
+      insert into test_clock.writes values (new.run_at >= current_setting('test_clock.first')::timestamptz,
+        substring(v_stack from 'SQL function (?:leasehold[.]|")([a-z_]+)'));
     end if;
     return null;
   end $$;
@@ -38,9 +46,26 @@ await pool.query(`
     for each row when (new.stop_reason is null) execute function test_clock.record_write();
 `);
 
+/** An insert, or an update that assigns a column of the claim index. Columns that it only reads have their table's alias. */
+const MOVES_JOB =
+  /insert into leasehold\.job_state\b|update leasehold\.job_state\b(?:(?!\bwhere\b)[^;])*[ (](?:queue|lane|run_at)\b/;
+
+const REPLACES = { dedup_key: 'd', on_duplicate: 'replace' } as const;
 const KEY = { ordering_key: 'k' };
 const error = { code: 'broken', message: 'M.' };
 const add = (job: Partial<NewJob> = {}) => addJob(sql, { queue: scene.queue, ...job });
+
+async function addLimited(options: Partial<NewJob> = {}): Promise<string> {
+  await pool.query(
+    `insert into leasehold.limits (id, concurrency) values ('plan', 1) on conflict do nothing`,
+  );
+  const job = {
+    ...newJob({ queue: scene.queue, ...options }),
+    limits: [{ key_id: `plan:${scene.queue}`, cost: 1 }],
+  };
+  await callRow(sql, 'enqueue_batch', { jobs: [job], actor: 'test' });
+  return job.id;
+}
 
 /** Starts a job, and adds one that must wait for it. Returns the call that lets that one go. */
 async function waitBehind(job: Partial<NewJob>) {
@@ -108,15 +133,86 @@ const WRITERS: Record<string, () => Promise<() => Promise<unknown>>> = {
     for (const child of children) await callRow(sql, 'complete', child);
     return () => scene.wakes();
   },
+  'a claim': async () => {
+    await add();
+    return () => scene.claim();
+  },
+  'a heartbeat': async () => {
+    const job = await scene.start();
+    return () => callRow(sql, 'heartbeat', { ...job, step: 1 });
+  },
+  'a death with a hook': async () => {
+    const queues = { [scene.queue]: { 'on_dead:email.send': true } };
+    await callRow(sql, 'apply_declarations', { app: null, schedules: {}, queues });
+    const job = await scene.start();
+    return () => scene.kill(job);
+  },
+  'the end of a replaced job': () => waitBehind(REPLACES),
+  'a turn in the wait list of a limit': async () => {
+    await addLimited();
+    const job = await scene.claim();
+    const requests = [{ ...job, step: '', limits: [{ key_id: `plan:${scene.queue}`, cost: 1 }] }];
+    await callRow(sql, 'acquire_limits', { owner: job.owner, requests });
+    await addLimited();
+    return () => callRow(sql, 'release_limits', { requests });
+  },
+  'a checkpoint': async () => {
+    const job = await scene.start();
+    await advanceClock(pool, '20 s');
+    return () => scene.save(job, 'charge');
+  },
+  'replacing a job that has had its turn': async () => {
+    await addLimited(REPLACES);
+    return () => addLimited(REPLACES);
+  },
+  'a deploy that brings an unknown type': async () => {
+    const deploy = (type: string) =>
+      callRow(sql, 'resolve_declarations', {
+        app: 'shop',
+        schedules: {},
+        queues: {},
+        process: type,
+        seconds: 60,
+        types: { [type]: scene.queue },
+      });
+    await deploy('old');
+    await callRow(sql, 'decline', {
+      ...(await scene.start({ type: 'new' })),
+      error: { ...error, code: 'unknown_type' },
+    });
+    return () => deploy('new');
+  },
+  'a quarantine': async () => {
+    const id = await add();
+    return () => scene.value(`leasehold.quarantine_job($1, $2, '22000', 'M.')`, id, scene.queue);
+  },
 };
 
-test.each(Object.entries(WRITERS))(
-  '%s sets no due time from before its transaction id',
-  async (_, prepare) => {
+/** Functions that move a job, but not to where a claim could miss it. */
+const EXEMPT: Record<string, string> = {
+  bury: 'Dead and escalated jobs have no watermarks.',
+  share_keys: 'It parks jobs, and claims do not read that lane.',
+  take_position: 'One commit swaps two jobs with the same lane and time.',
+  adopt: 'It cancels the jobs in the same transaction.',
+  quarantine_broken: 'It rolls its move back.',
+};
+
+test('no function sets a due time from before its transaction id', async () => {
+  const reached = new Set(Object.keys(EXEMPT));
+  for (const [name, prepare] of Object.entries(WRITERS)) {
+    scene.queue = uuidv7();
     const write = await prepare();
     await pool.query('delete from test_clock.writes');
     await write();
     // Null would mean that the call has written nothing.
-    expect(await scene.value('select bool_and(keeps_rule) from test_clock.writes')).toBe(true);
-  },
-);
+    expect
+      .soft(await scene.value('select bool_and(keeps_rule) from test_clock.writes'), name)
+      .toBe(true);
+    for (const writer of await scene.db.select<string>('select writer from test_clock.writes'))
+      reached.add(writer);
+  }
+  const writers = [...(await readCatalogue(pool))].filter(([, { code }]) => MOVES_JOB.test(code));
+  expect([...reached].sort(), 'Each writer needs a call in WRITERS').toEqual(
+    writers.map(([name]) => name).sort(),
+  );
+});
