@@ -51,13 +51,12 @@ begin
     delete from leasehold.undos;
     delete from leasehold.rollbacks;
     v_ids := array(select s.job_id from leasehold.job_state s limit 200);
-    -- The workers of running jobs report to the original database, never to this copy. So end their leases.
-    update leasehold.job_state s set run_at = clock_timestamp() where s.job_id = any (v_ids)
-      and s.lane = any (leasehold.lanes('leased', 'with_person'));
     foreach v_id in array v_ids loop
       select s.* into r from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.job_id = v_id for update of s;
       continue when not found;
       perform leasehold.log_job_action('cancelled', array[v_id], v_actor, v_reason) where r.lane <> leasehold.lane('dead');
+      -- The workers of running jobs report to the original database, never to this copy. So their leases count as expired.
+      r.run_at := clock_timestamp();
       perform leasehold.cancel_locked(r, v_actor, v_reason);
     end loop;
     -- The loop skips a state whose job was deleted by hand. If it remained, every call would return 'more'.

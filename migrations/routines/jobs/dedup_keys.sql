@@ -215,8 +215,8 @@ create or replace function leasehold.take_position(p_job_id uuid, r leasehold.jo
 language plpgsql
 as $$
 begin
-  update leasehold.job_state s
-  set lane = r.lane, run_at = r.run_at
+  perform leasehold.try_move(s, r.lane, r.run_at)
+  from leasehold.job_state s
   where s.job_id = p_job_id and r.lane in (s.home_lane, s.lane) and s.ordering_key is not distinct from r.ordering_key
     and s.run_at <= clock_timestamp() + interval '1 ms';
   if found and r.ordering_key is not null and r.lane <> leasehold.lane('parked') then
@@ -258,9 +258,8 @@ begin
       v_first.cancel_requested_by := p_actor;
       v_first.cancel_reason := 'replaced';
     end if;
-    update leasehold.job_state s
-    set (replaced_by, cancel_requested_by, cancel_reason) = (v_second.job_id, v_first.cancel_requested_by, v_first.cancel_reason)
-    where s.job_id = v_first.job_id;
+    v_first.replaced_by := v_second.job_id;
+    perform leasehold.store_replacement(v_first);
     return 0;
   elsif v_first.job_id is not null then
     -- Its attempt has ended while the transaction that added the second job was open.
@@ -268,13 +267,12 @@ begin
     perform leasehold.end_cancelled(v_first, p_actor, 'replaced');
   end if;
 
+  v_second.after_job_id := null;
+  perform leasehold.store_replacement(v_second);
   if v_second.ordering_key is null then
-    update leasehold.job_state s
-    set after_job_id = null, lane = s.home_lane, run_at = greatest(s.run_at, clock_timestamp())
-    where s.job_id = v_second.job_id;
+    perform leasehold.try_move(v_second, v_second.home_lane, greatest(v_second.run_at, clock_timestamp()));
     insert into leasehold.job_events (job_id, type, actor, fencing_token) values (v_second.job_id, 'unparked', p_actor, 0);
   else
-    update leasehold.job_state s set after_job_id = null where s.job_id = v_second.job_id;
     perform leasehold.check_key_at_commit('ordering', p_queue, v_second.ordering_key, p_actor);
   end if;
   return 1;

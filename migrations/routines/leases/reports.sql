@@ -51,7 +51,10 @@ returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
 as $$
 begin
-  return query select e.next_state, e.retry_at, e.more_due from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, p_outcome) e;
+  return query
+  select e.next_state, e.retry_at, leasehold.has_due(j.queue)
+  from leasehold.ended_attempt(p_job_id, p_owner, p_fencing_token, p_outcome) e
+  join leasehold.jobs j on j.id = p_job_id;
   if not found then
     perform leasehold.note_lost_report(p_job_id, p_owner, p_fencing_token, p_kind);
     return query select 'lease_lost', null::timestamptz, false;
@@ -67,13 +70,12 @@ create or replace function leasehold.ended_attempt(
   p_fencing_token bigint,
   p_outcome text
 )
-returns table (next_state text, retry_at timestamptz, more_due boolean)
+returns table (next_state text, retry_at timestamptz)
 language sql
 stable
 as $$
-  select leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff), nullif(a.retry_at, 'infinity'), leasehold.has_due(j.queue)
+  select leasehold.state_after(a.next_state, a.outcome, a.retry_at > a.ended_at, a.is_backoff), nullif(a.retry_at, 'infinity')
   from leasehold.attempts a
-  join leasehold.jobs j on j.id = a.job_id
   where a.job_id = p_job_id and a.fencing_token = p_fencing_token and a.owner = p_owner and a.outcome = p_outcome
   order by a.event_id desc
   limit 1

@@ -1,3 +1,21 @@
+-- The life of a job: this folder has the transitions of its row in job_state. ARCHITECTURE.md draws them.
+--
+--   store_jobs.sql    a new job is pending, or parked behind another job of its key
+--   pending.sql       between attempts, it gets another due time, lane or queue
+--   start_leases.sql  a worker or a person takes it
+--   renew_lease.sql   heartbeats and steps keep the lease
+--   end_lease.sql     the attempt ends, and the job is pending again or comes to an end
+--   end_job.sql       it has succeeded, was cancelled, is dead or needs a person. A person can reopen the last two
+--   marks.sql         what it must remember until its end, such as a cancel
+--
+-- The other subjects decide, and these functions carry it out. Follow a failure: leasehold.fail checks its arguments, locks the
+-- row, and chooses between a retry and death. It passes the row to end_lease, which applies the rules that hold for every attempt:
+-- a cancel wins, the history gets one event, and the lease is gone. For a death, bury then adds the onDead job, and tells the
+-- parents and keys. A crash takes the same way from end_lease on, so a rule that is added here holds for both.
+--
+-- No role can call these functions. They check no arguments and no rights, and the caller has locked the row, except for try_move.
+-- test/repo/sql-graph.test.ts lists what they may call, and the few other functions that write job_state, such as the fast paths.
+
 -- leasehold.end_lease: ends the attempt of a worker or a person, whatever the cause: a report, a wait, or the expiry of the lease.
 -- It writes the event, and moves the job. Returns p_state, or cancelled, because a cancel overrules the caller. Internal.
 --

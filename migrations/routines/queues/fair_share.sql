@@ -96,23 +96,6 @@ begin
 end
 $$;
 
--- leasehold.try_move: gives a pending job another lane and due time, and returns true. Returns false if another transaction has
--- locked its row, or has changed it since the caller has read r. Internal.
-create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
-language plpgsql
-as $$
-declare
-  v_row leasehold.job_state;
-begin
-  select s.* into v_row from leasehold.job_state s where s.job_id = r.job_id for no key update skip locked;
-  if (v_row.queue, v_row.lane, v_row.home_lane, v_row.run_at) is distinct from (r.queue, r.lane, r.home_lane, r.run_at) then
-    return false;
-  end if;
-  update leasehold.job_state s set lane = p_lane, run_at = p_run_at where s.job_id = r.job_id;
-  return true;
-end
-$$;
-
 -- leasehold.share_places_at_commit: the due time of a job has changed, so it may get or lose a place. Does nothing for a job
 -- without an ordering key, or in strict order. Internal.
 create or replace function leasehold.share_places_at_commit(p_queue text, p_key text) returns void

@@ -153,7 +153,7 @@ begin
     perform leasehold.check_key_at_commit('ordering', v_queue, v_key, 'leasehold');
   end if;
   update leasehold.jobs j set ended_job_id = u.owner_id where j.id = v_id;
-  update leasehold.job_state s set (is_linked, has_steps) = (true, true) where s.job_id = v_id;
+  perform leasehold.mark_jobs(array[v_id], p_is_linked => true, p_has_steps => true);
   if u.result is not null then
     insert into leasehold.steps (job_id, name, kind, state, result, result_types, fencing_token, started_at, ended_at, position)
     values (v_id, '/outcome', 'step', 'done', nullif(u.result, ''), u.result_types, 0, clock_timestamp(), clock_timestamp(), 1);
@@ -214,7 +214,7 @@ begin
       array[v_queue], clock_timestamp(), 'leasehold', null
     );
     update leasehold.jobs j set ended_job_id = u.job_id where j.id = v_id;
-    update leasehold.job_state s set is_linked = true where s.job_id = v_id;
+    perform leasehold.mark_jobs(array[v_id], p_is_linked => true);
     perform leasehold.bury(s, clock_timestamp(), 'leasehold', 'question',
       jsonb_build_object('code', 'question', 'message', v_question, 'choices', v_choices), 'escalated')
     from leasehold.job_state s

@@ -161,7 +161,7 @@ export const WATERMARK_FAULTS: readonly WatermarkFault[] = [
     name: 'an edited job is due in the past',
     faults: [
       {
-        routine: 'edit_pending',
+        routine: 'reschedule',
         from: 'run_at = greatest(coalesce(p_run_at, s.run_at), clock_timestamp()),',
         to: 'run_at = coalesce(p_run_at, s.run_at),',
       },
@@ -176,7 +176,7 @@ export const WATERMARK_FAULTS: readonly WatermarkFault[] = [
   },
   {
     name: 'the next job of a key keeps the due time that it had while it waited',
-    faults: [{ routine: 'unpark', from: 'greatest(s.run_at, clock_timestamp())', to: 's.run_at' }],
+    faults: [{ routine: 'unpark', from: 'greatest(r.run_at, clock_timestamp())', to: 'r.run_at' }],
     shownBy: [
       enqueue(0, job({ key: 1 }), job({ key: 1 })),
       claim(),

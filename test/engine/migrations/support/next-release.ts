@@ -18,6 +18,7 @@ const NEXT: Edits = {
     addParameter(addColumn(text), 'p_rehearsal int default null'),
   'routines/leases/claim_as_app.sql': (text) =>
     addParameter(addColumn(text), 'p_rehearsal int default null'),
+  'routines/lifecycle/start_leases.sql': addColumn,
   'routines/escalation/claim_as_person.sql': addColumn,
   'routines/leases/complete.sql': (text) => addParameter(text, 'out rehearsal int'),
 };

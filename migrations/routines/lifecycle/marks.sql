@@ -1,0 +1,90 @@
+-- Marks leave a job in its state, and change how it ends: as cancelled, as replaced, or with more to do than a plain job.
+
+-- leasehold.request_cancel: asks the holder of a locked job to stop, unless that has happened. Returns its row. Internal.
+create or replace function leasehold.request_cancel(r leasehold.job_state, p_actor text, p_reason text) returns leasehold.job_state
+language plpgsql
+as $$
+begin
+  if r.cancel_requested_at is null then
+    update leasehold.job_state s
+    set cancel_requested_at = clock_timestamp(), cancel_requested_by = p_actor, cancel_reason = p_reason
+    where s.job_id = r.job_id
+    returning s.* into r;
+    insert into leasehold.job_events (job_id, type, actor, fencing_token, details)
+    values (r.job_id, 'cancel_requested', p_actor, r.fencing_token, jsonb_build_object('reason', p_reason));
+  end if;
+  return r;
+end
+$$;
+
+-- leasehold.take_cancel: marks a held job that a listed cancel has yet to reach, and returns its row. The caller has locked it.
+-- Internal.
+create or replace function leasehold.take_cancel(r leasehold.job_state) returns leasehold.job_state
+language plpgsql
+as $$
+declare
+  c constant leasehold.jobs_to_cancel := leasehold.pending_cancel(r.job_id, r.is_linked);
+begin
+  if c.job_id is null then
+    return r;
+  end if;
+  return leasehold.request_cancel(r, c.actor, c.reason);
+end
+$$;
+
+-- leasehold.pending_cancel: the entry of jobs_to_cancel for this job or one of its ancestors, or nulls. Internal.
+-- It reads the list by key, because under an old snapshot, even asking whether the list is empty reads all its deleted entries.
+--   p_is_linked  from the job's row. Only a linked job can have a parent
+create or replace function leasehold.pending_cancel(p_job_id uuid, p_is_linked boolean) returns leasehold.jobs_to_cancel
+language plpgsql
+stable
+as $$
+declare
+  v_long_chain constant int := 8;
+  v_depth int := 0;
+  v_id uuid := p_job_id;
+  c leasehold.jobs_to_cancel;
+begin
+  while v_id is not null loop
+    select x.* into c
+    from leasehold.jobs_to_cancel x
+    where x.job_id = v_id and (x.only_queues is null or x.only_queues ? (select j.queue from leasehold.jobs j where j.id = p_job_id))
+    limit 1;
+    exit when found or p_is_linked is not true;
+    v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
+    v_depth := v_depth + 1;
+    -- A job that spawns its successor can have thousands of ancestors. For such a chain, that question is the cheaper way.
+    if v_depth = v_long_chain and v_id is not null then
+      exit when (select true from leasehold.jobs_to_cancel x order by x.cancel_id limit 1) is null;
+    end if;
+  end loop;
+  return c;
+end
+$$;
+
+-- leasehold.store_replacement: stores what r says about the other job of its dedup key: which of them waits, and whether r gives
+-- way instead of being retried. jobs/dedup_keys.sql has the rules. Internal.
+create or replace function leasehold.store_replacement(r leasehold.job_state) returns void
+language plpgsql
+as $$
+begin
+  update leasehold.job_state s
+  set (after_job_id, replaced_by, cancel_requested_by, cancel_reason) = (r.after_job_id, r.replaced_by, r.cancel_requested_by, r.cancel_reason)
+  where s.job_id = r.job_id;
+end
+$$;
+
+-- leasehold.mark_jobs: notes that these jobs have links, steps or signals, so that their claims and their ends read those tables. A
+-- mark is true or null, and is never removed. Internal.
+create or replace function leasehold.mark_jobs(
+  p_job_ids uuid[], p_is_linked boolean default null, p_has_steps boolean default null, p_has_signals boolean default null
+)
+returns void
+language plpgsql
+as $$
+begin
+  update leasehold.job_state s
+  set is_linked = s.is_linked or p_is_linked, has_steps = s.has_steps or p_has_steps, has_signals = s.has_signals or p_has_signals
+  where s.job_id = any (p_job_ids);
+end
+$$;
