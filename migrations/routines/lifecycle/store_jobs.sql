@@ -1,0 +1,147 @@
+-- leasehold.store_jobs: writes valid jobs whose keys are free, all in one statement. Returns one row per job, in the given order,
+-- with the outcome created or exists. Internal.
+--
+--   p_queues          the queues of the jobs
+--   p_key_seq         the position of the first job in its ordering key. The others follow it
+--   p_index           the index of the first job in its batch. Each job is due a microsecond after the one before it
+--   p_debounce_until, p_after_job_id  for a single job: see leasehold.add_job_with_keys
+--   p_details         for the event "created"
+create or replace function leasehold.store_jobs(
+  p_jobs jsonb,
+  p_queues text[],
+  p_now timestamptz,
+  p_actor text,
+  p_key_seq bigint,
+  p_index int default 0,
+  p_debounce_until timestamptz default null,
+  p_after_job_id uuid default null,
+  p_details jsonb default null
+)
+returns setof leasehold.enqueued_job
+language plpgsql
+as $$
+declare
+  -- This call's events get higher ids, by which repeated_jobs tells new jobs from existing ones.
+  v_event_id constant bigint := nextval('leasehold.job_event_id');
+  -- The settings of the queues. Arrays are cheaper than a join per job.
+  q record;
+  v_new_queue leasehold.queues;
+begin
+  select array_agg(x.name) as names, array_agg(x.max_attempts) as attempts, array_agg(x.max_unknown_attempts) as unknown_attempts,
+    array_agg(x.retry_for_seconds) as budgets
+  into q
+  from leasehold.queues x
+  where x.name = any (p_queues);
+  if (q.names @> p_queues) is not true then
+    v_new_queue := leasehold.create_queues_at_commit(array(select unnest(p_queues) except select unnest(q.names)));
+  end if;
+
+  return query
+  with input as materialized (
+    select
+      i.*,
+      coalesce(i.priority, 'normal') as final_priority,
+      coalesce(i.max_attempts, q.attempts[array_position(q.names, i.queue)], v_new_queue.max_attempts) as final_attempts,
+      greatest(p_now, coalesce(i.run_at, p_now + i.delay_ms * interval '1 millisecond'))
+        + (p_index + i.ordinality - 1) * interval '1 microsecond' as final_run_at
+    from jsonb_populate_recordset(null::leasehold.new_job, p_jobs) with ordinality i
+  ),
+  new_jobs as (
+    -- Insert in the order of ids, so that two batches with the same ids wait for each other instead of deadlocking.
+    insert into leasehold.jobs
+      (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
+        retry_for_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
+        key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, app, has_own_attempts, by_token, added_by)
+    select
+      n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
+      coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
+      leasehold.priority_lane(n.final_priority), n.final_attempts, n.max_unknown_attempts, n.retry_for_seconds,
+      n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
+      case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
+      case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
+      n.final_run_at, p_now, p_actor, n.origin, leasehold.short_topics(n.cancel_on), n.nonce, n.build, n.app,
+      case when n.max_attempts is not null then true end, n.by_token,
+      coalesce((n.origin ->> 'parent_id')::uuid, (n.origin #>> '{undoes,job_id}')::uuid, n.added_by)
+    from input n
+    order by n.id, n.ordinality
+    on conflict do nothing
+    returning id, expires_in_seconds, queue, run_at, max_attempts, max_unknown_attempts, retry_for_seconds, home_lane, ordering_key,
+      dedup_key, key_seq, tags, cancel_on, leasehold.response_bytes(payload) + leasehold.response_bytes(payload_types)
+        + leasehold.response_bytes(nullif(headers, '{}')) + leasehold.response_bytes(origin) as response_bytes
+  ),
+  new_state as (
+    insert into leasehold.job_state
+      (job_id, run_at, max_attempts, max_unknown_attempts, retry_until, lane, home_lane, queue, ordering_key, dedup_key,
+        key_seq, expires_at, after_job_id, response_bytes, is_linked)
+    select
+      j.id, j.run_at, j.max_attempts,
+      coalesce(j.max_unknown_attempts, q.unknown_attempts[array_position(q.names, j.queue)]),
+      j.run_at + coalesce(j.retry_for_seconds, q.budgets[array_position(q.names, j.queue)], v_new_queue.retry_for_seconds)
+        * interval '1 second',
+      case when j.ordering_key is null and p_after_job_id is null then j.home_lane else leasehold.lane('parked') end,
+      j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, j.run_at + j.expires_in_seconds * interval '1 second',
+      p_after_job_id, j.response_bytes,
+      -- An event may cancel it, so a claim must look into jobs_to_cancel.
+      nullif(j.cancel_on is not null, false)
+    from new_jobs j
+  ),
+  new_tags as (
+    insert into leasehold.job_tags (tag, job_id, queue)
+    select unnest(j.tags), j.id, j.queue
+    from new_jobs j
+    where j.tags is not null
+  ),
+  new_events as (
+    insert into leasehold.job_events (job_id, at, type, actor, details)
+    select j.id, p_now, 'created', p_actor, case when p_after_job_id is not null then jsonb_build_object('after', p_after_job_id) else p_details end
+    from new_jobs j
+  )
+  select n.id, 'created', n.queue, n.type, n.final_priority, n.final_attempts, n.final_run_at, p_now
+  from input n
+  where (select count(*) from new_jobs) = jsonb_array_length(p_jobs);
+
+  if not found then
+    return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
+    from leasehold.repeated_jobs(p_jobs, p_index, v_event_id) e;
+  end if;
+  if p_jobs @? '$[*].limits' then
+    perform leasehold.join_wait_lists(p_jobs, p_now);
+  end if;
+end
+$$;
+
+-- leasehold.repeated_jobs: the result of leasehold.store_jobs if some of the ids existed. Its statements also see jobs that a
+-- concurrent call with the same ids has just committed. Raises LH002 if an id belongs to another job. Internal.
+--
+--   p_event_id  the jobs that this call has created have events with higher ids
+create or replace function leasehold.repeated_jobs(p_jobs jsonb, p_index int, p_event_id bigint)
+returns setof leasehold.enqueued_job
+language plpgsql
+as $$
+declare
+  v_new constant jsonb := (
+    select jsonb_object_agg(e.job_id, true) from leasehold.job_events e where e.xact_id = leasehold.log_xact_id() and e.id > p_event_id and e.type = 'created'
+  );
+  v_index int;
+begin
+  select p_index + i.ordinality - 1
+  into v_index
+  from jsonb_populate_recordset(null::leasehold.new_job, p_jobs) with ordinality i
+  join leasehold.jobs j on j.id = i.id
+  where (j.queue, j.type, leasehold.with_defaults(j.payload, i.defaults)) is distinct from (i.queue, i.type, coalesce(i.payload, 'null'))
+  limit 1;
+  if found then
+    raise exception using
+      errcode = 'LH002',
+      message = format('jobs[%s].id: this id already belongs to a job with another queue, type or payload', v_index),
+      hint = 'Use a new id for a new job. To repeat an enqueue, send exactly the same content.';
+  end if;
+
+  return query
+  select j.id, case when v_new ? j.id::text or j.nonce = i.nonce then 'created' else 'exists' end, j.queue, j.type, leasehold.lane_priority(j.home_lane),
+    j.max_attempts, j.run_at, j.created_at
+  from rows from (jsonb_to_recordset(p_jobs) as (id uuid, nonce int)) with ordinality as i (id, nonce, ord)
+  join leasehold.jobs j on j.id = i.id
+  order by i.ord;
+end
+$$;
