@@ -8,6 +8,7 @@ import { distance } from './distance.ts';
 import { featureCost } from './feature-cost.ts';
 import { jobCost } from './job-cost.ts';
 import { limitsBench } from './limits.ts';
+import { loneJob } from './lone-job.ts';
 import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
 import { sharedKeys } from './shared-keys.ts';
@@ -27,6 +28,7 @@ export const BENCHES: readonly Bench[] = [
   chatBench,
   coldStart,
   jobCost,
+  loneJob,
   featureCost,
   sharedKeys,
   txBench,
