@@ -1,6 +1,7 @@
 /**
  * The end of a job may let others start, such as its parent. The worker that has reported it starts them, so that they need not
  * wait for a poll. This is only a hint: if it is lost, the wake-up that was set for the job's lease finds them.
+ * `migrations/routines/dispatch/wake_successors.sql` has the rule. This file asks it, unless the answer is known, and acts on it.
  *
  * It is a statement of its own, so that no report fails, or holds its locks for longer, because of another job.
  */
@@ -12,46 +13,74 @@ import type { ReportResult } from '../worker/report.ts';
 import type { DispatchDeps } from './platform.ts';
 import { afterCommit } from './wake-ups.ts';
 
-/** Returns what a worker calls after each report that may have made other jobs due. That never throws. */
+/** What `wake_successors` must know of a report. */
+interface Ended {
+  readonly job: ClaimedJob;
+  readonly mayPoke: boolean;
+  readonly needsPoll: boolean;
+}
+
+/** Returns what a worker calls after each report. That never throws. */
 export function createSuccessorWaker(
   deps: DispatchDeps,
 ): (job: ClaimedJob, end: ReportResult) => void {
   const { platform } = deps;
   // Jobs that end while a statement is in flight share the next one.
-  const ended: ClaimedJob[] = [];
+  const ended: Ended[] = [];
   const wake = async (): Promise<void> => {
     while (ended.length > 0) {
-      const jobs = [...ended];
-      afterCommit(deps, await findSuccessors(deps, jobs).catch(() => ({ dispatch: true })));
-      ended.splice(0, jobs.length);
+      const batch = [...ended];
+      afterCommit(deps, await findSuccessors(deps, batch).catch(() => ({ dispatch: true })));
+      ended.splice(0, batch.length);
     }
   };
-  return (job, { outcome, wakesParent }) => {
-    const mayHaveParent = wakesParent ?? (outcome === 'dead' || outcome === 'cancelled');
+  /** Whether other jobs may wait for the slot of this function. A launch says that only to its first claim. */
+  let isLimited = false;
+  return (job, end) => {
+    isLimited ||= !platform.worker && job.is_limited === true;
+    const isSuccess = end.outcome === 'succeeded';
+    const hasSuccessors = makesOthersDue(job, end);
+    const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(end.outcome);
     // A process claims the next job of a key by itself, and a limited slot must return to the dispatcher.
-    const mayPassSlot = outcome === 'succeeded' && !platform.worker && !job.is_limited;
-    if (!mayHaveParent && !mayPassSlot) return afterCommit(deps, { dispatch: true });
-    // Any other end may be a problem, which the dispatcher's health check should see at once.
-    if (outcome !== 'succeeded') afterCommit(deps, { dispatch: true });
-    if (ended.push(job) === 1) platform.waitUntil(wake());
+    const mayPoke = mayHaveParent || (isSuccess && !platform.worker && !isLimited);
+    // With nobody to poke, and on a host that has no leader, the rule can only say to wake the dispatcher.
+    const dispatch = hasSuccessors && !mayPoke && platform.leaderWaitMs === undefined;
+    if (dispatch || end.runAt) afterCommit(deps, { dispatch, runAt: end.runAt ? [end.runAt] : [] });
+    // A success has asked about its slot in its report, and a paused job is due, and so wakes the dispatcher anyway.
+    const mayFreeSlot = isLimited && !isSuccess && !end.isPaused;
+    if (dispatch || !(hasSuccessors || mayFreeSlot)) return;
+    // Any end but a success may be a problem, which the dispatcher's health check should see at once.
+    const needsPoll = hasSuccessors && !isSuccess;
+    if (ended.push({ job, mayPoke, needsPoll }) === 1) platform.waitUntil(wake());
   };
+}
+
+/** The end of a job may unblock its ordering key, wake its parent, or add an `onDead` or `onCancel` job. */
+function makesOthersDue(job: ClaimedJob, { moreDue, outcome }: ReportResult): boolean {
+  return (
+    moreDue === true ||
+    outcome === 'cancelled' ||
+    outcome === 'dead' ||
+    job.ordering_key !== null ||
+    job.origin?.parent_id !== undefined
+  );
 }
 
 async function findSuccessors(
   { sql, config, handlers, platform }: DispatchDeps,
-  ended: readonly ClaimedJob[],
+  ended: readonly Ended[],
 ): Promise<Changed> {
   // A process shares its slots itself, and its polls cost no invocation.
   if (platform.worker) {
     const queues: string[] | null = await callValue(sql, 'wake_parents', {});
     return { queues: queues ?? [], dispatch: true };
   }
-  const slots = config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY;
-  const row = await callRow(sql, 'wake_successors', { served: handlers.queues, slots });
-  const queues = row.queues as string[];
-  // The next job of a key may be due later, and has no timer yet if it was added by SQL.
-  const mayNeedTimer = ended.some(
-    (job) => job.ordering_key !== null && !queues.includes(job.queue),
-  );
-  return { queues, dispatch: mayNeedTimer || row.needs_dispatcher === true };
+  const { maxConcurrency = DEFAULT_MAX_CONCURRENCY } = config;
+  const row = await callRow(sql, 'wake_successors', {
+    served: handlers.queues,
+    slots: ended.some(({ mayPoke }) => mayPoke) ? maxConcurrency : 0,
+    keyed_queues: ended.flatMap(({ job }) => (job.ordering_key === null ? [] : [job.queue])),
+    needs_poll: ended.some(({ needsPoll }) => needsPoll),
+  });
+  return { queues: row.queues as string[], dispatch: row.needs_dispatcher === true };
 }

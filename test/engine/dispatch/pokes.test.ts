@@ -243,6 +243,7 @@ describe('S1.16 the end of a job starts', () => {
       };
       const job = defineJob({ queue: 'a', type: 't', schema: z.number(), run });
       await runTask(host.deps({ handlers: createRegistry([job]) }), POKE);
+      await host.app.backgroundDone();
       expect(isDispatchAsked()).toBe(true);
       await poll();
       await host.work();

@@ -9,6 +9,7 @@ import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { useApp } from '../../support/app.ts';
+import { advanceClock } from '../../support/clock.ts';
 
 let run: (ctx: JobContext) => unknown;
 let runChild: () => unknown;
@@ -42,9 +43,9 @@ async function add(key: string | null = null, count = 1): Promise<void> {
 }
 
 /** Runs one poked function. Returns whom it has woken: queues, and the dispatcher. */
-async function poke(queue: string): Promise<string[]> {
+async function poke(queue: string, platform = {}): Promise<string[]> {
   app.launched.length = app.wakes.length = 0;
-  await runTask(app.deps({ sql }), { task: 'work', queue });
+  await runTask(app.deps({ sql, platform }), { task: 'work', queue });
   await app.backgroundDone();
   const queues = app.launched.map((task) => (task.task === 'work' ? task.queue : task.task));
   return app.wakes.some((at) => at <= Date.now()) ? [...queues, 'dispatcher'] : queues;
@@ -109,7 +110,26 @@ test('an answer pokes the job that has asked', async () => {
 test('a job pokes the next of its key, and the last one wakes the dispatcher', async () => {
   run = () => undefined;
   await add('key', 2);
+  // An old job without a key would be a sign of a backlog.
+  await advanceClock(pool, '1 min');
   expect([await poke('parent'), await poke('parent')]).toEqual([['parent'], ['dispatcher']]);
+});
+
+test.each([
+  ['a success', () => undefined],
+  ['a death', () => Promise.reject(new PermanentError('No.'))],
+  ['a sleep', (ctx: JobContext) => ctx.sleep('nap', '1 h')],
+])('%s wakes the dispatcher only while no leader polls', async (_, handler) => {
+  run = handler;
+  const elect = 'select leasehold.elect_leader($1, $2, $3)';
+  const lease = [JSON.stringify(app.deps().handlers.queues), crypto.randomUUID()];
+  const woken: string[][] = [];
+  for (const seconds of [5, 0]) {
+    await pool.query(elect, [...lease, seconds]);
+    await add(`key ${seconds}`);
+    woken.push(await poke('parent', { leaderWaitMs: 3000 }));
+  }
+  expect(woken).toEqual([[], ['dispatcher']]);
 });
 
 test('a job that waits for a rate is left to the dispatcher', async () => {

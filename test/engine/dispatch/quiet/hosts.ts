@@ -164,6 +164,7 @@ async function deployFunction(
     get: () => ({ waitUntil: () => undefined }),
   });
   const deliver = (payload: unknown): void => {
+    world.bill.invocations += 1;
     const request = new Request(url, { headers: { payload: String(payload) } });
     world.after(world.getStartMs(), () => void jobs.queueRoute.POST(request));
   };
@@ -186,6 +187,7 @@ async function deployFunction(
   const use = [...(options.use ?? []), ...(timer === 'queue' ? [{ messageQueue }] : [])];
   const jobs = onServerless({ ...options, url, use, database: () => world.sql });
   vi.stubGlobal('fetch', async (address: string, init: RequestInit) => {
+    world.bill.invocations += 1;
     await world.callHost('launch fails');
     return await jobs.fetch(new Request(address, { ...init, signal: null }));
   });

@@ -155,6 +155,29 @@ test('100 jobs cause at most 200 invocations while the host starts none, and the
   expect(world.log.events).toContain('launches_stalled');
 });
 
+test.for(['a cron', 'Vercel Queues', 'Lambda'] as const)(
+  '60 jobs with fairShare take at most 75 invocations on %s',
+  async (name) => {
+    const world = await createWorld(db, 1);
+    const fair = defineJob({
+      type: 'fair',
+      schema: unchecked<number>(),
+      fairShare: (index) => `tenant ${index % 3}`,
+      run: () => webTimer.sleep(200),
+    });
+    const jobs = await HOSTS[name].deploy(world, { jobs: [fair], logger: world.log });
+    const add = (): void => {
+      world.bill.invocations = 0;
+      void jobs.enqueue(Array.from({ length: 60 }, (_, index) => fair.job(index)));
+    };
+    world.after(20_000, add, 'script');
+    await expectWakeUps(world, HOSTS[name]);
+    expect(await countRows(world, 'finished_jobs')).toBe(60);
+    expect(world.bill.invocations).toBeGreaterThanOrEqual(60);
+    expect(world.bill.invocations).toBeLessThanOrEqual(75);
+  },
+);
+
 /** A saga of two steps, and the ways to end it. Unless it is cancelled, the outcome of its second step stays unknown. */
 function defineSagas(world: World) {
   const undone: string[] = [];
