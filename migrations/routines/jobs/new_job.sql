@@ -11,77 +11,105 @@ create or replace function leasehold.check_new_jobs(
 language plpgsql
 as $$
 declare
-  v_first_id constant uuid := leasehold.min_job_id(p_now - interval '24 hours');
-  v_last_id constant uuid := leasehold.min_job_id(p_now + interval '24 hours');
+  -- This copies the list. If it came compressed from a table, Postgres would otherwise unpack it again for each job.
+  v_jobs constant jsonb := p_jobs || '[]';
+  -- A plain job has only these fields, and skips the rules of all others.
+  v_plain constant text[] := '{id, queue, type, payload, nonce, build, app, declared}';
+  v_max_checked constant int := 200;
+  v_checked text[] := '{}';
+  v_target text;
+  v_job jsonb;
   v_problem text;
-  g record;
+  i leasehold.new_job;
 begin
-  -- Most jobs of a batch have the same queue and type, so these are checked once per group. The other rules run once
-  -- per job, so they are written to be cheap.
-  for g in
-    select
-      i.queue,
-      i.type,
-      case
-        when i.value - leasehold.new_job_options() <> '{}' then leasehold.unknown_name(i.value, leasehold.new_job_options())
-        when i.id is null or get_byte(uuid_send(i.id), 6) >> 4 <> 7 or get_byte(uuid_send(i.id), 8) >> 6 <> 2
-          then 'id: must be a UUID version 7'
-        when i.id not between v_first_id and v_last_id
-          then 'id: the time in the UUID must be within a day of the database clock'
-        when leasehold.json_problem(i.payload, 1048576) is not null then 'payload: ' || leasehold.json_problem(i.payload, 1048576)
-        when leasehold.types_problem(i.payload_types, i.payload, 1048576) is not null
-          then 'payload_types: ' || leasehold.types_problem(i.payload_types, i.payload, 1048576)
-        when i.delay_ms not between 0 and 316224000000 then 'delay_ms: must be between 0 and 316224000000'
-        when i.run_at > p_now + interval '3660 days' then 'run_at: must be at most 10 years ahead'
-        when i.priority is not null and leasehold.priority_lane(i.priority) is null
-          then 'priority: must be urgent, high, normal or low'
-        when i.max_attempts not between 1 and 100 then 'max_attempts: must be between 1 and 100'
-        when i.max_unknown_attempts not between 1 and 100 then 'max_unknown_attempts: must be between 1 and 100'
-        when i.escalate_after not between 1 and 100 then 'escalate_after: must be between 1 and 100'
-        when i.retry_for_seconds not between 1 and 316224000
-          then 'retry_for_seconds: must be between 1 and 316224000'
-        when jsonb_typeof(i.headers) <> 'object' or leasehold.json_problem(i.headers, 8192) is not null
-          then 'headers: must be an object of at most 8192 bytes'
-        when i.schema_version not between 1 and 1000000 then 'schema_version: must be between 1 and 1000000'
-        when char_length(i.ordering_key) not between 1 and 200 or i.ordering_key ~ '[[:cntrl:]]'
-          then 'ordering_key: give 1 to 200 characters, no control characters'
-        when char_length(i.dedup_key) not between 1 and 200 or i.dedup_key ~ '[[:cntrl:]]'
-          then 'dedup_key: give 1 to 200 characters, no control characters'
-        when i.on_duplicate not in ('return', 'replace') then 'on_duplicate: must be return or replace'
-        when char_length(i.unique_key) not between 1 and 200 then 'unique_key: give 1 to 200 characters'
-        when i.expires_in_seconds not between 0.001 and 316224000 then 'expires_in_seconds: must be between 0.001 and 316224000'
-        when num_nonnulls(i.debounce_key, i.debounce_seconds, i.max_wait_seconds) > 0 and leasehold.debounce_problem(i.value) is not null
-          then leasehold.debounce_problem(i.value)
-        when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
-        when i.cancel_on is not null and leasehold.tags_problem(to_jsonb(leasehold.short_topics(i.cancel_on))) is not null
-          then 'cancel_on: give at most 20 topics without control characters'
-      end as problem,
-      bool_or(i.by_token) as by_token,
-      min(i.ordinality) as ord,
-      bool_or(i.lacks_definition) as lacks_definition,
-      count(i.ordering_key) > 0 as has_ordering_keys,
-      array_agg(leasehold.key_lock_id('dedup', i.queue, i.dedup_key)) filter (where i.dedup_key is not null)
-        || array_agg(leasehold.key_lock_id('dedup', i.queue, leasehold.debounce_dedup_key(i.type, i.debounce_key)))
-          filter (where i.debounce_key is not null)
-        || array_agg(leasehold.unique_lock_id(i.type, i.unique_key)) filter (where i.unique_key is not null)
-        as key_locks
-    from rows from (jsonb_populate_recordset(null::leasehold.new_job, p_jobs), jsonb_array_elements(p_jobs)) with ordinality i
-    group by 1, 2, 3
-    order by ord
-  loop
-    v_problem := coalesce(g.problem, leasehold.name_problem('queue', g.queue), leasehold.name_problem('type', g.type),
-      case when not leasehold.caller_has('service') then coalesce(leasehold.closed_queue_problem(g.queue), leasehold.closed_type_problem(g.type)) end,
-      case when g.by_token is true and leasehold.is_internal_queue(g.queue) then 'queue: is internal, so only the app may add jobs to it' end);
-    if v_problem is null and g.lacks_definition then
-      v_problem := leasehold.definition_problem(g.queue, g.type);
+  has_ordering_keys := false;
+  -- A loop prepares only the expressions that it reaches. A query would prepare all rules in each call.
+  for v_index in 0 .. jsonb_array_length(v_jobs) - 1 loop
+    v_job := v_jobs -> v_index;
+    i := jsonb_populate_record(null::leasehold.new_job, v_job);
+    v_problem := case
+      when i.id is null or get_byte(uuid_send(i.id), 6) >> 4 <> 7 or get_byte(uuid_send(i.id), 8) >> 6 <> 2 then 'id: must be a UUID version 7'
+      -- Its first 48 bits are milliseconds since 1970.
+      when abs(('x' || encode(uuid_send(i.id), 'hex'))::bit(48)::bigint - date_part('epoch', p_now) * 1000) > 86400000
+        then 'id: the time in the UUID must be within a day of the database clock'
+      else 'payload: ' || leasehold.json_problem(i.payload, 1048576)
+    end;
+    if v_job - v_plain <> '{}' then
+      v_problem := case when v_job - leasehold.new_job_options() <> '{}' then leasehold.unknown_name(v_job, leasehold.new_job_options())
+        else coalesce(v_problem, leasehold.option_problem(i, p_now)) end;
+      has_ordering_keys := has_ordering_keys or i.ordering_key is not null;
+      if i.dedup_key is not null or i.debounce_key is not null then
+        key_locks := key_locks || leasehold.key_lock_id('dedup', i.queue, coalesce(i.dedup_key, leasehold.debounce_dedup_key(i.type, i.debounce_key)));
+      end if;
+      if i.unique_key is not null then
+        key_locks := key_locks || leasehold.unique_lock_id(i.type, i.unique_key);
+      end if;
+    end if;
+    -- Most jobs of a batch have the same queue and type, so we remember which ones we have checked.
+    v_target := row(i.queue, i.type, i.by_token, i.lacks_definition)::text;
+    if v_problem is null and v_target <> all (v_checked) then
+      v_problem := leasehold.target_problem(i);
+      v_checked := v_target || v_checked[:v_max_checked];
+      queues := queues || i.queue;
     end if;
     if v_problem is not null then
-      raise exception using errcode = 'LH001', message = format('jobs[%s].%s', g.ord - 1, v_problem);
+      raise exception using errcode = 'LH001', message = format('jobs[%s].%s', v_index, v_problem);
     end if;
-    queues := queues || g.queue;
-    key_locks := key_locks || g.key_locks;
-    has_ordering_keys := has_ordering_keys is true or g.has_ordering_keys;
   end loop;
+end
+$$;
+
+-- leasehold.option_problem: the rule that the options of a new job break, or null. Internal.
+create or replace function leasehold.option_problem(i leasehold.new_job, p_now timestamptz) returns text
+language plpgsql
+stable
+as $$
+begin
+  return case
+    when leasehold.types_problem(i.payload_types, i.payload, 1048576) is not null
+      then 'payload_types: ' || leasehold.types_problem(i.payload_types, i.payload, 1048576)
+    when i.delay_ms not between 0 and 316224000000 then 'delay_ms: must be between 0 and 316224000000'
+    when i.run_at > p_now + interval '3660 days' then 'run_at: must be at most 10 years ahead'
+    when i.priority is not null and leasehold.priority_lane(i.priority) is null
+      then 'priority: must be urgent, high, normal or low'
+    when i.max_attempts not between 1 and 100 then 'max_attempts: must be between 1 and 100'
+    when i.max_unknown_attempts not between 1 and 100 then 'max_unknown_attempts: must be between 1 and 100'
+    when i.escalate_after not between 1 and 100 then 'escalate_after: must be between 1 and 100'
+    when i.retry_for_seconds not between 1 and 316224000
+      then 'retry_for_seconds: must be between 1 and 316224000'
+    when jsonb_typeof(i.headers) <> 'object' or leasehold.json_problem(i.headers, 8192) is not null
+      then 'headers: must be an object of at most 8192 bytes'
+    when i.schema_version not between 1 and 1000000 then 'schema_version: must be between 1 and 1000000'
+    when char_length(i.ordering_key) not between 1 and 200 or i.ordering_key ~ '[[:cntrl:]]'
+      then 'ordering_key: give 1 to 200 characters, no control characters'
+    when char_length(i.dedup_key) not between 1 and 200 or i.dedup_key ~ '[[:cntrl:]]'
+      then 'dedup_key: give 1 to 200 characters, no control characters'
+    when i.on_duplicate not in ('return', 'replace') then 'on_duplicate: must be return or replace'
+    when char_length(i.unique_key) not between 1 and 200 then 'unique_key: give 1 to 200 characters'
+    when i.expires_in_seconds not between 0.001 and 316224000 then 'expires_in_seconds: must be between 0.001 and 316224000'
+    when num_nonnulls(i.debounce_key, i.debounce_seconds, i.max_wait_seconds) > 0 and leasehold.debounce_problem(i) is not null
+      then leasehold.debounce_problem(i)
+    when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
+    when i.cancel_on is not null and leasehold.tags_problem(to_jsonb(leasehold.short_topics(i.cancel_on))) is not null
+      then 'cancel_on: give at most 20 topics without control characters'
+  end;
+end
+$$;
+
+-- leasehold.target_problem: why the caller may not add a job of this type to this queue, or null. Internal.
+create or replace function leasehold.target_problem(i leasehold.new_job) returns text
+language plpgsql
+stable
+as $$
+declare
+  v_problem constant text := coalesce(leasehold.name_problem('queue', i.queue), leasehold.name_problem('type', i.type));
+begin
+  if v_problem is not null or i.by_token is null and i.lacks_definition is null and leasehold.caller_has('service') then
+    return v_problem;
+  end if;
+  return coalesce(leasehold.closed_queue_problem(i.queue), leasehold.closed_type_problem(i.type),
+    case when i.by_token is true and leasehold.is_internal_queue(i.queue) then 'queue: is internal, so only the app may add jobs to it' end,
+    case when i.lacks_definition then leasehold.definition_problem(i.queue, i.type) end);
 end
 $$;
 
@@ -135,12 +163,10 @@ end
 $$;
 
 -- leasehold.debounce_problem: the rule that the debounce options of a new job break, or null. Internal.
-create or replace function leasehold.debounce_problem(p_job jsonb) returns text
+create or replace function leasehold.debounce_problem(i leasehold.new_job) returns text
 language plpgsql
 stable
 as $$
-declare
-  i constant leasehold.new_job := jsonb_populate_record(null::leasehold.new_job, p_job);
 begin
   return case
     when i.debounce_key is null or char_length(i.debounce_key) not between 1 and 200 or i.debounce_key ~ '[[:cntrl:]]'
