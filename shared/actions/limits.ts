@@ -30,6 +30,7 @@ export async function setLimit(
     name,
     key,
     values,
+    actor: context.actor,
     declared: findDeclared(context, name),
   });
   if (stored === null) throwUnknown(name);

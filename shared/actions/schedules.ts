@@ -61,7 +61,12 @@ export async function setSchedulePaused(
 ): Promise<Schedule> {
   await getAllowedSchedule(context, name);
   const stored = requireStored(
-    await callValue(context.sql, 'set_schedule_paused', { name, paused, actor: context.actor }),
+    await callValue(context.sql, 'set_schedule_paused', {
+      name,
+      paused,
+      actor: context.actor,
+      request_id: context.ids.uuidv7(),
+    }),
   );
   await context.changed(paused ? {} : wakeAtNextSlot(stored));
   return stored;

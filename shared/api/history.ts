@@ -121,9 +121,12 @@ const change = named(
     type: openEnum(CHANGE_TYPES),
     /** The subject of a token. `code` or `code:<app>` is a deployment. */
     actor: z.string(),
-    queue: z.string(),
+    /** Null for the change of a limit. Only a caller with all queues sees those. */
+    queue: z.string().nullable(),
     schedule: z.string().nullable(),
-    /** The number of jobs; null for a change of a queue or a schedule. */
+    /** Only for the change of a limit. `key` is null after an erasure. */
+    limit: z.object({ name: z.string(), key: z.string().nullable() }).optional(),
+    /** The number of jobs; null for a change of a queue, a schedule or a limit. */
     count: count.nullable(),
     /** Set when it was exactly one job. */
     job_id: uuidText.nullable(),
@@ -300,7 +303,7 @@ export const CHANGE_API = {
       internal: true,
       summary: 'See what people changed',
       description:
-        'Pauses, settings, schedules and actions on jobs, newest first. A retry or cancel of many jobs is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
+        'Pauses, settings, schedules, limits and actions on jobs, newest first. A retry or cancel of many jobs is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue, and changes of limits for 7 days. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({

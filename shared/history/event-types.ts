@@ -23,6 +23,8 @@ export const CHANGE_TYPES = [
   'answered',
   'completed',
   'sent_back',
+  'limit_set',
+  'limit_reset',
   'jobs_deleted',
 ] as const;
 

@@ -134,6 +134,14 @@ withBrowser('schedules and history', () => {
     await see(/You changed cards.*20 → 12/);
   });
 
+  test('the history shows who has changed a limit', async () => {
+    await dashboard.deployment.database.pool.query(
+      `select leasehold.set_limit('plan', 'acme', '{"units": 5, "per_ms": 60000}', '{}', 'ada')`,
+    );
+    await open('history');
+    await see(/ada set the limit "plan" of "acme".*Per As declared → 1 min.*Units As declared → 5/);
+  });
+
   test('a person sees the time that is left for a job, and keeps it longer', async () => {
     await sam.call('POST', '/v1/jobs', JOB);
     await (await sam.claim('cards')).ask('Which paper?');

@@ -126,6 +126,16 @@ test('maintenance does not read all keys for each that it deletes', async () => 
   }
 });
 
+test('a change from code is recorded with the same actor as any other action', async () => {
+  const { jobs, add } = setUp(api);
+  await jobs.cancel(await add('anna'));
+  await jobs.limits.set(api.for('anna'), { rate: { units: 1, per: '1 day' } });
+  const [ofCancel, ...others] = await db.select(
+    `select actor from leasehold.queue_events where type in ('cancelled', 'limit_set') order by id`,
+  );
+  expect(others).toEqual([ofCancel]);
+});
+
 test('an erasure leaves no key, unless that would lift its limit', async () => {
   const { jobs, add, pass } = setUp(api);
   await jobs.limits.set(api.for('debt'), { rate: { units: 1, per: '1 day' } });

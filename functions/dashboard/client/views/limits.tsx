@@ -22,7 +22,7 @@ import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { ThrottledSection, useThrottled } from './throttled.tsx';
 
 const POLL_MS = 5000;
-const FIELDS = {
+export const LIMIT_FIELDS = {
   units: { label: 'Units', kind: 'fraction', range: [1e-6, 1e12] },
   per_ms: { label: 'Per, such as 1 min', unitMs: 1 },
   burst: { label: 'Burst', kind: 'fraction', range: [1e-6, 1e12] },
@@ -162,7 +162,7 @@ function Use({ of }: { readonly of: LimitDocument }) {
         <Budget
           used={(of.used * per_ms) / (of.window_seconds * 1000)}
           of={units}
-          unit={`per ${describeValue(FIELDS.per_ms, per_ms)}, estimated`}
+          unit={`per ${describeValue(LIMIT_FIELDS.per_ms, per_ms)}, estimated`}
         />
       )}
       {concurrency !== null && <Budget used={of.running} of={concurrency} unit="running" />}
@@ -246,12 +246,12 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
     document.querySelector('h1')?.focus();
     changed();
   };
-  const form = useForm(FIELDS, {
+  const form = useForm(LIMIT_FIELDS, {
     prefix: 'limit-',
     saved: value?.own ?? {},
     send: (values) => save({ ...value?.own, ...values }),
   });
-  const { concurrency: _, ...rateFields } = FIELDS;
+  const { concurrency: _, ...rateFields } = LIMIT_FIELDS;
   return (
     <form class="edit drawer limit-key" aria-labelledby="edit-title" onSubmit={form.submit}>
       <div class="section-head">
@@ -277,7 +277,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
             <div class="pair">
               <FormFields
                 form={form}
-                fields={value.values.concurrency === null ? rateFields : FIELDS}
+                fields={value.values.concurrency === null ? rateFields : LIMIT_FIELDS}
               />
             </div>
           </fieldset>
@@ -295,7 +295,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
               <Button
                 class="plain"
                 onClick={() => {
-                  for (const field of Object.keys(FIELDS)) form.set(field, '');
+                  for (const field of Object.keys(LIMIT_FIELDS)) form.set(field, '');
                 }}
               >
                 Clear all
@@ -335,7 +335,7 @@ function WaitList({ of: { waiting, oldest } }: { readonly of: LimitDocument }) {
 
 function describeValues({ units, per_ms, burst, concurrency }: StoredValues): string {
   const parts = [
-    units && `${amount(units)} per ${describeValue(FIELDS.per_ms, per_ms)}`,
+    units && `${amount(units)} per ${describeValue(LIMIT_FIELDS.per_ms, per_ms)}`,
     burst && `a burst of ${amount(burst)}`,
     concurrency && `${amount(concurrency)} at once`,
   ];

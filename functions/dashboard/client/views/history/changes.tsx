@@ -1,6 +1,7 @@
 import { useRef, useState } from 'preact/hooks';
 
 import type { Change, ChangePage } from '../../../../../shared/api/history.ts';
+import { describeLimit } from '../../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/event-types.ts';
 import { stored } from '../../browser-ports.ts';
@@ -25,6 +26,7 @@ import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { Problem } from '../../problem.ts';
 import { jobPath, pathTo, queuePath } from '../../router.ts';
+import { LIMIT_FIELDS } from '../limits.tsx';
 import { SETTINGS } from '../queue/settings.tsx';
 import { SCHEDULE_FIELDS } from '../schedules/schedule-form.tsx';
 
@@ -89,7 +91,7 @@ export function Changes({ query, change }: TabProps) {
       <Fresh news={hasNews && 'Show new changes'} calm="Newest first" show={reload} />
       {changes.length === 0 && (
         <Empty title="No changes found">
-          Pauses, settings, retries, schedules and new versions appear here.
+          Pauses, settings, limits, retries, schedules and new versions appear here.
         </Empty>
       )}
       <Days
@@ -153,7 +155,7 @@ const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited:
 function ChangeLine(props: { readonly change: Change; readonly changed: () => void }) {
   const { change } = props;
   const { actor, at, reason } = change;
-  const verb = change.type.replace(/^(?:schedule|jobs)_/, '');
+  const verb = change.type.replace(/^(?:schedule|jobs|limit)_/, '');
   const fields = verb === 'created' || verb === 'deleted' ? [] : change.fields;
   return (
     <li>
@@ -204,6 +206,10 @@ function VersionLine({ version, at }: { readonly version: string; readonly at: s
 
 function Subject({ change }: { readonly change: Change }) {
   const { type, queue, schedule, count, job_id: id, job_type: jobType } = change;
+  if (queue === null) {
+    const limit = { name: change.limit?.name ?? '', key: change.limit?.key ?? undefined };
+    return <Link to={pathTo('limits', limit)}>{describeLimit(limit)}</Link>;
+  }
   if (type.endsWith('deleted') && count === null)
     return `the ${schedule ? 'schedule' : 'queue'} ${schedule ?? queue}`;
   if (schedule)
@@ -240,13 +246,18 @@ function isLogged(field: Field): boolean {
   return field.old !== null || field.new !== null;
 }
 
-function describeField({ type, schedule }: Change, field: Field) {
+function describeField({ type, schedule, limit }: Change, field: Field) {
   const { name } = field;
   const described = (label: string, words: (value: unknown) => string) => ({
     label,
     old: words(field.old),
     new: words(field.new),
   });
+  const limitSpec = limit && (LIMIT_FIELDS as Fields)[name];
+  if (limitSpec)
+    return described(sentence(name.replace('_ms', '')), (value) =>
+      value === null ? 'As declared' : describeValue(limitSpec, value),
+    );
   const specs: Fields = type === 'configured' ? SETTINGS : schedule ? SCHEDULE_FIELDS : {};
   const spec = specs[name];
   if (spec) return described(spec.label, (value) => describeValue(spec, value));
@@ -269,6 +280,7 @@ function canSetBack({ type, fields }: Change): boolean {
 
 function askSetBack(change: Change, done: () => void): void {
   const { schedule, queue, fields } = change;
+  if (queue === null) return;
   ask({
     title: `Set ${schedule ?? queue} back?`,
     effect: fields
