@@ -39,11 +39,13 @@ $$;
 
 -- leasehold.hold_for_limit: new jobs have joined a wait list, so they have no due time until their turn. Internal: join_wait_lists
 -- calls it.
-create or replace function leasehold.hold_for_limit(p_job_ids uuid[]) returns void
+--   p_has_turn  they have got their turn at once, so they stay due
+create or replace function leasehold.hold_for_limit(p_job_ids uuid[], p_has_turn boolean) returns void
 language plpgsql
 as $$
 begin
-  update leasehold.job_state s set run_at = 'infinity', waits_for = leasehold.limit_wait() where s.job_id = any (p_job_ids);
+  update leasehold.job_state s set run_at = case when p_has_turn then s.run_at else 'infinity' end, waits_for = leasehold.limit_wait()
+  where s.job_id = any (p_job_ids);
 end
 $$;
 

@@ -24,7 +24,7 @@ test(
     const sample = stripTypeScriptTypes(samplesOf({ text }, 'ts')[0]?.text ?? '');
     const load = runInThisContext(
       `({ defineJob, z, shop }) => { ${sample}; return importOrders; }`,
-    ) as (names: object) => Job<{ page: number }>;
+    ) as (names: object) => Job;
     const pages: number[] = [];
     const job = load({ defineJob, z, shop: { importPage: (page: number) => pages.push(page) } });
     const jobs = leasehold({

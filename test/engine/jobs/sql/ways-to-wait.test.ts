@@ -313,7 +313,9 @@ describe.for(['', 'call'])('a backlog that keeps growing behind a limit (step: "
   });
 
   // Health only notices a wait list that stands still.
-  test.fails('is a problem', async () => expect(await readProblems()).toBe('late'));
+  test.fails('is a problem', { tags: 'slow' }, async () =>
+    expect(await readProblems()).toBe('late'),
+  );
 });
 
 async function add(job: object = {}): Promise<void> {

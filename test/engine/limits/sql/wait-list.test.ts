@@ -2,8 +2,9 @@
 import { expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
+import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { BY_MARIA, secondsUntil } from '../../../support/sql/job-states.ts';
+import { BY_MARIA, configure, secondsUntil } from '../../../support/sql/job-states.ts';
 import { newJob } from '../../../support/sql/lease-core.ts';
 
 const db = await useDatabase();
@@ -24,6 +25,38 @@ test('a promoted job keeps its retry time, and a delayed one does not join the l
   await add({ delay_ms: 5000 });
   expect(await secondsUntil(db.pool, id, 'retry_until')).toBe(20);
   expect(await waiting()).toEqual([next]);
+});
+
+test('a single job with room gets its turn without a list, and keeps that room', async () => {
+  await configure(db.sql, {});
+  await add();
+  expect(await db.select('select turns from leasehold.limit_keys')).toEqual([]);
+  const next = await add();
+  expect(await waiting()).toEqual([next]);
+});
+
+test('a single job passes no job that waits, although there is room', async () => {
+  await configure(db.sql, {});
+  await add({ queue: 'other' });
+  await add({ queue: 'third' });
+  await advanceClock(db.pool, '4 s');
+  const last = await add();
+  expect(await waiting()).toEqual([last]);
+});
+
+test('single jobs join the list while no worker takes those that have had their turn', async () => {
+  await configure(db.sql, {});
+  await add();
+  await advanceClock(db.pool, '4 s');
+  const next = await add();
+  expect(await waiting()).toEqual([next]);
+});
+
+test('a single job of a paused queue reserves nothing', async () => {
+  await configure(db.sql, {});
+  await callRow(db.sql, 'set_queue_paused', { queue: 'emails', paused: true, ...BY_MARIA });
+  await add();
+  expect(await db.select('select state from leasehold.permits')).toEqual([]);
 });
 
 test('a replacement inherits its place in the list, and a cancelled job leaves it', async () => {
