@@ -22,7 +22,7 @@ test('each mutation of the proofs finds the text that it replaces', () => {
     )
     .filter(({ routine, file, from }) => (routine ?? file) && from);
   expect(written.length).toBeGreaterThan(100);
-  const faults: { routine?: string; file?: string; from?: string }[] = [
+  const faults: Partial<Record<'routine' | 'file' | 'from', string | undefined>>[] = [
     ...written,
     ...MUTATIONS.flatMap((mutation) => mutation.faults),
     ...Object.entries(SCALED).flatMap(([routine, changes]) =>

@@ -140,19 +140,6 @@ describe('leasehold.escalates_after: a job needs a person', () => {
     const jobId = await addJob(db.sql, { queue: 'unknown' });
     expect(await failUntilOut(db, 'unknown', jobId, 'unknown')).toEqual([4, 'escalated']);
   });
-
-  test('but not if it was cancelled', async () => {
-    await createEscalatingQueue(db, 'called-off', { escalate_after: 1 });
-    const jobId = await addJob(db.sql, { queue: 'called-off' });
-    const job = await claimJob(db.sql, 'called-off');
-    await callValue(db.sql, 'cancel', { job_id: jobId, actor: 'maria' });
-    expect(await callRow(db.sql, 'escalate', { ...job, question: 'May I?' })).toMatchObject({
-      outcome: 'cancelled',
-    });
-    expect(
-      (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.state,
-    ).toBe('cancelled');
-  });
 });
 
 describe('a worker asks a person', () => {

@@ -5,7 +5,7 @@
  * The results come from the guides. The rows call only granted functions, so they don't depend on how the SQL is organised.
  */
 import { uuidv7 } from 'uuidv7';
-import { describe, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Args } from '../../../../shared/database/call-sql.ts';
@@ -49,10 +49,10 @@ const CONSEQUENCES = {
 
 interface Result extends Partial<Cells> {
   /** The outcome of the attempt that ends, if one does. */
-  readonly attempt?: (typeof ATTEMPT_OUTCOMES)[number];
+  readonly attempt?: (typeof ATTEMPT_OUTCOMES)[number] | undefined;
   readonly state: Job['state'];
   /** Why the job is dead, escalated or cancelled. */
-  readonly reason?: string;
+  readonly reason?: string | undefined;
 }
 
 interface Ending {
@@ -78,13 +78,13 @@ function call<Name extends Routine>(
   routine: Name,
   args: Partial<Args<Name>> | ((job: Lease) => Partial<Args<Name>>) = {},
 ): Call {
-  const run = (job: Lease) =>
+  const send = (job: Lease) =>
     callSql(sql, routine, {
       ...job,
       queue,
       ...(typeof args === 'function' ? args(job) : args),
     } as Args<Name>);
-  return Object.assign(run, { routine });
+  return Object.assign(send, { routine });
 }
 
 const error = { code: 'broken', message: 'M.' };
@@ -435,42 +435,10 @@ const COVERED_ELSEWHERE: Record<string, string> = {
   retain: 'It deletes dead jobs with their history, so nothing is left to compare.',
 };
 
-describe.each(Object.entries(ATTEMPTS))('%s', (_, ending) => {
-  test('alone', () => check(ending));
-  test('after a cancel', () => check(ending, cancel));
-  test('after a cancel in a transaction', () => check(ending, cancelInTx));
+test.each([...listCases()])('%s', async (_, row) => {
+  const { found, expected } = await run(row);
+  expect(found).toEqual(expected);
 });
-
-describe.each(Object.entries(BETWEEN_ATTEMPTS))('%s', (_, ending) => {
-  test('alone', () => check(ending));
-  test('after a cancel in a transaction', () => check(ending, cancelInTx));
-});
-
-for (const [title, ending] of Object.entries(CANCELS)) test(title, () => check(ending));
-
-// A success has a fast path, which any one feature must switch off. A job with all features would hide a missing check.
-describe.each(Object.entries(ATTEMPTS).filter(([title]) => title.startsWith('a success')))(
-  '%s',
-  (_, ending) => {
-    const withOnly = (only?: Feature) => ({
-      ...ending,
-      without: FEATURES.filter((one) => one !== only),
-    });
-    test.each(FEATURES)('of a job with only its %s', (only) => check(withOnly(only)));
-    test('of a plain job', () => check(withOnly()));
-    test('of a plain job, after a cancel', () => check(withOnly(), cancel));
-    test('of a plain job, after a cancel in a transaction', () => check(withOnly(), cancelInTx));
-  },
-);
-
-// Such a signal cannot mark the job's row, because it takes no lock.
-test.each(
-  Object.entries({ ...ATTEMPTS, ...CANCELS }).filter(([title]) =>
-    /^a (success|cancel of a \w+ job$)/.test(title),
-  ),
-)('%s notes an unread signal from a transaction', (_, ending) =>
-  check({ ...ending, without: ['parent', 'orderingKey'] }, undefined, { autocommit: false }),
-);
 
 test('the table has each outcome, each budget, and each granted function that can end an attempt or a job', async () => {
   const rows = Object.values({ ...ATTEMPTS, ...BETWEEN_ATTEMPTS, ...CANCELS });
@@ -494,23 +462,59 @@ test('the table has each outcome, each budget, and each granted function that ca
   ).toEqual([]);
 });
 
+interface Case extends Ending {
+  readonly requestCancel?: Call;
+  readonly signalsInTx?: boolean;
+}
+
+function* listCases(): Generator<[string, Case]> {
+  for (const [title, row] of Object.entries({ ...ATTEMPTS, ...BETWEEN_ATTEMPTS, ...CANCELS })) {
+    yield [title, row];
+    if (title in ATTEMPTS) yield [`${title}, after a cancel`, { ...row, requestCancel: cancel }];
+    if (!(title in CANCELS))
+      yield [`${title}, after a cancel in a transaction`, { ...row, requestCancel: cancelInTx }];
+
+    // Such a signal cannot mark the job's row, because it takes no lock.
+    if (/^a (success|cancel of a \w+ job$)/.test(title))
+      yield [
+        `${title}, with a signal from a transaction`,
+        { ...row, without: ['parent', 'orderingKey'], signalsInTx: true },
+      ];
+
+    // A success has a fast path, which any one feature must switch off. A job with all features would hide a missing check.
+    if (!title.startsWith('a success')) continue;
+    for (const only of FEATURES)
+      yield [
+        `${title}, with only its ${only}`,
+        { ...row, without: FEATURES.filter((one) => one !== only) },
+      ];
+    const plain = { ...row, without: FEATURES };
+    yield [`${title}, of a plain job`, plain];
+    yield [`${title}, of a plain job after a cancel`, { ...plain, requestCancel: cancel }];
+    yield [
+      `${title}, of a plain job after a cancel in a transaction`,
+      { ...plain, requestCancel: cancelInTx },
+    ];
+  }
+}
+
+/** These return the state in which they leave the job. */
+const REPORTS = /^(complete|fail|snooze|release|escalate|decline|pause|send_back)/;
+
 let parent: Lease;
 let nextOfKey: string;
 
-/** Runs one row, and compares all of its cells. */
-async function check(
-  ending: Ending,
-  requestCancel?: Call,
-  signal = { autocommit: true },
-): Promise<void> {
+/** Runs one case, and returns its cells. */
+async function run({ requestCancel, signalsInTx, ...ending }: Case) {
   const features = FEATURES.filter((one) => !ending.without?.includes(one));
   const job = await start(ending, features);
-  if (features.includes('signal')) await call('signal', { name: 'late', ...signal })(job);
+  if (features.includes('signal'))
+    await call('signal', { name: 'late', autocommit: !signalsInTx })(job);
   for (const step of ending.after ?? []) await step(job);
   const before = await readHistory(job);
   await requestCancel?.(job);
   if (ending.passes) await advanceClock(db.pool, ending.passes);
-  await ending.call(job);
+  const response = await ending.call(job);
   // The end of an attempt must honour the cancel by itself. Between attempts, the dispatcher may do that.
   if (requestCancel && !ending.gives.attempt) await callRow(sql, 'continue_cancel', {});
 
@@ -541,7 +545,11 @@ async function check(
     found[column] = await READERS[column](job, now.events);
     expected[column] = cells[column];
   }
-  expect(found).toEqual(expected);
+  if (REPORTS.test(ending.call.routine)) {
+    found['outcome'] = (response as { outcome: string }[])[0]?.outcome;
+    expected['outcome'] = state;
+  }
+  return { found, expected };
 }
 
 function toGroup(state: string): keyof typeof CONSEQUENCES {
@@ -571,12 +579,16 @@ async function start(ending: Ending, features: readonly Feature[]): Promise<Leas
   const { job_id, owner, fencing_token } = await scene.claim();
   const job = { job_id, owner, fencing_token };
   if (has('orderingKey')) nextOfKey = await addJob(sql, { queue, ordering_key: 'k' });
-  if (has('permit')) expect(await acquire('plan:a')(job)).toMatchObject([{ has_permit: true }]);
+  if (has('permit')) await expectPermit(job);
   if (has('undo')) {
     await scene.call('begin_undo', job, 'charge', 'key', newJob({ queue: 'refunds' }), 1000);
     await scene.save(job, 'charge');
   }
   return job;
+}
+
+async function expectPermit(job: Lease): Promise<void> {
+  expect(await acquire('plan:a')(job)).toMatchObject([{ has_permit: true }]);
 }
 
 /** How a user would notice each consequence. The undo runs before the keys are read, because a rollback keeps its ordering key. */

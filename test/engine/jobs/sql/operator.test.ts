@@ -130,56 +130,6 @@ describe('leasehold.cancel and leasehold.end_cancelled', () => {
       (await callValue<'get_job', Job | null>(db.sql, 'get_job', { job_id: jobId }))?.state,
     ).toBe('succeeded');
   });
-
-  const endings: Record<string, (job: Awaited<ReturnType<typeof claimJob>>) => Promise<unknown>> = {
-    fails: async (job) =>
-      (await callRow(db.sql, 'fail', { ...job, error, class: 'transient' })).outcome,
-    'fails permanently': async (job) =>
-      (await callRow(db.sql, 'fail', { ...job, error, class: 'permanent' })).outcome,
-    'is snoozed': async (job) => (await callRow(db.sql, 'snooze', { ...job, delay_ms: 1 })).outcome,
-    'is released': async (job) => (await callRow(db.sql, 'release', job)).outcome,
-    'loses its lease': async (job) => {
-      await expireLease(db.pool, job.job_id);
-      const next = await tryClaim(db.sql, { queue: job.queue, owner: 'next', claim_id: uuidv7() });
-      return next === undefined ? 'cancelled' : 'claimed';
-    },
-    'loses its lease and is ended by the tick': async (job) => {
-      await expireLease(db.pool, job.job_id);
-      const reaped = await callValue(db.sql, 'reap', {
-        queue: job.queue,
-        limit: 5,
-        actor: 'tick',
-      });
-      return reaped === 1 ? 'cancelled' : 'not settled';
-    },
-  };
-
-  test.each(Object.keys(endings))(
-    'a cancelled job whose attempt %s is not run again',
-    async (what) => {
-      const queue = `off ${what}`;
-      const jobId = await addJob(db.sql, { queue });
-      const job = await claimJob(db.sql, queue);
-      await cancelByMaria(jobId);
-      expect(await endings[what]?.(job)).toBe('cancelled');
-      expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
-        state: 'cancelled',
-        reason: 'ordered twice',
-      });
-      expect(await tryClaim(db.sql, { queue, owner: 'next', claim_id: uuidv7() })).toBeUndefined();
-    },
-  );
-
-  test('a job with an expired lease is cancelled at once, and its attempt is stored', async () => {
-    const jobId = await addJob(db.sql, { queue: 'ran out' });
-    const job = await claimJob(db.sql, 'ran out');
-    await expireLease(db.pool, jobId);
-    expect(await cancelByMaria(jobId)).toBe('cancelled');
-    expect(await attemptsOf(db.pool, jobId)).toMatchObject([
-      { outcome: 'lease_expired', next_state: 'cancelled' },
-    ]);
-    expect(await callRow(db.sql, 'complete', job)).toMatchObject({ outcome: 'lease_lost' });
-  });
 });
 
 describe('leasehold.snooze, leasehold.release, leasehold.release_lease and leasehold.requeue', () => {

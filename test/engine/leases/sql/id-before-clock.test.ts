@@ -1,7 +1,7 @@
 /**
  * "Transaction id before clock", the rule of low watermarks in ARCHITECTURE.md. A breach hides a job only in a rare race, which
  * watermark-scripts.test.ts forces for some routines. Here a trigger checks the rule itself, so no race is needed.
- * The trigger also records which function has written, and the test fails if the catalogue has a writer that no call has reached.
+ * The trigger also records which functions have led to the write, and the test fails if the catalogue has a writer that no call has reached.
  */
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
@@ -29,7 +29,7 @@ await pool.query(`
     return plain_clock_timestamp();
   end $$;
 
-  create table test_clock.writes (keeps_rule boolean, writer text);
+  create table test_clock.writes (keeps_rule boolean, stack text);
   create function test_clock.record_write() returns trigger language plpgsql as $$
   declare
     v_stack text;
@@ -37,8 +37,7 @@ await pool.query(`
     get diagnostics v_stack = pg_context;
     if (new.queue, new.lane, new.run_at) is distinct from (old.queue, old.lane, old.run_at) then
       perform clock_timestamp();
-      insert into test_clock.writes values (new.run_at >= current_setting('test_clock.first')::timestamptz,
-        substring(v_stack from 'SQL function (?:leasehold[.]|")([a-z_]+)'));
+      insert into test_clock.writes values (new.run_at >= current_setting('test_clock.first')::timestamptz, v_stack);
     end if;
     return null;
   end $$;
@@ -190,15 +189,13 @@ const WRITERS: Record<string, () => Promise<() => Promise<unknown>>> = {
 
 /** Functions that move a job, but not to where a claim could miss it. */
 const EXEMPT: Record<string, string> = {
-  bury: 'Dead and escalated jobs have no watermarks.',
   share_keys: 'It parks jobs, and claims do not read that lane.',
   take_position: 'One commit swaps two jobs with the same lane and time.',
-  adopt: 'It cancels the jobs in the same transaction.',
   quarantine_broken: 'It rolls its move back.',
 };
 
 test('no function sets a due time from before its transaction id', async () => {
-  const reached = new Set(Object.keys(EXEMPT));
+  const stacks: string[] = [];
   for (const [name, prepare] of Object.entries(WRITERS)) {
     scene.queue = uuidv7();
     const write = await prepare();
@@ -208,11 +205,23 @@ test('no function sets a due time from before its transaction id', async () => {
     expect
       .soft(await scene.value('select bool_and(keeps_rule) from test_clock.writes'), name)
       .toBe(true);
-    for (const writer of await scene.db.select<string>('select writer from test_clock.writes'))
-      reached.add(writer);
+    stacks.push(...(await scene.db.select<string>('select stack from test_clock.writes')));
   }
-  const writers = [...(await readCatalogue(pool))].filter(([, { code }]) => MOVES_JOB.test(code));
-  expect([...reached].sort(), 'Each writer needs a call in WRITERS').toEqual(
-    writers.map(([name]) => name).sort(),
-  );
+  const reached = new Set(stacks.join().match(/(?<=SQL function (?:leasehold\.|"))\w+/g));
+  const missed = (await readWriters()).filter((name) => !reached.has(name));
+  expect(missed, 'Each writer needs a call in WRITERS').toEqual(Object.keys(EXEMPT).sort());
 });
+
+/** Returns the functions that move a job, and those that pass a due time to one of them. */
+async function readWriters(): Promise<string[]> {
+  const routines = [...(await readCatalogue(pool))];
+  const takeTime = routines.filter(
+    ([, { code }]) => MOVES_JOB.test(code) && /\bp_run_at\b/.test(code),
+  );
+  return routines
+    .filter(
+      ([, { code }]) =>
+        MOVES_JOB.test(code) || takeTime.some(([name]) => code.includes(`leasehold.${name}(`)),
+    )
+    .map(([name]) => name);
+}
