@@ -75,7 +75,9 @@ test('a step costs one statement, and its undo one more', async () => {
   const query = vi.fn<typeof sql.query>(sql.query.bind(sql));
   await fixture.work('saga', { sql: { ...sql, query } as typeof sql });
   const called = query.mock.calls.map(([text]) => /leasehold\.(\w+)/.exec(text)?.[1]);
-  expect(called.join(' ')).toContain('claim save_steps begin_undo save_steps save_steps complete');
+  expect(called.join(' ')).toContain(
+    'claim_as_app save_steps begin_undo save_steps save_steps complete',
+  );
 });
 
 describe('a cancel', () => {
