@@ -171,6 +171,10 @@ describe('query plans of the most frequent calls', () => {
     const old = await holdSnapshot(paused.pool);
     try {
       await leaveDeadEntries(paused.pool, 'held', 500, 50);
+      // It is a helper, so it usually has these settings from its entry point.
+      await session.query(
+        'set plan_cache_mode = force_generic_plan; set enable_seqscan = off; set enable_bitmapscan = off',
+      );
       const call = `select leasehold.refresh_claim_watermarks('held', true)`;
       for (let i = 0; i < 3; i += 1) {
         await session.query(call);
