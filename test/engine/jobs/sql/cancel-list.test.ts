@@ -47,8 +47,8 @@ test.each([
         `select leasehold.${call} from leasehold.job_state where job_id = $1`,
         [last],
       );
-      expect(rowCount, call).toBe(1);
-      expect((await readPages()) - before, call).toBeLessThan(30);
+      expect(rowCount, `rows of ${call}`).toBe(1);
+      expect((await readPages()) - before, `pages of ${call}`).toBeLessThan(30);
     }
     await client.query('commit');
   },
