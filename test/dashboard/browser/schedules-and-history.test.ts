@@ -139,7 +139,10 @@ withBrowser('schedules and history', () => {
       `select leasehold.set_limit('plan', 'acme', '{"units": 5, "per_ms": 60000}', '{}', 'ada')`,
     );
     await open('history');
-    await see(/ada set the limit "plan" of "acme".*Per As declared → 1 min.*Units As declared → 5/);
+    await see('ada set the limit "plan" of "acme"');
+    expect(await page.locator('.log li').first().innerText()).toMatch(
+      /Per As declared → 1 min.*Units As declared → 5/s,
+    );
   });
 
   test('a person sees the time that is left for a job, and keeps it longer', async () => {

@@ -125,13 +125,14 @@ describe('the changes of a limit', () => {
 });
 
 describe('a request that has changed nothing changes nothing when it is repeated later', () => {
-  async function expectNoChange(routine: string, args: object, meanwhile: () => Promise<unknown>) {
+  /** Returns how many events the repeat has written. */
+  async function repeat(routine: string, args: object, meanwhile: () => Promise<unknown>) {
     const request = { ...args, request_id: uuidv7() };
     await call(routine, request);
     await meanwhile();
     const before = await readEvents();
     await call(routine, request);
-    expect(await readEvents()).toEqual(before);
+    return (await readEvents()).length - before.length;
   }
 
   test.for([
@@ -140,23 +141,23 @@ describe('a request that has changed nothing changes nothing when it is repeated
   ] as const)('%s', async ([routine, setUp]) => {
     const pause = { ...(await setUp()), paused: true };
     await call(routine, pause);
-    await expectNoChange(routine, pause, () => call(routine, { ...pause, paused: false }));
+    expect(await repeat(routine, pause, () => call(routine, { ...pause, paused: false }))).toBe(0);
   });
 
   test('delete_queue', async () => {
     const job = await aJob();
-    await expectNoChange('delete_queue', { queue }, () => call('cancel', job));
+    expect(await repeat('delete_queue', { queue }, () => call('cancel', job))).toBe(0);
   });
 
   test('edit_job', async () => {
     const lease = await scene.start();
     const edit = { job_id: lease.job_id, run_at: null, priority: 'high' };
-    await expectNoChange('edit_job', edit, () => call('release', lease));
+    expect(await repeat('edit_job', edit, () => call('release', lease))).toBe(0);
   });
 
   test('cancel', async () => {
     const id = uuidv7();
-    await expectNoChange('cancel', { job_id: id }, () => addJob(sql, { id }));
+    expect(await repeat('cancel', { job_id: id }, () => addJob(sql, { id }))).toBe(0);
   });
 });
 

@@ -222,7 +222,7 @@ describe.for(TABLE)('a job that waits for %s', (row) => {
     await advanceClock(pool, '2 min');
     await dispatch();
     if (expiry === 'expired') await expectCancelled(id, 'expired');
-    else expect((await read(id)).state).toBe(state);
+    expect((await read(id)).state).toBe(expiry === 'stays' ? state : 'cancelled');
   });
 
   test(`${runNow} if it is rescheduled to now`, async () => {
@@ -251,11 +251,12 @@ describe.for(TABLE)('a job that waits for %s', (row) => {
     if (wakeUp === 'commit') await end?.();
     else await advanceClockTo(pool, 'select leasehold.next_wake()');
     await dispatch();
-    if (waitingFor === 'limit') {
-      // A list promotes its front a second ahead, so that takes a second timer. The wait uses none of the retry time.
-      if (wakeUp === 'timer') await advanceClockTo(pool, 'select leasehold.next_wake()');
-      expect(await secondsUntil(pool, id, 'retry_until')).toBe(7200);
-    }
+    // A list promotes its front a second ahead, so that takes a second timer. Its wait uses none of the retry time.
+    const isLimited = waitingFor === 'limit';
+    if (isLimited && wakeUp === 'timer') await advanceClockTo(pool, 'select leasehold.next_wake()');
+    expect(await secondsUntil(pool, id, 'retry_until')).toSatisfy((left: number) =>
+      isLimited ? left === 7200 : left > 0,
+    );
     expect(await isClaimed(id)).toBe(true);
     expect(await readClock(pool)).toBeLessThan(latest);
   });
