@@ -54,6 +54,16 @@ test('a heartbeat reads few pages, although another routine planned its helpers 
   expect(await countPages()).toBeLessThan(before + 10);
 });
 
+test.for([
+  `list_schedules('m', 10)`,
+  `matching_dead_jobs(null, null, null, null, null, 10, null, now(), gen_random_uuid())`,
+])('the generic plan of %s begins to read at its cursor', async (call) => {
+  const client = await openPool().connect();
+  onTestFinished(() => client.release());
+  const plans = await explain(client, `select leasehold.${call}`, []);
+  expect(JSON.stringify(plans)).toMatch(/"Index Cond":"[^"]*(name|run_at) >=? /);
+});
+
 // The Postgres from npm cannot compile. `.ci/run` repeats this folder on Debian's, where the test must not be skipped.
 const [canCompile] = await db.select(`select pg_jit_available() or version() like '%Debian%'`);
 
