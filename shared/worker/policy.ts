@@ -10,7 +10,7 @@
  * - Crash isolation. A *recovered* job, whose lease has expired before, may be one that kills its process, and a crash costs each
  *   job of that process an attempt. So a recovered job on its last attempt shares the process with no other recovered job.
  *
- * These rules share the slots of one process. Limits that hold across processes, per queue or per key, are in `leasehold.claim`.
+ * These rules share the slots of one process. Limits that hold across processes, per queue or per key, are in `leasehold.claim_as_app`.
  */
 import type { QueueJobs } from '../handlers/registry.ts';
 import { MAX_CLAIM_BATCH, REPORT_MARGIN_MS } from '../lib/limits.ts';

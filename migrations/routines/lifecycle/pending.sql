@@ -50,7 +50,8 @@ end
 $$;
 
 -- leasehold.try_move: parks or unparks a pending job, with this due time, and returns true. Returns false if another transaction has
--- locked its row, or has changed it since the caller has read r. Internal.
+-- locked its row, or has changed it since the caller has read r. The caller reads the clock before this lock, so its
+-- transaction must have an id already: low watermarks rely on that order. Internal.
 create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
 language plpgsql
 as $$

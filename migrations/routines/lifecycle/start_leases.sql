@@ -1,7 +1,7 @@
 -- leasehold.start_leases: gives a worker (p_lane leased) or a person (with_person) a lease on each of these rows, logs that,
 -- and returns the jobs. It reads the clock again, because low watermarks need a time from after the row lock assigned the
 -- transaction id.
--- The caller has locked the rows, so they keep their ctids. Internal: claim and claim_as_person call it.
+-- The caller has locked the rows, so they keep their ctids. Internal: claim, claim_as_app and claim_as_person call it.
 create or replace function leasehold.start_leases(
   p_ctids tid[],
   p_run_ats timestamptz[],
