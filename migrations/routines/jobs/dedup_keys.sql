@@ -5,7 +5,7 @@
 --
 -- With "replace", the new job takes the place of the job that has the dedup key:
 --   that job has not begun          it ends at once as cancelled
---   it is running                   the new job is parked until it has ended. It is not tried again, unless it records a step
+--   it is running                   the new job is parked until it has ended. It is not tried again, unless it makes progress
 --   it has progress (has_begun.sql) the new job is parked until it has ended, with all its waits and retries
 -- So a dedup key has at most two live jobs, and the second has after_job_id. Later jobs find, or replace, the second.
 
@@ -21,7 +21,7 @@ declare
   v_after_job_id uuid;
   v_debounce_until timestamptz;
   v_is_overdue boolean;
-  v_ticket leasehold.tickets;
+  v_tickets leasehold.tickets[];
   v_stored leasehold.enqueued_job;
   -- The live job that has the dedup key.
   r leasehold.job_state;
@@ -71,15 +71,18 @@ begin
   else
     v_after_job_id := r.after_job_id;
     r.replaced_by := n.id;
-    if r.waits_for = leasehold.limit_wait() then
-      select t.* into v_ticket from leasehold.tickets t where t.job_id = r.job_id and t.step = '';
+    if r.waits_for is not null or r.has_steps then
+      -- An inherited ticket ends here if an attempt has not asked for its step.
+      select array_agg(t) into v_tickets from leasehold.tickets t
+      where t.job_id = r.job_id and case t.step when '' then r.waits_for = leasehold.limit_wait()
+        else r.fencing_token = 0 or exists (select from leasehold.steps x where x.job_id = r.job_id and x.name = t.step) end;
     end if;
     perform leasehold.end_cancelled(r, p_actor, 'replaced');
     if r.ordering_key = n.ordering_key then
       p_key_seq := r.key_seq;
     end if;
-    -- Inherit the deadline of max_wait_seconds, unless the replaced job has already had an attempt.
-    if n.debounce_key is not null and (r.fencing_token = 0 or r.attempt = 0 and r.waits_for = leasehold.limit_wait()) then
+    -- Inherit the deadline of max_wait_seconds, unless the replaced job has already had an attempt. A wait for a limit is none.
+    if n.debounce_key is not null and (r.fencing_token = 0 or r.attempt = 0 and (r.waits_for = leasehold.limit_wait() or v_tickets is not null)) then
       v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
       v_is_overdue := v_debounce_until <= p_now and r.run_at <= p_now;
     end if;
@@ -98,8 +101,8 @@ begin
   end if;
   select * into v_stored
   from leasehold.store_jobs(jsonb_build_array(p_job), array[n.queue], p_now, p_actor, p_key_seq, p_index, v_debounce_until, v_after_job_id);
-  if v_ticket.job_id is not null then
-    perform leasehold.inherit_ticket(n.id, v_ticket);
+  if v_tickets is not null and v_stored.run_at <= clock_timestamp() then
+    perform leasehold.inherit_ticket(n.id, t) from unnest(v_tickets) t;
   end if;
   if v_is_overdue then
     perform leasehold.take_position(n.id, r, p_actor);

@@ -297,6 +297,28 @@ test('a job that begins a step with a check is no longer replaced', async () => 
   expect(await scene.stateOf(lease)).toBe('retrying');
 });
 
+test.for(['before', 'after'])(
+  'a debounced job passes on its maxWait and the place of its step, whose turn comes %s the next claim',
+  async (turn) => {
+    const debounced = { debounce_key: 'd', debounce_seconds: 10, max_wait_seconds: 20 };
+    await spendRate();
+    await add(debounced);
+    await advanceClock(pool, '30 s');
+    await throttleStep(await scene.claim());
+    await throttleStep(await start());
+    const id = uuidv7();
+    await add(debounced);
+    await add({ ...debounced, id });
+    if (turn === 'after') await throttleStep(await scene.claim());
+    await advanceClock(pool, WAIT_MS);
+    await dispatch();
+    const lease = await scene.claim();
+    expect(lease.job_id).toBe(id);
+    expect(await acquire(lease, 'call')).toMatchObject({ outcome: 'acquired' });
+    expect(await db.select('select step from leasehold.tickets')).toEqual(['call']);
+  },
+);
+
 describe.for(['', 'call'])('a backlog that keeps growing behind a limit (step: "%s")', (step) => {
   // The set-up stands apart, so that only the missing problem can make the test fail.
   beforeEach(async () => {
