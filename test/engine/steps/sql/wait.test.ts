@@ -4,6 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { advanceClock } from '../../../support/clock.ts';
+import { untilBlocked } from '../../../support/locks.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 import { callStep, pause } from '../../../support/sql/step-calls.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
@@ -245,3 +246,29 @@ describe('signals, and leasehold.decide_wait', () => {
     expect(await scene.signal(job)).toBe('buffered');
   });
 });
+
+test.for([
+  { kind: 'question', name: 'ask', options: { question: 'Ship it?' } },
+  { kind: 'join', name: 'parts/joined', options: {} },
+])(
+  'a cancel that commits during a $kind stops the handler, and is not its result',
+  async (wait) => {
+    const job = await scene.start();
+    const { job_id, owner, fencing_token } = job;
+    await scene.spawn(job, [{ queue: 'parts' }]);
+    const tx = await db.pool.connect();
+    try {
+      // This holds the wait after it has looked for a cancel.
+      await tx.query('begin; lock table leasehold.steps in share mode');
+      const waiting = callRow(db.sql, 'wait', { job_id, owner, fencing_token, waits: [wait] });
+      await untilBlocked(db.pool);
+      await tx.query(`select leasehold.cancel_at_commit($1, 'shop')`, [job_id]);
+      // A claim ends the child of a cancelled job.
+      await tx.query(`select from leasehold.claim('parts', 'other', gen_random_uuid()); commit`);
+      expect(await waiting).toMatchObject({ state: 'done', cancel_requested: true });
+    } finally {
+      await tx.query('rollback');
+      tx.release();
+    }
+  },
+);
