@@ -213,8 +213,13 @@ async function wakeWhenDue({ sql, clock, changed }: ActionContext, job_id: strin
   if (job === null) return;
   const due = new Date(job.run_at);
   if (due.getTime() <= clock.now()) await changed({ queues: [job.queue] });
-  // With fair scheduling, a postponed job frees its tenant's slot, so the next one may start now.
-  else await changed({ queues: job.ordering_key === null ? [] : [job.queue], runAt: [due] });
+  // With fair scheduling, a postponed job frees its tenant's slot, so the next one may start now. So may the next in a wait list.
+  else
+    await changed({
+      queues: job.ordering_key === null ? [] : [job.queue],
+      runAt: [due],
+      dispatch: (await callValue(sql, 'has_deferred_work', {})) === true,
+    });
 }
 
 /** `payload` is JSON text. */

@@ -54,7 +54,12 @@ export async function setQueuePaused(
     actor,
     request_id: ids.uuidv7(),
   });
-  await context.changed(paused ? {} : wakeQueue(queue));
+  // A pause lets the jobs of other queues move up in the wait lists of limits.
+  await context.changed(
+    paused
+      ? { dispatch: (await callValue(sql, 'has_deferred_work', {})) === true }
+      : wakeQueue(queue),
+  );
   return { ...(await requireExisting(context, queue)), changed };
 }
 

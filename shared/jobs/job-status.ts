@@ -119,7 +119,7 @@ export interface CancelOptions {
 /**
  * - `cancelled`: the job has ended. It was pending, waited for a person, or the actor was that person.
  * - `cancel_requested`: the job is running, and hears of it at its next write or heartbeat. The job then ends as cancelled, even
- *   if the worker reports success. With `{ tx }`, also a job that has begun, has a parent or needs a person.
+ *   if the worker reports success. With `{ tx }`, also a job that has begun, has a parent or `cancelOn`, or needs a person.
  * - `descendants_cancelled`: the job had ended, but some of its descendants had not.
  * - `already_ended`: the job had succeeded, was cancelled or is dead. To give up a dead job, pass `state: 'dead'`.
  * - `not_dead`: the call names the state `dead`, and the job is in another one.

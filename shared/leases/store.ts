@@ -190,8 +190,8 @@ export interface StepStore {
   ): Promise<readonly (Acquired | Locked)[]>;
   /** Records that the handler builds on the errors of these steps. Returns false if the lease is lost. */
   keepErrors?(lease: LeaseArgs, names: readonly string[]): Promise<boolean>;
-  /** Lets the undos start that a write has made owed. */
-  wakeUndos?(): void;
+  /** Lets the undos start that a write has made owed, and the wait lists move that the losers of a race have left. */
+  wakeDispatcher?(): void;
   /** For `shared/steps/late-code.ts`. */
   readonly lateCode?: {
     /** The option `suspendGrace`. */

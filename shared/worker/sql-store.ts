@@ -142,7 +142,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         return rows;
       },
       keepErrors: (lease, names) => callValue(sql, 'keep_errors', held(lease, { names })),
-      wakeUndos: () => wake({ dispatch: true }),
+      wakeDispatcher: () => wake({ dispatch: true }),
       lateCode: {
         graceMs: options.suspendGraceMs,
         keepAlive,

@@ -28,7 +28,7 @@ begin
   return (
     select leasehold.describe_ticket(t)
     from leasehold.tickets t
-    -- A step that has lost a race keeps its ticket until its turn.
+    -- A step that a person has resolved keeps its ticket until its turn.
     where t.job_id = s.job_id and case t.step when '' then s.waits_for = leasehold.limit_wait()
       else (select x.state in ('retrying', 'begun') from leasehold.steps x where x.job_id = s.job_id and x.name = t.step) end
     order by t.step

@@ -1,4 +1,4 @@
-/** Also covers leasehold.is_late, leasehold.will_expire and leasehold.expire. */
+/** Also covers leasehold.is_expired_at, leasehold.will_expire and leasehold.expire. */
 import { uuidv7 } from 'uuidv7';
 import { expect, test } from 'vitest';
 

@@ -35,6 +35,6 @@ export const KEY_MUTATIONS: readonly Mutation[] = [
     name: 'a job expires before its time',
     rule: 'expiry',
     shownBy: 2,
-    faults: [{ routine: 'is_late', from: ' or r.expires_at > p_start', to: '' }],
+    faults: [{ routine: 'is_expired_at', from: ' or r.expires_at > p_start', to: '' }],
   },
 ];

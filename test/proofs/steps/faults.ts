@@ -33,8 +33,8 @@ export const FAULTS: readonly Fault[] = [
   {
     name: 'the last error of a step ends the job, and is not thrown',
     routine: 'fail',
-    from: `and t.until is not null and p_class <> 'permanent'`,
-    to: `and t.until is not null and t.count < r.max_attempts - 1`,
+    from: `and isfinite(t.until) and p_class <> 'permanent'`,
+    to: `and isfinite(t.until) and t.count < r.max_attempts - 1`,
     shows: 'unplanned death',
     seed: 37,
   },

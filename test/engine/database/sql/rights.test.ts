@@ -32,13 +32,13 @@ const GRANTS: Record<string, string> = {
     next_wake outbox_metrics outbox_next_due overview problems quarantined_jobs queue_document read_logs
     read_stats retention_backlog schema_version stats_gap suggest_name watch_job`,
   operator: `announce_commit answer cancel cancel_at_commit cancel_dead cancel_matching claim_as_person complete_as_person
-    configure_queue continue_cancel delete_queue delete_schedule edit_job heartbeat lock_job_key note_dead_job
+    configure_queue continue_cancel delete_queue delete_schedule edit_job has_deferred_work heartbeat lock_job_key note_dead_job
     put_schedule release replay_events rerun resolve_step retry run_retries send_back set_limit set_queue_paused
     set_schedule_paused skip_events`,
   deleter: `delete_jobs`,
   service: `acknowledge_events acquire_limits add_launches apply_declarations begin_maintenance begin_request begin_undo
     check_environment claim_events due_schedules elect_leader end_request expire_jobs fire_schedule free_keys
-    has_deferred_work move_jobs needs_dispatcher outbox_claims plan_request promote_waiting quarantine_schedule
+    move_jobs needs_dispatcher outbox_claims plan_request promote_waiting quarantine_schedule
     queues_to_free reap record_alerts refresh_idle_watermarks release_limits renew_shard resolve_declarations
     retain retain_outbox roll_up_stats wake_parents wake_successors`,
 };
@@ -209,7 +209,7 @@ const ROWS: Record<string, Row> = {
 
 /** These name no job and no queue. A test below follows the events of `publish_keyed_events` to their jobs. */
 const WITHOUT_JOB = `new_job_id announce_commit append_event publish_keyed_events accept_event park_event parked_event
-  replay_events skip_events set_limit`;
+  replay_events skip_events set_limit has_deferred_work`;
 
 /** Values for the required parameters, by their name or else by their type. A function's own go first. */
 function toSamples(job: Target): Record<string, unknown> {

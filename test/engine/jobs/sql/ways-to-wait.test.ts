@@ -281,6 +281,83 @@ test('a job goes on if a person resolves its step while that waits for a limit',
   expect(await isClaimed(lease.job_id)).toBe(true);
 });
 
+describe('a cheap step behind a costly one', () => {
+  const costing = (cost: number) => [{ key_id: 'api:', cost }];
+  const suspend = (lease: Lease) => callStep(sql, lease, 'wait', 'call', 'step');
+  const CHANGES: Record<string, (first: Lease) => Promise<unknown>> = {
+    'is cancelled': (first) => suspend(first).then(() => cancel(first.job_id)),
+    expires: (first) => suspend(first).then(() => advanceClock(pool, '2 min')),
+    'is postponed': (first) => suspend(first).then(() => reschedule(first.job_id, WAIT_MS)),
+    'is replaced': (first) => suspend(first).then(() => add({ ...REPLACING, delay_ms: WAIT_MS })),
+    'loses a race': (first) =>
+      scene.call('end_race', first, 'race', 'other', [{ name: 'call', kind: 'step' }]),
+    'is deleted': async (first) => {
+      await failAs(sql, first, 'permanent');
+      await callValue(sql, 'delete_jobs', { job_ids: [first.job_id], ...BY_MARIA });
+    },
+    'no longer fits': () =>
+      scene.value(`leasehold.set_limit('api', '', '{"units": 9, "per_ms": 9e7, "burst": 9}')`),
+  };
+
+  async function startCostly(): Promise<Lease> {
+    await pool.query(`update leasehold.limits set burst = 10 where id = 'api'`);
+    await acquire(await start(), '', costing(5));
+    const first = await start({ ...REPLACING, expires_in_seconds: 60 });
+    await acquire(first, 'call', costing(10));
+    return first;
+  }
+
+  test.for(Object.entries(CHANGES))('goes on when that one %s', async ([, change]) => {
+    const first = await startCostly();
+    const cheap = await start();
+    await throttleStep(cheap);
+    expect(await isClaimed(cheap.job_id)).toBe(false);
+    await change(first);
+    await dispatch();
+    expect(await isClaimed(cheap.job_id)).toBe(true);
+  });
+
+  test('goes on when the queue of that one is paused', async () => {
+    const first = await startCostly();
+    await suspend(first);
+    await advanceClock(pool, 10);
+    await add({ queue: 'other' });
+    const cheap = await claimJob(sql, 'other');
+    await throttleStep(cheap);
+    await callValue(sql, 'set_queue_paused', { queue, paused: true, ...BY_MARIA });
+    await dispatch();
+    expect((await read(cheap.job_id)).state).toBe('queued');
+    await callValue(sql, 'set_queue_paused', { queue, paused: false, ...BY_MARIA });
+    expect(await isClaimed(first.job_id)).toBe(true);
+  });
+});
+
+test('a waiting job is rejected at once when its cost no longer fits', async () => {
+  await WAYS['a limit since enqueue']({});
+  await scene.value(`leasehold.set_limit('api', '', '{"units": 0.5, "per_ms": 9e7}')`);
+  expect(await acquire(await scene.claim(), '')).toMatchObject({ outcome: 'rejected' });
+});
+
+test.for(['a limit since a claim', 'the limit of a step'] as const)(
+  'a job that is postponed waits for its time, and no longer for %s',
+  async (way) => {
+    const id = uuidv7();
+    await WAYS[way]({ id });
+    await reschedule(id, WAIT_MS);
+    expect((await read(id)).waiting_for).toBe('time');
+  },
+);
+
+test('a job is retried if its failure names a step that is in a wait list', async () => {
+  await spendRate();
+  const lease = await start();
+  await acquire(lease, 'call');
+  await callRow(sql, 'fail', { ...lease, error: { code: 'busy' }, step: 'call' });
+  await advanceClock(pool, WAIT_MS);
+  await dispatch();
+  expect(await isClaimed(lease.job_id)).toBe(true);
+});
+
 test('a signal does not take a job out of its own wait list', async () => {
   await acquire(await start(), '', PERMIT);
   const lease = await start();
