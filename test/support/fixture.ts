@@ -195,13 +195,18 @@ const INSTALL = `
       end if;
       return next r.name;
     end loop;
-    for r in select oid::regclass as name from pg_class where relnamespace = 'public'::regnamespace and relkind = 'r' loop
+    -- Unlike pg_class, pg_depend has an index by schema.
+    for r in
+      select objid::regclass as name from pg_depend
+      where refclassid = 'pg_namespace'::regclass and refobjid = 'public'::regnamespace and classid = 'pg_class'::regclass
+        and (select relkind from pg_class where oid = objid) = 'r'
+    loop
       execute format('select exists (select from %s)', r.name) into v_has_rows;
       continue when not v_has_rows;
       execute format('truncate %s restart identity cascade', r.name);
       return next r.name;
     end loop;
-    perform setval(c.oid, 1, false) from pg_class c where c.relnamespace = 'leasehold'::regnamespace and c.relkind = 'S';
+    perform setval(seqrelid, 1, false) from pg_sequence where (select relnamespace from pg_class where oid = seqrelid) = 'leasehold'::regnamespace;
   end $$`;
 
 /** Everything but rows that could reach the next file: routines, tables, triggers, grants, settings and statistics. */

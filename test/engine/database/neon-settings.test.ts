@@ -84,8 +84,9 @@ describe('for a database on this machine', () => {
   test('a second copy of our code adds no second rule', async () => {
     local();
     const rule = neonConfig.fetchEndpoint;
-    vi.resetModules();
-    const copy = await import('../../../shared/database/neon.ts');
+    // After `vi.resetModules`, the next test file would have to load the whole product again.
+    const file: string = '../../../shared/database/neon.ts?copy';
+    const copy = (await import(file)) as { useLocalEndpoint(): void };
     copy.useLocalEndpoint();
     expect(neonConfig.fetchEndpoint).toBe(rule);
   });

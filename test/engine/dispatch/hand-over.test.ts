@@ -8,6 +8,7 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { Snooze, TransientError } from '../../../shared/jobs/errors.ts';
 import { useApp } from '../../support/app.ts';
+import { addRunning } from '../../support/sql/job-states.ts';
 import { addJob, claimJob, report } from '../../api/support/pull.ts';
 
 const MINE = 'mine';
@@ -170,6 +171,30 @@ describe('S1.16 changes by people', () => {
     expect(await wakes()).toEqual([]);
     expect(app.launched).toEqual([{ task: 'work', queue: MINE }]);
   });
+
+  test.for(['pause', 'reschedule'])(
+    'a %s of a job in a wait list runs the dispatcher for the jobs behind it',
+    async (action) => {
+      const { select } = app.database;
+      await select(`insert into leasehold.limits (id, units, per_ms) values ('api', 1, 3600000)`);
+      const take = async (): Promise<string> => {
+        const { job_id, owner, fencing_token } = await addRunning(app.database.sql, {
+          queue: MINE,
+        });
+        const request = { job_id, fencing_token, step: '', limits: [{ key_id: 'api:', cost: 1 }] };
+        await select('select leasehold.acquire_limits($1, $2)', owner, JSON.stringify([request]));
+        return job_id;
+      };
+      await take();
+      const job = await take();
+      await select('select leasehold.promote_waiting()');
+      await forget();
+      const run_at = new Date(Date.now() + 7_200_000).toISOString();
+      if (action === 'pause') await app.call('POST', `/v1/queues/${MINE}/pause`, { body: {} });
+      else await app.call('POST', '/v1/jobs/reschedule', { body: { job, run_at } });
+      expect(await wakes()).toContainEqual(near(0));
+    },
+  );
 
   test('a cancelled job runs the dispatcher for the next job with its ordering key', async () => {
     const id = await addJob(app, MINE, { delay_seconds: 5000, ordering_key: 'k' });

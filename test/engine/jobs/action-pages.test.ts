@@ -81,7 +81,7 @@ test('a reschedule follows its key to a newer job, and wakes the next job of the
     get_job: values({ queue: 'q', ordering_key: 't', run_at: due.toISOString() }),
   });
   expect(await reschedule(context, { job: KEY })).toEqual({ id: B, outcome: 'rescheduled' });
-  expect(changes).toEqual([{ queues: ['q'], runAt: [due] }]);
+  expect(changes).toEqual([{ queues: ['q'], runAt: [due], dispatch: false }]);
 });
 
 test('a later page checks no count, and its cursor counts the earlier pages too', async () => {

@@ -60,7 +60,7 @@ const CHANGES: Record<string, [event: string, setUp: () => Promise<object>, args
   set_schedule_paused: ['schedule_paused', aSchedule, { paused: true }],
   skip_events: ['skipped', aRejectedEvent],
 };
-const ONLY_LOCKS = ['announce_commit', 'lock_job_key'];
+const CHANGE_NOTHING = ['announce_commit', 'has_deferred_work', 'lock_job_key'];
 
 const call = (routine: string, args: object) =>
   callSql(sql, routine as never, { ...BY_MARIA, ...args } as never);
@@ -74,7 +74,7 @@ const readEvents = () =>
 test('the table has each function of an operator', async () => {
   const names = await db.select(`select proname from pg_proc
     where pronamespace = 'leasehold'::regnamespace and obj_description(oid, 'pg_proc') ~ '^roles:.*(operator|deleter)'`);
-  expect(new Set(names)).toEqual(new Set([...Object.keys(CHANGES), ...ONLY_LOCKS]));
+  expect(new Set(names)).toEqual(new Set([...Object.keys(CHANGES), ...CHANGE_NOTHING]));
 });
 
 test.for(Object.entries(CHANGES))(
