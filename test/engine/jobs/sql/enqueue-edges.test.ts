@@ -58,18 +58,17 @@ describe('leasehold.enqueue_batch at its limits', () => {
   test('two batches with the same ids in opposite order do not deadlock', async () => {
     for (let round = 0; round < 20; round += 1) {
       const jobs = Array.from({ length: 50 }, () => newJob({ queue: 'crossing' }));
+      // Not through `db.sql`, whose retry would hide a deadlock.
       const outcomes = await Promise.all(
         [jobs, jobs.toReversed()].map((inOrder) =>
-          enqueueBatch(db.sql, { jobs: inOrder, actor: 'test' }),
+          db.select<string>(
+            `select outcome from leasehold.enqueue_batch($1, 'test')`,
+            JSON.stringify(inOrder),
+          ),
         ),
       );
-      const created = outcomes.flat().filter(({ outcome }) => outcome === 'created');
-      expect(created).toHaveLength(50);
+      expect(outcomes.flat().filter((outcome) => outcome === 'created')).toHaveLength(50);
     }
-    const { rows } = await db.pool.query(
-      'select deadlocks::int from pg_stat_database where datname = current_database()',
-    );
-    expect(rows).toEqual([{ deadlocks: 0 }]);
   });
 });
 
