@@ -18,6 +18,8 @@ const GROUPS: Readonly<Record<string, readonly string[]>> = {
 };
 
 const args = process.argv.slice(2).flatMap((arg) => GROUPS[arg] ?? arg);
+// The quick group is faster if Node loads the TypeScript itself. Watch mode and the mocks of hosts need Vite's loader.
+if (args.length === 0) args.push('--experimental.viteModuleRunner=false');
 const { passed, failed, skipped } = await runVitest(args);
 console.log(`${passed} passed, ${failed} failed${skipped === 0 ? '' : `, ${skipped} skipped`}`);
 process.exitCode = failed === 0 ? 0 : 1;

@@ -73,25 +73,35 @@ const BROKEN = {
   stack: expect.stringMatching(/^at .*brokenCode.*unexpected-errors\.test\.ts/) as unknown,
 };
 
-describe.each(Object.entries(HOSTS))('on %s, the request_id of a 500 leads to', (_, call) => {
-  test('the message and the stack of an error in the request', async () => {
-    expect(await findLine(await call({ jobs: [], access: brokenCode }))).toMatchObject(BROKEN);
-  });
+/** Only Vite can mock `cloudflare:workers`, and `npm test` runs without Vite's loader. */
+const NEEDS_VITE = { tags: 'slow' };
 
-  test('the message and the stack of an error before the first request', async () => {
-    const options = Object.defineProperty<Options>({ jobs: [] }, 'database', { get: brokenCode });
-    expect(await findLine(await call(options))).toMatchObject(BROKEN);
-  });
+for (const [host, call] of Object.entries(HOSTS))
+  describe(
+    `on ${host}, the request_id of a 500 leads to`,
+    host === 'Cloudflare' ? NEEDS_VITE : {},
+    () => {
+      test('the message and the stack of an error in the request', async () => {
+        expect(await findLine(await call({ jobs: [], access: brokenCode }))).toMatchObject(BROKEN);
+      });
 
-  test('the kind of a thrown value that is no error, without its content', async () => {
-    const access = (): never => {
-      throw 'hunter2' as unknown as Error;
-    };
-    expect(await findLine(await call({ jobs: [], access }))).toMatchObject({
-      error: 'A value of type string was thrown.',
-    });
-  });
-});
+      test('the message and the stack of an error before the first request', async () => {
+        const options = Object.defineProperty<Options>({ jobs: [] }, 'database', {
+          get: brokenCode,
+        });
+        expect(await findLine(await call(options))).toMatchObject(BROKEN);
+      });
+
+      test('the kind of a thrown value that is no error, without its content', async () => {
+        const access = (): never => {
+          throw 'hunter2' as unknown as Error;
+        };
+        expect(await findLine(await call({ jobs: [], access }))).toMatchObject({
+          error: 'A value of type string was thrown.',
+        });
+      });
+    },
+  );
 
 test('the request_id of a 500 leads to the invalid setting', async () => {
   vi.stubEnv('LEASEHOLD_AUTH_SECRET', 'hunter2');
@@ -101,14 +111,18 @@ test('the request_id of a 500 leads to the invalid setting', async () => {
   expect(JSON.stringify(lines)).not.toContain('hunter2');
 });
 
-test('a worker that fails before its first job logs the message and the stack', async () => {
-  const database = (() => ({ query: brokenCode })) as never;
-  await HOSTS.Cloudflare(
-    { jobs: [], database },
-    { props: { leasehold: { task: { task: 'work', queue: 'q' }, deadline: Infinity } } },
-  );
-  expect(lines[0]).toMatchObject({ event: 'background_task_failed', ...BROKEN });
-});
+test(
+  'a worker that fails before its first job logs the message and the stack',
+  NEEDS_VITE,
+  async () => {
+    const database = (() => ({ query: brokenCode })) as never;
+    await HOSTS.Cloudflare(
+      { jobs: [], database },
+      { props: { leasehold: { task: { task: 'work', queue: 'q' }, deadline: Infinity } } },
+    );
+    expect(lines[0]).toMatchObject({ event: 'background_task_failed', ...BROKEN });
+  },
+);
 
 test.each([
   [
