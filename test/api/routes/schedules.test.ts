@@ -22,11 +22,13 @@ async function put(name: string, body: unknown, options: CallOptions = {}): Prom
 
 describe('PUT /v1/schedules/{name}', () => {
   test('creates a schedule with defaults, and shows its next five times', async () => {
-    const { status, body } = await put('nightly', NIGHTLY);
+    // Unlike 02:30, this time also exists on the day when summer time begins.
+    const schedule = { ...NIGHTLY, cron: '30 4 * * *' };
+    const { status, body } = await put('nightly', schedule);
     expect(status).toBe(200);
     expect(body).toMatchObject({
       name: 'nightly',
-      ...NIGHTLY,
+      ...schedule,
       priority: null,
       max_attempts: null,
       missed: 'latest',
@@ -39,7 +41,7 @@ describe('PUT /v1/schedules/{name}', () => {
     const slots = body['next_slots'] as string[];
     expect(slots).toHaveLength(5);
     expect(slots[0]).toBe(body['next_slot_at']);
-    expect(slots.every((slot) => /T0[01]:30:00\.000Z$/.test(slot))).toBe(true);
+    expect(slots.every((slot) => /T0[23]:30:00\.000Z$/.test(slot))).toBe(true);
   });
 
   test('replaces the schedule with exactly the given settings', async () => {
