@@ -1,5 +1,6 @@
 import { createOpener, isList, toQuery } from '../shared/database/adapters.ts';
 import type { NeonHttp, Transactional, TransactionClient } from '../shared/database/adapters.ts';
+import { checkSchemaName } from '../shared/database/in-schema.ts';
 import {
   processListOnce,
   processInOrder as applyInOrder,
@@ -18,7 +19,7 @@ import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
 import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
 import { webClock } from '../shared/lib/web-ports.ts';
-import { explainDenial } from '../shared/transaction/rights.ts';
+import { explainDenial, forApp } from '../shared/transaction/rights.ts';
 import { runTransactionList, runTransaction } from '../shared/transaction/transaction.ts';
 import type {
   ListResults,
@@ -32,11 +33,16 @@ import type { Jobs } from './app/jobs.ts';
 export interface WithJobs {
   /** The result of `leasehold()`. With it, the jobs of a list start by themselves, and it may have events. */
   readonly jobs?: Jobs;
+  /** Only without `jobs`: the schema that was given to `leasehold migrate --schema`. Default: `leasehold`. */
+  readonly schema?: string | undefined;
 }
 
 /** These functions need no `leasehold()`. Without one, only the app can start the jobs that they add: with `jobs.wake()`. */
-async function getHooks({ jobs }: WithJobs): Promise<TransactionHooks> {
-  return (await jobs?.['~hooks']()) ?? { start: async () => undefined };
+async function getHooks({ jobs, schema }: WithJobs): Promise<TransactionHooks> {
+  checkSchemaName(schema);
+  const hooks = (await jobs?.['~hooks']()) ?? { start: async () => undefined, schema };
+  if (schema === undefined || schema === (hooks.schema ?? 'leasehold')) return hooks;
+  throw new LeaseholdError('invalid_request', '"jobs" has another schema. Leave "schema" out.');
 }
 
 /**
@@ -80,10 +86,10 @@ export async function processOnce(
     return await processListOnce(receipt, async (accept) => {
       const [, ...results] = await runTransactionList(
         sql,
-        [toQuery(sql, accept), ...work],
+        [toQuery(sql, accept, hooks.schema), ...work],
         hooks,
       ).catch((error: unknown) => {
-        throw explainDenial(error, [accept]);
+        throw explainDenial(error, [accept], hooks.schema);
       });
       return results;
     });
@@ -91,7 +97,10 @@ export async function processOnce(
   return await runTransaction(
     db,
     async (tx, adapter) =>
-      await explainMissingTables(processOnceIn(adapter, receipt, () => work(tx))),
+      await explainMissingTables(
+        processOnceIn(adapter, receipt, () => work(tx)),
+        hooks,
+      ),
     hooks,
   );
 }
@@ -116,12 +125,14 @@ export async function processInOrder<Db, Event extends DeliveredEvent>(
   if (!isOrdered(first)) {
     throw new LeaseholdError('invalid_request', 'The event has no aggregate and version.');
   }
+  const { schema } = await getHooks(receipt);
   const open = createOpener<Db>(db);
   return await applyInOrder<Event & OrderedEvent>(
     {
       ...receipt,
       connection: {
-        run: (statement) => open(async (_tx, adapter) => await adapter.run(statement)),
+        run: (statement) =>
+          open(async (_tx, adapter) => await forApp(adapter, schema).run(statement)),
       },
       apply: async (event) =>
         await processOnce<Db, unknown>(

@@ -12,6 +12,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
 
 import { getRemedy, READ_ONLY, WRONG_SETTING } from '../shared/database/errors.ts';
+import { inSchema } from '../shared/database/in-schema.ts';
 import {
   buildStatement,
   DROP_RETIRED,
@@ -37,7 +38,7 @@ const INDEX_RACES = ['40P01', '42P07', '42704', '42P01'];
 type Log = (line: string) => void;
 
 export interface MigrateOptions extends MigrationSqlOptions {
-  /** A `postgres://` URL, direct or pooled. Its user must own the schema `leasehold`, or be allowed to create it. */
+  /** A `postgres://` URL, direct or pooled. Its user must own the schema, or be allowed to create it. */
   readonly connectionString: string | undefined;
   /** Receives one line per step. */
   readonly log?: (line: string) => void;
@@ -56,22 +57,26 @@ export interface MigrateResult {
  * @example await migrate({ connectionString: process.env.DATABASE_URL, log: console.log });
  */
 export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
-  const log = options.log ?? (() => undefined);
+  const log = (line: string) => options.log?.(inSchema(line, options.schema));
   // `pg` would connect to a default database instead.
   if (!options.connectionString)
     throw new Error('migrate needs a connectionString. Is DATABASE_URL set?');
+  const release = readRelease();
+  const statement = buildStatement(release, options);
   const client = new pg.Client({
     connectionString: options.connectionString,
     fallback_application_name: 'leasehold migrate',
   });
+  const send = client.query.bind(client);
+  client.query = ((text: string, values?: unknown[]) =>
+    send(inSchema(text, options.schema), values)) as never;
   // If the connection breaks between two queries, the next query reports it.
   client.on('error', () => undefined);
   try {
     // After a failed login the server may still wait for a password, so the connection is closed then too.
     await client.connect();
-    await checkDatabase(client);
-    const release = readRelease();
-    const steps = await runLocked(client, log, buildStatement(release, options));
+    await checkDatabase(client, options.schema);
+    const steps = await runLocked(client, log, statement);
     for (const line of steps.length > 0 ? steps : ['the tables are up to date']) log(line);
     const [found] = await read<{ version: number; oldest: number }>(
       client,
@@ -101,7 +106,7 @@ async function read<Row = unknown>(client: pg.Client, text: string): Promise<Row
 }
 
 /** Rejects a database that Leasehold cannot live in, before anything changes. */
-async function checkDatabase(client: pg.Client): Promise<void> {
+async function checkDatabase(client: pg.Client, schema: string | undefined): Promise<void> {
   const rows = await read<DatabaseFacts>(
     client,
     `select current_setting('server_version') as version, current_setting('server_encoding') as encoding,
@@ -111,7 +116,7 @@ async function checkDatabase(client: pg.Client): Promise<void> {
        to_regnamespace('leasehold') is not null as has_schema`,
   );
   const problem = rows[0] && findProblem(rows[0]);
-  if (problem !== undefined) throw new Error(problem);
+  if (problem !== undefined) throw new Error(inSchema(problem, schema));
 }
 
 interface DatabaseFacts {

@@ -3,7 +3,7 @@
  *
  * A host has one way in for all of them: one default export, one function that runs jobs, one cron. So each app joins a list, and
  * whichever gets an event passes it on: a task or a wake-up by the `name` that it carries, a request by its `path`, and the cron
- * to all. That needs one rule: **apps with different databases have different names and paths.**
+ * to all. That needs one rule: **apps with different databases or schemas have different names and paths.**
  *
  * A second call with the same name and database is a copy of the same app, after a hot reload or from another bundle.
  */
@@ -33,6 +33,7 @@ interface AppOptions {
   readonly name?: string;
   readonly path?: string;
   readonly database?: unknown;
+  readonly schema?: string | undefined;
 }
 
 interface AppHost {
@@ -70,8 +71,10 @@ export function joinApps<Member>(options: AppOptions, host: AppHost, member: Mem
     for (const other of [...copies.values()].flat()) {
       const option = host.routesBy.find((one) => other[one] === own[one]);
       if (option === undefined || other === own) continue;
+      if ((options.schema ?? 'leasehold') !== (other.options.schema ?? 'leasehold'))
+        throw ambiguous('schema', option, own[option]);
       const [ours, theirs] = [own, other].map((app) => findAddress(app.options, env, log));
-      if (ours && theirs && ours !== theirs) throw ambiguous(option, own[option]);
+      if (ours && theirs && ours !== theirs) throw ambiguous('database', option, own[option]);
     }
   };
   check();
@@ -116,12 +119,16 @@ function findAddress(options: AppOptions, env?: Variables, log?: Logger): string
   return connectionString ? toDatabaseAddress(connectionString) : `${user}@${host}:${port}/${name}`;
 }
 
-function ambiguous(option: 'name' | 'path', value: string): LeaseholdError {
+function ambiguous(
+  what: 'database' | 'schema',
+  option: 'name' | 'path',
+  value: string,
+): LeaseholdError {
   const same = option === 'name' && value === '' ? 'no "name"' : `the "${option}" "${value}"`;
   return new LeaseholdError(
     'config_invalid',
-    `Two calls of leasehold() have different databases, and both have ${same}. Give each its own, as in { name: 'eu', path: '/leasehold/eu' }. If you have only edited "database", restart the dev server.`,
-    { problems: [{ path: option, message: 'must differ between apps with different databases' }] },
+    `Two calls of leasehold() have different ${what}s, and both have ${same}. Give each its own, as in { name: 'eu', path: '/leasehold/eu' }. If you have only edited "${what}", restart the dev server.`,
+    { problems: [{ path: option, message: `must differ between apps with different ${what}s` }] },
   );
 }
 

@@ -444,6 +444,7 @@ async function addJobs(
     const watchdog = own ? undefined : armDuringEnqueue(deps, all);
     const added = await explainMissingTables(
       Array.isArray(what) ? enqueueBatch(sql, { jobs: all, ...APP }) : addOne(all[0] as NewJob),
+      sql,
     );
     await start({ added, watchdog });
     return added.map(toEnqueued);
@@ -470,7 +471,10 @@ function createManagement(ports: JobsPorts) {
     options?: object,
   ) => {
     const context = { ...deps, ...APP, sql, changed: start, isInTransaction: sql !== deps.sql };
-    return await explainMissingTables(run(await import('./actions.ts'), context, options as never));
+    return await explainMissingTables(
+      run(await import('./actions.ts'), context, options as never),
+      sql,
+    );
   };
   const act = async <Value>(run: Run<Value>, purpose: 'read' | undefined, options?: object) => {
     const deps = await ports.deps(purpose);
@@ -562,6 +566,7 @@ function createHooks(ports: JobsPorts, deps: DispatchDeps, jobId?: string): Tran
     enqueueHooks: getChain(deps, jobId),
     jobs: deps.handlers.jobs,
     poolLimit: deps,
+    schema: deps.sql.schema,
   };
 }
 

@@ -14,6 +14,7 @@
 import { Waits } from '../../shared/api/operation.ts';
 import type { SqlPorts } from '../../shared/database/driver.ts';
 import type { SchemaGate } from '../../shared/database/schema.ts';
+import { checkSchemaName, withSchema } from '../../shared/database/in-schema.ts';
 import { createDeclared, hashCode } from '../../shared/dispatch/declarations.ts';
 import { createDispatchState } from '../../shared/dispatch/platform.ts';
 import type {
@@ -153,6 +154,7 @@ export function createCore<List extends readonly Job[]>(
   checkOptionNames(options, host.options);
   for (const job of options.jobs) checkFormat(job);
   checkQueueNames(options);
+  checkSchemaName(options.schema);
   parseOptions(options);
   const declared = createDeclared(options);
   let replaced: Invocation | undefined;
@@ -210,7 +212,8 @@ interface CoreParts {
 }
 
 function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CoreParts): Runtime {
-  const { sql, log, declared, hooks, timeLimit, outbound = webOutbound } = parts;
+  const sql = withSchema(parts.sql, options.schema);
+  const { log, declared, hooks, timeLimit, outbound = webOutbound } = parts;
   const { access, onAlert, limits, use = [] } = options;
   const variables: Variables = parts.env;
 

@@ -46,6 +46,11 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly name?: string;
   /**
+   * The Postgres schema of this app, as given to `leasehold migrate --schema`. Apps with different schemas share no jobs, queues
+   * or limits. 2 to 50 of a-z, 0-9 and _, and no reserved word. Default: `leasehold`.
+   */
+  readonly schema?: string | undefined;
+  /**
    * The version of your app. It stands in the name of each worker, so the history shows which code ran a job. Default: the
    * commit that Vercel, Render, Railway or Heroku name, the revision on Cloud Run, or under `npm start` that of package.json.
    */
@@ -96,6 +101,7 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   suspendGrace: true,
   eventRetention: true,
   name: true,
+  schema: true,
   version: true,
   environment: true,
   path: true,

@@ -300,7 +300,7 @@ function toQueueSlots(
 /** Checks the schema, and writes the schedules and limits of the code. Returns false if the timer has to try again. */
 async function prepare(deps: DispatchDeps, declarer: Platform['declarer']): Promise<boolean> {
   const done = await waitAtMost(deps.timer, START_MS, async () => {
-    await explainMissingTables(ensureSchema(deps.sql, deps.schema));
+    await explainMissingTables(ensureSchema(deps.sql, deps.schema), deps.sql);
     await deps.declared?.apply(deps, declarer);
   });
   if (done.kind === 'error' && getErrorCode(done.error) !== 'database_unavailable')

@@ -18,7 +18,7 @@ const eventTarget = relay((env) => {
   return { url, secrets, allowHttp };
 });
 
-/** The options of the service on both hosts. Add your own here, such as `maxConcurrency`. */
+/** The options of the service on both hosts. Add your own here, such as `maxConcurrency` or `schema`. */
 export const OPTIONS = {
   jobs: JOBS,
   path: '/',

@@ -1,3 +1,5 @@
+import { checkSchemaName, inSchema } from '../../shared/database/in-schema.ts';
+
 /** These tables describe the installation and the app's code, and not what a test has done. */
 const KEPT =
   'installation,migrations,maintenance,queues,queue_events,schedules,code_versions,outbox_shards';
@@ -23,11 +25,16 @@ $$`;
  * Call it while no job runs.
  *
  * @param database a `pg` pool, PGlite or `neon(url)`, as the owner of the tables
+ * @param options `schema`, if the app has that option
  * @throws the driver's error if the database belongs to an environment other than `test` or `development`
  * @example beforeEach(() => clearJobs(pool));
  */
-export async function clearJobs(database: {
-  query(text: string): PromiseLike<unknown>;
-}): Promise<void> {
-  await database.query(CLEAR);
+export async function clearJobs(
+  database: {
+    query(text: string): PromiseLike<unknown>;
+  },
+  { schema }: { readonly schema?: string | undefined } = {},
+): Promise<void> {
+  checkSchemaName(schema);
+  await database.query(inSchema(CLEAR, schema));
 }

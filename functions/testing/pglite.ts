@@ -58,9 +58,8 @@ export async function createTestQueue(
   database: PGliteDatabase,
   { env = process.env }: TestQueueOptions = {},
 ): Promise<TestQueue> {
-  const sql = createPGliteSql(database);
-  const restoreHost = useTestHost(jobs, sql, env);
-  await database.exec(await migrationSql());
+  const { sql, restoreHost } = useTestHost(jobs, createPGliteSql(database), env);
+  await database.exec(await migrationSql({ schema: sql.schema }));
   // This writes the schedules and limits of the code.
   await jobs.runDue({ stopAfter: '0 s' });
 

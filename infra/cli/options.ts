@@ -4,6 +4,8 @@ import { resolve } from 'node:path';
 import { InvalidArgumentError } from 'commander';
 import * as z from 'zod';
 
+import { checkSchemaName } from '../../shared/database/in-schema.ts';
+import type { LeaseholdError } from '../../shared/lib/errors.ts';
 import { parseJsonBytes, parseJsonString } from '../../shared/lib/json.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { CliError, errorCode, EXIT, usageError } from './errors.ts';
@@ -18,6 +20,15 @@ const SECONDS: Readonly<Record<string, number>> = {
   h: 3600,
   d: 86_400,
 };
+
+export function schemaName(text: string): string {
+  try {
+    checkSchemaName(text);
+    return text;
+  } catch (error) {
+    throw new InvalidArgumentError(`It ${(error as LeaseholdError).problems[0]?.message}.`);
+  }
+}
 
 export function wholeNumber(min: number, max: number): (text: string) => number {
   return (text) => {

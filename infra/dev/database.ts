@@ -36,6 +36,7 @@ export interface OpenOptions {
   readonly source?: string | undefined;
   /** The database in the built-in Postgres. Default: `leasehold`. */
   readonly name?: string | undefined;
+  readonly schemas?: readonly string[] | undefined;
   /** The Postgres programs. Default: those that are installed here. */
   readonly programs: PostgresPackage | undefined;
   /** Stops the database later, also if this function throws. */
@@ -55,7 +56,8 @@ export async function openLocalDatabase(options: OpenOptions): Promise<LocalData
   );
   const database = await (url === undefined ? startBuiltIn(options) : useExisting(url, running));
   try {
-    await migrate({ connectionString: database.url, log: print });
+    for (const schema of options.schemas ?? ['leasehold'])
+      await migrate({ connectionString: database.url, schema, log: print });
   } catch (error) {
     const hint =
       url === undefined

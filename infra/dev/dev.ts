@@ -45,6 +45,8 @@ interface DevOptions {
   readonly isFresh?: boolean;
   /** Whether to use the built-in Postgres although the app names a database. */
   readonly isBuiltIn?: boolean;
+  /** The schemas to migrate. The first is the one of the app at `LEASEHOLD_URL`. Default: `leasehold`. */
+  readonly schemas?: readonly string[] | undefined;
   /** For messages: the setting of the app from which `DATABASE_URL` was taken. */
   readonly source?: string | undefined;
   /** Where `.leasehold/` is. Default: in the folder of the app. */
@@ -119,7 +121,7 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
         TURBO_ENV_MODE: env['TURBO_ENV_MODE'] ?? 'loose',
       },
       whileRunning: async (_, ended) => {
-        const app = { databaseUrl: database.url, url, token, print };
+        const app = { databaseUrl: database.url, schema: options.schemas?.[0], url, token, print };
         // A fresh run often has no server, and would find the developer's own one, which has another token.
         await Promise.all([watchDueWork(app, ended), !isFresh && checkVariables(app, ended)]);
       },
@@ -201,6 +203,7 @@ export async function runWithDatabase(
       state,
       url,
       source: options.source,
+      schemas: options.schemas,
       name,
       programs,
       running,

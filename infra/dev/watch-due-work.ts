@@ -8,12 +8,14 @@ import https from 'node:https';
 import { text } from 'node:stream/consumers';
 import pg from 'pg';
 
+import { inSchema } from '../../shared/database/in-schema.ts';
 import { pause } from '../../shared/lib/async.ts';
 import { MAX_WAKE_QUEUES } from '../../shared/lib/limits.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 
 interface WatchOptions {
   readonly databaseUrl: string;
+  readonly schema?: string | undefined;
   /** Of Leasehold in the app, on this machine. */
   readonly url: string;
   readonly token: string;
@@ -40,11 +42,12 @@ const WAITING = `
 export async function watchDueWork(options: WatchOptions, ended: AbortSignal): Promise<void> {
   const pool = new pg.Pool({ connectionString: options.databaseUrl, max: 1 });
   pool.on('error', () => undefined);
+  const waitingSql = inSchema(WAITING, options.schema);
   const calls = new Map<string, typeof MAX_CALLS>();
   for (; !ended.aborted; await pause(webTimer, PAUSE_MS, ended)) {
     // The app may just be resetting its database.
     const { rows } = await pool
-      .query<{ queue: string; is_busy: boolean }>(WAITING, [MAX_WAKE_QUEUES])
+      .query<{ queue: string; is_busy: boolean }>(waitingSql, [MAX_WAKE_QUEUES])
       .catch(() => ({ rows: [] }));
     const waiting = rows.map(({ queue }) => queue);
     for (const queue of calls.keys()) if (!waiting.includes(queue)) calls.delete(queue);

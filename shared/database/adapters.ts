@@ -15,6 +15,7 @@ import { hasFields } from '../lib/values.ts';
 import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
 import { isInUse, isPoolTimeout, POOL_WAIT_MS, poolExhausted } from './pool.ts';
 import type { PoolClients } from './pool.ts';
+import { inSchema } from './in-schema.ts';
 
 /**
  * One statement for your connection. Each value is text or null, and the SQL text casts it (`$1::text::jsonb`). Drivers
@@ -471,7 +472,8 @@ export function isList(work: unknown): work is readonly unknown[] {
 }
 
 /** Turns a statement of ours into a query of the caller's library, for `sendList`. */
-export function toQuery(sql: NeonHttp, statement: Statement): unknown {
+export function toQuery(sql: NeonHttp, ours: Statement, schema?: string): unknown {
+  const statement = { ...ours, text: inSchema(ours.text, schema) };
   return isDrizzleOverHttp(sql)
     ? sql.execute(drizzleQuery(statement))
     : sql.query(statement.text, [...statement.values]);

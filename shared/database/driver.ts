@@ -151,7 +151,7 @@ function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
 /** During an outage, write at most one line per interval, however many calls fail. */
 const LOG_INTERVAL_MS = 10_000;
 /** A database that is read-only or full still answers reads. So once a write has failed, only a successful enqueue or completion ends the outage. */
-const WRITE = /leasehold\.(?:enqueue|complete)/;
+const WRITE = /\.(?:enqueue|complete)\w*\(/;
 const DISK_FULL = '53100';
 
 /**

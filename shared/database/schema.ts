@@ -2,6 +2,7 @@
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Clock, Logger, Sql, SqlOptions } from '../lib/ports.ts';
 import { callSql } from './call-sql.ts';
+import { inSchema } from './in-schema.ts';
 
 /** The newest migration that this code knows. It also stands for the routines, because each release that changes one has a migration. */
 export const SCHEMA_VERSION = 1;
@@ -42,7 +43,7 @@ export async function checkSchema(sql: Sql, options?: SqlOptions) {
   if (found.version < SCHEMA_VERSION) {
     throw mismatch(
       `The database has schema version ${found.version}, and this code needs ${SCHEMA_VERSION}: ` +
-        'run "npx leasehold migrate".',
+        inSchema('run "npx leasehold migrate".', sql.schema),
     );
   }
   return found;

@@ -14,7 +14,7 @@ import type { OwnTransaction } from '../jobs/tx.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
-import { isLookUp, withRemedies } from '../transaction/rights.ts';
+import { forApp, isLookUp } from '../transaction/rights.ts';
 import type { Start } from '../transaction/transaction.ts';
 import type { DispatchDeps } from './platform.ts';
 import { armBeforeClaim } from './wake-ups.ts';
@@ -45,17 +45,18 @@ export async function useAppTransaction(
   own: OwnTransaction | undefined,
 ): Promise<{ sql: Sql; start: Start }> {
   const { platform, timer } = deps;
-  const adapter = withRemedies(toAdapter(tx));
+  const { schema } = deps.sql;
+  const adapter = forApp(own ?? toAdapter(tx), schema);
   // This needs a second connection, and `tx` may hold the pool's last one. So limit the wait; it then runs after the commit.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
   if (own)
     return {
-      sql: createTransactionSql(own),
-      start: async (changed) => own.afterCommit(start, changed),
+      sql: { ...createTransactionSql(adapter), schema },
+      start: async (changed) => own.afterCommit(start, changed, deps.sent),
     };
   const xid = await selectText(adapter, 'select pg_catalog.pg_current_xact_id()::text as value');
   return {
-    sql: createTransactionSql(adapter, xid),
+    sql: { ...createTransactionSql(adapter, xid), schema },
     start: async (changed) => {
       if (platform.isProducerOnly && !platform.forward) await start(changed);
       else if (freezes) await start({ dispatch: true, watchdog: changed.watchdog });

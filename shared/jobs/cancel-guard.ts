@@ -9,6 +9,7 @@ import type { Sql, SqlOptions, SqlRow, SqlValue } from '../lib/ports.ts';
  */
 export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => never): Sql {
   return {
+    ...sql,
     query: async <Row extends SqlRow>(
       text: string,
       values: readonly SqlValue[],

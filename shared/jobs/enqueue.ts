@@ -14,6 +14,7 @@ import { selectList } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/adapters.ts';
 import type { TxOption } from '../database/adapters.ts';
+import { inSchema } from '../database/in-schema.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { toJobsJson } from './batch.ts';
@@ -268,14 +269,20 @@ function parseTimes(row: EnqueuedJob<string>): EnqueuedJob {
 const MISSING = ['3F000', '42883', '42P01'];
 
 /** Replaces the database's error when the tables of Leasehold are missing or old, so that the message says what to do. */
-export async function explainMissingTables<Value>(writing: PromiseLike<Value>): Promise<Value> {
+export async function explainMissingTables<Value>(
+  writing: PromiseLike<Value>,
+  { schema }: Pick<Sql, 'schema'>,
+): Promise<Value> {
   try {
     return await writing;
   } catch (error) {
-    if (!isMissing(error)) throw toOwnError(error);
+    if (!isMissing(error, schema)) throw toOwnError(error);
     throw new LeaseholdError(
       'schema_mismatch',
-      'This database has no Leasehold tables, or old ones. Run: npx leasehold migrate',
+      inSchema(
+        'This database has no Leasehold tables, or old ones. Run: npx leasehold migrate',
+        schema,
+      ),
       { cause: error },
     );
   }
@@ -293,12 +300,12 @@ function toOwnError(error: unknown): unknown {
   return message.startsWith('jobs[') ? own : toEventError(own);
 }
 
-function isMissing(error: unknown): boolean {
+function isMissing(error: unknown, schema = 'leasehold'): boolean {
   if (error instanceof LeaseholdError) return MISSING.includes(error.sqlState ?? '');
   // The app's own tables can be missing too, so the message must name ours.
   return MISSING.some((state) =>
-    String((errorWithState(error, state) as Error | undefined)?.message ?? '').includes(
-      'leasehold',
+    new RegExp(`\\b${schema}${state === '3F000' ? '\\b' : '\\.'}`).test(
+      (errorWithState(error, state) as Error | undefined)?.message ?? '',
     ),
   );
 }

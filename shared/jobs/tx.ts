@@ -10,8 +10,8 @@ export interface OwnTransaction extends Transaction {
   readonly isFenced: boolean | undefined;
   /** The commit waits for this call, and its error rolls everything back, because the callback may not await it. */
   track<Value>(call: Promise<Value>): Promise<Value>;
-  /** Starts the work after the commit, in one call for all changes. */
-  afterCommit(start: (changed: Changed) => Promise<void>, changed: Changed): void;
+  /** Starts the work after the commit, in one call for all changes of an app. `app` is any object that stands for it. */
+  afterCommit(start: (changed: Changed) => Promise<void>, changed: Changed, app: object): void;
 }
 
 /** By the `tx` of their callbacks. One that has ended stays, so that it rejects late calls. */

@@ -67,6 +67,8 @@ export interface CircuitBreaker {
  * and unknown outcomes, so **every statement must be idempotent**.
  */
 export interface Sql {
+  /** The app's option `schema`. `query` puts it in place of `leasehold`. */
+  readonly schema?: string | undefined;
   /** Tells this database from others, without a query. It has no password. */
   readonly address?: string | undefined;
   query<Row extends SqlRow>(

@@ -47,7 +47,7 @@ export async function publishEvents(
       values.push(toBatchJson(entries, 'events'));
     }
     const text = `${PUBLISH_ALL}${dispatch ? KEYED : ''}`;
-    return await explainMissingTables(sql.query<Row>(text, values));
+    return await explainMissingTables(sql.query<Row>(text, values), sql);
   }).catch((error: unknown) => {
     throw toEventError(error);
   });

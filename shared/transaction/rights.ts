@@ -1,6 +1,7 @@
 /** A write in the app's transaction runs with the current role of that. If Postgres denies it, we name the smallest grant. */
 import { errorWithState } from '../database/adapters.ts';
 import type { Statement, Transaction } from '../database/adapters.ts';
+import { inSchema } from '../database/in-schema.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 
 const DENIED = '42501';
@@ -14,31 +15,35 @@ const ROLES = Object.entries({
   reader: /^(?:find|get|job|list|matching|suggest)_/,
 });
 
-/** Returns the adapter, with `explainDenial` for its errors. */
-export function withRemedies(adapter: Transaction): Transaction {
+/** Returns the adapter for the statements of one app: they go to its schema, and `explainDenial` gets their errors. */
+export function forApp(adapter: Transaction, schema: string | undefined): Transaction {
   return {
     run: async (statement) => {
       try {
-        return await adapter.run(statement);
+        return await adapter.run({ ...statement, text: inSchema(statement.text, schema) });
       } catch (error) {
-        throw explainDenial(error, [statement]);
+        throw explainDenial(error, [statement], schema);
       }
     },
   };
 }
 
 /** Replaces an error that denies one of these statements. Others stay, because the app's own queries can be denied too. */
-export function explainDenial(error: unknown, ours: readonly (Statement | undefined)[]): unknown {
+export function explainDenial(
+  error: unknown,
+  ours: readonly (Statement | undefined)[],
+  schema = 'leasehold',
+): unknown {
   const denied = errorWithState(error, DENIED) as Error | undefined;
   if (denied === undefined || error instanceof LeaseholdError) return error;
   // The message may be translated, and Knex puts the statement in front of it.
   const words = denied.message.replace(/^select .* - /s, '').split(/\W+/);
   const missing = ours
     .flatMap((statement) => findRoutines(statement?.text ?? ''))
-    .filter((name) => [name, 'leasehold', 'announce_commit'].some((word) => words.includes(word)));
+    .filter((name) => [name, schema, 'announce_commit'].some((word) => words.includes(word)));
   if (missing.length === 0) return error;
   const grants = [...new Set(missing.map(toRole))].map(
-    (role) => `leasehold.grant_role('${role}', '<role>')`,
+    (role) => `${schema}.grant_role('${role}', '<role>')`,
   );
   return new LeaseholdError(
     'database_error',

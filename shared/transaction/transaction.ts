@@ -50,7 +50,7 @@ import { newEventValues } from '../outbox/events.ts';
 import type { NewEvent } from '../outbox/events.ts';
 import type { ScheduleQuery } from '../schedules/queries.ts';
 import type { Listener, Publication } from './publish.ts';
-import { explainDenial, withRemedies } from './rights.ts';
+import { explainDenial, forApp } from './rights.ts';
 
 /** The callback of `jobs.transaction`. */
 export type InTransaction<Db, Value> = (tx: TransactionClient<Db>) => Promise<Value>;
@@ -64,6 +64,7 @@ export type Start = (changed: Changed) => Promise<void>;
 /** How the app takes part in a transaction. */
 export interface TransactionHooks {
   readonly start: Start;
+  readonly schema?: string | undefined;
   readonly enqueueHooks?: Chain | undefined;
   /** Where `publish` looks for listeners. Undefined: the app is not known, so `publish` throws. */
   readonly jobs?: readonly Listener[];
@@ -83,16 +84,16 @@ export interface TransactionHooks {
 export async function runTransaction<Db, Value>(
   db: Db,
   run: (tx: TransactionClient<Db>, adapter: Transaction) => Promise<Value>,
-  { poolLimit, options, isFenced }: Pick<TransactionHooks, 'poolLimit' | 'options' | 'isFenced'>,
+  { poolLimit, options, isFenced, schema }: Omit<TransactionHooks, 'start'>,
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
-  const changes: Changed[] = [];
-  let start: Start | undefined;
+  // Apps with other schemas can join with `{ tx }`, and each starts its own jobs.
+  const apps = new Map<object, { start: Start; changes: Changed[] }>();
   let mayHaveCommitted = false;
   try {
     const open = createOpener(db, poolLimit, options);
     return await open(async (tx, plain) => {
-      const adapter = withRemedies(plain);
+      const adapter = forApp(plain, schema);
       const calls: Promise<unknown>[] = [];
       let isOpen = true;
       OWN_TRANSACTIONS.set(tx as object, {
@@ -100,16 +101,16 @@ export async function runTransaction<Db, Value>(
         run: async (statement) => {
           // A late call would otherwise use the connection after the rollback, or in its next transaction.
           if (!isOpen) throw hasEnded();
-          return await adapter.run(statement);
+          return await plain.run(statement);
         },
         track: (call) => {
           call.catch(() => undefined);
           calls.push(call);
           return call;
         },
-        afterCommit: (startInApp, changed) => {
-          start = startInApp;
-          changes.push(changed);
+        afterCommit: (start, changed, app) => {
+          if (!apps.has(app)) apps.set(app, { start, changes: [] });
+          apps.get(app)?.changes.push(changed);
         },
       });
       try {
@@ -127,7 +128,8 @@ export async function runTransaction<Db, Value>(
     });
   } finally {
     // If the commit itself fails, its response may only be lost. So start the jobs anyway. After a rollback there are none.
-    if (mayHaveCommitted) await start?.(mergeChanges(changes));
+    if (mayHaveCommitted)
+      for (const { start, changes } of apps.values()) await start(mergeChanges(changes));
   }
 }
 
@@ -181,7 +183,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   queries: Queries,
   jobs: readonly NewJob[],
   events: readonly (Publication | undefined)[],
-  { start, options }: TransactionHooks,
+  { start, options, schema }: TransactionHooks,
   last: readonly Statement[],
 ): Promise<ListResults<Queries>> {
   const left = [...jobs];
@@ -200,17 +202,17 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   );
   const list = queries.map((query, index) => {
     const statement = statements[index];
-    return statement === undefined ? query : toQuery(sql, statement);
+    return statement === undefined ? query : toQuery(sql, statement, schema);
   });
-  list.push(...last.map((statement) => toQuery(sql, statement)));
+  list.push(...last.map((statement) => toQuery(sql, statement, schema)));
   const relay = events.some((event) => event?.outbox !== undefined);
   const dispatch = events.some((event) => event?.keyed);
   const hasWork = relay || dispatch || runAt.length > 0 || jobs.length > 0;
-  const results = await explainMissingTables(sendList(sql, list, options)).catch(
+  const results = await explainMissingTables(sendList(sql, list, options), { schema }).catch(
     async (error: unknown) => {
       // Without a response of the database, the list may have committed. So run the dispatcher.
       if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
-      throw explainDenial(error, [...statements, ...last]);
+      throw explainDenial(error, [...statements, ...last], schema);
     },
   );
   const added: EnqueuedJob[] = [];

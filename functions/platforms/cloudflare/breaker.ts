@@ -31,6 +31,7 @@ export function withBreaker(sql: Sql, { clock, timer }: Pick<WaitPorts, 'clock' 
     },
   };
   return {
+    ...sql,
     query: (text, values, options) =>
       sql.query(text, values, options?.isUnderLease ? { ...options, breaker } : options),
   };

@@ -22,6 +22,7 @@ const OPERATOR: readonly Scope[] = ['read', 'operate', 'enqueue', 'human', 'sign
 
 interface DashboardOptions {
   readonly connectionString: string;
+  readonly schema?: string | undefined;
   /** 0: any free one. */
   readonly port: number;
   readonly isReadOnly: boolean;
@@ -53,7 +54,7 @@ export async function startDashboard(options: DashboardOptions) {
     isToken(cookiePattern.exec(headers.get('cookie') ?? '')?.[1]) ? visitor : undefined;
 
   const core = createCore(
-    { jobs: [], access },
+    { jobs: [], access, schema: options.schema },
     {
       mount: parseMount(PATH),
       options: [],
@@ -72,7 +73,7 @@ export async function startDashboard(options: DashboardOptions) {
     forward:
       app && createForward(app.url, parseConfig({ LEASEHOLD_AUTH_SECRET: app.secret }), core.log),
   };
-  await ensureSchema(sql, runtime.ports.schema);
+  await ensureSchema(runtime.ports.sql, runtime.ports.schema);
 
   const serve = async (request: Request): Promise<Response> => {
     if (!isToken(new URL(request.url).searchParams.get('token')))

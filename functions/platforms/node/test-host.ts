@@ -5,24 +5,27 @@ import type { ReplaceHost } from '../../app/leasehold.ts';
 import { createIdlePlatform } from '../../app/resident.ts';
 
 /**
- * Gives the `jobs` of any platform this database, and a host that starts nothing. Returns the function that undoes this.
+ * Gives the `jobs` of any platform this database, and a host that starts nothing. Returns the database in the app's schema, and
+ * the function that undoes this.
  *
  * @throws {LeaseholdError} `config_invalid`
  */
-export function useTestHost(jobs: object, sql: Sql, env: object): () => void {
+export function useTestHost(jobs: object, sql: Sql, env: object) {
   const replaceHost = Reflect.get(jobs, REPLACE_HOST) as ReplaceHost | undefined;
   if (replaceHost === undefined) {
     const message =
       'createTestQueue needs what leasehold() has returned, from the same version of the package.';
     throw new LeaseholdError('config_invalid', message);
   }
+  let ofApp = sql;
   replaceHost((createRuntime) => {
     const runtime = createRuntime({
       env: env as NodeJS.ProcessEnv,
       sql,
       defaultEnvironment: 'test',
     });
+    ofApp = runtime.ports.sql;
     return { runtime, platform: createIdlePlatform(runtime, 'test') };
   });
-  return () => replaceHost();
+  return { sql: ofApp, restoreHost: () => replaceHost() };
 }

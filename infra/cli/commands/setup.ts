@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { DatabaseFailure, getRemedy, createRedactor } from '../../../shared/database/errors.ts';
+import { inSchema } from '../../../shared/database/in-schema.ts';
 import {
   MAX_OWNER_CHARS,
   MAX_QUEUE_NAME_CHARS,
@@ -23,11 +24,17 @@ import { readSettings, signingSecret } from '../connection.ts';
 import type { Settings } from '../connection.ts';
 import type { Finding } from '../doctor/finding.ts';
 import { errorCode, EXIT, rejected, usageError } from '../errors.ts';
-import { several, wholeNumber } from '../options.ts';
+import { schemaName, several, wholeNumber } from '../options.ts';
 import { paintState, printable } from '../terminal.ts';
 
 const DEFAULT_TOKEN_DAYS = 30;
 const MAX_TOKEN_DAYS = 3650;
+const SCHEMA_HELP = 'the option "schema" of your app; default: leasehold';
+
+interface DatabaseOptions {
+  readonly envFile?: string;
+  readonly schema?: string;
+}
 
 export const setupCommands: Register = (program) => {
   program
@@ -54,7 +61,12 @@ Example
     .argument('<command...>', 'the command that starts your dev server')
     .option('--fresh', 'use an empty database, and delete it afterwards; for tests')
     .option('--built-in', 'use the built-in Postgres, although your app names a local database')
-    .usage('[--fresh | --built-in] -- <command...>')
+    .option(
+      '--schema <name>',
+      `${SCHEMA_HELP}; repeat it for more apps`,
+      (name, earlier?: readonly string[]) => several(schemaName(name), earlier),
+    )
+    .usage('[--fresh | --built-in] [--schema <name>] -- <command...>')
     .addHelpText(
       'after',
       `
@@ -75,7 +87,8 @@ Examples
         {
           fresh = false,
           builtIn = false,
-        }: { readonly fresh?: boolean; readonly builtIn?: boolean },
+          schema,
+        }: { readonly fresh?: boolean; readonly builtIn?: boolean; readonly schema?: string[] },
       ) => {
         const { env, err } = cli.terminal;
         const { dev } = await import('../../dev/dev.ts');
@@ -89,6 +102,7 @@ Examples
             print,
             isFresh: fresh,
             isBuiltIn: builtIn,
+            schemas: schema,
           }),
         );
       },
@@ -100,6 +114,7 @@ Examples
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .option('--port <n>', 'default: any free port', wholeNumber(1, 65_535))
     .option('--read-only', 'allow no changes')
+    .option('--schema <name>', SCHEMA_HELP, schemaName)
     .addHelpText(
       'after',
       `
@@ -109,13 +124,14 @@ the app at once, also set LEASEHOLD_URL and LEASEHOLD_AUTH_SECRET. Stop it with 
 Example
   leasehold dashboard --env-file .env.production --read-only`,
     )
-    .runs(async (cli, options: { envFile?: string; port?: number; readOnly?: boolean }) => {
+    .runs(async (cli, options: DatabaseOptions & { port?: number; readOnly?: boolean }) => {
       const settings = readSettings(cli.terminal, options.envFile);
       const { LEASEHOLD_URL: url, LEASEHOLD_AUTH_SECRET: secret } = settings;
       const connectionString = getDatabaseUrl(settings, 'dashboard');
       const { startDashboard } = await import('../../../functions/platforms/node/dashboard.ts');
       const { link, stop } = await startDashboard({
         connectionString,
+        schema: options.schema,
         port: options.port ?? 0,
         isReadOnly: options.readOnly === true,
         app: url && secret ? { url, secret } : undefined,
@@ -138,6 +154,7 @@ Example
     .description('create or update the tables in your database')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .option('--print', 'change nothing, and print the SQL for a migration tool of your own')
+    .option('--schema <name>', SCHEMA_HELP, schemaName)
     .option(
       '--lock-timeout <seconds>',
       'wait this long for open transactions, while the app waits too',
@@ -146,8 +163,8 @@ Example
     .addHelpText(
       'after',
       `
-Everything is in the schema "leasehold"; your own tables stay as they are. Run it after each update of the package, before you
-deploy. You can run it again at any time. DATABASE_URL may be a pooled connection.
+Everything is in the schema "leasehold", or in the one of --schema; your own tables stay as they are. Run it after each update of
+the package, before you deploy. You can run it again at any time. DATABASE_URL may be a pooled connection.
 
 With --print it needs no database. The SQL installs the schema, or updates it from any earlier version, with the grants.
 
@@ -155,18 +172,18 @@ Examples
   leasehold migrate --env-file .env
   leasehold migrate --print > drizzle/0003_leasehold.sql`,
     )
-    .runs(async (cli, options: { envFile?: string; print?: boolean; lockTimeout?: number }) => {
-      const { envFile, print, lockTimeout: lockTimeoutSeconds } = options;
+    .runs(async (cli, options: DatabaseOptions & { print?: boolean; lockTimeout?: number }) => {
+      const { envFile, print, schema, lockTimeout: lockTimeoutSeconds } = options;
       const { terminal, json } = cli;
       const { migrate, migrationSql } = await import('../../migrate.ts');
       if (print) {
-        const sql = await migrationSql({ lockTimeoutSeconds });
+        const sql = await migrationSql({ schema, lockTimeoutSeconds });
         return cli.print({ sql }, () => sql);
       }
       const connectionString = getDatabaseUrl(readSettings(terminal, envFile), 'migrate');
       const log = (line: string): void => (json ? terminal.err : terminal.out)(`${line}\n`);
       try {
-        const { applied } = await migrate({ connectionString, log, lockTimeoutSeconds });
+        const { applied } = await migrate({ connectionString, schema, log, lockTimeoutSeconds });
         cli.print({ applied }, () => 'The tables of Leasehold are up to date.\n');
       } catch (error) {
         // An error of the driver can contain the connection string.
@@ -182,6 +199,7 @@ Examples
     .command('supabase')
     .description('print the SQL by which a database at Supabase wakes your function')
     .argument('<url>', 'address of the function')
+    .option('--schema <name>', SCHEMA_HELP, schemaName)
     .addHelpText(
       'after',
       `
@@ -191,7 +209,7 @@ The database then calls the function after an insert, and from pg_cron when some
 Example
   leasehold supabase https://abc.supabase.co/functions/v1/leasehold > supabase/migrations/20270101000001_wake.sql`,
     )
-    .runs(async (cli, url: string) => {
+    .runs(async (cli, url: string, { schema = 'leasehold' }: DatabaseOptions) => {
       // The address becomes a literal in SQL, so it may only have plain characters.
       if (!/^https?:\/\/[\w.-]+(?::\d+)?(?:\/[\w.~-]+)+\/?$/.test(url))
         throw usageError(
@@ -203,7 +221,9 @@ Example
           'The address must begin with https://, because each request has your CRON_SECRET.',
         );
       const text = await readFile(join(ROOT, 'infra/supabase.sql'), 'utf8');
-      const sql = text.replace('{{url}}', url.replace(/\/$/, ''));
+      const sql = inSchema(text, schema)
+        .replaceAll('{{schema}}', schema)
+        .replace('{{url}}', url.replace(/\/$/, ''));
       cli.print({ sql }, () => sql);
     });
 
@@ -214,6 +234,7 @@ Example
     .option('--discard', 'cancel unfinished jobs, skip unsent events and delete schedules')
     .option('--keep', 'keep them; the app then does this work')
     .option('--force', 'also if the database is not a copy')
+    .option('--schema <name>', SCHEMA_HELP, schemaName)
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .addHelpText(
       'after',
@@ -277,6 +298,7 @@ Example
     .command('doctor')
     .description('check a deployment and say what to do')
     .option('--env-file <file>', 'file with the variables of the deployment, such as .dev.vars')
+    .option('--schema <name>', SCHEMA_HELP, schemaName)
     .option('--strict', `exit with ${EXIT.failed} also for warnings`)
     .addHelpText(
       'after',
@@ -288,9 +310,9 @@ Examples
   leasehold doctor
   leasehold doctor --env-file .dev.vars --strict --json`,
     )
-    .runs(async (cli, options: { readonly envFile?: string; readonly strict?: boolean }) => {
+    .runs(async (cli, options: DatabaseOptions & { readonly strict?: boolean }) => {
       const { runChecks } = await import('../doctor/doctor.ts');
-      const findings = await runChecks(cli, options.envFile);
+      const findings = await runChecks(cli, options.envFile, options.schema);
       const bad = findings.some(
         ({ status }) => status === 'fail' || (status === 'warn' && options.strict === true),
       );
@@ -312,11 +334,10 @@ function getDatabaseUrl(settings: Settings, command: string): string {
   throw usageError('DATABASE_URL must start with postgres:// or postgresql://.');
 }
 
-interface AdoptOptions {
+interface AdoptOptions extends DatabaseOptions {
   readonly keep?: boolean;
   readonly discard?: boolean;
   readonly force?: boolean;
-  readonly envFile?: string;
 }
 
 /** A row of `leasehold.adopt`. */
@@ -330,9 +351,10 @@ interface Adoption {
 
 async function adopt(url: string, environment: string, options: AdoptOptions): Promise<Adoption> {
   const { withClient } = await import('../with-client.ts');
+  const text = inSchema('select * from leasehold.adopt($1, $2, $3)', options.schema);
   return await withClient(url, async (client) => {
     for (let jobs = 0; ;) {
-      const { rows } = await client.query<Adoption>('select * from leasehold.adopt($1, $2, $3)', [
+      const { rows } = await client.query<Adoption>(text, [
         environment,
         options.discard === true,
         options.force === true,
@@ -343,7 +365,9 @@ async function adopt(url: string, environment: string, options: AdoptOptions): P
     }
   }).catch((error: unknown) => {
     const remedy = REMEDIES[errorCode(error) ?? ''];
-    throw remedy === undefined ? error : rejected('adoption_failed', remedy);
+    throw remedy === undefined
+      ? error
+      : rejected('adoption_failed', inSchema(remedy, options.schema));
   });
 }
 

@@ -1,5 +1,6 @@
 /** `leasehold doctor`: checks the settings here, then the service (service.ts) and its database (schema.ts, tables.ts). */
 import { DatabaseFailure, getRemedy } from '../../../shared/database/errors.ts';
+import { inSchema } from '../../../shared/database/in-schema.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Cli } from '../cli.ts';
@@ -20,7 +21,11 @@ import { checkPlans, checkRetention, checkSpace, checkVacuum } from './tables.ts
  *
  * @param envFile file with the variables of the deployment
  */
-export async function runChecks(cli: Cli, envFile: string | undefined): Promise<Finding[]> {
+export async function runChecks(
+  cli: Cli,
+  envFile: string | undefined,
+  schema?: string,
+): Promise<Finding[]> {
   const { terminal } = cli;
   const settings = readSettings(terminal, envFile);
   const connection = connectionOrReason(cli);
@@ -30,7 +35,7 @@ export async function runChecks(cli: Cli, envFile: string | undefined): Promise<
       ? [skipped('service', 'the service or the token is not set', connection)]
       : await guarded('service', checkService(connection, terminal.now));
   const url = settings['DATABASE_URL'] || (isLocal ? localDatabaseUrl() : undefined);
-  const database = await databaseFindings(url, settings, terminal.now);
+  const database = await databaseFindings(url, settings, terminal.now, schema);
   // The service and the database both know the last tick. Report it only once.
   const hasTick = service.some(({ check }) => check === 'service.tick');
   // Both know the problems too. The database sees all queues, whatever the token allows.
@@ -46,6 +51,7 @@ async function databaseFindings(
   url: string | undefined,
   settings: Settings,
   now: () => number,
+  schema: string | undefined,
 ): Promise<Finding[]> {
   const check = 'database.reachable';
   if (url === undefined) {
@@ -69,10 +75,13 @@ async function databaseFindings(
     return [fail(check, errorMessage(error), remedy ?? todo)];
   }
   try {
-    return [
-      ok(check, database.description),
-      ...(await checkDatabase(database.query, settings, now)),
-    ];
+    const query: Query = (text, ...rest) => database.query(inSchema(text, schema), ...rest);
+    const findings = (await checkDatabase(query, settings, now)).map(({ todo, ...finding }) => ({
+      ...finding,
+      found: inSchema(finding.found, schema),
+      ...(todo && { todo: inSchema(todo, schema) }),
+    }));
+    return [ok(check, database.description), ...findings];
   } finally {
     await database.close();
   }

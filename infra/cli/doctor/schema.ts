@@ -36,8 +36,8 @@ export async function checkSchema(query: Query): Promise<Finding[]> {
     `select current_setting('server_version_num')::int as number, current_setting('server_version') as name,
        current_user::text as user, n.oid is not null and c.oid is not null as there,
        coalesce(has_schema_privilege(n.oid, 'usage'), false) as open
-     from (values ('leasehold')) wanted (name)
-     left join pg_namespace n on n.nspname = wanted.name
+     from (select) one
+     left join pg_namespace n on n.nspname = 'leasehold'
      left join pg_class c on c.relnamespace = n.oid and c.relname = 'migrations'`,
   );
   if (server === undefined || !server.there) {
@@ -402,7 +402,7 @@ export async function checkRestore(query: Query): Promise<Finding[]> {
       fail(
         check,
         `the sequence leasehold.${name} is behind its table`,
-        `Copy the values of all sequences of "leasehold" from the old server. This one needs at least: select setval('leasehold.${name}', ${stored});`,
+        `Copy the values of all sequences of the schema "leasehold" from the old server. This one needs at least: select setval('leasehold.${name}', ${stored});`,
       ),
     ),
   ];

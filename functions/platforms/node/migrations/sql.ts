@@ -15,6 +15,7 @@ import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, parse } from 'node:path';
 
+import { checkSchemaName, inSchema } from '../../../../shared/database/in-schema.ts';
 import { migrationsFolder } from './folder.ts';
 import { readRoutines } from './routines.ts';
 
@@ -43,7 +44,7 @@ export const CATALOG_HASH = `(
   select encode(sha256(string_agg(line, '' order by line)), 'hex') from (
     select convert_to(replace(concat_ws(' ', p.proname, pg_get_function_arguments(p.oid), pg_get_function_result(p.oid), p.prosrc,
       pg_get_function_sqlbody(p.oid), p.prosecdef, p.provolatile, p.proisstrict, obj_description(p.oid, 'pg_proc'),
-      array(select unnest(p.proconfig) order by 1)), 'leasehold.', ''), 'UTF8') as line
+      array(select unnest(p.proconfig) order by 1)), p.pronamespace::regnamespace || '.', ''), 'UTF8') as line
     from ${CURRENT}
   ) lines)`;
 
@@ -86,6 +87,16 @@ const CHECK_OWNER = `for r in
       'Otherwise move the schema away: alter schema leasehold rename to not_leasehold;', r.owner, r.what, current_user;
   end loop;`;
 
+/** A migration replaces and drops functions, and revokes rights in the whole schema. So Leasehold shares it with nobody. */
+const CHECK_OTHERS = `for v_text in
+    select pg_describe_object(classid, objid, 0) from pg_depend
+    where v_is_new and refclassid = 'pg_namespace'::regclass and refobjid = to_regnamespace('leasehold') and deptype = 'n'
+  loop
+    raise exception 'The schema "leasehold" has the %, which does not belong to Leasehold. Nothing was changed. '
+      'Leasehold needs a schema of its own: %.', v_text,
+      case when v_is_new then 'choose another name with --schema' else 'move that object to another one' end;
+  end loop;`;
+
 const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock comes first: there they wait without holding another table.
     v_tables := array(
       select c.oid from pg_class c
@@ -126,6 +137,8 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
     perform set_config('lock_timeout', (v_deadlock_ms / 2 + 1)::text, true);`;
 
 export interface MigrationSqlOptions {
+  /** The option `schema` of the app. The schema must be missing, empty, or one of Leasehold. Default: `leasehold`. */
+  readonly schema?: string | undefined;
   /**
    * How long to wait for transactions that use the tables, from 1 to 600 seconds. The app's calls wait just as long. Default:
    * 30 tries of at most half a second, which never succeed if longer transactions overlap.
@@ -146,8 +159,9 @@ export function migrationSql(options?: MigrationSqlOptions): Promise<string> {
 
 export function buildStatement(
   { version, migrations, indexes, routines, hash }: Release,
-  { lockTimeoutSeconds }: MigrationSqlOptions = {},
+  { lockTimeoutSeconds, schema }: MigrationSqlOptions = {},
 ): string {
+  checkSchemaName(schema);
   if (lockTimeoutSeconds !== undefined && !(lockTimeoutSeconds >= 1 && lockTimeoutSeconds <= 600))
     throw new Error('lockTimeoutSeconds: give a number from 1 to 600.');
   const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
@@ -158,7 +172,7 @@ export function buildStatement(
         loop
           execute v_text;
         end loop;`;
-  return `-- The schema of Leasehold, up to ${migrations.at(-1)?.name}. Written by: npx leasehold migrate --print
+  const statement = `-- The schema of Leasehold, up to ${migrations.at(-1)?.name}. Written by: npx leasehold migrate --print
 -- One statement installs it, or updates it from any earlier release. After each update of the package, print a new file.
 do $leasehold$
 declare
@@ -186,11 +200,15 @@ begin
     raise exception 'Leasehold needs Postgres ${OLDEST_POSTGRES} or later, and a database with the encoding UTF8.';
   end if;
   perform pg_advisory_xact_lock(${MIGRATE_LOCK_ID});
-  v_is_new := not exists (select from pg_class where relnamespace = to_regnamespace('leasehold') and relname = 'migrations');
+  v_is_new := not exists (
+    select from pg_class c join pg_attribute a on a.attrelid = c.oid
+    where c.relnamespace = to_regnamespace('leasehold') and c.relname = 'migrations' and a.attname = 'routines_hash');
   ${CHECK_OWNER}
-  if to_regclass('leasehold.schema_version') is not null then
+  if to_regclass('leasehold.schema_version') is not null and to_regclass('leasehold.job_state') is not null and to_regproc('leasehold.new_job_id') is not null then
     raise exception '${START_AGAIN}';
-  elsif v_is_new then
+  end if;
+  ${CHECK_OTHERS}
+  if v_is_new then
     -- "if not exists" would demand the right to create schemas even so.
     if to_regnamespace('leasehold') is null then
       create schema leasehold;
@@ -315,6 +333,7 @@ perform set_config('check_function_bodies', v_checks, true), set_config('lock_ti
 end
 $leasehold$;
 `;
+  return inSchema(statement, schema);
 }
 
 function quote(text: string): string {
