@@ -160,8 +160,7 @@ async function runLocked(client: pg.Client, log: Log, statement: string): Promis
       `begin isolation level read committed; ${SET_LOCAL} set local client_min_messages = error`,
     );
     const { rows } = await client.query<{ locked: boolean }>(
-      'select pg_try_advisory_xact_lock($1) as locked',
-      [MIGRATE_LOCK_ID],
+      `select pg_try_advisory_xact_lock(${MIGRATE_LOCK_ID}) as locked`,
     );
     if (rows[0]?.locked === true) break;
     const holder = await lockHolder(client);
@@ -197,9 +196,8 @@ async function lockHolder(client: pg.Client): Promise<LockHolder | undefined> {
      from pg_locks l
      join pg_stat_activity a on a.pid = l.pid
      where l.locktype = 'advisory' and l.granted and l.objsubid = 1 and a.datname = current_database()
-       and (l.classid::bigint << 32) + l.objid::bigint = $1
+       and (l.classid::bigint << 32) + l.objid::bigint = ${MIGRATE_LOCK_ID}
      limit 1`,
-    [MIGRATE_LOCK_ID],
   );
   return rows[0];
 }

@@ -66,7 +66,7 @@ begin
   elsif v_user is null then
     raise exception using errcode = 'LH001', message = format('user: %L does not exist. Create it first, with "create role"', p_user);
   end if;
-  perform pg_advisory_xact_lock(5147301922);
+  perform pg_advisory_xact_lock(hashtextextended('leasehold.migrate', 0));
   return v_user;
 end
 $$;

@@ -178,3 +178,43 @@ test.each([
   );
   expect(await select(`select to_regclass('shop.jobs')`)).toEqual([null]);
 });
+
+test.each(['mine()', 'retired_users()', 'enqueue(integer)'])(
+  'migrate stops at the function %s, which was added later',
+  async (name) => {
+    await pool.query(`create function eu.${name} returns int return 1`);
+    await expect(migrate({ connectionString: pgUrl, schema: 'eu' })).rejects.toThrow(
+      `has the function eu.${name}`,
+    );
+    await pool.query(`drop function eu.${name}`);
+  },
+);
+
+test('the migration of one app does not wait for that of another', async () => {
+  await createOpener(pool)(async (tx) => {
+    await tx.query(await migrationSql({ schema: 'jobs' }));
+    const lines: string[] = [];
+    await migrate({ connectionString: pgUrl, schema: 'eu', log: (line) => lines.push(line) });
+    expect(lines).toEqual(['the tables are up to date']);
+  });
+});
+
+test('an app keeps its jobs if its schema is renamed and migrated', async () => {
+  await migrate({ connectionString: pgUrl, schema: 'before' });
+  await createApp('before').enqueue(echo, '');
+  await pool.query('alter schema before rename to after');
+  await migrate({ connectionString: pgUrl, schema: 'after' });
+  expect(await createApp('after').runDue()).toMatchObject({ succeeded: 1 });
+});
+
+// If this fails, a new statement names the schema in a way that `inSchema` does not know.
+test('only job types, one setting and our actor keep the word in the installed SQL', async () => {
+  const lines = (await migrationSql({ schema: 'eu' })).replaceAll(/-- .*/g, '').split('\n');
+  const kept =
+    /npx leasehold|\$leasehold\$|'leasehold: |'leasehold\.(?:alert|question|test|subtransactions|%?)'/g;
+  const left = lines.filter((line) => /\bleasehold\b/.test(line.replaceAll(kept, '')));
+  expect(
+    left.filter((line) => !line.includes("'leasehold'") || /nsp|namespace|schema/.test(line)),
+  ).toEqual([]);
+  expect(lines.filter((line) => /\b(?:type|queue)\W+(?:like )?'eu\./.test(line))).toEqual([]);
+});

@@ -141,7 +141,7 @@ describe('npm run migrate', () => {
     left.on('error', () => undefined);
     await left.connect();
     const { rows } = await left.query<{ pid: number }>(
-      'select pg_backend_pid() as pid, pg_advisory_lock(5147301922)',
+      `select pg_backend_pid() as pid, pg_advisory_lock(hashtextextended('leasehold.migrate', 0))`,
     );
     const lines: string[] = [];
     const migrated = migrate({ connectionString: url, log: (line) => lines.push(line) });
@@ -228,15 +228,20 @@ describe('npm run migrate', () => {
   });
 
   test('a failed migration leaves nothing behind', async () => {
-    // This table makes the first migration fail after it has created several others.
-    await query(url, 'create schema leasehold; create table leasehold.job_events (x int)');
+    // This trigger makes the first migration fail after it has created several tables.
+    await query(
+      url,
+      `create function stop() returns event_trigger language plpgsql as $$
+        begin assert to_regclass('leasehold.job_events') is null, 'stopped halfway'; end $$;
+      create event trigger stop on ddl_command_end execute function stop()`,
+    );
     await expect(migrate({ connectionString: url, log: () => undefined })).rejects.toThrow(
-      /already exists/,
+      /stopped halfway/,
     );
     expect(await query(url, `select to_regclass('leasehold.jobs') as jobs`)).toEqual([
       { jobs: null },
     ]);
-    await query(url, 'drop table leasehold.job_events');
+    await query(url, 'drop function stop cascade');
     await migrate({ connectionString: url });
     expect(await shape(url)).toBe(await shape(`${server}/${template}`));
   });

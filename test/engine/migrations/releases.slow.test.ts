@@ -102,6 +102,8 @@ describe.for([
     await rows(`create function leasehold.gone() returns int return 1;
       create function leasehold.iso(int) returns int return leasehold.gone();
       create function leasehold.claim(int) returns int return 1`);
+    for (const old of ['gone', 'iso(int)', 'claim(int)'])
+      await rows(`comment on function leasehold.${old} is 'a helper of Leasehold'`);
     await expect
       .poll(() => apply(current).then(() => describeSchema(db.pool)), { timeout: 30_000 })
       .toEqual(before);

@@ -103,7 +103,7 @@ function readStatements(onStatement: (name: string) => void): (bytes: Buffer) =>
       if (type === 'P') prepared.set(first, second);
       const text = { Q: first, B: prepared.get(second) }[type];
       // A poll calls several functions, and the search comes last.
-      const name = [...(text ?? '').matchAll(/\bleasehold\.(\w+)/g)].at(-1)?.[1];
+      const name = [...(text ?? '').matchAll(/\b(?:leasehold|eu|us)\.(\w+)/g)].at(-1)?.[1];
       if (name !== undefined) onStatement(name);
       else if (/^commit/i.test(text ?? '')) onStatement('commit');
       unread = unread.subarray(end);

@@ -231,7 +231,10 @@ export function createApp(scope: Scope): App {
       for (const write of writes) {
         if ('pauseMs' in write) await sleep(write.pauseMs);
         else if ('row' in write)
-          await tx.query('update accounts set writes = writes + 1 where id = $1', [write.row]);
+          await tx.query(
+            `update accounts${plan.schema ?? ''} set writes = writes + 1 where id = $1`,
+            [write.row],
+          );
         else {
           const { add: name, isUndone = false } = write;
           if (isUndone) await tx.query('savepoint adding');
@@ -256,7 +259,8 @@ const NARROW: ReturnType<typeof unchecked<Payload>> = {
   },
 };
 
-function createJobs({ plan, host }: Scope, options: NodeOptions): NodeJobs {
+function createJobs({ plan, host }: Scope, given: NodeOptions): NodeJobs {
+  const options = { ...given, schema: plan.schema };
   if (host === undefined || plan.maxDuration === undefined) return leasehold(options);
   process.env['CRON_SECRET'] = CRON_SECRET;
   // Each app is a deployment of its own, although they share this process.
@@ -366,7 +370,9 @@ async function runScript(
         await tx.query(`set transaction isolation level ${isolation.level}`);
       await app.write(by, tx, ctx.enqueue, writes, id);
       if (job.setsRole) await tx.query('set local role pg_write_all_data');
-      await tx.query('insert into effects values ($1)', [`${job.name} ${part}`]);
+      await tx.query(`insert into effects${plan.schema ?? ''} values ($1)`, [
+        `${job.name} ${part}`,
+      ]);
     });
     note({ kind: 'closed', by, isCommitted: true });
   };

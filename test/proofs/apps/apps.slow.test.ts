@@ -14,8 +14,8 @@ const SEEDS = [
   ]),
 ];
 
-test('random apps on the packed package break none of the eleven rules', async () => {
-  await using stage = await openStage((await testServer()).url, 6);
+test('random apps on the packed package, two in each database, break none of the eleven rules', async () => {
+  await using stage = await openStage((await testServer()).url, 6, true);
   const verdicts = await Promise.all(SEEDS.map((seed) => stage.run(seed, drawFeatures(seed))));
   const failed = verdicts.filter(({ violations }) => violations.length > 0);
   if (failed[0]) process.stderr.write(`${describeRun(failed[0].evidence).join('\n')}\n`);

@@ -134,7 +134,7 @@ export async function readEvidence(
   >({
     name: 'evidence',
     text: `
-      select array(select name from effects) as effects, array(select name from leasehold.schedules) as schedules,
+      select array(select name from effects${plan.schema ?? ''}) as effects, array(select name from leasehold.schedules) as schedules,
         array(select json_build_object('id', o.job_id,
             'text', (select coalesce(string_agg(c ->> 'value', ''), '')
                      from jsonb_array_elements(leasehold.watch_job(o.job_id) -> 'chunks') c),

@@ -31,10 +31,14 @@ const allAtOnce: Scheduler<void> = (items, run) => Promise.all(items.map((item) 
 
 export const apps: Experiment = {
   name: 'apps',
-  summary: `${APPS} random apps on the packed package keep eleven rules; --functions: ${FUNCTION_APPS} as functions, under kills and lost responses; --seeds N --from M; --features a,b, --with a,b or --without a,b; --faults: each check can fire; --no-shrink; --at-once N; --short: ${SHORT_APPS}`,
+  summary: `${APPS} random apps on the packed package keep eleven rules; --functions: ${FUNCTION_APPS} as functions, under kills and lost responses; --schemas: two in each database; --seeds N --from M; --features a,b, --with a,b or --without a,b; --faults: each check can fire; --no-shrink; --at-once N; --short: ${SHORT_APPS}`,
   run: async (lab) => {
     const usual = lab.options['seeds'] === '1' ? 3 : AT_ONCE;
-    await using stage = await openStage(lab.server, Number(lab.options['at-once'] ?? usual));
+    await using stage = await openStage(
+      lab.server,
+      Number(lab.options['at-once'] ?? usual),
+      'schemas' in lab.options,
+    );
     return 'faults' in lab.options
       ? await showFaults(lab, FAULTS, allAtOnce, (fault) => showFault(stage, fault))
       : await runApps(lab, stage);
@@ -44,13 +48,14 @@ export const apps: Experiment = {
 async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
   const { options, print } = lab;
   const isFunctions = 'functions' in options;
+  const command = 'schemas' in options ? 'apps --schemas' : 'apps';
   const all = isFunctions ? FUNCTION_APPS : APPS;
   const [only, without] = [parseFeatures(options['features']), parseFeatures(options['without'])];
   if (isFunctions) only?.push('functions');
   const failed: Verdict[] = [];
   // The faults are reported below, by rule, each with the smallest app that shows it.
   await runSeeds(lab, {
-    command: isFunctions ? 'apps --functions' : 'apps',
+    command: isFunctions ? `${command} --functions` : command,
     count: lab.short ? SHORT_APPS : all,
     schedule: allAtOnce,
     run: async (seed) => {
@@ -91,7 +96,7 @@ async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
     const { seed, features } = evidence.plan;
     print(`\n  Rule ${rule}, seed ${seed}: ${JSON.stringify(evidence.plan)}`);
     for (const line of describeRun(evidence)) print(line);
-    const again = `npm run prove -- apps --seeds 1 --from ${seed} --features ${features.join() || 'none'}`;
+    const again = `npm run prove -- ${command} --seeds 1 --from ${seed} --features ${features.join() || 'none'}`;
     return [`rule ${rule}: ${violations.find((one) => one.rule === rule)?.text} (again: ${again})`];
   });
   return (await Promise.all(faults)).flat();

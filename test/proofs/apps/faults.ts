@@ -175,6 +175,6 @@ export const FAULTS: readonly Fault[] = [
 
 export function toSql({ on: [event, table], body }: Fault): string {
   return `
-    create function public.fault() returns trigger language plpgsql as $$ begin ${body}; return new; end $$;
-    create trigger fault ${event} on leasehold.${table} for each row execute function public.fault()`;
+    create function leasehold.fault() returns trigger language plpgsql as $$ begin ${body}; return new; end $$;
+    create trigger fault ${event} on leasehold.${table} for each row execute function leasehold.fault()`;
 }

@@ -6,6 +6,8 @@ export interface Plan {
   readonly seed: number;
   readonly features: readonly string[];
   name?: string;
+  /** Set by the stage, if another app runs in the same database. It is also the suffix of the app's own tables. */
+  readonly schema?: string | undefined;
   readonly queues: Record<Queue, QueueSettings>;
   /** The queue whose jobs name a tenant instead of an ordering key. */
   fairQueue?: Queue;

@@ -93,11 +93,11 @@ function* checkEnds({ jobs, notes }: Evidence): Iterable<string> {
 
 /** What a worker sends for a running job. If that waits for a transaction of the app, the job can lose its lease. A step that adds jobs may wait for their keys. */
 const UNDER_LEASE =
-  /leasehold\.(complete|fail|heartbeat|snooze|wait|append_output|(?!add_as)\w+_steps?)\w*\(/;
+  /\.(complete|fail|heartbeat|snooze|wait|append_output|(?!add_as)\w+_steps?)\w*\(/;
 
 const SERIALIZATION_FAILURE = '40001';
 
-function* checkTransactions({ jobs, notes }: Evidence): Iterable<string> {
+function* checkTransactions({ plan, jobs, notes }: Evidence): Iterable<string> {
   const all = getNotes(notes, 'opened').map((opened) => ({
     ...opened,
     // A handler that is cancelled during its commit notes no end. But its transaction is over once the connection serves another.
@@ -116,7 +116,9 @@ function* checkTransactions({ jobs, notes }: Evidence): Iterable<string> {
   const mayDeadlock = (one: Transaction): boolean => all.some((other) => shareKey(one, other));
 
   for (const { by, pid, query, at } of getNotes(notes, 'blocked')) {
-    const routine = /leasehold\.\w+/.exec(query)?.[0];
+    const [routine, schema] = /\b(leasehold|eu|us)\.\w+/.exec(query) ?? [];
+    if (plan.schema && schema && schema !== plan.schema)
+      yield `another app waits in ${routine} for ${by}`;
     const holder = all.find((one) => one.by === by);
     const waiter = all.findLast((one) => one.pid === pid && one.at <= at && at <= one.until);
     if (routine === undefined || holder === undefined) continue;

@@ -35,6 +35,7 @@ import type { Disturbance, Plan, Producer } from './plan.ts';
 /** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
 export interface Database {
   readonly url: string;
+  readonly schema: string | undefined;
   readonly host: FunctionHost;
   readonly appPool: pg.Pool;
   readonly leaseholdPool: pg.Pool;

@@ -21,8 +21,8 @@ import { readRoutines } from './routines.ts';
 
 /** The oldest major version of Postgres that has all that the SQL functions use. */
 export const OLDEST_POSTGRES = 15;
-/** An arbitrary number that all migrators of this schema use, and `leasehold.begin_grant` too. The app never takes this lock. */
-export const MIGRATE_LOCK_ID = 5_147_301_922;
+/** The lock that all migrators of this schema use, and `leasehold.begin_grant` too. The app never takes this lock. */
+export const MIGRATE_LOCK_ID = "hashtextextended('leasehold.migrate', 0)";
 export const START_AGAIN =
   'This database has the tables of a development version of Leasehold, which cannot be upgraded. Nothing was changed. ' +
   'If it is a development database, whose jobs you can lose, run "drop schema leasehold cascade;" and then "npx leasehold migrate".';
@@ -87,10 +87,18 @@ const CHECK_OWNER = `for r in
       'Otherwise move the schema away: alter schema leasehold rename to not_leasehold;', r.owner, r.what, current_user;
   end loop;`;
 
-/** A migration replaces and drops functions, and revokes rights in the whole schema. So Leasehold shares it with nobody. */
+/**
+ * A migration revokes rights in the whole schema, and drops the functions that its release does not have. So it installs only
+ * into an empty schema, and later stops at a function of someone else. Ours have a comment, unless they were restored by hand.
+ */
 const CHECK_OTHERS = `for v_text in
     select pg_describe_object(classid, objid, 0) from pg_depend
     where v_is_new and refclassid = 'pg_namespace'::regclass and refobjid = to_regnamespace('leasehold') and deptype = 'n'
+    union all
+    select 'function ' || min(oid::regprocedure::text) filter (where not is_ours)
+    from pg_proc, coalesce(obj_description(oid, 'pg_proc') ~ '^(roles: |a helper of Leasehold$)', false) is_ours
+    where pronamespace = to_regnamespace('leasehold')
+    group by proname having not bool_and(is_ours) and (bool_or(is_ours) or proname <> all (v_routines))
   loop
     raise exception 'The schema "leasehold" has the %, which does not belong to Leasehold. Nothing was changed. '
       'Leasehold needs a schema of its own: %.', v_text,
@@ -180,6 +188,7 @@ declare
   v_checks constant pg_catalog.text := pg_catalog.current_setting('check_function_bodies');
   v_timeout constant pg_catalog.text := pg_catalog.current_setting('lock_timeout');
   v_lock_ms constant int := ${lockTimeoutSeconds === undefined ? 'null' : Math.ceil(lockTimeoutSeconds * 1000)};
+  v_routines constant pg_catalog.name[] := '{${[...routines.keys()].join()}}';
   v_is_new boolean;
   v_version int;
   v_deadlock_ms int;
@@ -204,7 +213,7 @@ begin
     select from pg_class c join pg_attribute a on a.attrelid = c.oid
     where c.relnamespace = to_regnamespace('leasehold') and c.relname = 'migrations' and a.attname = 'routines_hash');
   ${CHECK_OWNER}
-  if to_regclass('leasehold.schema_version') is not null and to_regclass('leasehold.job_state') is not null and to_regproc('leasehold.new_job_id') is not null then
+  if to_regclass('leasehold.schema_version') is not null and to_regproc('leasehold.new_job_id') is not null then
     raise exception '${START_AGAIN}';
   end if;
   ${CHECK_OTHERS}
@@ -278,7 +287,8 @@ ${migrations
   ) then
     -- The functions call each other, so Postgres must check their bodies only when they run.
     perform set_config('check_function_bodies', 'off', true);
-    if to_regproc('leasehold.clear_grants') is not null then
+    -- In a schema that was renamed, the old routines still call those of the old name, which may be another app's by now.
+    if exists (select from ${CURRENT} and p.proname = 'clear_grants' and p.prosrc like '% leasehold.role_grants%') then
       perform leasehold.clear_grants();
     end if;
     -- What is left was granted by hand, and passes to the new signature of its function.
@@ -301,6 +311,9 @@ ${[...routines].map(([name, text]) => `('${name}', ${quote(text)})`).join(',\n')
     for v_text in
       select format('grant execute on function %s to %s', p.oid::regprocedure, g.grantee::regrole)
       from jsonb_to_recordset(v_grants) g (name name, grantee oid), ${CURRENT} and p.proname = g.name
+      union all
+      select format('comment on function %s is %L', p.oid::regprocedure, 'a helper of Leasehold')
+      from ${FUNCTIONS} and obj_description(p.oid, 'pg_proc') is null
     loop
       execute v_text;
     end loop;
