@@ -107,13 +107,14 @@ const readSession: Route = {
   path: '/dashboard/session',
   access: 'any_token',
   database: false,
-  handle: (context) => {
+  handle: (context, deps) => {
     const queues = context.get('queues');
     const expiresAtMs = context.get('expiresAtMs');
     return context.json({
       actor: context.get('actor'),
       scopes: [...context.get('scopes')],
       queues: queues === undefined ? null : [...queues],
+      schema: deps.sql.schema,
       expires_at: expiresAtMs === undefined ? null : new Date(expiresAtMs).toISOString(),
     });
   },

@@ -14,7 +14,7 @@ const QUALIFIER =
   /\bleasehold(?=\.(?!(?:alert|question|test|role|transaction|subtransactions)\b|%?'(?! \|\|)))/g;
 /** By itself, the word is also the name of an actor. So it counts only where a schema is expected. */
 const NAME =
-  /leasehold\b(?:(?='::regnamespace)|(?<=(?:schema "?|regnamespace\('|(?:nspname|schemaname|schema) = ')leasehold))/g;
+  /\bleasehold\b(?:(?='::regnamespace)|(?<=(?:schema "?|regnamespace\('|(?:nspname|schemaname|schema) = ')leasehold))/g;
 const COMMAND = /npx leasehold (?:migrate|adopt|doctor|supabase)(?! --schema)/g;
 
 /** Returns SQL or advice of ours for an app's schema, whose name has passed `checkSchemaName`. */

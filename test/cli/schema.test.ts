@@ -48,6 +48,7 @@ test('the dashboard reads that schema', async () => {
   const read = (path: string) =>
     fetch(new URL(`/leasehold/${path}`, link), { headers: { cookie } });
   expect((await read('v1/queues')).status).toBe(200);
+  expect(await (await read('session')).json()).toMatchObject({ schema: 'eu' });
   expect((await run('dashboard --schema us')).err).toContain('migrate --schema us');
 });
 

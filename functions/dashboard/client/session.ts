@@ -8,6 +8,8 @@ export interface Session {
   readonly queues: readonly string[] | null;
   /** When the session ends. Null: the app around the dashboard has signed the person in. */
   readonly expires_at: string | null;
+  /** The app's option `schema`, for samples of SQL. */
+  readonly schema?: string;
 }
 
 /**

@@ -202,9 +202,9 @@ test('the migration of one app does not wait for that of another', async () => {
 test('an app keeps its jobs if its schema is renamed and migrated', async () => {
   await migrate({ connectionString: pgUrl, schema: 'before' });
   await createApp('before').enqueue(echo, '');
-  await pool.query('alter schema before rename to after');
-  await migrate({ connectionString: pgUrl, schema: 'after' });
-  expect(await createApp('after').runDue()).toMatchObject({ succeeded: 1 });
+  await pool.query('alter schema before rename to my_leasehold');
+  await migrate({ connectionString: pgUrl, schema: 'my_leasehold' });
+  expect(await createApp('my_leasehold').runDue()).toMatchObject({ succeeded: 1 });
 });
 
 // If this fails, a new statement names the schema in a way that `inSchema` does not know.

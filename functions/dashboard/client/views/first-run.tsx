@@ -12,7 +12,7 @@ import { jobPath, pathTo } from '../router.ts';
 export const TEST_TYPE = 'leasehold.test';
 
 /** How to get a token, and three ways to add a test job to this deployment. */
-const SNIPPETS = [
+const listSnippets = (schema = 'leasehold') => [
   {
     title: 'Get a token',
     about:
@@ -38,8 +38,8 @@ await client.enqueue('${TEST_TYPE}', { from: 'TypeScript' });`,
   {
     title: 'In your own transaction',
     about: 'The job exists only if you commit. It starts when your app next wakes up.',
-    code: `select leasehold.enqueue(
-  leasehold.new_job_id(), '${TEST_TYPE}', '${TEST_TYPE}',
+    code: `select ${schema}.enqueue(
+  ${schema}.new_job_id(), '${TEST_TYPE}', '${TEST_TYPE}',
   '{"from":"SQL"}');`,
   },
 ];
@@ -62,7 +62,7 @@ export function FirstRun() {
         {maySend ? 'Send one now and watch it run, or copy' : 'Copy'} a snippet into your code.
       </Answer>
       <TestJob maySend={maySend} />
-      {SNIPPETS.map((snippet) => (
+      {listSnippets(session.schema).map((snippet) => (
         <Snippet key={snippet.title} {...snippet} />
       ))}
       <p class="section quiet">
