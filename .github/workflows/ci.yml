@@ -32,6 +32,8 @@ jobs:
         with: { init-shell: none }
       # Fail if it is missing, because .ci/run would only skip cfn-lint.
       - run: micromamba --version
+      - if: matrix.group == 'slow'
+        uses: ./.github/actions/install-citus
       - run: bash .ci/run ${{ matrix.group }}
 
   package:
@@ -92,6 +94,7 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: ./.github/actions/install-citus
       - run: bash .ci/run release
 
   audit:

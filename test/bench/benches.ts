@@ -2,6 +2,7 @@ import { bill } from './bill.ts';
 import { dashboard } from './dashboard.ts';
 import { burst } from './burst.ts';
 import { chatBench } from './chat.ts';
+import { citusBench } from './citus.ts';
 import { claimCost } from './claim-cost.ts';
 import { coldStart } from './cold-start.ts';
 import { distance } from './distance.ts';
@@ -32,6 +33,7 @@ export const BENCHES: readonly Bench[] = [
   featureCost,
   sharedKeys,
   txBench,
+  citusBench,
   claimCost,
   oldSnapshot,
   workerCost,

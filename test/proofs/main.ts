@@ -14,6 +14,7 @@ import { migrate } from '../../infra/migrate.ts';
 import { NODE_PORTS } from '../support/node-ports.ts';
 import { apps } from './apps/experiment.ts';
 import { chaos } from './chaos/experiment.ts';
+import { citus } from './citus.ts';
 import { createDatabase } from './databases.ts';
 import type { Experiment } from './experiment.ts';
 import { fairShare } from './fair-share.ts';
@@ -47,6 +48,7 @@ const EXPERIMENTS: readonly Experiment[] = [
   apps,
   steps,
   sagas,
+  citus,
   rateLimit,
   outage,
 ];

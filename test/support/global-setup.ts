@@ -9,6 +9,7 @@ import { writeDashboard } from '../../infra/build-dashboard.ts';
 import { natsServerBinary, NO_NATS_SERVER } from '../../infra/dev/nats-server.ts';
 import { startPostgres, stopLeftoverPostgres } from '../../infra/dev/postgres.ts';
 import type { PostgresPackage } from '../../infra/dev/postgres-programs.ts';
+import { citusBinaries, NO_CITUS } from './citus.ts';
 import { isAlive } from './processes.ts';
 import { chromiumBinary, NO_CHROMIUM } from '../dashboard/browser/support/chromium-binary.ts';
 import { findOrInstallFastPostgres } from './fast-postgres.ts';
@@ -40,6 +41,9 @@ const SETTINGS = {
 export default async function setup(project: TestProject): Promise<() => Promise<void>> {
   if (natsServerBinary() === undefined) {
     process.stderr.write(`The tests on a broker are left out. ${NO_NATS_SERVER}\n`);
+  }
+  if (citusBinaries() === undefined) {
+    process.stderr.write(`The tests on a Citus cluster are left out. ${NO_CITUS}\n`);
   }
   if (chromiumBinary() === undefined) {
     process.stderr.write(`The tests of the dashboard in a browser are left out. ${NO_CHROMIUM}\n`);

@@ -7,6 +7,7 @@ import type { Cli } from '../cli.ts';
 import { readSettings } from '../connection.ts';
 import type { Connection, Settings } from '../connection.ts';
 import { CliError, errorMessage } from '../errors.ts';
+import { checkCitus } from './citus.ts';
 import { localDatabaseUrl, openDatabase } from './database.ts';
 import type { DoctorDatabase, Query } from './database.ts';
 import { fail, ok, skipped, warn } from './finding.ts';
@@ -97,6 +98,7 @@ async function checkDatabase(query: Query, settings: Settings, now: () => number
   if (findings.find(({ check }) => check === 'database.schema')?.status !== 'ok') return findings;
   await run('database.environment', () => checkEnvironment(query, settings));
   await run('database.replication', checkReplication);
+  await run('database.citus', checkCitus);
   await run('database.restore', checkRestore);
   await run('database.roles', checkRoles);
   await run('database.plans', checkPlans);

@@ -177,7 +177,7 @@ async function startProcess(
  * Returns a function that reads the µs of processor time of the whole server: its backends, its background processes, and those
  * that have ended. The observer's own backend is left out.
  */
-async function openPostgresTime(observer: pg.Client): Promise<() => number> {
+export async function openPostgresTime(observer: pg.Client): Promise<() => number> {
   const { rows } = await observer.query<{ pid: number; name: string }>(
     'select pg_backend_pid() as pid, current_database() as name',
   );

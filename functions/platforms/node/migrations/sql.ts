@@ -16,6 +16,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join, parse } from 'node:path';
 
 import { checkSchemaName, inSchema } from '../../../../shared/database/in-schema.ts';
+import { ADD_TRIGGERS, CITUS_SETTINGS, JOIN_CLUSTER, TABLES_WITHOUT_TRIGGER } from './citus.ts';
 import { migrationsFolder } from './folder.ts';
 import { readRoutines } from './routines.ts';
 
@@ -190,6 +191,8 @@ declare
   v_lock_ms constant int := ${lockTimeoutSeconds === undefined ? 'null' : Math.ceil(lockTimeoutSeconds * 1000)};
   v_routines constant pg_catalog.name[] := '{${[...routines.keys()].join()}}';
   v_is_new boolean;
+  v_is_cluster boolean := false;
+  v_citus jsonb;
   v_version int;
   v_deadlock_ms int;
   v_until timestamptz;
@@ -203,6 +206,8 @@ declare
   r record;
 begin
 perform pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+v_citus := ${CITUS_SETTINGS};
+perform set_config(key, 'off', true) from jsonb_each_text(v_citus);
 <<migration>>
 begin
   if current_setting('server_version_num')::int < ${OLDEST_POSTGRES}0000 or current_setting('server_encoding') <> 'UTF8' then
@@ -258,10 +263,12 @@ begin
     exit migration;
   end if;
   ${DROP_RETIRED}
+  ${JOIN_CLUSTER}
 
   v_names := array(
     select unnest(names::text[]) from (values ${migrations.map((one) => `(${one.version}, '{${one.names.join()}}')`).join(', ')}) k (version, names)
-    where version > v_version);
+    where version > v_version
+    union all ${TABLES_WITHOUT_TRIGGER} and v_is_cluster);
   if v_names <> '{}' then
     ${LOCK_TABLES}
   end if;
@@ -337,10 +344,12 @@ ${[...indexes].map(([name, one]) => `('${name}', '${one.table}', ${quote(one.cre
   if v_version = 0 then
     perform leasehold.add_first_rows();
   end if;
+  ${ADD_TRIGGERS}
   perform leasehold.apply_grants();
   perform leasehold.record_generation();
 end;
 -- The transaction may go on with migrations of the app.
+perform set_config(key, value, true) from jsonb_each_text(v_citus);
 perform set_config('check_function_bodies', v_checks, true), set_config('lock_timeout', v_timeout, true),
   set_config('search_path', v_path, true);
 end

@@ -1,0 +1,38 @@
+import { TABLES_WITHOUT_TRIGGER } from '../../../functions/platforms/node/migrations/citus.ts';
+import type { Query } from './database.ts';
+import { fail, ok } from './finding.ts';
+import type { Finding } from './finding.ts';
+
+const PROBLEMS = {
+  is_shared: [
+    'Citus manages tables of Leasehold, but each node needs its own',
+    'On the coordinator, call undistribute_table for each of them.',
+  ],
+  is_one_phase: [
+    'two-phase commits are not forced, so a crash can keep your rows and lose their job',
+    'Run "npx leasehold migrate" on the coordinator, and then on this node.',
+  ],
+  never_recovers: [
+    'Citus does not finish the commits that a crash has interrupted',
+    'Reset citus.recover_2pc_interval.',
+  ],
+} as const;
+
+/** Checks this node of a Citus cluster. Any other database gets no finding. */
+export async function checkCitus(query: Query): Promise<Finding[]> {
+  const check = 'database.citus';
+  if ((await query(`select from pg_extension where extname = 'citus'`)).length === 0) return [];
+  const [node] = await query<Record<string, boolean>>(
+    `select current_setting('citus.recover_2pc_interval') in ('-1', '0') as never_recovers,
+       exists (select from pg_dist_partition join pg_class c on c.oid = logicalrelid
+         where c.relnamespace = 'leasehold'::regnamespace) as is_shared,
+       exists (${TABLES_WITHOUT_TRIGGER}) or not exists (
+         select from pg_dist_partition where logicalrelid = to_regclass('leasehold_citus.two_phase')) as is_one_phase
+     from pg_dist_node limit 1`,
+  );
+  if (node === undefined) return [];
+  const problems = Object.entries(PROBLEMS).filter(([name]) => node[name]);
+  return problems.length === 0
+    ? [ok(check, 'the tables are local to this node, and commit with your rows in two phases')]
+    : problems.map(([, [found, todo]]) => fail(check, found, todo));
+}
