@@ -15,7 +15,8 @@ import { Waits } from '../../shared/api/operation.ts';
 import type { SqlPorts } from '../../shared/database/driver.ts';
 import type { SchemaGate } from '../../shared/database/schema.ts';
 import { checkSchemaName, withSchema } from '../../shared/database/in-schema.ts';
-import { createDeclared, hashCode } from '../../shared/dispatch/declarations.ts';
+import { createDeclared } from '../../shared/dispatch/declarations.ts';
+import { hashCode } from '../../shared/lib/hash.ts';
 import { createDispatchState } from '../../shared/dispatch/platform.ts';
 import type {
   Declared,

@@ -2,7 +2,7 @@ import { checkSchemaName, inSchema } from '../../shared/database/in-schema.ts';
 
 /** These tables describe the installation and the app's code, and not what a test has done. */
 const KEPT =
-  'installation,migrations,maintenance,queues,queue_events,schedules,code_versions,outbox_shards';
+  'installation,migrations,maintenance,queues,queue_events,schedules,code_versions,job_types,outbox_shards';
 
 // One statement, so that the order of foreign keys does not matter. The history rejects `truncate`.
 const CLEAR = `do $$

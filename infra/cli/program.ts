@@ -8,7 +8,7 @@
  * 3. The command's action gets a `Cli` (cli.ts): a client for the HTTP API (connection.ts), and functions that print text or JSON.
  * 4. An action throws to fail. `reportError` prints the error and chooses the exit code (errors.ts).
  *
- * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt` and `doctor` connect to Postgres, and `dev`
+ * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `rename-app` and `doctor` connect to Postgres, and `dev`
  * starts one. These load their code on use, so that the command line starts fast.
  *
  * Texts of jobs are untrusted. Print them only through `printable` or a table (terminal.ts), which escape control characters.

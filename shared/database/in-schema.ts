@@ -15,7 +15,7 @@ const QUALIFIER =
 /** By itself, the word is also the name of an actor. So it counts only where a schema is expected. */
 const NAME =
   /\bleasehold\b(?:(?='::regnamespace)|(?<=(?:schema "?|regnamespace\('|(?:nspname|schemaname|schema) = ')leasehold))/g;
-const COMMAND = /npx leasehold (?:migrate|adopt|doctor|supabase)(?! --schema)/g;
+const COMMAND = /npx leasehold (?:migrate|adopt|rename-app|doctor|supabase)(?! --schema)/g;
 
 /** Returns SQL or advice of ours for an app's schema, whose name has passed `checkSchemaName`. */
 export function inSchema(text: string, schema = 'leasehold'): string {

@@ -365,7 +365,7 @@ export function nextPassAt(
 
 /** The queues in which this app has a handler that it may run. */
 function getServed({ handlers, declared }: DispatchDeps): string[] {
-  return handlers.queues.filter((queue) => !declared?.isWithheld?.('queue', queue));
+  return handlers.queues.filter((queue) => !declared?.isRefused?.(queue));
 }
 
 function isDue({ due }: DueQueue): boolean {

@@ -231,27 +231,29 @@ export interface Declarer {
   readonly seconds?: number | null;
 }
 
-export type DeclareDeps = Pick<
-  DispatchDeps,
-  'sql' | 'log' | 'environment' | 'build' | 'clock' | 'config'
->;
+export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'build'>;
 
 /** The schedules and limits that the app's code declares (`declarations.ts`). */
 export interface Declared extends KeyScope {
   /** A hash of the declarations, so that the wake-up timer notices a deploy without a query. */
   readonly hash: number;
   hasSettings?(queue: string): boolean;
-  /** Whether another app owns this job type, or all that this app has in this queue. */
-  isWithheld?(kind: 'type' | 'queue', name: string): boolean;
+  /** Whether this app must not run the queue, because another app owns one of its job types. */
+  isRefused?(queue: string): boolean;
   /** The settings that a job copies when it is added, by its queue. */
   readonly forJobs?: ReadonlyMap<string | undefined, object>;
   /**
-   * Calls `apply` once per process, so that the limits apply to its first job. Returns whether the dispatcher has work now.
-   * If an earlier app has had one of its types or schedules, it asks again, because that app may go or return.
+   * Runs a claim once the declarations are stored, so that their limits apply to the first job, also after a reset of the database.
    *
-   * @throws {LeaseholdError} if that fails, and the code has settings for this queue
+   * @param claimer `wake` is called if the dispatcher has work now
+   * @param claim gets the argument `declared` of `leasehold.claim_as_app`
+   * @throws {LeaseholdError} if they cannot be stored, and the code has settings for this queue
    */
-  applyBeforeClaim?(deps: DeclareDeps, queue: string, declarer?: Declarer): Promise<boolean>;
+  guardClaim?<Claimed>(
+    deps: DeclareDeps,
+    claimer: { queue: string; declarer?: Declarer | undefined; wake: () => void },
+    claim: (declared?: string) => Promise<Claimed>,
+  ): Promise<Claimed>;
   /** Tells the database which types have an `onCancel`, once per process: a cancel or a replacement may come before any claim. */
   applyOnCancel?(deps: DeclareDeps): Promise<void>;
   /**

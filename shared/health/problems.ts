@@ -136,7 +136,7 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'unknown_type':
       return `No worker has had a handler for ${typeInQueue} for ${age}`;
     case 'app_conflict':
-      return `Two apps define ${type ? typeInQueue : `the schedule ${schedule} of ${queue}`}, and only the first runs it: rename or remove it in one`;
+      return `Two apps define ${typeInQueue}, so the second runs no jobs. Give each its own "schema", or after a rename run: npx leasehold rename-app OLD NEW`;
     case 'stuck_relay':
       return `${some('event is', 'events are')} unpublished, the oldest for ${age}`;
     case 'quarantined':
@@ -170,7 +170,7 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   missed_schedule: 'Check that the app or its cron runs, and that the schedule shows no error',
   no_success: 'Check that its jobs are still added, and how the last one has ended',
   unknown_type: 'Deploy a worker that knows the type and its schema version, or cancel its jobs',
-  app_conflict: 'The log of the second app names the owner, and what to do after a rename',
+  app_conflict: 'The log of the second app names the owner, and has the whole command for a rename',
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
   quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
   stuck_undo:

@@ -43,10 +43,11 @@ interface SqlStoreOptions {
   readonly invocationId: string | undefined;
   readonly launchId: string | undefined;
   readonly suspendGraceMs: number;
-  /** Stores what the code declares, before a claim. Returns whether that has changed anything. */
-  readonly declare: (queue: string) => Promise<boolean> | undefined;
-  /** Whether another app owns all job types that this one has in the queue. */
-  readonly isWithheld: (queue: string) => boolean | undefined;
+  /** Runs a claim once the code's declarations are stored, unless another app owns one of its types. */
+  readonly guardClaim: (
+    queue: string,
+    claim: (declared?: string) => Promise<ClaimedJob[]>,
+  ) => Promise<ClaimedJob[]>;
   readonly onClaim: ((first: ClaimedJob) => void) | undefined;
   /** Starts the work that a commit has made due. */
   readonly wake: (changed: Changed) => void;
@@ -71,9 +72,6 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   return {
     owner,
     claim: async (request) => {
-      // Changed settings may unblock ordering keys, and new schedules need their first run time. The dispatcher does both.
-      if (await options.declare(request.queue)) wake({ dispatch: true });
-      if (options.isWithheld(request.queue)) return { jobs: [], sentAt: clock.now() };
       // Leases with the same `worker_id` count as one slot: those of an invocation, and those of one `runBatch`.
       const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
       const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
@@ -88,11 +86,15 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
           spare_only: invocationId !== undefined && launchId === undefined,
         };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
-      const sentAt = clock.now();
+      let sentAt = clock.now();
       launchId = undefined;
-      // Unlike writes under a lease, claims get no spare connection, so that a full pool is backpressure.
-      const claim = (): Promise<ClaimedJob[]> => callSql(deps.sql, 'claim_as_app', args);
-      const jobs = await queryClaim(deps.sql, args.queue, claim);
+      const jobs = await options.guardClaim(args.queue, (declared) => {
+        sentAt = clock.now();
+        // Unlike writes under a lease, claims get no spare connection, so that a full pool is backpressure.
+        const claim = (): Promise<ClaimedJob[]> =>
+          callSql(deps.sql, 'claim_as_app', { ...args, declared });
+        return queryClaim(deps.sql, args.queue, claim);
+      });
       const metLastChance = jobs.at(-1)?.job_id === null;
       if (metLastChance) jobs.pop();
       if (jobs[0] !== undefined) {

@@ -10,6 +10,7 @@ import { featureCost } from './feature-cost.ts';
 import { jobCost } from './job-cost.ts';
 import { limitsBench } from './limits.ts';
 import { loneJob } from './lone-job.ts';
+import { tickCost } from './tick.ts';
 import { oldSnapshot } from './old-snapshot.ts';
 import { packageBench } from './package.ts';
 import { sharedKeys } from './shared-keys.ts';
@@ -30,6 +31,7 @@ export const BENCHES: readonly Bench[] = [
   coldStart,
   jobCost,
   loneJob,
+  tickCost,
   featureCost,
   sharedKeys,
   txBench,

@@ -269,6 +269,24 @@ Example
     });
 
   program
+    .command('rename-app')
+    .description('give the job types and schedules of an app to its new name')
+    .argument('<old>', 'the option "name" that the app had, or "" if it had none')
+    .argument('<new>', 'the name that it has now')
+    .option('--schema <name>', SCHEMA_HELP, schemaName)
+    .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
+    .addHelpText(
+      'after',
+      `
+Run it when you deploy the new name, with the user that runs the migrations. Code with the old name then stops running jobs. For a
+rollback, run it again with the names swapped.
+
+Example
+  leasehold rename-app shop store --env-file .env`,
+    )
+    .runs(renameApp);
+
+  program
     .command('token')
     .description('create a bearer token, and print nothing else')
     .option('--scope <scope>', `${SCOPES.join(', ')}; repeat it for more`, several)
@@ -371,13 +389,34 @@ async function adopt(url: string, environment: string, options: AdoptOptions): P
   });
 }
 
+async function renameApp(
+  cli: Cli,
+  from: string,
+  to: string,
+  options: DatabaseOptions,
+): Promise<void> {
+  const url = getDatabaseUrl(readSettings(cli.terminal, options.envFile), 'rename-app');
+  const { withClient } = await import('../with-client.ts');
+  const text = inSchema('select leasehold.rename_app($1, $2) as types', options.schema);
+  const { rows } = await withClient(url, (client) =>
+    client.query<{ types: number }>(text, [from, to]),
+  ).catch((error: unknown) => {
+    const code = errorCode(error) ?? '';
+    const remedy = code === 'LH001' ? (error as Error).message : REMEDIES[code];
+    throw remedy === undefined
+      ? error
+      : rejected('rename_failed', inSchema(remedy, options.schema));
+  });
+  const types = rows[0]?.types;
+  cli.print({ from, to, types }, () => `Renamed "${from}" to "${to}". Job types: ${types}.\n`);
+}
+
 const MIGRATE = 'This database has no Leasehold tables, or old ones. Run: npx leasehold migrate';
 /** By SQLSTATE. */
 const REMEDIES: Readonly<Record<string, string>> = {
   '3F000': MIGRATE,
   '42883': MIGRATE,
-  '42501':
-    'Only the owner of the tables may adopt a database. Use the user that runs the migrations.',
+  '42501': 'Only the owner of the tables may do this. Use the user that runs the migrations.',
 };
 
 interface TokenOptions {

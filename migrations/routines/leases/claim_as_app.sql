@@ -11,6 +11,8 @@
 --   p_by_token         true: the worker is a caller of the API, so a queue with a handler is an error
 --   p_prefetch         true: the jobs may have to wait for a slot, so stop before one on its last chance (prefetch.sql). With true
 --                      or false, a last row of nulls says that the claim has met such a job (default: no check)
+--   p_declared         the name of a setting that the caller has declared for this queue. Raises LH001 if that is gone, as after a
+--                      reset of the database, so that no job runs without its limits
 --
 -- is_limited says that other jobs may wait for the slot: see dispatch/wake_successors.sql. With is_first_lease, no attempt has
 -- run yet, so the worker has nothing to load.
@@ -31,7 +33,8 @@ create or replace function leasehold.claim_as_app(
   p_served jsonb default null,
   p_spare_only boolean default null,
   p_by_token boolean default null,
-  p_prefetch boolean default null
+  p_prefetch boolean default null,
+  p_declared text default null
 )
 returns setof leasehold.claimed_job
 language plpgsql
@@ -43,6 +46,7 @@ declare
     when p_lease_at_most not between 1 and 3600 then 'lease_at_most: must be between 1 and 3600'
     when p_recovered not in ('none', 'not_last', 'any') then 'recovered: must be none, not_last or any'
     when p_max_concurrency < 1 then 'max_concurrency: must be 1 or more'
+    when not coalesce(q.declared, '{}') ? p_declared then 'declared: the settings of this queue are gone'
     when p_by_token is not true then null
     when leasehold.is_internal_queue(p_queue, true) then 'queue: has internal jobs, which only the app may claim'
     when leasehold.has_handler(p_queue)

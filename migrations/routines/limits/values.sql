@@ -25,14 +25,10 @@ end
 $$;
 
 -- leasehold.declare_limits: stores the limits of the versions that run, of all apps. Where they disagree, the one that the
--- database saw later wins. Returns whether a wait list needs the dispatcher. Internal: resolve_declarations calls it at each tick.
-create or replace function leasehold.declare_limits() returns boolean
-language plpgsql
+-- database saw later wins. Internal.
+create or replace function leasehold.declare_limits() returns void
+language sql
 as $$
-declare
-  v_changed text[];
-  v_is_settled boolean := true;
-begin
   insert into leasehold.limits as x (id, units, per_ms, burst, concurrency, has_stale_lists)
   select distinct on (d.key) d.key, l.units, l.per_ms, l.burst, l.concurrency, true
   from leasehold.code_versions v, jsonb_each(v.limits -> 'values') d, jsonb_populate_record(null::leasehold.limits, d.value) l
@@ -41,6 +37,17 @@ begin
   on conflict (id) do update
   set (units, per_ms, burst, concurrency, has_stale_lists) = (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency, true)
   where (x.units, x.per_ms, x.burst, x.concurrency) is distinct from (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency);
+$$;
+
+-- leasehold.review_wait_lists: lets the wait lists follow what is declared. Returns whether one needs the dispatcher. Internal:
+-- resolve_declarations calls it at each tick.
+create or replace function leasehold.review_wait_lists() returns boolean
+language plpgsql
+as $$
+declare
+  v_changed text[];
+  v_is_settled boolean := true;
+begin
   v_changed := array(select x.id from leasehold.limits x where strpos(x.id, ':') = 0 and x.has_stale_lists);
   -- A promotion that has read the old values may be about to commit a distant check_at. Wait for it, so that its key is seen below.
   -- If it is part of an app's transaction that stays open, the next call looks at the lists again.

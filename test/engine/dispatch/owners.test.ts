@@ -2,16 +2,18 @@
 import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
-import type { Job } from '../../../functions/package/index.ts';
+import type { Alert, Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeOptions } from '../../../functions/package/node.ts';
 import { readProblems } from '../../../shared/health/problems.ts';
+import { useApp } from '../../support/app.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
-import { useDatabase } from '../../support/fixture.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
+import { withCli } from '../../support/with-cli.ts';
 import { FAR_DAY } from '../schedules/support/far-day.ts';
 
-const db = await useDatabase();
+const cli = await withCli(await useApp());
+const db = cli.app.database;
 const { pool, sql } = db;
 let ran: string[];
 let warnings: Record<string, unknown>[];
@@ -49,109 +51,59 @@ const SECOND = { cron: `0 2 ${FAR_DAY} *`, concurrency: 2 };
 
 describe('a second app with the same type', () => {
   test.each(['shop', ''])(
-    'leaves its jobs, schedule and limits to the app "%s", and says so',
+    'runs nothing beside the app "%s", which has been idle for hours, and says so',
     async (name) => {
       await withMail(name, FIRST).runDue();
-      const office = withMail('office', SECOND);
-      await addMail();
-      await office.enqueue(defineJob({ type: 'own-officex' }));
-      expect(await office.runDue()).toMatchObject({ succeeded: 1, failed: 0 });
-      await pass('1 s');
-      await office.runDue();
-      expect(await getStored()).toEqual([FIRST]);
-      expect(getLogged('app_conflict')).toMatchObject([
-        { type: 'mail', owner: name },
-        { schedule: 'mail' },
-      ]);
-      expect(await getConflicts()).toMatchObject([{ queue: 'mail' }]);
-      await withMail(name, FIRST).runDue();
-      expect(ran).toEqual(['office own-officex', `${name} mail`]);
-
-      await pass('4 min');
-      await deploy('office', [mail]).runDue();
-      expect(await getConflicts()).toEqual([]);
-      expect(await getStored()).toEqual([FIRST]);
-    },
-  );
-
-  test(
-    'claims nothing in any cold function, while the owner has been idle for hours',
-    { tags: 'slow' },
-    async () => {
-      await withMail('shop').runDue();
       await pass('12 h');
-      for (let start = 0; start < 2; start += 1) {
-        const { jobs, idle } = createFunctionApp({
-          ...common,
-          name: 'office',
-          jobs: [job('office', 'mail')],
-          maxDuration: 15,
-        });
-        await jobs.enqueue(mail);
-        await idle();
-      }
-      expect(await withMail('shop').runDue()).toMatchObject({ succeeded: 2 });
+      const alerts: Alert[] = [];
+      const own = job('office', 'fax');
+      const office = deploy('office', [job('office', 'mail', SECOND), own], {
+        onAlert: (alert) => void alerts.push(alert),
+      });
+      await office.enqueue(mail);
+      await office.enqueue(defineJob({ type: 'fax' }));
+      await expect
+        .poll(
+          async () =>
+            (await office.runDue()) && alerts.find(({ kind }) => kind === 'app_conflict')?.message,
+        )
+        .toMatch(/mail.*"schema".*leasehold rename-app/);
+      expect(ran).toEqual([]);
+      expect(await getStored()).toEqual([FIRST]);
+      expect(getLogged('app_conflict')).toMatchObject([{ type: 'mail', owner: name }]);
+      expect(await getConflicts()).toMatchObject([{ queue: 'mail', severity: 'critical' }]);
+
+      await deploy('office', [mail, own]).runDue();
+      expect(await getConflicts()).toEqual([]);
+      expect(ran).toEqual(['office fax']);
     },
   );
 
-  test('wakes when the owner has missed its sweep, and gives all back if it returns', async () => {
-    const [shop, office] = [withMail('shop', FIRST), withMail('office', SECOND)];
-    await shop.runDue();
+  test('gets it neither by a stop nor by a deploy of the owner, until one drops the type', async () => {
+    const office = withMail('office');
+    await (await withMail('shop').start({ pollInterval: false })).stop();
     await addMail();
     await office.runDue();
-    const { rows } = await pool.query(
-      `select round(extract(epoch from leasehold.next_wake('[]') - max(seen_at)) / 60)::int as minutes from leasehold.code_versions`,
-    );
-    expect(rows).toEqual([{ minutes: 63 }]);
-    await pass('62 min');
-    expect(await office.runDue()).toMatchObject({ succeeded: 0 });
-    await pass('2 min');
-    expect(await office.runDue()).toMatchObject({ succeeded: 1 });
-    expect(await getStored()).toEqual([SECOND]);
-    await shop.runDue();
+    await withMail('shop', FIRST).runDue();
+    await pass('11 min');
+    expect(await getConflicts()).toEqual([]);
     await addMail();
-    expect(await office.runDue()).toMatchObject({ succeeded: 0 });
-    expect(await getStored()).toEqual([FIRST]);
-  });
-
-  test(
-    'gets it neither by a restart nor by a deploy of the owner, until one drops the type',
-    { tags: 'slow' },
-    async () => {
-      const office = withMail('office');
-      const running = await withMail('shop').start({ pollInterval: false });
-      await office.runDue();
-      await pass('10 min');
-      await running.stop();
-      await addMail();
-      await office.runDue();
-      await withMail('shop', FIRST).runDue();
-      await pass('10 min');
-      await addMail();
-      await office.runDue();
-      expect(ran).toEqual(['shop mail']);
-      await deploy('shop', []).runDue();
-      await office.runDue();
-      expect(ran).toEqual(['shop mail', 'office mail']);
-    },
-  );
-
-  test('runs its other types of that queue, and spends no rate on what it declines', async () => {
-    const rate = { jobs: 2, per: '1 h' };
-    const shop = withMail('shop', { rateLimit: rate, fairShare: () => 'ada' });
-    await shop.runDue();
-    const fax = job('office', 'fax', { queue: 'mail' });
-    const office = deploy('office', [job('office', 'mail'), fax]);
-    await office.enqueue(fax, undefined as never, { orderingKey: 'ada' });
     await office.runDue();
-    for (let count = 0; count < 3; count += 1)
-      await office.enqueue(mail, undefined, { orderingKey: 'ada' });
-    expect(await office.runDue()).toMatchObject({ succeeded: 0, failed: 3 });
-    await pass('10 s');
-    await shop.runDue();
-    expect(ran).toEqual(['office fax', 'shop mail']);
-    expect(getLogged('handler_missing')).toMatchObject([{ queue: 'mail', types: 'fax' }]);
+    expect(ran).toEqual(['shop mail']);
+    await deploy('shop', []).runDue();
+    await office.runDue();
+    expect(ran).toEqual(['shop mail', 'office mail']);
   });
+});
+
+test('an app does not overwrite the schedule of another that has the same name', async () => {
+  for (const [name, { cron: pattern }] of [
+    ['shop', FIRST],
+    ['office', SECOND],
+  ] as const)
+    await deploy(name, [job(name, name, { cron: { name: 'nightly', pattern } })]).runDue();
+  expect(await getStored()).toMatchObject([{ cron: FIRST.cron }]);
+  expect(warnings).toEqual([{ event: 'schedule_not_applied', schedule: 'nightly' }]);
 });
 
 test('workers of one app with different queues share its types', async () => {
@@ -162,51 +114,73 @@ test('workers of one app with different queues share its types', async () => {
   expect([ran, warnings]).toEqual([['shop mail'], []]);
 });
 
-describe('a renamed app', () => {
-  const named = (name: string, options: object = FIRST) =>
-    deploy(name, [job(name, 'mail', options)]);
+describe('rename-app', () => {
+  const rename = (...names: string[]) =>
+    cli.run(['rename-app', ...names], { env: { DATABASE_URL: db.pgUrl } });
+  /** Each returns a function that adds a job, and lets the app do what it may. */
+  const HOSTS = {
+    Node: (name: string, options: object) => {
+      const jobs = deploy(name, [job(name, 'mail', options)]);
+      return async () => {
+        await (await jobs.start({ pollInterval: false })).stop();
+        await jobs.enqueue(mail);
+        await jobs.runDue();
+      };
+    },
+    functions: (name: string, options: object) => async () => {
+      const app = { ...common, ...(name && { name }), jobs: [job(name, 'mail', options)] };
+      const { jobs, idle } = createFunctionApp({ ...app, maxDuration: 15 });
+      await jobs.enqueue(mail);
+      await idle();
+    },
+  };
 
-  test(
-    'takes over when the last old process stops, although it does not poll',
+  test.each([
+    ['', 'Node'],
+    ['shop', 'Node'],
+    ['', 'functions'],
+    ['shop', 'functions'],
+  ] as const)(
+    'hands the work of "%s" to a new name, and back for a rollback, on %s',
     { tags: 'slow' },
-    async () => {
-      const old = await named('shop').start();
-      const store = named('store');
-      const running = await store.start({ pollInterval: false });
-      onTestFinished(() => running.stop());
-      await old.stop();
-      await store.result(await addMail());
-      expect(ran).toEqual(['store mail']);
+    async (name, host) => {
+      const [old, store] = [HOSTS[host](name, FIRST), HOSTS[host]('store', {})];
+      const runBoth = async () => {
+        await pass('1 s');
+        await old();
+        await store();
+        return [...new Set(ran.splice(0))];
+      };
+      expect(await runBoth()).toEqual([`${name} mail`]);
+      expect(getLogged('app_conflict')[0]?.['advice']).toContain(`rename-app "${name}" "store"`);
+
+      expect(await rename(name, 'store')).toMatchObject({ code: 0 });
+      expect(await getConflicts()).toEqual([]);
+      expect(await runBoth()).toEqual(['store mail']);
+      expect(await getStored()).toEqual([]);
+
+      await rename('store', name);
+      expect(await runBoth()).toEqual([`${name} mail`]);
+      expect(await getStored()).toEqual([FIRST]);
     },
   );
 
-  test('takes over from functions after 3 minutes without an alert, and can delete their schedule', async () => {
-    await named('shop').runDue();
-    await addMail();
-    expect(await named('store').runDue()).toMatchObject({ succeeded: 0 });
-    await pass('181 s');
-    expect(await getConflicts()).toEqual([]);
-    expect(await named('store').runDue()).toMatchObject({ succeeded: 1 });
-    await pass('4 min');
-    await named('store', {}).runDue();
-    expect(await getStored()).toEqual([]);
+  test('lets a refused process work without a restart', async () => {
+    await withMail('shop').runDue();
+    const store = withMail('store');
+    const running = await store.start({ pollInterval: false });
+    onTestFinished(() => running.stop());
+    await rename('shop', 'store');
+    await store.result(await store.enqueue(mail));
+    expect(ran).toEqual(['store mail']);
   });
 
-  test(
-    'is a second app if the old name goes on calling, until the statement in the log is run',
-    { tags: 'slow' },
-    async () => {
-      await named('shop').runDue();
-      await named('store').runDue();
-      await pass('4 min');
-      await named('shop').runDue();
-      await pass('30 min');
-      await addMail();
-      expect(await named('store').runDue()).toMatchObject({ succeeded: 0 });
-      await pool.query(String(/select .*/.exec(String(getLogged('app_conflict')[0]?.['advice']))));
-      expect(await named('store').runDue()).toMatchObject({ succeeded: 1 });
-    },
-  );
+  test('lists the known names if it gets another', async () => {
+    await withMail('shop').runDue();
+    const { code, err } = await rename('shpo', 'store');
+    expect(code).not.toBe(0);
+    expect(err).toContain('this database knows "shop"');
+  });
 });
 
 test('a process says at its start that it only defines a type of its queue', async () => {

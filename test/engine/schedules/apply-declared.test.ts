@@ -210,14 +210,14 @@ describe('a limit in the code', () => {
   test('stays changed when another app declares other limits of the same queue', async () => {
     const { sql } = db;
     await apply({ queues: { emails: { concurrency: 5 } } });
-    await apply({ app: 'blog', queues: { emails: { timeout: '1 h' } } });
+    await apply({ app: 'blog', schedules: [], queues: { emails: { timeout: '1 h' } } });
     await callValue(sql, 'configure_queue', {
       queue: 'emails',
       settings: { concurrency: 1 },
       actor: 'maria',
     });
     await apply({ queues: { emails: { concurrency: 5 } } });
-    await apply({ app: 'blog', queues: { emails: { timeout: '1 h' } } });
+    await apply({ app: 'blog', schedules: [], queues: { emails: { timeout: '1 h' } } });
     expect(await queue()).toMatchObject({ concurrency: 1, timeout_seconds: 3600 });
   });
 

@@ -9,7 +9,7 @@ import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeOptions } from '../../../functions/package/node.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
-import { hashCode } from '../../../shared/dispatch/declarations.ts';
+import { hashCode } from '../../../shared/lib/hash.ts';
 import { slotJobId } from '../../../shared/schedules/slots.ts';
 import { addJob, claimJob, expireLease } from '../../support/sql/lease-core.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
@@ -396,7 +396,7 @@ test('a job that moves with an expired lease needs a place of its tenant', async
   expect(claimed.rowCount).toBe(0);
 });
 
-test('two apps that run a type in different queues have their own unique keys', async () => {
+test('two apps that define a type in different queues have their own unique keys', async () => {
   const apps = ['shop', 'office'].map((name) => {
     const job = defineJob({ type: 'greet', queue: name, run: () => 1 });
     return { job, jobs: deploy([job], { name }) };

@@ -26,9 +26,9 @@ test('the timer reports the schedules again after a minute, because the database
     if (text.includes('check_environment')) return [];
     if (text.includes('schema_version'))
       return [{ version: SCHEMA_VERSION, oldest_code: 1, routines_hash: 'any' }];
-    if (!text.includes('apply_declarations')) throw new Error('This test has no database.');
+    if (!text.includes('resolve_declarations')) throw new Error('This test has no database.');
     declared += 1;
-    return [];
+    return [{}];
   };
   leasehold({ jobs: [], database: () => ({ query }) }).worker();
   const stored = new Map<string, unknown>();

@@ -16,19 +16,20 @@ import { EARLIEST } from '../quiet/earliest.ts';
 /** Due times, by the function from which the dispatcher sets its timer. */
 const DUE_TIMES = {
   next_wake: `job_state(run_at expires_at) rate_starts(at) limit_keys(check_at) schedules(next_slot_at) quarantine(retry_at)
-    code_versions(recheck_at) claim_watermarks(at)`,
+    claim_watermarks(at)`,
   outbox_next_due: 'outbox_holds(run_at) outbox_shards(leased_until)',
 };
 
-/** The quiet apps have no broken schedule, no second app and no old snapshot. */
-const NOT_IN_QUIET_APPS = 'quarantine(retry_at) code_versions(recheck_at) claim_watermarks(at)';
+/** The quiet apps have no broken schedule and no old snapshot. */
+const NOT_IN_QUIET_APPS = 'quarantine(retry_at) claim_watermarks(at)';
 
 const OTHER_TIMES = {
   'goes into job_state.run_at':
     'jobs(run_at debounce_until) job_state(run_deadline_at) steps(until) tickets(due_at) undos(owed_at)',
   'goes into limit_keys.check_at': 'limit_keys(used_at paused_until) permits(at)',
   'is covered by the polls while a job is due': 'launches(expires_at)',
-  'goes into the next check for alerts': 'alerts(fired_at sent_at gone_at)',
+  'goes into the next check for alerts':
+    'alerts(fired_at sent_at gone_at) job_types(refused_since refused_until)',
   'only matters to a call that comes anyway': `job_state(retry_until) idempotency_keys(claimed_until) maintenance(at restart_at)
     limit_flows(min_due_at) claim_watermarks(watermarks lease_watermark)`,
   'records what has happened': `installation(rejected_at) migrations(run_on) queues(created_at paused_at) jobs(created_at)

@@ -34,7 +34,7 @@ const STAYS = {
     parents_to_wake(topic) jobs_to_cancel(reason only_queues)`,
   'comes from the code or the settings': `installation(environment used_on rejected mark) migrations(name)
     queues(name pause_reason key_mode key_after_death delivery on_exhausted declared shares_keys_with) worker_stats(worker version)
-    code_versions(schedules queues types processes schema_versions limits since conflicts) maintenance(name settings)
+    code_versions(schedules queues types processes schema_versions limits moves) job_types(refused_app refused_queue) maintenance(name settings)
     undos(effect) alerts(severity status)`,
   'is a cursor, which the dispatcher clears': 'queues(free_keys_after)',
   'holds only ids or a hash':

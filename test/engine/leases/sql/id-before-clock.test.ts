@@ -189,7 +189,7 @@ const WRITERS: Record<string, () => Promise<() => Promise<unknown>>> = {
 
 /** Functions that move a job, but not to where a claim could miss it. */
 const EXEMPT: Record<string, string> = {
-  share_keys: 'It parks jobs, and claims do not read that lane.',
+  park_again: 'It parks jobs, and claims do not read that lane.',
   take_position: 'One commit swaps two jobs with the same lane and time.',
   quarantine_broken: 'It rolls its move back.',
 };

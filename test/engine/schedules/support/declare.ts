@@ -1,5 +1,6 @@
 import { defineJob } from '../../../../functions/package/index.ts';
-import { applyDeclared, collectDeclarations } from '../../../../shared/dispatch/declarations.ts';
+import { callRow } from '../../../../shared/database/call-sql.ts';
+import { collectDeclarations } from '../../../../shared/dispatch/collect-declarations.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import type { QueueOptions } from '../../../../shared/queues/settings.ts';
 
@@ -21,6 +22,15 @@ export async function declare(
     defineJob({ type, queue, cron: { pattern, ...rest }, run: () => undefined }),
   );
   const declarations = collectDeclarations({ ...(app && { name: app }), jobs, queues });
-  const { done } = await applyDeclared(sql, declarations, caller);
-  return { changed: done?.changed ?? false, notApplied: done?.not_applied ?? [] };
+  const row = await callRow(sql, 'resolve_declarations', {
+    ...declarations,
+    process: crypto.randomUUID(),
+    seconds: 0,
+    ...caller,
+  });
+  const warnings = (row.warnings ?? []) as [string, { schedule?: string }][];
+  return {
+    changed: row.changed,
+    notApplied: warnings.flatMap(([, { schedule }]) => schedule ?? []),
+  };
 }

@@ -1,0 +1,145 @@
+-- leasehold.merge_declarations: stores what the live versions of an app declare together, and returns whether that changed anything.
+-- The caller holds the lock of the declarations. Internal.
+--
+-- - Where versions disagree, the one that the database saw later wins. After a rollback, it loses when it is gone.
+-- - If an old version starts again while a newer one runs, it counts as replaced, and does not restore its schedules. That needs
+--   the name of the app, because without one the versions may be different apps.
+-- - When the last version stops, everything stays as it is.
+create or replace function leasehold.merge_declarations(p_app text) returns boolean
+language plpgsql
+as $$
+declare
+  v_newest constant timestamptz := (select max(v.first_seen_at) from leasehold.code_versions v where v.app = p_app and v.processes <> '{}');
+  v_types jsonb;
+  v_schedules jsonb;
+  v_queues jsonb;
+  v_moves jsonb;
+begin
+  if v_newest is null then
+    return false;
+  end if;
+  -- Of equal keys, jsonb_object_agg keeps the last.
+  select coalesce(jsonb_object_agg(t.key, t.value order by v.first_seen_at), '{}') into v_types
+  from leasehold.code_versions v, jsonb_each(v.types) t
+  where v.app = p_app and v.processes <> '{}';
+  delete from leasehold.job_types t where t.app = p_app and not v_types ? t.type;
+
+  select jsonb_agg(m) into v_moves
+  from (
+    select t.key as type, t.value as "from", v_types ->> t.key as "to"
+    from leasehold.code_versions v, jsonb_each_text(v.types) t
+    where v.app = p_app and v_types ? t.key
+    group by 1, 2
+    having bool_and(v.processes = '{}')
+  ) m;
+  update leasehold.code_versions v
+  set is_merged = v.processes <> '{}', moves = v_moves,
+    is_replaced = p_app <> '' and case when v.is_replaced then v.first_seen_at <> v_newest else v.first_seen_at < v_newest and v.processes = '{}' end
+  where v.app = p_app and (v.is_merged or v.processes <> '{}' or v.moves is distinct from v_moves or p_app <> '' and not v.is_replaced);
+
+  select coalesce(jsonb_object_agg(s.key, s.value order by v.first_seen_at), '{}') into v_schedules
+  from leasehold.live_versions(p_app) v, jsonb_each(v.schedules) s
+  where not v.is_replaced;
+  v_queues := leasehold.merge_settings(p_app, v_moves);
+  update leasehold.code_versions v
+  set is_overruled = not (v_schedules @> v.schedules and v_queues @> v.queues) or exists (
+    select from leasehold.live_versions(p_app) o
+    where o.types || v.types <> v.types || o.types or p_app <> '' and (o.schedules, o.queues) <> (v.schedules, v.queues)
+  )
+  where v.app = p_app and v.is_merged;
+
+  -- A cron line belongs to its type, so whoever runs the type has removed it, also without a name.
+  perform leasehold.delete_schedule(s.name, 'code') from leasehold.undeclared_schedules() s where v_types ? (s.declared ->> 'type');
+  perform leasehold.share_keys(true);
+  delete from leasehold.code_versions v where v.app = p_app and not v.is_merged and v.seen_at < clock_timestamp() - interval '90 days';
+  return (select a.changed from leasehold.apply_declarations(nullif(p_app, ''), v_schedules, v_queues) a);
+end
+$$;
+
+-- leasehold.merge_settings: the queue settings of an app, as leasehold.apply_declarations takes them. Internal.
+--
+-- A version declares all settings of its queues and types: what it leaves out has the default. Only the settings that some version
+-- has named are listed, so that no default overwrites what a person has set. An unnamed app may really be several, so it declares
+-- only what it names, and that the keys of its handlers are no longer fair.
+create or replace function leasehold.merge_settings(p_app text, p_moves jsonb) returns jsonb
+language sql
+as $$
+  with live as materialized (select v from leasehold.live_versions(p_app) v),
+  named as (
+    select q.key as queue, k as name, substring(k from ':(.*)') as type,
+      (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
+        and not exists (select from leasehold.code_versions o where o.is_merged and o.app <> p_app and o.queues -> q.key ? k) as may_reset
+    from leasehold.code_versions v, jsonb_each(v.queues) q, jsonb_object_keys(q.value) k
+    where v.app = p_app
+    group by q.key, k
+    having bool_or(v.is_merged) or (select x.declared ? k from leasehold.queues x where x.name = q.key)
+  ),
+  merged as (
+    select n.queue, jsonb_object_agg(n.name, coalesce(winner.settings -> n.name, leasehold.default_setting(n.name))) as settings
+    from named n
+    left join lateral (
+      select s.settings
+      from live l, coalesce((l.v).queues -> n.queue, '{}') s (settings)
+      where s.settings ? n.name or n.may_reset and case
+        when n.type is not null then (l.v).types ->> n.type = n.queue
+        else leasehold.runs_queue(l.v, n.queue) or p_app <> '' and (l.v).queues ? n.queue
+      end
+      -- Handlers rely on "ordered" and "internal", so these hold while any live version has them.
+      order by starts_with(n.name, 'key_') and not s.settings @> '{"key_mode": "fair"}'
+          or starts_with(n.name, 'internal:') and s.settings @> jsonb_build_object(n.name, true) desc,
+        (l.v).first_seen_at desc
+      limit 1
+    ) winner on true
+    -- A queue that a type has left keeps its settings, because jobs may still wait there.
+    where winner.settings is not null or p_app <> '' and n.may_reset
+      and p_moves @> jsonb_build_array(jsonb_strip_nulls(jsonb_build_object('from', n.queue, 'type', n.type))) is not true
+    group by n.queue
+  )
+  select coalesce((select jsonb_object_agg(q, '{}'::jsonb) from live l, jsonb_object_keys((l.v).queues) q), '{}')
+    || coalesce((select jsonb_object_agg(m.queue, m.settings) from merged m), '{}')
+$$;
+
+-- leasehold.live_versions: the versions of an app whose declarations hold. Internal.
+create or replace function leasehold.live_versions(p_app text) returns setof leasehold.code_versions
+language sql
+stable
+as $$
+  select * from leasehold.code_versions v where v.app = p_app and v.is_merged
+$$;
+
+-- leasehold.runs_queue: whether a version has a handler in this queue. Internal.
+create or replace function leasehold.runs_queue(v leasehold.code_versions, p_queue text) returns boolean
+language sql
+immutable
+as $$
+  select jsonb_path_query_array(v.types, '$.*') ? p_queue
+$$;
+
+-- leasehold.undeclared_schedules: the active schedules that an unnamed app once declared, and no live version does. Internal.
+create or replace function leasehold.undeclared_schedules() returns setof leasehold.schedules
+language sql
+stable
+as $$
+  select * from leasehold.schedules s
+  where s.declared is not null and s.declared_by is null and s.paused_at is null and s.name = any (array(
+    select n from leasehold.code_versions v, jsonb_object_keys(v.schedules) n group by 1 having bool_and(v.processes = '{}')
+  ))
+$$;
+
+-- leasehold.default_setting: the value that this setting has in a new queue. Internal.
+create or replace function leasehold.default_setting(p_name text) returns jsonb
+language plpgsql
+stable
+as $$
+declare
+  v_value jsonb;
+begin
+  execute format('select to_jsonb(%s)', coalesce((
+    select pg_get_expr(d.adbin, d.adrelid)
+    from pg_attribute a
+    join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum
+    where a.attrelid = 'leasehold.queues'::regclass and a.attname = p_name
+  ), 'null::int')) into v_value;
+  return coalesce(v_value, 'null');
+end
+$$;

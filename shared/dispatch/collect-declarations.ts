@@ -1,0 +1,201 @@
+/** Reads the schedules and settings out of an app's options, and checks them. `declarations.ts` stores them. */
+import type { CronOptions, Job } from '../handlers/define-job.ts';
+import { hasKeys } from '../jobs/defined-options.ts';
+import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
+import { defined } from '../lib/collections.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import type { JsonValue } from '../lib/json.ts';
+import { toFieldProblems } from '../lib/parse.ts';
+import { milliseconds } from '../lib/time.ts';
+import { collectLimits } from '../limits/declare.ts';
+import type { Limit } from '../jobs/define-limit.ts';
+import { toQueueSettings } from '../queues/settings.ts';
+import type { QueueOptions, QueueSettings } from '../queues/settings.ts';
+import { cronProblem, zoneProblem } from '../schedules/cron.ts';
+
+type Queues = Readonly<Record<string, QueueOptions>>;
+
+export interface App {
+  readonly name?: string;
+  readonly jobs: readonly Job[];
+  readonly queues?: Queues;
+  readonly limits?: readonly Limit[];
+}
+
+/**
+ * Returns what the code of an app says, as `leasehold.resolve_declarations` takes it.
+ *
+ * @throws {LeaseholdError} `config_invalid` naming the schedule or limit that is wrong
+ */
+export function collectDeclarations({ name, jobs, queues = {}, limits: shared = [] }: App) {
+  const own = jobs.filter(({ '~options': { run, runBatch } }) => run ?? runBatch);
+  checkQueues(queues, jobs);
+  const limits = withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), own);
+  const settings = new Map<string, object>(
+    Object.entries(limits).map(([queue, options]) => [queue, toSettings(queue, options)]),
+  );
+  // These belong to a type, but are stored, merged and removed like the limits of its queue.
+  for (const { type, queue, '~options': options } of own) {
+    const { onDead, onCancel, internal } = options;
+    const toPeriod = (option: 'sla' | 'expectSuccessEvery', sla = options[option]) =>
+      sla === undefined
+        ? sla
+        : toQueueSettings({ sla }, (_, rule) => invalid(`${option} of "${type}"`, rule))
+            .sla_seconds;
+    const flags = {
+      on_dead: onDead,
+      on_cancel: onCancel,
+      internal,
+      keyed: hasKeys(options),
+      sla: toPeriod('sla'),
+      success: toPeriod('expectSuccessEvery'),
+    };
+    for (const [flag, value] of Object.entries(defined(flags)))
+      settings.set(queue, {
+        ...settings.get(queue),
+        [`${flag}:${type}`]: flag === 'sla' || flag === 'success' ? value : Boolean(value),
+      });
+  }
+  const schedules = new Map<string, object>();
+  for (const [key, schedule] of own.flatMap(getSchedules)) {
+    if (schedules.has(key)) throw invalid(`cron of "${key}"`, 'is defined twice: change its name');
+    schedules.set(key, schedule);
+  }
+  return {
+    app: name ?? null,
+    schedules: Object.fromEntries(schedules),
+    queues: Object.fromEntries(settings),
+    types: getQueuesByType(own),
+    details: {
+      limits: collectLimits(shared, own),
+      only_added: getQueuesByType(jobs.filter((job) => !own.includes(job))),
+      schema_versions: Object.fromEntries(
+        own.map((job) => [job.type, job['~options'].schemaVersions]),
+      ),
+    },
+  };
+}
+
+function getQueuesByType(jobs: readonly Job[]) {
+  return Object.fromEntries(jobs.map(({ type, queue }) => [type, queue]));
+}
+
+/** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
+function checkQueues(queues: Queues, jobs: readonly Job[]): void {
+  for (const [queue, options] of Object.entries<unknown>(queues)) {
+    if (typeof options !== 'object' || options === null)
+      throw invalid(
+        `settings of queue "${queue}"`,
+        'must be an object, such as { concurrency: 5 }',
+      );
+  }
+  for (const { type, queue, '~options': options } of jobs) {
+    if (queues[queue]?.delivery !== 'pull') continue;
+    if (options.limit)
+      throw invalid(
+        `limit of "${type}"`,
+        'cannot hold in a pull queue: use its rateLimit or concurrency',
+      );
+    if (!(options.run ?? options.runBatch)) continue;
+    const rule = `must be "handler", because the job "${type}" has a handler in this app`;
+    throw invalid(`delivery of queue "${queue}"`, rule);
+  }
+}
+
+/** Other jobs must not be in a queue with fair share: they would skip the rotation of the keys, or lose the order of their keys. */
+function withFairShare(queues: Queues, jobs: readonly Job[]) {
+  const limits = { ...queues };
+  for (const { queue, '~options': options } of jobs) {
+    if (options.fairShare === undefined || !(options.run ?? options.runBatch)) continue;
+    if (jobs.some((job) => job.queue === queue && !job['~options'].fairShare))
+      throw new LeaseholdError('config_invalid', `All jobs of queue "${queue}" need "fairShare".`);
+    limits[queue] = {
+      keyMode: 'fair',
+      keyConcurrency: 10,
+      keyAfterDeath: 'continue',
+      ...limits[queue],
+    };
+  }
+  return limits;
+}
+
+/** A new queue stops each attempt after 15 minutes. If a job may run longer, its queue gets the longest `timeout`. */
+function withTimeouts(queues: Queues, jobs: readonly Job[]): Queues {
+  const limits = { ...queues };
+  for (const { queue, '~options': options } of jobs) {
+    const { timeout } = options;
+    if (timeout === undefined) continue;
+    const most = limits[queue]?.timeout ?? '15 min';
+    if (milliseconds(timeout) > milliseconds(most)) limits[queue] = { ...limits[queue], timeout };
+  }
+  return limits;
+}
+
+const DEFINED_LIMITS = [
+  'concurrency',
+  'rateLimit',
+  'keyConcurrency',
+  'keyAfterDeath',
+  'backoff',
+] as const;
+
+/** A limit in a definition holds for the whole queue, so its jobs must agree. `queues` wins over them. */
+function withDefinedLimits(queues: Queues, jobs: readonly Job[]) {
+  const limits = { ...queues };
+  const first = new Map<string, { readonly type: string; readonly settings: string }>();
+  for (const { type, queue, '~options': options } of jobs) {
+    for (const name of DEFINED_LIMITS) {
+      if (options[name] === undefined) continue;
+      const limit = { [name]: options[name] };
+      const settings = JSON.stringify(toSettings(queue, limit));
+      const other = first.get(`${name} ${queue}`) ?? { type, settings };
+      if (other.settings !== settings) {
+        const rule = `differs between the jobs "${other.type}" and "${type}": make it the same, or give each its own queue`;
+        throw invalid(`${name} of queue "${queue}"`, rule);
+      }
+      first.set(`${name} ${queue}`, other);
+      limits[queue] = { ...limit, ...limits[queue] };
+    }
+  }
+  return limits;
+}
+
+function getSchedules({ type, queue, '~options': options }: Job): [name: string, object][] {
+  const { cron = [], schema, maxAttempts = null } = options;
+  return [cron].flat().map((entry, index) => {
+    const one: CronOptions<unknown> = typeof entry === 'string' ? { pattern: entry } : entry;
+    const { name = index === 0 ? type : `${type}:${index + 1}` } = one;
+    const what = `cron of "${name}"`;
+    const unknown = Object.keys(one).find((key) => !/^(pattern|payload|timeZone|name)$/.test(key));
+    if (unknown) throw invalid(what, `has the unknown option "${unknown}"`);
+    const [text, payloadTypes] = encodePayload(type, one.payload);
+    const checked = schema?.['~standard'].validate(
+      readPayload({ payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes }),
+    );
+    // `leasehold()` is synchronous, and cannot await an asynchronous schema. A wrong payload then fails the schedule's first
+    // job.
+    if (checked instanceof Promise) checked.catch(() => undefined);
+    else if (checked?.issues !== undefined) {
+      const problems = toFieldProblems(checked.issues, ['payload']);
+      const list = problems.map(({ path, message }) => `${path}: ${message}`).join('; ');
+      throw invalid(what, `has a payload that does not fit the schema: ${list}`);
+    }
+    const { pattern, timeZone = options.timeZone ?? 'UTC' } = one;
+    const [wrongCron, wrongZone] = [cronProblem(pattern), zoneProblem(timeZone)];
+    if (wrongCron !== undefined) throw invalid(what, wrongCron);
+    if (wrongZone !== undefined) throw invalid(`timeZone of "${name}"`, wrongZone);
+    const payload = { payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes ?? null };
+    const job = { max_attempts: maxAttempts, schema_version: newestVersion(options) ?? null };
+    return [name, { cron: pattern, time_zone: timeZone, queue, type, ...payload, ...job }];
+  });
+}
+
+function toSettings(queue: string, options: QueueOptions): QueueSettings {
+  return toQueueSettings(options, (option, rule) => invalid(`${option} of queue "${queue}"`, rule));
+}
+
+function invalid(what: string, rule: string): LeaseholdError {
+  return new LeaseholdError('config_invalid', `The ${what} ${rule}.`, {
+    problems: [{ path: what, message: rule }],
+  });
+}
