@@ -1,6 +1,7 @@
 /** One deployment with two apps, which have the same jobs and a database each. The host's entry exports only the first. */
 import { expect, onTestFinished, test } from 'vitest';
 import { watch, type WatchToken } from '../../../functions/package/client.ts';
+import { migrate } from '../../../infra/migrate.ts';
 import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import type { Order } from './app/shop.ts';
 import { startDatabaseProxy } from '../support/database-proxy.ts';
@@ -10,6 +11,9 @@ import { addJobs } from '../support/host.ts';
 export function databasesSuite(deploy: (settings: DeploySettings) => Promise<Shop>): void {
   test('two named apps keep to their own databases, and one goes on while the other is down', async () => {
     const db = await createTestDatabase({ clock: 'running' });
+    // The outlet also has the option `schema`, so nothing on this host may need the default one.
+    await db.pool.query('alter schema leasehold rename to outlet');
+    await migrate({ connectionString: db.pgUrl, schema: 'outlet' });
     const proxy = await startDatabaseProxy(db.pgUrl);
     onTestFinished(async () => {
       proxy.close();
@@ -23,20 +27,21 @@ export function databasesSuite(deploy: (settings: DeploySettings) => Promise<Sho
 
     await Promise.all(
       Object.entries({ shop: shop.db, outlet: db }).map(async ([app, own]) => {
+        const schema = own === db ? 'outlet' : 'leasehold';
         // The host's one cron has reached both, although no request was for the outlet.
-        const slot = 'select next_slot_at from leasehold.schedules where next_slot_at > now()';
+        const slot = `select next_slot_at from ${schema}.schedules where next_slot_at > now()`;
         await expect.poll(() => select(own, slot), POLLING).toHaveLength(1);
         // The hosts' clocks can't move with that of the database, so the schedule goes back to its last time instead.
         await own.pool.query(
-          "update leasehold.schedules set next_slot_at = next_slot_at - interval '1 h', decided_until = decided_until - interval '10 min'",
+          `update ${schema}.schedules set next_slot_at = next_slot_at - interval '1 h', decided_until = decided_until - interval '10 min'`,
         );
         await addWorkflow(app, `${app}/order`);
-        await expectJobs(own, [`${app}/order`, 'report.yearly']);
+        await expectJobs(own, schema, [`${app}/order`, 'report.yearly']);
 
         const { client, txUrl } = await openTransaction(own);
         await add(app, { type: 'email.send', name: `${app}/tx`, ms: 0, txUrl });
         await client.query('commit');
-        await expectJobs(own, [`${app}/order`, `${app}/tx`, 'report.yearly']);
+        await expectJobs(own, schema, [`${app}/order`, `${app}/tx`, 'report.yearly']);
       }),
     );
     expect(shop.observer.runs()).toHaveLength(8);
@@ -60,9 +65,13 @@ export function databasesSuite(deploy: (settings: DeploySettings) => Promise<Sho
 }
 
 /** Waits until the database has exactly these jobs, and all have ended. */
-async function expectJobs(db: OwnDatabase, names: readonly string[]): Promise<void> {
+async function expectJobs(
+  db: OwnDatabase,
+  schema: string,
+  names: readonly string[],
+): Promise<void> {
   const text = `select coalesce(j.payload ->> 'name', j.type) || case when s.job_id is null then '' else ' (open)' end
-    from leasehold.jobs j left join leasehold.job_state s on s.job_id = j.id`;
+    from ${schema}.jobs j left join ${schema}.job_state s on s.job_id = j.id`;
   const read = async () => (await select<string>(db, text)).toSorted();
   await expect.poll(read, POLLING).toEqual(names.toSorted());
 }

@@ -19,7 +19,7 @@ test('a transaction, a retry, a sleep and a cron, on the entry for Workers', { t
     return Date.now();
   } });
   const yearly = defineJob({ type: 'yearly', cron: '0 0 1 1 *', run: () => 'reported' });
-  const jobs = leasehold({ jobs: [order, yearly] });
+  const jobs = leasehold({ jobs: [order, yearly], schema: 'shop_jobs' });
   const pglite = new PGlite();
   const before = Date.now();
   const queue = await createTestQueue(jobs, pglite, { env: { SHOP: 'shop' } });

@@ -130,6 +130,7 @@ const tenants = new AsyncLocalStorage<string | undefined>();
 
 const OUTLET = {
   name: 'outlet',
+  schema: 'outlet',
   path: '/leasehold/outlet',
   database: (env: Record<string, string | undefined>) => env['OUTLET_DATABASE_URL'],
 } as const;
