@@ -7,16 +7,21 @@
  *
  * A second call with the same name and database is a copy of the same app, after a hot reload or from another bundle.
  */
-import { LeaseholdError } from '../../shared/lib/errors.ts';
+import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
+import { OWN_TRANSACTIONS } from '../../shared/jobs/tx.ts';
+import { LeaseholdError, nameApp } from '../../shared/lib/errors.ts';
 import type { Logger, Sql } from '../../shared/lib/ports.ts';
 import { toDatabaseAddress } from '../../shared/database/errors.ts';
 import type { Variables } from '../../shared/lib/settings.ts';
 import { parseMount, toRoutePath } from '../http/mount.ts';
+import type { LeaseholdOptions } from './options.ts';
 
 /** The apps of this process, as one of them sees them. A member is what a platform needs to pass an event on. */
 export interface Apps<Member> {
   /** This app first, and then the newest copy of each other one. */
   all(): Member[];
+  /** The same, with what every platform knows of an app. */
+  list(): Copy<Member>[];
   /** Logs an error if no app has this name, as after a rename. The caller then wakes all, so that no due time is lost. */
   byName(name: string | undefined, log: Logger): Member | undefined;
   /** The app with the longest `path` above this one. */
@@ -29,7 +34,7 @@ export interface Apps<Member> {
   check(env: Variables, log: Logger): void;
 }
 
-interface AppOptions {
+interface AppOptions extends Pick<LeaseholdOptions, 'access'> {
   readonly name?: string;
   readonly path?: string;
   readonly database?: unknown;
@@ -50,6 +55,8 @@ interface Copy<Member> {
   readonly path: string;
   readonly options: AppOptions;
   readonly member: Member;
+  /** `createCore` sets it. */
+  getDeps?: () => Promise<DispatchDeps>;
 }
 
 /** By name. The copies between the first and the newest are dropped, because each holds a version of the app's code. */
@@ -86,6 +93,7 @@ export function joinApps<Member>(options: AppOptions, host: AppHost, member: Mem
   ];
   return {
     check,
+    list,
     all: () => list().map((app) => app.member),
     byName: (wanted = '', log) => {
       const found = list().find((app) => app.name === wanted);
@@ -155,4 +163,27 @@ export function toAppUrl(shared: string, path: string): string {
   const start = parts.findIndex((part) => part === 'leasehold' || part === own.split('/')[1]);
   url.pathname = parts.slice(0, Math.max(0, start)).join('/') + own;
   return url.href;
+}
+
+/** The end of a signal URL, below any path. */
+export const SIGNAL_PATH = /\/signal\/(lh_signal_[\w.-]+)$/;
+
+/** Wraps the methods of `jobs`, also those of `jobs.queues` and the like, so that their errors say which app has failed. */
+export function nameErrors<Methods extends object>(
+  methods: Methods,
+  name: string | undefined,
+): Methods {
+  if (name === undefined) return methods;
+  const wrap = (method: unknown): unknown => {
+    if (typeof method !== 'function') return nameErrors(method as object, name);
+    return (...args: unknown[]) => {
+      const result = (method as (...args: unknown[]) => unknown)(...args);
+      // `jobs.transaction` handles the errors of its calls, also of those that nobody awaits. A second promise would go unhandled.
+      const { tx } = Object(args.at(-1)) as { tx: object };
+      if (!(result instanceof Promise) || OWN_TRANSACTIONS.has(tx)) return result;
+      return result.catch((error: unknown) => Promise.reject(nameApp(error as Error, name)));
+    };
+  };
+  const wrapped = Object.entries(methods).map(([key, method]) => [key, wrap(method)] as const);
+  return { ...methods, ...Object.fromEntries(wrapped) };
 }

@@ -49,8 +49,9 @@ import { webClock, webIds, webOutbound, webRandom, webTimer } from '../../shared
 import { checkListed } from '../../shared/limits/declare.ts';
 import { createIsolateMetrics } from '../../shared/metrics/metrics.ts';
 import type { MetricsSource } from '../../shared/metrics/metrics.ts';
-import { toAppUrl } from './apps.ts';
+import { nameErrors, SIGNAL_PATH, toAppUrl } from './apps.ts';
 import type { Apps } from './apps.ts';
+import { mountedRequest, parseMount, toAddress } from '../http/mount.ts';
 import type { Mount } from '../http/mount.ts';
 import { createJobHooks, createJobs } from './jobs.ts';
 import type { Jobs } from './jobs.ts';
@@ -130,11 +131,11 @@ interface Core<List extends readonly Job[]> {
   /** Returns what the dispatcher needs in the current invocation. */
   getDeps(this: void): Promise<DispatchDeps>;
   /**
-   * Serves what `mountedRequest` returns: with 404 if the request is not for Leasehold. Never rejects.
+   * Serves a request below `path`, and responds with 404 to any other. Never rejects.
    *
    * @param mount only if a framework has mounted Leasehold under another path than that of the options
    */
-  serve(request: Request | undefined, mount?: Mount): Promise<Response>;
+  serve(request: Request, path: string, mount?: Mount): Promise<Response>;
 }
 
 /**
@@ -167,22 +168,38 @@ export function createCore<List extends readonly Job[]>(
   };
   const jobsPorts = { deps: getDeps, hasOthers, ...defined({ flush: host.flush }) };
   const replaceHost: ReplaceHost = (create) => void (replaced = create?.(core.createRuntime));
-  const jobs = { ...createJobs<List>(jobsPorts), [REPLACE_HOST]: replaceHost };
+  const jobs = {
+    ...nameErrors(createJobs<List>(jobsPorts), options.name),
+    [REPLACE_HOST]: replaceHost,
+  };
+  const [own] = host.apps?.list() ?? [];
+  if (own) own.getDeps = () => getDeps('read');
+  printDevLink(options, (globalThis as { process?: { env?: Variables } }).process?.env ?? {});
   const core: Core<List> = {
     jobs,
     log,
     getDeps,
     createRuntime: (given) => {
       host.apps?.check(given.env, log);
+      printDevLink(options, given.env);
       const hooks = { ...createJobHooks({ ...jobsPorts, env: given.env }), handlerLog: log };
       // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
       const byDefault = isDevelopment(given.env) ? labelLog(createTerminalLogger(), getLabel) : log;
       const ownLog = options.logger === undefined ? { ...byDefault, info: () => undefined } : log;
-      return createRuntime(options, { ...given, declared, mount: host.mount, log: ownLog, hooks });
+      return createRuntime(options, {
+        ...given,
+        declared,
+        mount: host.mount,
+        apps: host.apps,
+        log: ownLog,
+        hooks,
+      });
     },
-    serve: async (request, mount) => {
-      if (request === undefined) return new Response('Not found', { status: 404 });
+    serve: async (given, path, mount) => {
       try {
+        const moved = host.apps && (await findOldLink(host.apps, given, path));
+        const request = mountedRequest(given, path);
+        if (moved || !request) return moved ?? new Response('Not found', { status: 404 });
         const { runtime, platform } = await getInvocation(request);
         return await runtime.serve(request, platform, mount);
       } catch (error) {
@@ -192,6 +209,31 @@ export function createCore<List extends readonly Job[]>(
     },
   };
   return core;
+}
+
+/** Serves a signal URL whose path belongs to no app any more. At the path of an app, only that app decides. */
+async function findOldLink(apps: Apps<unknown>, { url }: Request, path: string) {
+  const { pathname } = new URL(url);
+  const [end, token] = SIGNAL_PATH.exec(pathname) ?? [];
+  const isAt = (app: { path: string }) =>
+    pathname === toAddress(`/dashboard${end}`, parseMount(app.path));
+  if (token === undefined || [{ path }, ...apps.list()].some(isAt)) return undefined;
+  return await (await import('./old-links.ts')).redirectOldLink(apps, token);
+}
+
+const PRINTED = new Set<string>();
+
+/** `leasehold dev` prints its link before the app's code runs. So an app at another path prints its own. */
+function printDevLink({ name, path = '/leasehold' }: LeaseholdOptions, variables: Variables): void {
+  const token = getDevToken(variables);
+  const shared = token && URL.parse(String(variables['LEASEHOLD_URL']));
+  // The token never leaves this machine.
+  if (!shared || !isLoopback(shared.hostname)) return;
+  const url = parseMount(path) ? toAppUrl(shared.href, path) : `${shared.origin}/dashboard`;
+  if (url === shared.href || PRINTED.has(url)) return;
+  PRINTED.add(url);
+  // oxlint-disable-next-line no-console -- the app's logger may send its lines elsewhere
+  console.log(`· ${name ? `[${name}] ` : ''}the dashboard: ${url}/sign-in?token=${token}`);
 }
 
 /** Adds the field `app` to each line. Otherwise the log of several apps would not say whose database is down. */
@@ -206,6 +248,7 @@ function labelLog(log: Logger, getName: () => string | undefined): Required<Logg
 }
 
 interface CoreParts {
+  readonly apps: Apps<unknown> | undefined;
   readonly declared: Declared;
   readonly mount: Mount | undefined;
   readonly log: Logger;
@@ -215,7 +258,7 @@ interface CoreParts {
 function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CoreParts): Runtime {
   const sql = withSchema(parts.sql, options.schema);
   const { log, declared, hooks, timeLimit, outbound = webOutbound } = parts;
-  const { access, onAlert, limits, use = [] } = options;
+  const { onAlert, limits, use = [] } = options;
   const variables: Variables = parts.env;
 
   const jobs: Job[] = [...options.jobs, testJob];
@@ -258,7 +301,8 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
   if (timeLimit) handlers.capTimeouts(timeLimit, log);
   const switches = use.find((part) => part.switches)?.switches;
   const parsed = parseConfig(variables, { ...options, ...switches });
-  const url = parsed.url && options.name && options.path && toAppUrl(parsed.url, options.path);
+  const isShared = options.name || (isDevelopment(variables) && parsed.url?.endsWith('/leasehold'));
+  const url = parsed.url && isShared && options.path && toAppUrl(parsed.url, options.path);
   const wanted = url ? { ...parsed, url } : parsed;
   const config = parts.limitConfig?.(wanted) ?? wanted;
   const named = options.environment || config.environment || getHostEnvironment(variables);
@@ -286,9 +330,17 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     environment: named || (parts.defaultEnvironment ?? 'production'),
     ...createDispatchState(),
   };
-  const identify = access && (async (request: Request) => await access(request, parts.env));
+  const toIdentify = ({ access }: Pick<LeaseholdOptions, 'access'>) =>
+    access && (async (request: Request) => await access(request, parts.env));
   const forHttp = {
-    ...defined({ identify, watchOrigins: options.watchOrigins }),
+    ...defined({ identify: toIdentify(options), watchOrigins: options.watchOrigins }),
+    getOtherApps: () => {
+      const [own, ...others] = parts.apps?.list() ?? [];
+      // With the same `path`, only the server around the apps knows where it has mounted each.
+      return others
+        .filter(({ path }) => path !== own?.path)
+        .map((app) => ({ ...app, identify: toIdentify(app.options) }));
+    },
     waits: new Waits(),
   };
   const ownMetrics = createIsolateMetrics(ports);

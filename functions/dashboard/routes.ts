@@ -3,6 +3,7 @@ import { html } from 'hono/html';
 
 import { placeOf } from '../../shared/lib/dashboard-pages.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
+import { listVisibleApps } from '../http/auth.ts';
 import { AT_ROOT } from '../http/mount.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { DASHBOARD_FILES } from './built-files.ts';
@@ -107,10 +108,13 @@ const readSession: Route = {
   path: '/dashboard/session',
   access: 'any_token',
   database: false,
-  handle: (context, deps) => {
+  handle: async (context, deps) => {
+    const others = await listVisibleApps(context, deps);
     const queues = context.get('queues');
     const expiresAtMs = context.get('expiresAtMs');
     return context.json({
+      app: deps.config.appName,
+      other_apps: others.length > 0 ? others : undefined,
       actor: context.get('actor'),
       scopes: [...context.get('scopes')],
       queues: queues === undefined ? null : [...queues],

@@ -11,7 +11,7 @@ import { callerUrl, requireSameOrigin, sessionCookie } from '../http/auth.ts';
 import { readBody } from '../http/body.ts';
 import { toAddress, isDashboardRoute, toRoutePath } from '../http/mount.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
-import { isDevToken, verifyToken, type VerifiedToken } from '../http/tokens.ts';
+import { isDevToken, signSession, verifyToken, type VerifiedToken } from '../http/tokens.ts';
 import { dashboardPage } from './page.ts';
 
 const TOKEN_COMMAND =
@@ -118,7 +118,9 @@ function formPage(
     {
       title: 'Sign in · Leasehold',
       body: html`<main class="door">
-        <h1><i class="mark"></i>Sign in to Leasehold</h1>
+        <h1>
+          <i class="mark"></i>Sign in to Leasehold${config.appName ? ` · ${config.appName}` : ''}
+        </h1>
         ${
           identify === undefined
             ? ''
@@ -207,12 +209,12 @@ export const signOut: Route = {
   },
 };
 
-/** Verifies a token, and stores it in a cookie that scripts cannot read. The session ends with the token. */
+/** Verifies a token, and stores its rights in a cookie that scripts cannot read. The session ends with the token. */
 async function startSession(context: RouteContext, deps: HttpDeps, token: string): Promise<void> {
-  const { expiresAtMs } = await verifyDashboardToken(token, deps);
+  const verified = await verifyDashboardToken(token, deps);
   const { name, ...attributes } = sessionCookie(context);
-  const seconds = Math.floor((expiresAtMs - deps.clock.now()) / 1000);
-  setCookie(context, name, token, {
+  const seconds = Math.floor((verified.expiresAtMs - deps.clock.now()) / 1000);
+  setCookie(context, name, await signSession(verified, deps), {
     ...attributes,
     httpOnly: true,
     sameSite: 'Strict',

@@ -5,6 +5,7 @@
 import { html } from 'hono/html';
 
 import { checkRate } from '../../shared/api/access.ts';
+import { isOwnAppId, readAppId } from '../../shared/database/app-id.ts';
 import { callRow } from '../../shared/database/call-sql.ts';
 import { ensureSchema } from '../../shared/database/schema.ts';
 import { afterCommit } from '../../shared/dispatch/wake-ups.ts';
@@ -20,7 +21,7 @@ import type { Route, RouteContext } from '../http/route.ts';
 import { dashboardPage } from './page.ts';
 
 const ACTOR = 'signal URL';
-const NOT_VALID = 'This link has expired, or is not complete.';
+const NOT_VALID = 'This link has expired, is not complete, or belongs to another app.';
 const USED = 'This link was used several times in the last hour. Only the first answer counts.';
 /** How often one URL may reach the database in an hour, per process. It works only once, but is valid for up to 90 days. */
 const USES = { max: 5, ms: 3_600_000 };
@@ -36,7 +37,8 @@ export const signalPage: Route = {
   method: 'GET',
   handle: async (context, deps) => {
     const claims = await readToken(deps, 'signal', context.req.param('token') ?? '');
-    if (claims === undefined)
+    // The page changes nothing, so it also opens while the database is down.
+    if (claims === undefined || !(await isOwnAppId(deps, claims.app, true).catch(() => true)))
       return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
     const form = html`<p>Nothing has happened yet. Send your answer with this button.</p>
       <form method="post">
@@ -54,10 +56,11 @@ export const sendSignal: Route = {
     const isPerson = context.req.header('accept')?.startsWith('text/html') === true;
     const token = context.req.param('token') ?? '';
     const claims = await readToken(deps, 'signal', token);
-    if (claims === undefined) {
+    const reject = async (): Promise<Response> => {
       if (isPerson) return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
       throw new LeaseholdError('not_found', NOT_VALID);
-    }
+    };
+    if (claims === undefined) return await reject();
     await checkRate(deps, { actor: `signal:${claims.job}`, method: 'POST', route: route.path });
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
@@ -67,6 +70,12 @@ export const sendSignal: Route = {
       if (isPerson) return await showPage(context, 'Used already', html`<p>${USED}</p>`, 429);
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
     }
+    const fail = (error: unknown): never => {
+      giveBack(); // An outage must not use up the sender's retries.
+      throw error;
+    };
+    // An answer can't be taken back, so this check trusts no cache.
+    if (claims.app !== (await readAppId(deps).catch(fail))) return await reject();
     const sent = await callRow<'signal', SignalRow>(deps.sql, 'signal', {
       job_id: claims.job,
       step: claims.step,
@@ -75,10 +84,7 @@ export const sendSignal: Route = {
       signal_id: deps.ids.uuidv7(),
       actor: ACTOR,
       autocommit: true,
-    }).catch((error: unknown) => {
-      giveBack(); // An outage must not use up the sender's retries.
-      throw error;
-    });
+    }).catch(fail);
     const isTaken = sent.outcome === 'woken' || sent.outcome === 'buffered';
     if (isTaken) deps.feed.changed();
     if (sent.is_due) afterCommit(deps, { queues: [sent.queue] });

@@ -23,7 +23,7 @@ import { SUBJECTS } from '../../shared/api/subjects.ts';
 import { underLease } from '../../shared/database/call-sql.ts';
 import { ensureSchema } from '../../shared/database/schema.ts';
 import { groupBy } from '../../shared/lib/collections.ts';
-import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
+import { HttpError, LeaseholdError, nameApp } from '../../shared/lib/errors.ts';
 import { isSecureUrl } from '../../shared/lib/http.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
 import { logWith } from '../../shared/lib/tracing.ts';
@@ -154,7 +154,11 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
     ),
   );
   app.onError((thrown, context) =>
-    failureResponse(thrown, context.get('requestId'), context.env.log),
+    failureResponse(
+      nameApp(thrown, context.env.config.appName),
+      context.get('requestId'),
+      context.env.log,
+    ),
   );
 
   return app;

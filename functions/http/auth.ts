@@ -2,7 +2,7 @@
  * Authentication and scopes. A caller has one of three credentials, which are tried in this order:
  *
  * 1. A token of Leasehold in the `Authorization` header. Programs send it.
- * 2. The same kind of token in the dashboard's session cookie.
+ * 2. The dashboard's session cookie, which has the rights of such a token in one app.
  * 3. Anything that the app's `access` function accepts, such as its own cookie, or a token of a sign-in provider.
  *
  * A browser adds cookies by itself, also to requests of a foreign page. So 2 and 3 are checked against CSRF.
@@ -11,14 +11,15 @@
 import { getCookie } from 'hono/cookie';
 
 import { CHALLENGE, requireScope } from '../../shared/api/access.ts';
+import { waitAtMost } from '../../shared/lib/async.ts';
 import { HttpError, LeaseholdError } from '../../shared/lib/errors.ts';
 import { parseBearerToken } from '../../shared/lib/http.ts';
 import { MAX_OWNER_CHARS } from '../../shared/lib/limits.ts';
 import { effectiveScopes, isValidName, needsQueues, SCOPES } from '../../shared/lib/names.ts';
 import type { RouteScope, Scope } from '../../shared/lib/names.ts';
-import { toAddress } from './mount.ts';
+import { AT_ROOT, parseMount, toAddress } from './mount.ts';
 import type { Caller, HttpDeps, Route, RouteContext, Visitor } from './route.ts';
-import { verifyToken } from './tokens.ts';
+import { namesApp, verifySession, verifyToken } from './tokens.ts';
 
 const ANONYMOUS: Caller = {
   actor: 'anonymous',
@@ -26,6 +27,9 @@ const ANONYMOUS: Caller = {
   scopes: new Set(),
   expiresAtMs: undefined,
 };
+
+/** Open dashboards and scrapers call these all day, and a host may answer them without the database. */
+const LETS_SLEEP = new Set(['/v1/events/stream', '/metrics']);
 
 /**
  * Identifies the caller and checks its access. Without an access rule, a route rejects every request.
@@ -47,12 +51,15 @@ export async function authorise(
   const header = context.req.header('authorization');
   // With an `Authorization` header, the cookie does not count, even if the header holds no bearer token.
   const token = header === undefined ? readSessionToken(context) : parseBearerToken(header);
-  const verified = token === undefined ? undefined : await verifyToken(token, deps);
+  const verify = header === undefined ? verifySession : verifyToken;
+  const letsSleep = LETS_SLEEP.has(context.req.path);
+  const verified = token === undefined ? undefined : await verify(token, deps, letsSleep);
   if (verified?.ok === true) {
     const { subject, queues, expiresAtMs } = verified.token;
     const scopes = effectiveScopes(verified.token.scopes);
     if (header === undefined) requireOwnPage(context);
     if (oneOf !== undefined) requireScope({ scopes }, ...oneOf);
+    context.set('tokenApps', verified.token.apps);
     return { actor: subject, queues, scopes, expiresAtMs };
   }
   // The app may know the caller: by its own session cookie, or by a token that only the app can read.
@@ -67,10 +74,29 @@ export async function authorise(
       });
 }
 
+/** Returns the other apps of the deployment that the caller may read: by its token, or by their own `access`. */
+export async function listVisibleApps(context: RouteContext, deps: HttpDeps) {
+  const tokenApps = (context.get('scopes').has('read') && context.get('tokenApps')) || [];
+  const visible = (deps.getOtherApps?.() ?? []).map(async ({ name, path, identify }) => {
+    const mount = parseMount(path) ?? AT_ROOT;
+    const link = { name, path: mount.dashboard };
+    if (namesApp(tokenApps, name)) return [link];
+    // The other app's `access` may need its database, whose outage must not close this dashboard.
+    const asked = await waitAtMost(deps.timer, OTHER_ACCESS_MS, async () => {
+      const visitor = await identify?.(toAppRequest(context, mount));
+      return visitor && authoriseVisitor(context, deps, visitor, ['read']);
+    });
+    return asked.kind === 'value' && asked.value ? [link] : [];
+  });
+  return (await Promise.all(visible)).flat();
+}
+
+const OTHER_ACCESS_MS = 1000;
+
 /** The request as the app knows it, with the address below its own path, and without the body. */
-function toAppRequest(context: RouteContext): Request {
+function toAppRequest(context: RouteContext, mount = context.env.mount): Request {
   const url = callerUrl(context);
-  url.pathname = toAddress(url.pathname, context.env.mount);
+  url.pathname = toAddress(url.pathname, mount);
   return new Request(url, { method: context.req.method, headers: context.req.raw.headers });
 }
 
@@ -130,7 +156,7 @@ function isListOf(value: unknown, isItem: (item: unknown) => boolean): boolean {
 const PLAIN_NAME = 'leasehold_session';
 
 /**
- * The cookie that holds the session's bearer token. The prefix `__Host-` binds it to this host, so no other host of the domain
+ * The cookie that holds the session. The prefix `__Host-` binds it to this host, so no other host of the domain
  * can set it. Browsers allow it only for the path `/`. They reject both prefixes over plain http.
  *
  * A browser says in `Origin` whether the page that signs in or out came over https. So this is correct behind every proxy.

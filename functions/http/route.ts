@@ -18,6 +18,12 @@ export interface HttpDeps extends DispatchDeps, Pick<CallContext, 'keepPlan' | '
   readonly use: readonly (DispatchDeps['use'][number] & { readonly routes?: readonly Route[] })[];
   /** The app's `access`. Undefined: only tokens count. */
   readonly identify?: Identify;
+  /** The other apps of this deployment, to which the dashboard links. */
+  readonly getOtherApps?: () => readonly {
+    name: string;
+    path: string;
+    identify: Identify | undefined;
+  }[];
   /** The token of `leasehold dev`, which has all scopes. Undefined: the app does not run under `leasehold dev`. */
   readonly devToken?: string;
   /** The other origins whose pages may watch a job. */
@@ -61,6 +67,8 @@ export type RouteContext = Context<AppEnv>;
 
 interface RequestVariables extends Caller {
   requestId: string;
+  /** The apps that the caller's token is for. Undefined: it has no token. */
+  tokenApps: readonly string[] | 'all' | undefined;
   /** When the request arrived, in local milliseconds. */
   startedAt: number;
   /** Pattern of the path. It is safe to log, because it holds no ids. */

@@ -1,18 +1,22 @@
-/** The tokens of `npx leasehold token` and `leasehold dev`. Tokens of other issuers go to the app's `access`. */
+/**
+ * The tokens of `npx leasehold token` and `leasehold dev`, and the sessions for which the dashboard exchanges them. Tokens of other
+ * issuers go to the app's `access`. A token is for all apps with its secret, unless it lists some. A session is for one app.
+ */
 import * as z from 'zod';
 
+import { getAppId, isOwnAppId } from '../../shared/database/app-id.ts';
+import type { AppIdDeps } from '../../shared/database/app-id.ts';
 import type { Config } from '../../shared/lib/config.ts';
 import { queueName } from '../../shared/lib/fields.ts';
 import type { JsonObject } from '../../shared/lib/json.ts';
-import { AUDIENCE, isSameSecret, verifyJwt } from '../../shared/lib/jwt.ts';
+import { AUDIENCE, isSameSecret, signJwt, verifyJwt } from '../../shared/lib/jwt.ts';
 import {
   MAX_OWNER_CHARS,
   MAX_SESSION_SECONDS,
   MAX_TOKEN_CHARS,
   MAX_TOKEN_QUEUES,
 } from '../../shared/lib/limits.ts';
-import { isValidName, needsQueues, SCOPES } from '../../shared/lib/names.ts';
-import type { Clock } from '../../shared/lib/ports.ts';
+import { isUuid, isValidName, needsQueues, SCOPES } from '../../shared/lib/names.ts';
 
 /** The content of a token, after its signature and times were checked. */
 export interface VerifiedToken {
@@ -21,6 +25,8 @@ export interface VerifiedToken {
   readonly scopes: readonly string[];
   /** The only queues that the token may use. Undefined: all. */
   readonly queues: ReadonlySet<string> | undefined;
+  /** The names or ids of the apps that it is for. */
+  readonly apps: readonly string[] | 'all';
   readonly expiresAtMs: number;
 }
 
@@ -29,9 +35,8 @@ type TokenOutcome =
   /** The reason, in a sentence for the caller. */
   | { readonly ok: false; readonly message: string };
 
-interface TokenDeps {
-  readonly config: Pick<Config, 'authSecret'>;
-  readonly clock: Clock;
+interface TokenDeps extends AppIdDeps {
+  readonly config: Pick<Config, 'authSecret' | 'appName'>;
   readonly devToken?: string;
 }
 
@@ -46,15 +51,71 @@ const CACHES = new WeakMap<TokenDeps['config'], Map<string, VerifiedToken>>();
 export const MAX_CACHED_TOKENS = 100;
 
 const queuesClaim = z.array(queueName).max(MAX_TOKEN_QUEUES).optional();
+const appsClaim = z.union([z.literal('all'), z.array(z.string())]).default('all');
 
-/** Checks a JWT that was signed with the deployment's secret. */
-export async function verifyToken(token: string, deps: TokenDeps): Promise<TokenOutcome> {
+/**
+ * Checks that a JWT was signed with the deployment's secret, and is for this app.
+ *
+ * @param letsSleep see `isOwnAppId`
+ */
+export async function verifyToken(
+  token: string,
+  deps: TokenDeps,
+  letsSleep = false,
+): Promise<TokenOutcome> {
+  const outcome = await verifySignature(token, deps);
+  const { appName } = deps.config;
+  if (!outcome.ok || namesApp(outcome.token.apps, appName)) return outcome;
+  for (const app of outcome.token.apps)
+    if (isUuid(app) && (await isOwnAppId(deps, app, letsSleep))) return outcome;
+  return reject(`The token is for another app${appName ? ` than "${appName}"` : ''}.`);
+}
+
+/** Whether a token is for all apps, or lists this name. */
+export function namesApp(apps: VerifiedToken['apps'], name: string | undefined): boolean {
+  return apps === 'all' || (name !== undefined && apps.includes(name));
+}
+
+/** Returns the value of a session's cookie. It doesn't contain the token, which may open other apps too. */
+export async function signSession(token: VerifiedToken, deps: TokenDeps): Promise<string> {
+  const claims = {
+    sub: token.subject,
+    scope: token.scopes.join(' '),
+    queues: token.queues ? [...token.queues] : 'all',
+    apps: token.apps,
+    exp: token.expiresAtMs / 1000,
+    app: await getAppId(deps),
+  };
+  return await signJwt(claims, getSessionKey(deps) ?? '');
+}
+
+/** As `verifyToken`, for the value of a session's cookie. */
+export async function verifySession(
+  session: string,
+  deps: TokenDeps,
+  letsSleep = false,
+): Promise<TokenOutcome> {
+  const key = getSessionKey(deps);
+  const claims = key && (await verifyJwt(session, key));
+  if (!claims) return reject('The session is not valid. Sign in again.');
+  const outcome = checkClaims(claims, Math.floor(deps.clock.now() / 1000));
+  if (!outcome.ok || (await isOwnAppId(deps, claims['app'], letsSleep))) return outcome;
+  return reject('The session belongs to another app. Sign in again.');
+}
+
+/** The token of `leasehold dev` comes first, so that a developer's session ends when the app runs without it. */
+function getSessionKey({ config, devToken }: TokenDeps): string | undefined {
+  const secret = devToken ?? config.authSecret?.reveal();
+  return secret && `leasehold session ${secret}`;
+}
+
+async function verifySignature(token: string, deps: TokenDeps): Promise<TokenOutcome> {
   const { config, clock } = deps;
   if (isDevToken(token, deps)) {
     const expiresAtMs = clock.now() + MAX_SESSION_SECONDS * 1000;
     return {
       ok: true,
-      token: { subject: 'developer', scopes: SCOPES, queues: undefined, expiresAtMs },
+      token: { subject: 'developer', scopes: SCOPES, queues: undefined, apps: 'all', expiresAtMs },
     };
   }
   const cache = CACHES.get(config) ?? new Map<string, VerifiedToken>();
@@ -95,6 +156,8 @@ function checkClaims(claims: JsonObject, nowSeconds: number): TokenOutcome {
       `The claim "queues" must be "all", or a list of at most ${MAX_TOKEN_QUEUES} queue names.`,
     );
   }
+  const apps = appsClaim.safeParse(claims['apps']).data;
+  if (!apps) return reject('The claim "apps" must be "all", or a list of names or ids of apps.');
   const scopes = typeof scope === 'string' ? scope.split(' ') : [];
   if (claims['queues'] === undefined && needsQueues(scopes)) {
     return reject(
@@ -106,6 +169,7 @@ function checkClaims(claims: JsonObject, nowSeconds: number): TokenOutcome {
     token: {
       subject: sub,
       scopes,
+      apps,
       queues: queues.data === undefined ? undefined : new Set(queues.data),
       expiresAtMs: Math.min(exp * 1000, LAST_INSTANT_MS),
     },

@@ -6,6 +6,7 @@
  */
 import type { NodeJobs } from '../platforms/node/leasehold.ts';
 import { useTestHost } from '../platforms/node/test-host.ts';
+import { readAppId } from '../../shared/database/app-id.ts';
 import { createSql, PARSERS } from '../../shared/database/driver.ts';
 import { DatabaseFailure } from '../../shared/database/errors.ts';
 import type { RunDueResult } from '../../shared/dispatch/run-due.ts';
@@ -58,8 +59,11 @@ export async function createTestQueue(
   database: PGliteDatabase,
   { env = process.env }: TestQueueOptions = {},
 ): Promise<TestQueue> {
-  const { sql, restoreHost } = useTestHost(jobs, createPGliteSql(database), env);
+  const { ports, restoreHost } = useTestHost(jobs, createPGliteSql(database), env);
+  const { sql } = ports;
   await database.exec(await migrationSql({ schema: sql.schema }));
+  // PGlite has one connection, so a watch token in a transaction would wait for the first read for ever.
+  await readAppId(ports);
   // This writes the schedules and limits of the code.
   await jobs.runDue({ stopAfter: '0 s' });
 

@@ -102,13 +102,16 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
     if (stored === undefined)
       writePrivateFile(state.authorization, `authorization: Bearer ${token}\n`);
     // The token never leaves this machine.
+    const path = guessPath(options);
     const given = URL.parse(env['LEASEHOLD_URL'] ?? '');
     const url =
       given && isLoopback(given.hostname)
         ? given.href.replace(/\/$/, '')
-        : `${usesHttps(options) ? 'https' : 'http'}://localhost:${guessPort(options)}/leasehold`;
-    printLink({ url, token, print });
-    print('if your app has another port or path, change them in this link');
+        : `${usesHttps(options) ? 'https' : 'http'}://localhost:${guessPort(options)}${path ?? '/leasehold'}`;
+    if (path === undefined && !given)
+      print('each app prints the link to its dashboard when it is loaded');
+    else printLink({ url, token, print });
+    print('if your app has another port, change it in the link');
     if (hidesDashboard(folder)) print(SINGLE_PAGE_ADVICE);
     print(`starting ${command.join(' ')}`);
     return {
@@ -268,6 +271,25 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
       '3000')
   );
 }
+
+/** Looks for the option `path` in the usual files. Undefined: the code computes it, so only the app can print its link. */
+function guessPath(options: Pick<DevOptions, 'command' | 'folder'>): string | undefined {
+  const files = [
+    ...(expandScripts(options).match(SOURCE_PATH) ?? []),
+    ...JOBS_FILES,
+    ...MAIN_FILES,
+  ];
+  const code = files.map((file) => readText(join(options.folder, file))).join(';');
+  const option =
+    /\bleasehold\(\{(?:[^{}]|\{[^{}]*\})*?\bpath(?:,|: *(?:['"]((?:\/[\w.-]+)+)\/?['"]\s*[,}])?)/.exec(
+      code,
+    );
+  return option ? option[1] : '/leasehold';
+}
+
+const JOBS_FILES = ['.', 'src', 'lib', 'src/lib', 'src/lib/server', 'server/utils'].flatMap(
+  (folder) => [`${folder}/jobs.ts`, `${folder}/jobs.js`],
+);
 
 /** Whether the command tells the dev server of Next.js, Nuxt or wrangler to serve HTTPS. */
 export function usesHttps(options: Pick<DevOptions, 'command' | 'folder'>): boolean {

@@ -42,6 +42,8 @@ export interface TokenClaims {
   readonly days: number;
   /** The allowed queues; undefined: all. */
   readonly queues?: readonly string[] | undefined;
+  /** The names or ids of the allowed apps; undefined: all that have the secret. */
+  readonly apps?: readonly string[] | undefined;
 }
 
 /**
@@ -50,8 +52,11 @@ export interface TokenClaims {
  * @example const token = await localToken(secret, { subject: 'me', scopes: ['read'], days: 1 });
  */
 export async function localToken(authSecret: string, claims: TokenClaims): Promise<string> {
-  const { subject, scopes, days, queues = 'all' } = claims;
+  const { subject, scopes, days, queues = 'all', apps = 'all' } = claims;
   const iat = Math.floor(Date.now() / 1000);
   const exp = iat + Math.round(days * 86_400);
-  return await signJwt({ scope: scopes.join(' '), queues, sub: subject, iat, exp }, authSecret);
+  return await signJwt(
+    { scope: scopes.join(' '), queues, apps, sub: subject, iat, exp },
+    authSecret,
+  );
 }

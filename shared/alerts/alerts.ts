@@ -163,6 +163,7 @@ export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
   });
   if (problems.length > MAX_LINES) lines.push(`And ${problems.length - MAX_LINES} more.`);
   const [first] = problems;
+  const app = config.appName ? `[${config.appName}] ` : '';
   const gap = problems.length > 1 ? '\n' : ' ';
   const { done, dead, expired } = outcomes;
   const totals =
@@ -173,6 +174,7 @@ export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
     (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/dashboard');
   return {
     id,
+    app: config.appName,
     status,
     severity: first.severity,
     kind: first.kind,
@@ -188,8 +190,8 @@ export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
     })),
     message:
       status === 'firing'
-        ? `${isRepeat ? `A new error kills jobs.${gap}` : ''}${lines.join(gap)}`
-        : `Resolved after ${roughly(Number(seconds) * 1000)}. At its worst:${gap}${lines.join(gap)}${totals}`,
+        ? `${app}${isRepeat ? `A new error kills jobs.${gap}` : ''}${lines.join(gap)}`
+        : `${app}Resolved after ${roughly(Number(seconds) * 1000)}. At its worst:${gap}${lines.join(gap)}${totals}`,
     url: problems.length > 1 ? dashboard : dashboard + toDashboardPath(first),
   };
 }

@@ -5,6 +5,8 @@ import type { Problem } from '../health/problems.ts';
 export interface Alert {
   /** The id of the job that delivers it. A retry has the same, so use it as an idempotency key. */
   readonly id: string;
+  /** The `name` of the app that sends it, with which `message` begins too. Make it part of an incident's key. */
+  readonly app?: string | undefined;
   /** Each kind, queue and severity gets `firing`, and then `resolved` once. `dead` fires again for a new group of errors. */
   readonly status: 'firing' | 'resolved';
   /** Page a person for `critical`. A warning that becomes critical fires again, and each of the two is resolved on its own. */

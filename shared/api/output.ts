@@ -4,6 +4,7 @@ import * as z from 'zod';
 import { CHALLENGE, checkRate, noSuchJob } from './access.ts';
 import { DATABASE_ERRORS, operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
+import { isOwnAppId } from '../database/app-id.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';
@@ -137,15 +138,10 @@ export const OUTPUT_API = {
       const { request, platform } = call;
       const bearer = parseBearerToken(request.headers.get('authorization') ?? '');
       const token = await readToken(call, 'watch', bearer ?? '');
-      if (token === undefined) {
-        throw new HttpError(
-          'unauthenticated',
-          'The watch token is not valid, or has expired. Get a new one from jobs.watchToken.',
-          { 'www-authenticate': `${CHALLENGE}, error="invalid_token"` },
-        );
-      }
+      if (token === undefined) throw invalidWatchToken('is not valid, or has expired');
       await checkRate(call, { actor: `watch:${token.job}`, method: 'GET', route: '/v1/watch' });
       await ensureSchema(call.sql, call.schema);
+      if (!(await isOwnAppId(call, token.app))) throw invalidWatchToken('belongs to another app');
       const watch = {
         jobId: token.job,
         cursor: request.headers.get('last-event-id')?.slice(0, 32),
@@ -187,3 +183,10 @@ export const OUTPUT_API = {
     }),
   ),
 };
+
+function invalidWatchToken(problem: string): HttpError {
+  const message = `The watch token ${problem}. Get a new one from jobs.watchToken.`;
+  return new HttpError('unauthenticated', message, {
+    'www-authenticate': `${CHALLENGE}, error="invalid_token"`,
+  });
+}

@@ -16,6 +16,8 @@ const LOG_EVERY_MS = 60_000;
  */
 export interface SchemaGate {
   verified: boolean;
+  /** What `app-id.ts` has read last, and when, in local milliseconds. */
+  appId?: { readonly id: string; askedAt: number };
   /** Until this time, a database of another environment is not logged again. */
   quietUntil?: number;
 }

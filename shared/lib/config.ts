@@ -71,6 +71,7 @@ export interface Switches {
 
 /** What an app sets in its code. */
 export interface ConfigOptions extends Switches {
+  readonly name?: string;
   readonly maxConcurrency?: number;
   readonly jobsPerInvocation?: number;
   readonly suspendGrace?: Duration;
@@ -103,6 +104,7 @@ export function parseOptions(options: ConfigOptions) {
     throw settingError('eventRetention.eventDays', message);
   }
   return {
+    appName: options.name,
     // Where one of these three is undefined, the code that uses it chooses the default.
     maxConcurrency: checkCount('maxConcurrency', maxConcurrency, MAX_CONCURRENCY),
     jobsPerInvocation: checkCount('jobsPerInvocation', jobsPerInvocation, MAX_JOBS_PER_INVOCATION),

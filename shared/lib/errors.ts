@@ -76,6 +76,17 @@ export function getErrorCode(thrown: unknown): ErrorCode {
   return thrown instanceof LeaseholdError ? thrown.code : 'internal_error';
 }
 
+/** Puts the app's name before an error of its database or its settings, which would read the same for each app. */
+export function nameApp<Thrown>(thrown: Thrown, name: string | undefined): Thrown {
+  if (!name || !(thrown instanceof LeaseholdError)) return thrown;
+  const { code, message, stack = '' } = thrown;
+  if (!/^(?:database|schema|environment|config)_/.test(code) || message.startsWith('['))
+    return thrown;
+  thrown.message = `[${name}] ${message}`;
+  thrown.stack = stack.replace(message, () => thrown.message);
+  return thrown;
+}
+
 const MAX_LOGGED_CHARS = 500;
 const MAX_LOGGED_FRAMES = 10;
 

@@ -2,8 +2,11 @@
  * Watch tokens and signal URLs. Each lets someone without an account do one thing with one job, until it expires.
  *
  * Both are signed with a key that is derived from `LEASEHOLD_AUTH_SECRET` and their purpose. So neither can pass for the
- * other, or for a bearer token. Nothing is stored, and only a new secret revokes them. The app loads this file on first use.
+ * other, or for a bearer token. Both carry the id of their app, because a job of another app may have the same id. They are not
+ * stored, so only a new secret or a new app id revokes them. The app loads this file on first use.
  */
+import { getAppId } from '../database/app-id.ts';
+import type { AppIdDeps } from '../database/app-id.ts';
 import type { Config } from '../lib/config.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { plainUrl } from '../lib/http.ts';
@@ -11,7 +14,6 @@ import { decodePart, encodePart, hmac, isSameSecret } from '../lib/jwt.ts';
 import { MAX_TAG_CHARS, MAX_TOKEN_CHARS } from '../lib/limits.ts';
 import { SIGNATURE_DIGITS } from '../lib/mask.ts';
 import { isUuid, isValidName } from '../lib/names.ts';
-import type { Clock } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
@@ -35,9 +37,8 @@ export interface SignalUrlOptions {
   readonly expiresIn?: Duration;
 }
 
-export interface TokenDeps {
+export interface TokenDeps extends AppIdDeps {
   readonly config: Pick<Config, 'authSecret' | 'url'>;
-  readonly clock: Clock;
   /** Under `leasehold dev`, it stands in for a missing secret. */
   readonly devToken?: string;
   /** Undefined: Leasehold is at the root, where its pages are below `/dashboard`. */
@@ -94,12 +95,17 @@ export async function createSignalUrl(
   return `${url.origin}${path}/signal/${token}`;
 }
 
-/** Returns what a token allows, and until when, in local milliseconds. Undefined: it is forged, has expired, or has another purpose. */
+/**
+ * Returns what a token allows, and until when, in local milliseconds. Undefined: it is forged, has expired, or has another purpose.
+ * It sends no query. The caller must compare `app` with its own id, after it has checked its rate limit.
+ */
 export async function readToken<Purpose extends keyof Claims>(
   deps: TokenDeps,
   purpose: Purpose,
   token: string,
-): Promise<(Claims[Purpose] & { readonly expiresAtMs: number }) | undefined> {
+): Promise<
+  (Claims[Purpose] & { readonly app: unknown; readonly expiresAtMs: number }) | undefined
+> {
   const key = getKey(deps, purpose);
   if (!key || token.length > MAX_TOKEN_CHARS) return undefined;
   const wanted = await toToken(purpose, token.split('.')[1] ?? '', key);
@@ -107,7 +113,7 @@ export async function readToken<Purpose extends keyof Claims>(
   const expiresAtMs = Number(claims?.['exp']) * 1000;
   // Only `sign` has this key, so the claims have its shape.
   return expiresAtMs > deps.clock.now()
-    ? { ...(claims as unknown as Claims[Purpose]), expiresAtMs }
+    ? { ...(claims as unknown as Claims[Purpose]), app: claims?.['app'], expiresAtMs }
     : undefined;
 }
 
@@ -131,8 +137,9 @@ async function sign<Purpose extends keyof Claims>(
     const message = `${what} expires in at most ${days === 1 ? '1 day' : `${days} days`}.`;
     throw new LeaseholdError('invalid_request', message);
   }
+  const app = await getAppId(deps);
   const exp = Math.ceil((deps.clock.now() + lifeMs) / 1000);
-  return { token: await toToken(purpose, encodePart({ ...claims, exp }), key), exp };
+  return { token: await toToken(purpose, encodePart({ ...claims, app, exp }), key), exp };
 }
 
 /** No JWT, because lib/mask.ts must recognise the signature, also in a part of the token. */

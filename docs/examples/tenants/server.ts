@@ -34,7 +34,8 @@ function openShard(name: string, variable: string) {
 
 const eu = openShard('eu', 'DATABASE_URL_EU');
 const us = openShard('us', 'DATABASE_URL_US');
-await Promise.all([eu.jobs.start(), us.jobs.start()]);
+// If one database is not migrated, the other app must still start.
+await Promise.all([eu, us].map(({ jobs }) => jobs.start().catch(console.error)));
 
 // A lookup and not a hash, so that a third database moves no tenant.
 const shards = new Map(Object.entries({ acme: eu, initech: eu, globex: us }));

@@ -1,6 +1,6 @@
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
 
-import { currentPlace, notices, overlay } from './dashboard-state.ts';
+import { currentPlace, notices, overlay, session } from './dashboard-state.ts';
 import { ShortcutHelp, SideBar, useShortcuts } from './frame.tsx';
 import { Head } from './parts/page.tsx';
 import { Button, Empty, Link } from './parts/parts.tsx';
@@ -47,7 +47,7 @@ function Sheet() {
     if (seen.current !== where) scrollTo(0, 0);
   }, [where]);
   useEffect(() => {
-    document.title = `${getTitle(here)} · Leasehold`;
+    document.title = [getTitle(here), session.app, 'Leasehold'].filter(Boolean).join(' · ');
     if (seen.current === where) return;
     seen.current = where;
     if (document.activeElement?.closest('main')) return;

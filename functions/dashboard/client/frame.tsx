@@ -20,7 +20,7 @@ import { Modal, Terms, usePins } from './parts/page.tsx';
 import { Button, Link } from './parts/parts.tsx';
 import { Face } from './parts/state.tsx';
 import { PAGE_NAMES, pathTo, type Page } from './router.ts';
-import { signOut } from './session.ts';
+import { signOut, toAppHref } from './session.ts';
 
 /** The bottom bar of a phone has room for this many pages. The rest are behind "More". */
 const PHONE_PAGES = 4;
@@ -51,6 +51,7 @@ export function SideBar() {
         <i class="mark" />
         <span>Leasehold</span>
       </Link>
+      <Apps />
       <button
         type="button"
         class="find"
@@ -100,6 +101,26 @@ export function SideBar() {
         <SignOut />
       </div>
     </header>
+  );
+}
+
+/** Names this app, and links to the others. Each has its own script and session, so these links load a new page. */
+function Apps() {
+  const { app, other_apps: others } = session;
+  if (!others) return app ? <strong class="apps clip">{app}</strong> : null;
+  return (
+    <details class="apps">
+      <summary class="clip" title="Switch to another app">
+        <strong>{app ?? 'This app'}</strong>
+      </summary>
+      <nav aria-label="Other apps">
+        {others.map(({ name, path }) => (
+          <a key={name} class="clip" href={toAppHref(mount, path)}>
+            {name || path}
+          </a>
+        ))}
+      </nav>
+    </details>
   );
 }
 

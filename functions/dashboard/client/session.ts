@@ -2,6 +2,10 @@ import type { Mount } from '../../http/mount.ts';
 
 /** The session, as `GET /dashboard/session` returns it. */
 export interface Session {
+  /** The name of this app, if it has one. */
+  readonly app?: string;
+  /** The other apps of the deployment that this person may see, with the paths of their dashboards. */
+  readonly other_apps?: readonly { readonly name: string; readonly path: string }[];
   readonly actor: string;
   readonly scopes: readonly string[];
   /** The only queues that this person may see. Null: all. */
@@ -56,6 +60,8 @@ export async function signOut({ dashboard }: Mount): Promise<void> {
 export interface PublicMount extends Mount {
   /** Path of the first page. A proxy's rule for `/ops/queue/*` may not cover `/ops/queue`, so there it ends with a slash. */
   readonly home: string;
+  /** Path of the dashboard as the app knows it. */
+  readonly own?: string | undefined;
 }
 
 /** @param page the attributes that the server wrote: its own mount, and the number of path parts below the dashboard */
@@ -67,6 +73,7 @@ export function findMount({ dashboard: own, api, depth }: DOMStringMap): PublicM
   // In a service of its own, the API is beside the dashboard.
   return {
     dashboard,
+    own,
     api: own === api ? dashboard : pathWithout(Number(depth) + 1),
     home: dashboard === own ? dashboard : `${dashboard}/`,
   };
@@ -75,4 +82,11 @@ export function findMount({ dashboard: own, api, depth }: DOMStringMap): PublicM
 /** Returns the address of a place; see `router.ts`. */
 export function toHref({ dashboard, home }: PublicMount, path: string): string {
   return (path.startsWith('/') ? dashboard : home) + path;
+}
+
+/** Returns the address of another app's dashboard. It leads there from this one, so that a proxy's prefix stays. */
+export function toAppHref({ dashboard, own = dashboard }: PublicMount, path: string): string {
+  const [from, to] = [own.split('/'), path.split('/')];
+  while (from.length > 0 && from[0] === to[0]) for (const parts of [from, to]) parts.shift();
+  return [...dashboard.split('/').slice(0, -from.length || undefined), ...to].join('/');
 }

@@ -12,7 +12,7 @@ import { BILLED_SUSPEND_GRACE_MS, OVERHEAD_SECONDS } from '../../../shared/lib/l
 import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { joinApps, runAll } from '../../app/apps.ts';
-import { mountedRequest, parseMount } from '../../http/mount.ts';
+import { parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../app/jobs.ts';
 import { createCore, getWorkerName, lazy } from '../../app/leasehold.ts';
 import type { Invocation } from '../../app/leasehold.ts';
@@ -191,7 +191,7 @@ export function leasehold<const List extends readonly Job[]>(
   };
   const respond = async (event: HttpEvent): Promise<Response> => {
     const request = toRequest(event);
-    if (request !== undefined) return await core.serve(mountedRequest(request, path));
+    if (request !== undefined) return await core.serve(request, path);
     const message = 'The method, the host or a header is not valid.';
     const { problemResponse } = await import('../../http/problems.ts');
     return problemResponse(new LeaseholdError('invalid_request', message), webIds.uuidv7());

@@ -8,8 +8,8 @@ import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { settingError } from '../../../shared/lib/settings.ts';
 import { createAsyncStorage, webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
-import { joinApps, runAll } from '../../app/apps.ts';
-import { mountedRequest, parseMount } from '../../http/mount.ts';
+import { joinApps, runAll, SIGNAL_PATH } from '../../app/apps.ts';
+import { parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../app/jobs.ts';
 import { createCore, getWorkerName } from '../../app/leasehold.ts';
 import type { LeaseholdOptions } from '../../app/options.ts';
@@ -89,7 +89,7 @@ export function leasehold<const List extends readonly Job[]>(
   const own: MountedApp = {
     location,
     getIsolate: (workers) => getIsolate(workers),
-    fetch: (request) => core.serve(mountedRequest(request, path)),
+    fetch: (request) => core.serve(request, path),
     runTask: async (call) => {
       const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
       const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
@@ -203,7 +203,8 @@ export function leasehold<const List extends readonly Job[]>(
             await apps.byName(call.app, log)?.runTask(call);
             return new Response(null, { status: 204, headers: { [TASK_HEADER]: 'done' } });
           }
-          const target = apps.byPath(new URL(request.url).pathname);
+          const { pathname } = new URL(request.url);
+          const target = apps.byPath(pathname) ?? (SIGNAL_PATH.test(pathname) ? own : undefined);
           for (const one of apps.all())
             await one.onRequest(one === target, (task) => context.waitUntil?.(task));
           const current: UserRequest = { hasTask: false };

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net';
 import { userInfo } from 'node:os';
 
 import { parseConfig } from '../../../shared/lib/config.ts';
-import { mountedRequest, parseMount } from '../../http/mount.ts';
+import { parseMount } from '../../http/mount.ts';
 import { createCore } from '../../app/leasehold.ts';
 import type { Invocation } from '../../app/leasehold.ts';
 import { createHandler } from './handler.ts';
@@ -77,7 +77,7 @@ export async function startDashboard(options: DashboardOptions) {
 
   const serve = async (request: Request): Promise<Response> => {
     if (!isToken(new URL(request.url).searchParams.get('token')))
-      return await core.serve(mountedRequest(request, PATH));
+      return await core.serve(request, PATH);
     const session = `${cookie}=${token}; Path=${PATH}; HttpOnly; SameSite=Strict`;
     return new Response(null, { status: 303, headers: { location: PATH, 'set-cookie': session } });
   };

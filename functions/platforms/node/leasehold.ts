@@ -9,10 +9,10 @@ import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.t
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { TimeLimit } from '../../../shared/handlers/registry.ts';
 import type { Config } from '../../../shared/lib/config.ts';
-import { errorFields } from '../../../shared/lib/errors.ts';
+import { errorFields, nameApp } from '../../../shared/lib/errors.ts';
 import { joinApps } from '../../app/apps.ts';
 import type { Apps } from '../../app/apps.ts';
-import { AT_ROOT, mountedRequest, parseMount } from '../../http/mount.ts';
+import { AT_ROOT, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../app/jobs.ts';
 import { createCore, getWorkerName, isDevelopment, lazy } from '../../app/leasehold.ts';
 import type { Runtime } from '../../app/leasehold.ts';
@@ -184,8 +184,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
       request.headers.has((await loadWakeUrl()).FORWARDED)
     )
       return new Response('This process runs no jobs.', { status: 503 });
-    return await (host?.serve(request, at) ??
-      core.serve(mountedRequest(request, at), parseMount(at)));
+    return await (host?.serve(request, at) ?? core.serve(request, at, parseMount(at)));
   };
   return {
     getDeps: core.getDeps,
@@ -195,7 +194,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
         try {
           if (!isBuild()) return await resident.start(given);
         } catch (error) {
-          if (!isPlainDevScript(process.env)) throw error;
+          if (!isPlainDevScript(process.env)) throw nameApp(error, options.name);
           const advice =
             'Your app runs without a worker. To run jobs, use: npx leasehold dev -- <your command>';
           core.log.error('start_failed', { ...errorFields(error), advice });

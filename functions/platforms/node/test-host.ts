@@ -1,11 +1,11 @@
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { REPLACE_HOST } from '../../app/leasehold.ts';
-import type { ReplaceHost } from '../../app/leasehold.ts';
+import type { ReplaceHost, Runtime } from '../../app/leasehold.ts';
 import { createIdlePlatform } from '../../app/resident.ts';
 
 /**
- * Gives the `jobs` of any platform this database, and a host that starts nothing. Returns the database in the app's schema, and
+ * Gives the `jobs` of any platform this database, and a host that starts nothing. Returns the app's ports, which use its schema, and
  * the function that undoes this.
  *
  * @throws {LeaseholdError} `config_invalid`
@@ -17,15 +17,15 @@ export function useTestHost(jobs: object, sql: Sql, env: object) {
       'createTestQueue needs what leasehold() has returned, from the same version of the package.';
     throw new LeaseholdError('config_invalid', message);
   }
-  let ofApp = sql;
+  let ports!: Runtime['ports'];
   replaceHost((createRuntime) => {
     const runtime = createRuntime({
       env: env as NodeJS.ProcessEnv,
       sql,
       defaultEnvironment: 'test',
     });
-    ofApp = runtime.ports.sql;
+    ports = runtime.ports;
     return { runtime, platform: createIdlePlatform(runtime, 'test') };
   });
-  return { sql: ofApp, restoreHost: () => replaceHost() };
+  return { ports, restoreHost: () => replaceHost() };
 }

@@ -87,5 +87,5 @@ async function post(url: URL, body: string, token: string): Promise<Response> {
 async function signToken({ authSecret }: Config): Promise<string> {
   if (authSecret === undefined) return '';
   const exp = Math.floor(webClock.now() / 1000) + TOKEN_SECONDS;
-  return await signJwt({ sub: 'wakeUrl', scope: 'wake', exp }, authSecret.reveal());
+  return await signJwt({ sub: 'wakeUrl', scope: 'wake', apps: 'all', exp }, authSecret.reveal());
 }

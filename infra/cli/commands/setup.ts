@@ -240,7 +240,8 @@ Example
       'after',
       `
 DATABASE_URL names the copy, with the user that runs the migrations. If the database belongs to this environment already,
-nothing changes. If the command is interrupted, run it again.
+nothing changes. Otherwise it also gets a new app id, so earlier signal URLs, watch tokens and sessions no longer work in it.
+If the command is interrupted, run it again.
 
 Example
   leasehold adopt preview --discard --env-file .env.preview`,
@@ -295,6 +296,11 @@ Example
     .option(
       '--all-queues',
       'allow all queues, also future ones. The default, except with enqueue or work',
+    )
+    .option(
+      '--app <app>',
+      'allow only the app with this name or id; repeat it for more. Default: all apps with this secret',
+      several,
     )
     .option(
       '--days <n>',
@@ -424,12 +430,13 @@ interface TokenOptions {
   readonly scope?: readonly string[];
   readonly actor?: string;
   readonly queue?: readonly string[];
+  readonly app?: readonly string[];
   readonly allQueues?: boolean;
   readonly days: number;
 }
 
 async function createToken(cli: Cli, options: TokenOptions): Promise<void> {
-  const { scope = [], actor = '', queue: queues, days } = options;
+  const { scope = [], actor = '', queue: queues, app: apps, days } = options;
   const scopes = [...new Set(scope.join(' ').match(/[^\s,]+/g))];
   if (scopes.length === 0) throw usageError(`Use --scope with one of these: ${SCOPES.join(', ')}.`);
   const unknown = scopes.find((name) => !SCOPES.some((known) => known === name));
@@ -450,8 +457,11 @@ async function createToken(cli: Cli, options: TokenOptions): Promise<void> {
     );
   }
   const secret = signingSecret(cli.terminal.env);
-  const token = await localToken(secret, { subject: actor, scopes, queues, days });
-  cli.print({ token, actor, scopes, queues: queues ?? null, days }, () => `${token}\n`);
+  const token = await localToken(secret, { subject: actor, scopes, queues, apps, days });
+  cli.print(
+    { token, actor, scopes, queues: queues ?? null, apps: apps ?? 'all', days },
+    () => `${token}\n`,
+  );
 }
 
 const STATUS_CHARS = 8;

@@ -5,7 +5,7 @@
 --   p_force        true: also if an app has worked on this very database, which is then no copy
 --
 -- Returns outcome, previous (the old name), and how much this call has discarded. The outcome is one of:
---   adopted    the database has the name now
+--   adopted    the database has the name now, and a new leasehold.app_id, so that it shares no links with the original
 --   more       call again. One call ends 200 jobs, because each of their keys takes a lock. The name changes last, so
 --              no inherited job can start in between
 --   unchanged  it had the name already. Nothing was discarded, so every deployment of a preview can call this
@@ -79,7 +79,9 @@ begin
   end if;
   -- The recorded processes use the original database, so their declarations must not count in this copy.
   update leasehold.code_versions v set processes = '{}' where v.processes <> '{}';
-  update leasehold.installation x set environment = p_environment, used_on = null, rejected = null, rejected_at = null where x.only_row;
+  update leasehold.installation x
+  set environment = p_environment, app_id = default, used_on = null, rejected = null, rejected_at = null
+  where x.only_row;
   outcome := 'adopted';
 end
 $$;

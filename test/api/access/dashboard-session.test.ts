@@ -168,7 +168,7 @@ describe('S2.8 signing in', () => {
     const local = await signIn({ token }, { origin: 'http://127.0.0.1:8787' });
     expect(local.status).toBe(303);
     expect(local.headers.getSetCookie()[0]).toMatch(/^leasehold_session=.*HttpOnly; SameSite/);
-    const headers = { cookie: `leasehold_session=${token}` };
+    const headers = { cookie: local.headers.getSetCookie()[0]?.split(';')[0] ?? '' };
     const where = { origin: 'http://localhost:8787' };
     expect((await send('/dashboard/session', { headers }, where)).status).toBe(200);
     expect((await signIn({ token }, { origin: 'http://jobs.example' })).status).toBe(403);

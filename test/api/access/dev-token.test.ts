@@ -2,22 +2,23 @@
 import { afterEach, expect, test, vi } from 'vitest';
 
 import { leasehold } from '../../../functions/package/node.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
+const db = await useDatabase();
 const TOKEN = 'a-token-of-leasehold-dev-with-43-characters';
 const BEARER = { headers: { authorization: `Bearer ${TOKEN}` } };
 afterEach(() => vi.unstubAllEnvs());
 
-/** No request of this file needs the database. */
 function send(path: string, init: RequestInit = {}, variables: Record<string, string> = {}) {
   const all = {
-    DATABASE_URL: 'postgres://dev:dev@127.0.0.1:1/app',
+    DATABASE_URL: db.pgUrl,
     LEASEHOLD_DEV: '1',
     LEASEHOLD_DEV_TOKEN: TOKEN,
     ...variables,
   };
   for (const [name, value] of Object.entries(all)) vi.stubEnv(name, value);
-  const jobs = leasehold({ jobs: [], logger: new RecordingLog() });
+  const jobs = leasehold({ jobs: [], database: db.pool, logger: new RecordingLog() });
   return jobs.fetch(new Request(`http://localhost:3000/leasehold${path}`, init));
 }
 

@@ -203,8 +203,13 @@ describe('behind a proxy that ends TLS', () => {
     ['https', 401],
     ['http', 200],
   ])('a cookie that any site of the domain can set, over %s: %i', async (protocol, status) => {
+    const signedIn = await send('http://app.test/leasehold/sign-in', {
+      method: 'POST',
+      headers: { 'sec-fetch-site': 'same-origin' },
+      body: new URLSearchParams({ token: await signToken('read') }),
+    });
     const headers = {
-      cookie: `leasehold_session=${await signToken('read')}`,
+      cookie: signedIn.headers.getSetCookie()[0]?.split(';')[0] ?? '',
       'x-forwarded-proto': protocol,
     };
     expect((await send('http://app.test/leasehold/session', { headers })).status).toBe(status);

@@ -10,6 +10,8 @@ const SECRET = 'the first secret, with at least 32 bytes';
 const tokenOf = (subject: string) => localToken(SECRET, { subject, scopes: ['read'], days: 1 });
 const depsWith = (secret: string) => ({
   ...NODE_PORTS,
+  sql: { query: () => Promise.reject(new Error('A token for all apps needs no query.')) },
+  schema: { verified: false },
   clock: new ManualClock(Date.now()),
   config: parseConfig({ LEASEHOLD_AUTH_SECRET: secret }),
 });

@@ -30,12 +30,12 @@ function record(minute: number, queues: readonly string[], more = {}) {
   return callRow(db.sql, 'record_alerts', { report: { ...toReport(minute, queues), ...more } });
 }
 
-async function readAlerts() {
+async function readAlerts(options = {}) {
   const { rows } = await db.pool.query<{ id: string; payload: unknown }>(
     'select j.id, j.payload from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id order by j.created_at',
   );
   return rows.map((job) =>
-    toAlert(job, { config: parseConfig({}, {}), mount: undefined, handlers }),
+    toAlert(job, { config: parseConfig({}, options), mount: undefined, handlers }),
   );
 }
 
@@ -50,6 +50,13 @@ test('a problem gets one job at its begin and one at its end, and needs no timer
   for (const minute of [503, 503, 600]) expect((await record(minute, [])).check_at).toBeNull();
   expect(await told()).toEqual(['firing a', 'resolved a']);
   expect((await db.pool.query('table leasehold.alerts')).rows).toEqual([]);
+});
+
+test('an alert names its app, at its begin and at its end', async () => {
+  await record(0, ['a']);
+  for (const minute of [1, 3]) await record(minute, []);
+  const named = { app: 'eu', message: expect.stringMatching(/^\[eu\] /) as string };
+  expect(await readAlerts({ name: 'eu' })).toMatchObject([named, named]);
 });
 
 test.for(['commit', 'rollback'])(

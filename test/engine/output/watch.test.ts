@@ -7,7 +7,7 @@ import { defineJob, PermanentError, unchecked } from '../../../functions/package
 import { leasehold } from '../../../functions/package/node.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
 import { signJwt } from '../../../shared/lib/jwt.ts';
-import { webClock } from '../../../shared/lib/web-ports.ts';
+import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createSignalUrl, createWatchToken } from '../../../shared/output/tokens.ts';
 import { createGates, SECRET, startApp } from '../../support/node-app.ts';
 
@@ -79,6 +79,9 @@ describe('a watch token', () => {
     const deps = (secret: string) => ({
       config: parseConfig({ LEASEHOLD_URL: url }),
       clock: webClock,
+      timer: webTimer,
+      sql: app.db.sql,
+      schema: { verified: true },
       devToken: secret,
     });
     const link = await createSignalUrl(deps(SECRET), { job: other.id, step: 'a', signal: 'a' });

@@ -18,13 +18,13 @@ import { withQueue } from '../../../support/sql/with-queue.ts';
 
 /** The functions of each role. An operator also has those of a reader, and the service has all. */
 const GRANTS: Record<string, string> = {
-  producer: `add_as_step announce_commit append_event enqueue enqueue_batch new_job_id publish_keyed_events spawn`,
+  producer: `add_as_step announce_commit app_id append_event enqueue enqueue_batch new_job_id publish_keyed_events spawn`,
   signaler: `announce_commit signal signal_by_key`,
   worker: `append_output append_output_batch check_cancelled claim claim_as_app complete complete_batch decline end_race escalate fail
     has_due heartbeat heartbeat_batch keep_errors load_children load_concurrent_output load_steps next_iteration
     pause quarantine_broken record_stall release resume save_step save_steps snooze wait`,
   consumer: `accept_event aggregate_events events_since park_event parked_event`,
-  reader: `aggregate_events blocked_keys cancel_effects compare_stats dashboard_at due_queues events_since find_by_key
+  reader: `aggregate_events app_id blocked_keys cancel_effects compare_stats dashboard_at due_queues events_since find_by_key
     get_job get_limit get_outbox_event get_schedule has_handler is_internal_queue job_events_before
     job_events_since job_history job_queues job_status job_trace last_maintenance list_changes list_children
     list_dead_jobs list_errors list_escalations list_jobs list_limit_keys list_limits list_outbox_events
@@ -208,7 +208,7 @@ const ROWS: Record<string, Row> = {
 };
 
 /** These name no job and no queue. A test below follows the events of `publish_keyed_events` to their jobs. */
-const WITHOUT_JOB = `new_job_id announce_commit append_event publish_keyed_events accept_event park_event parked_event
+const WITHOUT_JOB = `app_id new_job_id announce_commit append_event publish_keyed_events accept_event park_event parked_event
   replay_events skip_events set_limit has_deferred_work`;
 
 /** Values for the required parameters, by their name or else by their type. A function's own go first. */
