@@ -11,7 +11,7 @@ create or replace function leasehold.take_types(p_app text, p_types jsonb) retur
 language plpgsql
 as $$
 declare
-  v_types constant text[] := array(select t from jsonb_object_keys(p_types) t where t !~ '^leasehold[.]');
+  v_types constant text[] := array(select t from jsonb_object_keys(p_types) t where not starts_with(t, 'leasehold.'));
   v_warnings jsonb;
 begin
   with refused as (
