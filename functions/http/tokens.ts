@@ -106,7 +106,7 @@ export async function verifySession(
 /** The token of `leasehold dev` comes first, so that a developer's session ends when the app runs without it. */
 function getSessionKey({ config, devToken }: TokenDeps): string | undefined {
   const secret = devToken ?? config.authSecret?.reveal();
-  return secret && `leasehold session ${secret}`;
+  return secret && `leasehold-session ${secret}`;
 }
 
 async function verifySignature(token: string, deps: TokenDeps): Promise<TokenOutcome> {

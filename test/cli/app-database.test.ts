@@ -119,6 +119,25 @@ test('dev links to a server with its own certificate, and wakes it', async () =>
   expect(output).toContain(`https://localhost:${port}/leasehold/sign-in`);
 });
 
+test.for([
+  ["{ queues: { a: 1 }, path: '/admin/jobs' }", ':3000/admin/jobs/sign-in'],
+  ["{ jobs }); route({ path: '/other' }", ':3000/leasehold/sign-in'],
+  ["{ name, path: '/leasehold/' + name }", 'each app prints the link'],
+])('for leasehold(%s), dev prints %s', async ([options, wanted]) => {
+  const db = await createTestDatabase({ clock: 'real' });
+  onTestFinished(() => db.drop());
+  const folder = createFolder({ 'jobs.ts': `leasehold(${options});` });
+  const command = [process.execPath, '-e', ''];
+  let output = '';
+  await dev({
+    command,
+    folder,
+    env: { DATABASE_URL: db.pgUrl },
+    print: (line) => (output += line),
+  });
+  expect(output).toContain(wanted);
+});
+
 test('if the local database is down, dev takes no other one', async () => {
   const folder = createFolder({ '.env': `POSTGRES_URL=${LOCAL}` });
   await expect(dev({ command: ['true'], folder, env: {}, print: () => undefined })).rejects.toThrow(

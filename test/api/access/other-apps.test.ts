@@ -93,7 +93,11 @@ test('a running process notices a new id', async () => {
   await renew('eu');
   const later = vi.spyOn(webClock, 'now').mockImplementation(() => Date.now() + 1000);
   onTestFinished(() => later.mockRestore());
+  // The live feed doesn't ask for the id, so that an open dashboard lets the database sleep.
+  const feed = { method: 'HEAD', headers: { cookie: given.cookie } };
+  expect((await eu.send('/v1/events/stream', feed)).status).toBe(200);
   expect(await tryAll(eu, given)).toEqual(REJECTED);
+  expect((await eu.send('/v1/events/stream', feed)).status).toBe(401);
   await renew('eu');
   expect(await tryAll(open('eu'), await issue(eu))).toEqual(ACCEPTED);
 });
