@@ -73,7 +73,7 @@ export function FirstRun() {
   );
 }
 
-function Snippet({ title, about, code }: (typeof SNIPPETS)[number]) {
+function Snippet({ title, about, code }: ReturnType<typeof listSnippets>[number]) {
   return (
     <section class="way" aria-label={title}>
       <div>
