@@ -22,7 +22,7 @@ export const citusBench: Bench<{ jobs: number; repeats: number }> = {
   name: 'citus',
   summary:
     'processor time per job on one to three Citus nodes, and the price of a two-phase commit',
-  full: { jobs: 300, repeats: 9 },
+  full: { jobs: 100, repeats: 5 },
   short: { jobs: 30, repeats: 1 },
   run: async ({ progress }, { jobs, repeats }) => {
     if (citusBinaries() === undefined)

@@ -50,8 +50,9 @@ async function runAll(args: Arguments, planned: readonly Planned[]): Promise<voi
   installPackages('test/bench', (line) => process.stderr.write(`${line}\n`));
   const server = await openBenchServer(process.env['DATABASE_URL']);
   const stop = (): void => void server.stop().then(() => process.exit(130));
-  process.once('SIGINT', stop);
-  process.once('SIGTERM', stop);
+  // npm passes a signal on, so it comes twice. The second one must not skip the listeners of `exit`.
+  process.on('SIGINT', stop);
+  process.on('SIGTERM', stop);
   try {
     for (const bench of planned) await runOne(args, bench, server, progress);
   } finally {
