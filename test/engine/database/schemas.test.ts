@@ -62,12 +62,16 @@ test('two apps write in one transaction, whoever has opened it', async () => {
   };
   await eu.transaction(pool, addBoth);
   await createOpener(pool)(addBoth);
+  // An app with the default schema must not write into that of the opener.
+  await expect(
+    eu.transaction(pool, (tx) => createApp('leasehold').enqueue(echo, '', { tx })),
+  ).rejects.toThrow(/leasehold migrate$/);
   expect(await readPayloads('eu')).toEqual(['eu', 'eu']);
   expect(await readPayloads('jobs')).toEqual(['other', 'other']);
 });
 
 test('a commit wakes each app that has written, once', async () => {
-  const [one, two] = [vi.fn(async () => undefined), vi.fn(async () => undefined)];
+  const [one, two] = [vi.fn<() => Promise<void>>(), vi.fn<() => Promise<void>>()];
   await runTransaction(
     pool,
     async (tx) => {
@@ -153,7 +157,7 @@ test('a name that SQL would need to quote is rejected', async () => {
     '$&',
     null as never,
   ])
-    expect(() => createApp(schema), schema).toThrow(/schema.* (?:must be 2|is reserved)/);
+    expect(() => createApp(schema)).toThrow(/schema.* (?:must be 2|is reserved)/);
   await expect(migrationSql({ schema: 'eu; --' })).rejects.toMatchObject({
     code: 'config_invalid',
   });
