@@ -1,8 +1,11 @@
 import { checkSchemaName, inSchema } from '../../shared/database/in-schema.ts';
 
-/** These tables describe the installation and the app's code, and not what a test has done. */
-const KEPT =
-  'installation,migrations,maintenance,queues,queue_events,schedules,code_versions,job_types,outbox_shards';
+/** What a test has done. Our other tables describe the installation and the app's code, and the app may have added its own. */
+const CLEARED = `jobs, job_tags, job_state, keys_to_check, queues_to_create, key_locks, job_events, stats, worker_stats,
+  rate_starts, limits, limit_keys, permits, tickets, limit_flows, limit_checks, steps, signals, keyed_events, children, undos,
+  rollbacks, parents_to_wake, jobs_to_cancel, outputs, output_chunks, idempotency_keys, schedule_slots, alerts, launches,
+  claim_watermarks, quarantine, outbox_events, aggregates, outbox_pending, outbox_holds, outbox_published, outbox_log,
+  inbox_events, inbox_versions, inbox_parked`;
 
 // One statement, so that the order of foreign keys does not matter. The history rejects `truncate`.
 const CLEAR = `do $$
@@ -15,7 +18,7 @@ begin
   execute (
     select 'with ' || string_agg(format('%1$I as (delete from leasehold.%1$I)', tablename), ', ') || ' select'
     from pg_catalog.pg_tables
-    where schemaname = 'leasehold' and tablename <> all ('{${KEPT}}')
+    where schemaname = 'leasehold' and tablename = any ('{${CLEARED}}')
   );
 end
 $$`;

@@ -45,7 +45,7 @@ interface DevOptions {
   readonly isFresh?: boolean;
   /** Whether to use the built-in Postgres although the app names a database. */
   readonly isBuiltIn?: boolean;
-  /** The schemas to migrate. The first is the one of the app at `LEASEHOLD_URL`. Default: `leasehold`. */
+  /** The schemas to migrate and watch. Default: `leasehold`. */
   readonly schemas?: readonly string[] | undefined;
   /** For messages: the setting of the app from which `DATABASE_URL` was taken. */
   readonly source?: string | undefined;
@@ -124,9 +124,12 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
         TURBO_ENV_MODE: env['TURBO_ENV_MODE'] ?? 'loose',
       },
       whileRunning: async (_, ended) => {
-        const app = { databaseUrl: database.url, schema: options.schemas?.[0], url, token, print };
+        const app = { databaseUrl: database.url, url, token, print };
+        const watches = (options.schemas ?? [undefined]).map((schema) =>
+          watchDueWork({ ...app, schema }, ended),
+        );
         // A fresh run often has no server, and would find the developer's own one, which has another token.
-        await Promise.all([watchDueWork(app, ended), !isFresh && checkVariables(app, ended)]);
+        await Promise.all([...watches, !isFresh && checkVariables(app, ended)]);
       },
     };
   });

@@ -74,7 +74,23 @@ async function wake(
   ended: AbortSignal,
 ): Promise<number | undefined> {
   const signal = AbortSignal.any([ended, AbortSignal.timeout(WAKE_MS)]);
-  return (await callApp(options, '/v1/wake', signal, { queues, next_due_at: new Date(0) }))?.status;
+  const app = options.schema ? await findApp(options, signal).catch(() => options) : options;
+  return (await callApp(app, '/v1/wake', signal, { queues, next_due_at: new Date(0) }))?.status;
+}
+
+/** Only the apps know which path has which schema. So this asks the one at `url` for the others, and falls back on it. */
+async function findApp(options: WatchOptions, signal: AbortSignal): Promise<WatchOptions> {
+  type Session = { schema?: string; other_apps?: { path: string }[] };
+  const ask = async (app: WatchOptions) =>
+    JSON.parse((await callApp(app, '/session', signal))?.body ?? '') as Session;
+  const hasSchema = ({ schema = 'leasehold' }: Session) => schema === options.schema;
+  const first = await ask(options);
+  if (hasSchema(first)) return options;
+  for (const { path } of first.other_apps ?? []) {
+    const other = { ...options, url: new URL(options.url).origin + path };
+    if (await ask(other).then(hasSchema, () => false)) return other;
+  }
+  return options;
 }
 
 /**

@@ -177,12 +177,13 @@ export const PROBLEMS = {
   schema_mismatch: {
     status: 503,
     title: 'Code and database schema do not match',
-    remedy: 'Run "npx leasehold migrate", or deploy the newer code.',
+    remedy:
+      'Run "npx leasehold migrate" (with --schema if the app has one), or deploy the newer code.',
   },
   environment_mismatch: {
     status: 503,
     title: 'The database belongs to another environment',
-    remedy: 'If it is a copy, run "npx leasehold adopt".',
+    remedy: 'If it is a copy, run "npx leasehold adopt" (with --schema if the app has one).',
   },
 };
 

@@ -1,8 +1,13 @@
 /** `--schema`, in a database that has no schema `leasehold`. */
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 
+import { leasehold } from '../../functions/package/node.ts';
 import { startDashboard } from '../../functions/platforms/node/dashboard.ts';
 import type { Finding } from '../../infra/cli/doctor/finding.ts';
+import { watchDueWork } from '../../infra/dev/watch-due-work.ts';
 import { useApp } from '../support/app.ts';
 import { createTestDatabase } from '../support/database.ts';
 import { withCli } from '../support/with-cli.ts';
@@ -50,6 +55,43 @@ test('the dashboard reads that schema', async () => {
   expect((await read('v1/queues')).status).toBe(200);
   expect(await (await read('session')).json()).toMatchObject({ schema: 'eu' });
   expect((await run('dashboard --schema us')).err).toContain('migrate --schema us');
+});
+
+test('dev wakes the app that has that schema, also at another path', async () => {
+  const token = 'd'.repeat(43);
+  vi.stubEnv('NODE_ENV', 'development');
+  vi.stubEnv('LEASEHOLD_DEV', '1');
+  vi.stubEnv('DATABASE_URL', database.pgUrl);
+  vi.stubEnv('LEASEHOLD_DEV_TOKEN', token);
+  vi.stubGlobal(Symbol.for('leasehold.v1.apps'), undefined);
+  const apps = new Map(
+    ['us', 'asia', 'eu'].map((name) => [
+      name,
+      leasehold({ jobs: [], database: database.pool, name, schema: name, path: `/${name}` }),
+    ]),
+  );
+  await database.pool.query(`select eu.enqueue(eu.new_job_id(), 'mail', 'mail', '{}')`);
+  await database.pool.query(`update eu.job_state set run_at = now() - interval '1 min'`);
+  onTestFinished(
+    async () =>
+      void (await database.pool.query(`select eu.cancel(job_id, 'test') from eu.job_state`)),
+  );
+  const woken = new AbortController();
+  const server = createServer(({ method, url = '', headers }, response) => {
+    if (method === 'POST') return woken.abort(url);
+    void apps
+      .get(url.split('/')[1] ?? '')
+      ?.fetch(new Request(`http://localhost${url}`, { headers: headers as Record<string, string> }))
+      .then(async (answer) => response.end(await answer.text()));
+  });
+  onTestFinished(() => void server.close());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/us`;
+  await watchDueWork(
+    { databaseUrl: database.pgUrl, schema: 'eu', url, token, print: () => undefined },
+    woken.signal,
+  );
+  expect(woken.signal.reason).toBe('/eu/v1/wake');
 });
 
 test('the SQL for Supabase shares only its secret with other apps, and keeps the address', async () => {

@@ -1,7 +1,7 @@
 -- Owners: a job type belongs to the app whose worker declared it first, and the table job_types says which.
 --
 -- Another app with a handler for that type is refused: it stores no declarations, and runs only built-in jobs, such as the alert
--- about this. Ownership ends when the owner deploys without the type (leasehold.merge_declarations), or by leasehold.rename_app.
+-- about this. Ownership ends when the owner deploys without the type, even if that deploy is refused, or by leasehold.rename_app.
 -- It never ends by time, because the database can't tell an idle function from a deleted one.
 -- Apps without a name count as one. This prevents accidents, and is no defence: each app states its own name.
 

@@ -55,6 +55,24 @@ test('each app runs only its own jobs, and its values and its SQL stay as they a
   expect(await other.runDue()).toMatchObject({ succeeded: 1 });
 });
 
+test('clearJobs leaves only the tables of the set-up, and one that the app has added', async () => {
+  const client = await pool.connect();
+  try {
+    await client.query('begin; create table eu.notes ()');
+    await clearJobs(client, { schema: 'eu' });
+    const { rows } = await client.query<{ relname: string }>(
+      `select relname from pg_class where relnamespace = 'eu'::regnamespace and relkind = 'r' and not exists (
+         select from pg_locks where pid = pg_backend_pid() and relation = oid and mode = 'RowExclusiveLock') order by 1`,
+    );
+    expect(rows.map(({ relname }) => relname).join(' ')).toBe(
+      'code_versions installation job_types maintenance migrations notes outbox_shards queue_events queues schedules',
+    );
+  } finally {
+    await client.query('rollback');
+    client.release();
+  }
+});
+
 test('two apps write in one transaction, whoever has opened it', async () => {
   const addBoth = async (tx: object) => {
     await eu.enqueue(echo, 'eu', { tx });

@@ -96,6 +96,33 @@ describe('a second app with the same type', () => {
   });
 });
 
+test('two apps swap types once the old code is gone, and keep their other types', async () => {
+  const create = (name: string, type: string) =>
+    deploy(name, [job(name, type, FIRST), job(name, name)]);
+  const getTypes = async (app: string) =>
+    (
+      await pool.query<{ type: string }>(
+        'select type from leasehold.job_types where app = $1 order by 1',
+        [app],
+      )
+    ).rows.map(({ type }) => type);
+  await create('shop', 'mail').runDue();
+  await create('office', 'fax').runDue();
+  const [shop, office] = [create('shop', 'fax'), create('office', 'mail')];
+  await shop.runDue();
+  expect(await getTypes('shop')).toEqual(['mail', 'shop']);
+
+  await pass('4 min');
+  await shop.runDue();
+  expect(await getTypes('shop')).toEqual(['shop']);
+  await addMail();
+  for (const app of [office, shop]) await app.runDue();
+  expect(await getTypes('shop')).toEqual(['fax', 'shop']);
+  expect(ran).toEqual(['office mail']);
+  expect(await getStored()).toEqual([FIRST, FIRST]);
+  expect(await getConflicts()).toEqual([]);
+});
+
 test('an app does not overwrite the schedule of another that has the same name', async () => {
   for (const [name, { cron: pattern }] of [
     ['shop', FIRST],
