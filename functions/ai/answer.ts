@@ -24,7 +24,7 @@ import { PermanentError } from '../../shared/jobs/errors.ts';
 import { jsonTextBytes } from '../../shared/lib/json.ts';
 import { MAX_STREAM_BYTES } from '../../shared/lib/limits.ts';
 import { createStreamMask, maskTokens } from '../../shared/lib/mask.ts';
-import { currentStep } from '../../shared/steps/run-step.ts';
+import { currentStep } from '../../shared/steps/step-function.ts';
 import { Agent } from './agent.ts';
 import type { ToolRun, WrittenPart } from './agent.ts';
 import { readResult } from './model.ts';

@@ -9,5 +9,5 @@ export { clearJobs } from '../testing/clear-jobs.ts';
 export type { TestContext } from '../testing/context.ts';
 export type { AddedJob } from '../testing/memory-jobs.ts';
 export type { Replies } from '../testing/memory-steps.ts';
-export type { ChildSaga, EndState } from '../testing/memory-undos.ts';
+export type { EndState } from '../testing/memory-undos.ts';
 export type { AppSettings } from '../testing/unknowns.ts';

@@ -13,7 +13,7 @@ import type {
 } from '../../shared/handlers/context.ts';
 import type { Job, JobDefinition } from '../../shared/handlers/define-job.ts';
 import { createNewJobs, splitArgs } from '../../shared/jobs/enqueue.ts';
-import { PermanentError } from '../../shared/jobs/errors.ts';
+import { Escalate, PermanentError } from '../../shared/jobs/errors.ts';
 import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { addThrough } from '../../shared/jobs/middleware.ts';
 import { runCallback, withoutTx } from '../../shared/jobs/tx.ts';
@@ -24,6 +24,7 @@ import { deleteQuery, upsertQuery } from '../../shared/schedules/queries.ts';
 import { misuse, StepNotDone } from '../../shared/steps/errors.ts';
 import { toStepValue } from '../../shared/steps/result.ts';
 import type { StepContext, StepOptions } from '../../shared/steps/types.ts';
+import { NOT_IN_CALL } from '../../shared/steps/undo.ts';
 import { createPublications } from '../../shared/transaction/publish.ts';
 import type { Work } from '../../shared/transaction/transaction.ts';
 import type { MemoryJobs, Undo } from './memory-jobs.ts';
@@ -105,6 +106,7 @@ export function extendInTest(
       prepared.add(context);
       Object.assign(context, {
         step: watchUndos(watchErrors(context.step, restores, onStart), undos, aroundStep),
+        call: rejectSagas(context.call, jobs),
       });
       hideListeners(context as JobContext, jobs);
       if (signal) restores.push(cancelOn(signal, context as JobContext, onCancel));
@@ -132,6 +134,20 @@ export function extendInTest(
       publish: held('publish', given.publish ?? publish),
       finish: held('finish', given.finish ?? finish),
     };
+  };
+}
+
+const COMMENT_OR_STRING = /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\.|(?!\1)[^\\])*\1/g;
+const SAGA_STEP = /\.(?:step|transaction)\b[^]*\b(?:undo: *[\w$.]+\.job\(|pivot: *true\b)/;
+
+/** A called child does not run in a test, so only the text of its handler can show that production would escalate it. */
+function rejectSagas(call: JobContext['call'], { world }: MemoryJobs): JobContext['call'] {
+  return (name, job, ...args) => {
+    const { run } = (job['~options'] ?? {}) as JobDefinition;
+    if (!SAGA_STEP.test(String(run).replaceAll(COMMENT_OR_STRING, '')))
+      return call(name, job, ...args);
+    // Stored, so that neither a `catch` nor a race hides it.
+    return Promise.reject((world.unknown ??= new Escalate(`Step "${name}": ${NOT_IN_CALL}`)));
   };
 }
 

@@ -19,7 +19,7 @@ import {
   MAX_PAYLOAD_DEPTH,
 } from '../../shared/lib/limits.ts';
 import { encode } from '../../shared/lib/values.ts';
-import { currentStep } from '../../shared/steps/run-step.ts';
+import { currentStep } from '../../shared/steps/step-function.ts';
 import { forbidRead } from './unknowns.ts';
 import type { World } from './world.ts';
 

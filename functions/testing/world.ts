@@ -4,7 +4,7 @@
  */
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { createAsyncStorage } from '../../shared/lib/web-ports.ts';
-import { currentStep } from '../../shared/steps/run-step.ts';
+import { currentStep } from '../../shared/steps/step-function.ts';
 import { replaceDate } from './replace-date.ts';
 
 /** Later draws are really random, because code may draw until it gets another number. */

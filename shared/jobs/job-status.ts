@@ -62,7 +62,7 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   readonly payload: Payload;
   readonly tags: readonly string[];
   readonly headers: Job['headers'];
-  /** Up to 1,000 undos and pivots of its steps and of the jobs that it has called, the oldest first. */
+  /** Up to 1,000 undos and pivots of its steps, the oldest first. */
   readonly undos: readonly {
     readonly jobId: string;
     readonly step: string;
@@ -88,7 +88,7 @@ export interface JobOutcome<Outcome> {
   readonly outcome: Outcome;
   /** Only for the cancel of a saga: how many undos it starts, also in its descendants. */
   readonly undos?: number | undefined;
-  /** The pivot that a cancelled saga has passed, or the call that has it. The steps before it are not undone. */
+  /** The pivot that a cancelled saga has passed. The steps before it are not undone. */
   readonly pivot?: string | undefined;
 }
 

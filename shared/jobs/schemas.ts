@@ -256,9 +256,7 @@ const retryPreview = named(
     refused: z.enum(['error_handled', 'undo_pending', 'not_undone']).nullable().meta({
       description: 'is the outcome with which a plain retry is refused, if it is',
     }),
-    undone: z
-      .array(z.string())
-      .meta({ description: 'has the steps whose undos have succeeded, also those of called jobs' }),
+    undone: z.array(z.string()).meta({ description: 'has the steps whose undos have succeeded' }),
     children: z
       .array(z.uuid())
       .meta({ description: 'has the dead children of calls that are retried with it' }),
@@ -363,7 +361,7 @@ export const job = named(
     /** Null unless the job is dead or escalated, and for a question. */
     retry: retryPreview.nullable(),
     undos: z.array(jobUndo).meta({
-      description: 'has up to 1,000 undos and pivots, also those of called jobs, the oldest first',
+      description: 'has up to 1,000 undos and pivots, the oldest first',
     }),
     undoes: z
       .object({ job_id: uuidText, step: z.string() })

@@ -257,8 +257,8 @@ export type StepWrite = { readonly name: string } & (
       readonly routine: 'end_race';
       readonly winner: string;
       readonly has_thrown: boolean;
-      /** By branch, all names that the losers have used. */
-      readonly lost: Readonly<Record<string, readonly string[]>>;
+      /** All names that the losers have used. */
+      readonly lost: readonly string[];
       readonly losers: readonly Pick<LoadedStep, 'name' | 'kind'>[];
     }
   /** Adds children and records their ids, in one commit. */

@@ -197,7 +197,7 @@ begin
   select * into j from leasehold.jobs where id = r.job_id;
   -- The caller has written, so the transaction has its id before it reads the clock: low watermarks rely on this order.
   v_now := clock_timestamp();
-  j.origin := coalesce(j.origin - 'parent_id' - 'undoes', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
+  j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
     'id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)
   ));
   j.id := leasehold.new_job_id();

@@ -112,21 +112,12 @@ const fanOut = defineJob({
       .then(() => 1),
 });
 const refund = defineJob({ type: 'refund', schema, run: ({ payload }) => payload });
-const leg = defineJob({
-  type: 'leg',
-  schema,
-  run: async ({ payload }, ctx) => {
-    await ctx.step('ada_step', () => 'ada_booking', { undo: refund.job('ada_undo') });
-    if (payload === 'pivot') await ctx.step('ada_pivot', () => 1, { pivot: true, check: 'person' });
-  },
-});
 const trip = defineJob({
   type: 'trip',
   schema,
   run: async ({ payload }, ctx) => {
-    await ctx.step('own', () => 'bob', { undo: refund.job('bob') });
-    await ctx.call('leg', leg, 'plain');
-    await ctx.call('last', leg, payload);
+    if (payload === 'pivot') await ctx.step('ada_pivot', () => 1, { pivot: true, check: 'person' });
+    await ctx.step('ada_step', () => 'ada_booking', { undo: refund.job('ada_undo') });
     await ctx.waitFor('never');
   },
 });
@@ -137,7 +128,7 @@ function createApp(database: pg.Pool) {
   return leasehold({
     ...NO_GRACE,
     database,
-    jobs: [leaf, middle, order, nag, fail, chat.job, fanOut, refund, leg, trip],
+    jobs: [leaf, middle, order, nag, fail, chat.job, fanOut, refund, trip],
     logger: { info: quiet, warn: quiet, error: quiet },
     access: () => ({ name: 'maria', scopes: ['operate'] }),
   });
@@ -259,19 +250,14 @@ describe.runIf(found)(`an erasure${reason}`, () => {
     ).rejects.toThrow('append-only');
   });
 
-  test.each([
-    ['trip', 'plain'],
-    ['leg', 'plain'],
-    ['leg', 'pivot'],
-  ])('of a %s leaves nothing in undos (%s)', async (type, payload) => {
+  test.each(['plain', 'pivot'])('of a saga leaves nothing in undos (%s)', async (payload) => {
     const saga = await jobs.enqueue(trip, payload);
     await jobs.runDue();
     await jobs.cancel(saga);
     await jobs.runDue();
     expect(findMarks()).toEqual(expect.arrayContaining(['ada_booking', 'ada_step', 'ada_undo']));
-    expect((await jobs.delete({ type })).results).toEqual([]);
+    expect((await jobs.delete({ type: trip })).results).toEqual([]);
     expect(findMarks()).toEqual([]);
-    await jobs.delete(saga);
     const rest =
       await pool.query(`select from leasehold.undos union all select from leasehold.rollbacks
       union all select from leasehold.jobs where type = 'refund' union all select from leasehold.job_events where type = 'undo'`);

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
-import { runOnce } from '../../../functions/package/testing.ts';
+import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
 const { jobs, pool, scripts, start, run, book, issue, land, stateOf, unbook, blind, child } =
@@ -29,44 +29,66 @@ test.for([{ none: false }, { none: [] }])(
   },
 );
 
-test('a step that its find would miss fails in its first run, and is not repeated', async () => {
-  const id = await start((ctx) =>
-    ctx.step('card', () => land('card', ctx.idempotencyKey), { undo: unbook.job() }),
-  );
-  await expectError(id, 'escalated', 'Send that key');
-  scripts.saga = (ctx) => book(ctx, 'card');
-  await jobs.retry(id);
-  expect([await run(), await stateOf(id)]).toEqual(['+card', 'succeeded']);
+/** The other branch wins at once, and any error is caught. */
+const hide = (ctx: JobContext, slow: () => unknown) =>
+  ctx.race('race', { slow, fast: () => 1 }).catch(() => 1);
+
+test.for<[string, (ctx: JobContext) => unknown]>([
+  ['an undo', (ctx) => book(ctx, 'car')],
+  ['a pivot', (ctx) => issue(ctx)],
+  ['an undo in a race', (ctx) => hide(ctx, () => book(ctx, 'car'))],
+  ['a transaction', (ctx) => ctx.transaction('row', pool, async () => 1, { undo: blind.job() })],
+])('a called child is escalated before %s, also after a rerun', async ([, script]) => {
+  scripts.child = script;
+  const id = await start((ctx) => book(ctx, 'card').then(() => ctx.call('car', child)));
+  for (let round = 0; round < 2; round += 1) {
+    expect([await run(), await stateOf(id)]).toEqual(['+card', 'waiting']);
+    const called = (await jobs.list({ type: child, state: 'escalated' })).jobs[0]?.id ?? '';
+    await expectError(called, 'escalated', "a function that takes the caller's ctx");
+    expect((await jobs.rerun(called)).outcome).toBe('added');
+  }
 });
 
-for (const cure of ['deploy', 'record']) {
-  const group = cure === 'deploy' ? { tags: 'slow' } : {};
-  test(`a retry does not build on the refunded charge, until a ${cure}`, group, async () => {
-    const charge = (ctx: JobContext) =>
-      ctx.step('card', () => land('ch_1', cure), { undo: blind.job() });
-    const id = await start((ctx) => charge(ctx).then(refuse));
-    scripts.saga = (ctx) => charge(ctx).then(() => issue(ctx));
-    await jobs.retry(id);
-    expect(await run()).toBe('+ch_1 -ch_1');
-    await expectError(id, 'escalated', 'the result that was undone');
-    if (cure === 'record') await record(id, 'card');
-    else scripts.saga = (ctx) => book(ctx, 'card').then(() => issue(ctx));
-    await jobs.retry(id);
-    expect(await run()).toBe(`+ch_1 -ch_1 ${cure === 'deploy' ? '+card ' : ''}+ticket`);
-  });
-}
+test.for<[string, (ctx: JobContext) => unknown]>([
+  ['in a race', (ctx) => issue(ctx)],
+  ['in a loop in a race', (ctx) => ctx.loop('all', 0, async (_, one) => void (await issue(one)))],
+])('a pivot %s does not run', async ([, script]) => {
+  const id = await start((ctx) => book(ctx, 'card').then(() => hide(ctx, () => script(ctx))));
+  await expectError(id, 'escalated', 'Put it after the race');
+  expect(await run()).toBe('+card');
+});
 
-test(
-  'a retry does not build on the refunded charge of a called child',
-  { tags: 'slow' },
-  async () => {
-    scripts.child = (ctx) => ctx.step('card', () => land('ch_1', 'order 7'), { undo: blind.job() });
-    const id = await start((ctx) => ctx.call('pay', child).then(refuse));
-    scripts.saga = (ctx) => ctx.call('pay', child).then(() => issue(ctx));
-    await jobs.retry(id);
-    expect([await run(), await stateOf(id)]).toEqual(['+ch_1 -ch_1', 'waiting']);
-  },
-);
+const withUndo = defineJob({
+  type: 'leg',
+  run: (_job, ctx) => ctx.step('car', () => 1, { undo: blind.job() }),
+});
+const withKey = { undo: blind.job(undefined, { orderingKey: 'k' }) };
+
+test.for<[string, (ctx: JobContext) => unknown]>([
+  ['A child of ctx.call', (ctx) => hide(ctx, () => ctx.call('leg', withUndo))],
+  ['A "pivot" cannot be in ctx.race', (ctx) => hide(ctx, () => issue(ctx))],
+  ['An undo cannot have an "orderingKey"', (ctx) => ctx.step('a', () => 1, withKey).catch(() => 1)],
+])('runOnce and rehearse report: %s', async ([message, script]) => {
+  const job = defineJob({ type: 'trip', run: (_job, ctx) => script(ctx) });
+  const children = () => ({});
+  await expect(runOnce(job, undefined, { children })).rejects.toThrow(message);
+  await expect(rehearse(job, undefined, { children, verify: () => true })).rejects.toThrow(message);
+});
+
+test('an undo may have a tenant', async () => {
+  const fair = defineJob({ type: 'fair', fairShare: () => 'acme' });
+  await start((ctx) => ctx.step('a', () => 1, { undo: fair.job() }).then(refuse));
+  const { rows } = await pool.query(
+    `select * from leasehold.claim('fair', 'w', gen_random_uuid())`,
+  );
+  expect(rows).toMatchObject([{ ordering_key: 'acme' }]);
+});
+
+test('runOnce accepts a called child that only mentions a pivot', async () => {
+  const note = defineJob({ type: 'note', run: (_job, ctx) => ctx.step('a', () => 'pivot: true') });
+  const job = defineJob({ type: 'trip', run: (_job, ctx) => ctx.call('note', note) });
+  expect((await runOnce(job, undefined, { children: () => ({ result: 1 }) })).result).toBe(1);
+});
 
 test('correct steps that need no key ask nobody', async () => {
   const reserve = (ctx: JobContext) => ctx.step('stock', () => 'reserved', { undo: blind.job() });

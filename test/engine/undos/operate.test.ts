@@ -97,8 +97,8 @@ describe('a cancel', () => {
         ['counts its undos', {}, 3, ' -c -b -a'],
         ['can skip them', SKIP, 0, ''],
       ])('%s', async (_title, options, undos, undone) => {
-        scripts.child = (ctx) => book(ctx, 'c').then(() => wait(ctx));
-        const id = await start(trip((ctx) => ctx.call('leg', child, undefined)));
+        scripts.child = wait;
+        const id = await start(trip((ctx) => book(ctx, 'c').then(() => ctx.call('leg', child))));
         expect(await jobs.cancel({ type: saga }, { ...options, dryRun: true })).toMatchObject({
           undos,
         });
@@ -157,12 +157,11 @@ describe('a cancel', () => {
   );
 
   test(
-    'stops the rollback of a dead saga and its call, after the undo that has started',
+    'stops the rollback of a dead saga, after the undo that has started',
     { tags: 'slow' },
     async () => {
       scripts.undo = refuse;
-      scripts.child = trip(refuse);
-      const id = await start((ctx) => book(ctx, 'c').then(() => ctx.call('leg', child, undefined)));
+      const id = await start((ctx) => book(ctx, 'c').then(() => trip(refuse)(ctx)));
       await jobs.cancel(id, { ...SKIP, state: 'dead' });
       delete scripts.undo;
       await jobs.retry(await undoJobOf(id));
@@ -346,12 +345,11 @@ for (const [state, end] of ENDS) {
       for (const queue of [saga, unbook])
         await jobs.queues.configure(queue, { deadRetention: '1 day' });
       scripts.undo = refuse;
-      scripts.child = trip(() => 1);
-      const id = await start((ctx) => ctx.call('leg', child, undefined).then(() => end(ctx)));
+      const id = await start(trip(end));
       await jobs.cancel(id);
       await run();
       const undo = await undoJobOf(id);
-      const ids = [id, (await undosOf(id))[0]?.jobId ?? '', undo];
+      const ids = [id, undo];
       await run('8 days');
       await retain();
       expect((await jobs.delete(ids)).results).toEqual(
@@ -361,10 +359,8 @@ for (const [state, end] of ENDS) {
       await jobs.retry(undo);
       expect(await run()).toBe('+a +b -b -a');
       await run('8 days');
-      // A child goes in the pass after its dead parent.
       await retain();
-      await retain();
-      expect(await Promise.all(ids.map(stateOf))).toEqual([undefined, undefined, undefined]);
+      expect(await Promise.all(ids.map(stateOf))).toEqual([undefined, undefined]);
     },
   );
 }

@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import * as z from 'zod';
 
-import { defineJob, PermanentError, StepNotDone } from '../../../functions/package/index.ts';
+import { defineJob, StepNotDone } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { BUG_CODES } from '../../../functions/testing/memory-undos.ts';
@@ -101,11 +101,6 @@ describe('rehearse', () => {
     ],
     ['a loop that holds undos', twice(hotel), 'keepUndos'],
     [
-      'that it cannot know the pivot of a call',
-      trip(hotel, (ctx) => ctx.call('c', child), issue),
-      'cannot know whether the call "c" has passed a pivot',
-    ],
-    [
       'that it cannot know the code of an undo',
       trip((ctx) => act(ctx, 'hotel', { undo: defineJob({ type: 'far' }).job() }), issue),
       'cannot know what the undo "far" does',
@@ -134,7 +129,7 @@ describe('rehearse', () => {
     ],
     ['a call', trip(hotel, (ctx) => ctx.call('c', child), issue)],
   ])('passes a right saga with %s', async ([, script]) => {
-    await play(script, { verify, children: () => ({ pivot: false }) });
+    await play(script, { verify, children: () => ({}) });
     expect(ledger.join(' ')).toBe('+flight +hotel +ticket');
   });
 
@@ -166,7 +161,7 @@ describe('rehearse', () => {
 describe('the kit agrees with Postgres', () => {
   /** The first branch books a hotel, and then hangs in a step. */
   const race =
-    (options: Options, before: Script = hotel, win?: Script): Script =>
+    (options: Options, before: Script = hotel): Script =>
     (ctx) => {
       const { promise, resolve } = Promise.withResolvers<void>();
       const hang = ({ signal }: StepContext) =>
@@ -176,7 +171,7 @@ describe('the kit agrees with Postgres', () => {
         });
       return ctx.race('r', {
         slow: async () => [await before(ctx), await act(ctx, 'card', options, hang)],
-        fast: () => ctx.step('fast', () => promise).then(() => win?.(ctx)),
+        fast: () => ctx.step('fast', () => promise),
       });
     };
   const notDone = () => Promise.reject(new StepNotDone(new Error('Busy.')));
@@ -190,16 +185,7 @@ describe('the kit agrees with Postgres', () => {
       trip(race({ undo }), issue),
       '+hotel +card +ticket -card -hotel',
     ],
-    [
-      'loses a race after a pivot of the branch',
-      race({ undo }, trip(issue)),
-      '+ticket +card -card',
-    ],
-    [
-      'loses a race to a pivot',
-      trip(race({ undo }, hotel, issue)),
-      '+hotel +card +ticket -card -hotel',
-    ],
+    ['has a pivot in a race', race({ undo }, trip(issue)), ''],
     ['loses a race without an undo', trip(race({ check })), '+hotel +card'],
     [
       'is told that nothing has happened',
@@ -232,18 +218,6 @@ describe('the kit agrees with Postgres', () => {
     );
     expect([ledger.join(' '), hasSucceeded]).toEqual([left, state === 'succeeded']);
     expect(left).toBe(`+flight ${rest}`.trim());
-  });
-
-  test.for([true, false])('on a call whose child has a pivot: %s', async (pivot) => {
-    scripts.child = async (ctx) => [pivot && (await issue(ctx)), await hotel(ctx)];
-    const { left } = await onPostgres(trip((ctx) => ctx.call('c', child), refuse));
-    reset();
-    const children = () => {
-      ledger.push(pivot ? '+ticket +hotel' : '+hotel');
-      return { pivot, undo: () => ledger.push('-hotel') };
-    };
-    await expect(runOnce(saga, undefined, { children })).rejects.toThrow(PermanentError);
-    expect(ledger.join(' ')).toBe(left);
   });
 
   test('on what a bug is', async () => {

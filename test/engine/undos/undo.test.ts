@@ -1,7 +1,7 @@
 /** When an undo is owed, and what a retry does afterwards. */
 import { describe, expect, test } from 'vitest';
 
-import { PermanentError, StepNotDone } from '../../../functions/package/index.ts';
+import { defineJob, PermanentError, StepNotDone } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
 import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
@@ -27,9 +27,9 @@ describe('the end of a job', () => {
   test('a success drops the undos', async () => {
     const id = await start(trip(() => 1));
     expect([await run(), await stateOf(id)]).toEqual(['+flight +hotel', 'succeeded']);
-    expect(
-      (await pool.query('select from leasehold.undos where owner_id = $1', [id])).rowCount,
-    ).toBe(0);
+    expect((await pool.query('select from leasehold.undos where job_id = $1', [id])).rowCount).toBe(
+      0,
+    );
   });
 
   test('a death undoes in reverse order, and a retry books again with new keys', async () => {
@@ -104,13 +104,16 @@ describe('the end of a job', () => {
     expect([await run(), await stateOf(id)]).toEqual(['+wallet', 'succeeded']);
   });
 
-  test('an undo looks up a result that could not be stored', async () => {
-    const send = (step: StepContext) => (land('card', step.idempotencyKey), 'x'.repeat(2 ** 22));
-    await jobs.cancel(
-      await start((ctx) => ctx.step('card', send, { undo: unbook.job() }).then(() => rest(ctx))),
-    );
-    expect(await run()).toBe('+card -card');
-  });
+  test.for([() => 'x'.repeat(2 ** 22), Symbol])(
+    'an undo looks up a result that could not be stored: %#',
+    async (create) => {
+      const send = (step: StepContext) => (land('card', step.idempotencyKey), create() as string);
+      await jobs.cancel(
+        await start((ctx) => ctx.step('card', send, { undo: unbook.job() }).then(() => rest(ctx))),
+      );
+      expect(await run()).toBe('+card -card');
+    },
+  );
 
   test('a deploy may drop a step that has not finished, which is then undone', async () => {
     const send = (step: StepContext) => (land('card', step.idempotencyKey), timeOut());
@@ -233,11 +236,10 @@ describe('a pivot', () => {
     ['happened', ''],
     ['not happened', ' -hotel -flight'],
   ] as const)(
-    'of a called job that a cancel has cut short waits for the answer "%s"',
+    'that a cancel has cut short waits for the answer "%s"',
     { tags: 'slow' },
     async ([answer, undone]) => {
-      scripts.child = (ctx) => issue(ctx, timeOut);
-      await jobs.cancel(await start(trip((ctx) => ctx.call('issue', child))));
+      await jobs.cancel(await start(trip((ctx) => issue(ctx, timeOut))));
       expect(await run('1 hour')).toBe('+flight +hotel +ticket');
       const question = await findOne({ type: 'leasehold.question', state: 'escalated' });
       expect((await jobs.answer(question, 'ticket', answer)).outcome).toBe('answered');
@@ -247,66 +249,42 @@ describe('a pivot', () => {
 });
 
 describe('children, races and loops', () => {
-  test.for([() => 1, rest])(
-    'a cancel undoes a called child first, finished or not: %#',
-    { tags: 'slow' },
-    async (last) => {
-      scripts.child = async (ctx) => [await book(ctx, 'car'), await last(ctx)];
-      await jobs.cancel(
-        await start(trip(async (ctx) => [await ctx.call('car', child), await rest(ctx)])),
-      );
-      expect(await run()).toBe('+flight +hotel +car -car -hotel -flight');
-    },
-  );
+  const rent = (ctx: JobContext) => ctx.step('car', (step) => land('car', step.idempotencyKey));
+  const dieDuringCall = (last: (ctx: JobContext) => unknown) => (ctx: JobContext) =>
+    Promise.all([ctx.call('car', child), ctx.sleep('nap', '1 s').then(() => last(ctx))]);
 
-  test.for(['has finished', 'still runs'])(
-    'a deploy that returns before a call undoes nothing of a child that %s',
-    { tags: 'slow' },
-    async (state) => {
-      scripts.child = async (ctx) => [await book(ctx, 'car'), await rest(ctx)];
-      const id = await start((ctx) =>
-        Promise.all([ctx.call('car', child), state === 'still runs' && ctx.sleep('nap', '1 hour')]),
-      );
-      scripts.saga = () => 1;
-      const ledger = await run(state === 'still runs' ? '1 hour' : '1 day');
-      expect([ledger, await stateOf(id)]).toEqual(['+car', 'escalated']);
-      await retry(id, { anyway: true });
-      const atLast = state === 'still runs' ? '+car -car' : '+car';
-      expect([await run(), await stateOf(id)]).toEqual([atLast, 'succeeded']);
-    },
-  );
+  test('a saga that dies cancels its open calls', async () => {
+    scripts.child = (ctx) => rest(ctx).then(() => rent(ctx));
+    await start(trip(dieDuringCall(refuse)));
+    expect([await run('1 s'), await run('1 day')]).toEqual([UNDONE, UNDONE]);
+  });
 
-  test.for<[string, (ctx: JobContext) => Promise<unknown>]>([
-    [
-      'a branch that loses',
-      (ctx) =>
-        ctx.race('way', {
-          air: async () => [
-            await book(ctx, 'flight'),
-            await ctx.call('car', child),
-            await rest(ctx),
-          ],
-          rail: () => ctx.sleep('limit', '1 s'),
-        }),
-    ],
-    [
-      'a rollback after a loop',
-      async (ctx) => {
-        await book(ctx, 'flight');
-        await ctx.loop('legs', 0, async (_, leg) => void (await leg.call('car', child)));
-        await refuse();
-      },
-    ],
-  ])('%s waits for what a finished child still owes', { tags: 'slow' }, async ([, script]) => {
-    const send = (step: StepContext) => (land('car', step.idempotencyKey), timeOut());
-    scripts.child = (ctx) => ctx.step('car', send, { undo: unbook.job() }).catch(() => 1);
-    await start(script);
-    expect(await run('1 s')).toBe('+flight +car');
-    expect(await run('1 min')).toBe('+flight +car -car -flight');
+  test('a job without undos leaves its calls running, so its retry does not pay twice', async () => {
+    scripts.child = (ctx) => rent(ctx).then(() => rest(ctx));
+    const id = await start(dieDuringCall(failOnce()));
+    await run('1 s');
+    expect(await retry(id)).toBe('retried');
+    expect([await run('1 day'), await stateOf(id)]).toEqual(['+car', 'succeeded']);
+  });
+
+  test('the undos wait until a called child has stopped', async () => {
+    const far = defineJob({ type: 'far' });
+    await start(
+      trip((ctx) => Promise.all([ctx.call('far', far), ctx.sleep('nap', '1 s').then(refuse)])),
+    );
+    const { rows } = await pool.query<{ job_id: string; fencing_token: string }>(
+      `select * from leasehold.claim('far', 'w', gen_random_uuid())`,
+    );
+    expect(await run('1 s')).toBe('+flight +hotel');
+    await pool.query(`select leasehold.complete($1, 'w', $2)`, [
+      rows[0]?.job_id,
+      rows[0]?.fencing_token,
+    ]);
+    expect(await run()).toBe(UNDONE);
   });
 
   test('a retry from a call cancels its old child, which would book too', async () => {
-    scripts.child = async (ctx) => [await rest(ctx), await book(ctx, 'car')];
+    scripts.child = async (ctx) => [await rest(ctx), await rent(ctx)];
     let hasBug = true;
     const id = await start(async (ctx) => {
       await book(ctx, 'flight');
@@ -359,23 +337,23 @@ describe('children, races and loops', () => {
   });
 
   test('the retry of a parent retries the child that has killed it', async () => {
-    scripts.child = trip(failOnce());
-    const id = await start((ctx) => ctx.call('trip', child));
+    scripts.child = failOnce();
+    const id = await start((ctx) => issue(ctx).then(() => ctx.call('mail', child)));
     const dead = await findOne({ type: 'child', state: 'dead' });
     expect([await retry(dead), await retry(id)]).toEqual(['error_handled', 'retried']);
     expect([await run(), await stateOf(id), await stateOf(dead)]).toEqual([
-      `${UNDONE} +flight +hotel`,
+      '+ticket',
       'succeeded',
       'succeeded',
     ]);
   });
 
   test.for(['parent', 'child'])(
-    'after the %s has failed, a call with a unique key runs again',
+    'after the %s has failed, a call with a unique key takes effect once',
     { tags: 'slow' },
     async (who) => {
       const last = failOnce();
-      scripts.child = async (ctx) => [await book(ctx, 'car'), who === 'child' && (await last(ctx))];
+      scripts.child = async (ctx) => [who === 'child' && (await last(ctx)), await rent(ctx)];
       const id = await start(async (ctx) => [
         await book(ctx, 'flight'),
         await ctx.call('car', child, undefined, { uniqueKey: who }),
@@ -383,18 +361,20 @@ describe('children, races and loops', () => {
       ]);
       await retry(id);
       expect([await run(), await stateOf(id)]).toEqual([
-        '+flight +car -car -flight +flight +car',
+        who === 'child' ? '+flight -flight +flight +car' : '+flight +car -flight +flight',
         'succeeded',
       ]);
     },
   );
 
-  test('the finished steps of a loser are undone, also after a pivot of the winner', async () => {
+  test('the finished steps of a loser are undone, also if a pivot follows the race', async () => {
     const id = await start((ctx) =>
-      ctx.race('way', {
-        air: () => trip(rest)(ctx),
-        rail: () => ctx.sleep('limit', '1 s').then(() => issue(ctx)),
-      }),
+      ctx
+        .race('way', {
+          air: () => trip(rest)(ctx),
+          rail: () => ctx.sleep('limit', '1 s'),
+        })
+        .then(() => issue(ctx)),
     );
     expect([await run('1 s'), await stateOf(id)]).toEqual([
       '+flight +hotel +ticket -hotel -flight',
@@ -430,9 +410,9 @@ describe('children, races and loops', () => {
         return at + 1;
       }),
     );
-    expect(
-      (await pool.query('select from leasehold.undos where owner_id = $1', [id])).rowCount,
-    ).toBe(2);
+    expect((await pool.query('select from leasehold.undos where job_id = $1', [id])).rowCount).toBe(
+      2,
+    );
     await jobs.cancel(id);
     expect((await run()).match(/-\w+/g)).toEqual(['-month3']);
   });
@@ -443,6 +423,7 @@ test.for<[object, string]>([
   [{ undo: saga }, 'refund.job()'],
   [{ pivot: true }, 'needs a "check"'],
   [{ undo: blind.job(), check: 'find' }, 'has a "find"'],
+  [{ undo: blind.job(undefined, { orderingKey: 'k' }) }, '"orderingKey"'],
   [{ settleTime: '2 days' }, '"settleTime"'],
 ])('a wrong option fails before its step runs: %#', { tags: 'slow' }, async ([options, cure]) => {
   const id = await start((ctx) => ctx.step('card', () => land('card', cure), options));

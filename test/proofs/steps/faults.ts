@@ -104,7 +104,7 @@ export const FAULTS: readonly Fault[] = [
   },
   {
     name: 'the time limit is no error of the step',
-    file: 'shared/steps/run-step.ts',
+    file: 'shared/steps/step-function.ts',
     from: `return reason.why === 'run_deadline_exceeded';`,
     to: 'return false;',
     shows: 'unplanned death',
@@ -112,9 +112,9 @@ export const FAULTS: readonly Fault[] = [
   },
   {
     name: 'a step that returns after its signal counts as finished',
-    file: 'shared/steps/run-step.ts',
-    from: 'settle(mayBeCutShort ?',
-    to: 'settle(false ?',
+    file: 'shared/steps/step-function.ts',
+    from: 'mayBeCutShort ?',
+    to: 'false ?',
     shows: 'half done',
     seed: 5,
   },

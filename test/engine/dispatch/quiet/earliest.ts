@@ -12,8 +12,8 @@ export const EARLIEST = `
     where s.lane <= 4 and q.paused_at is null and (s.lane = 0 and s.run_at > now()
       or ((select count(*) from leases l where l.queue = s.queue) >= q.concurrency or (select count(*) from leases) >= $1) is not true)
     union all select 'an expiry', expires_at from leasehold.job_state where lane in (1, 2, 3, 4, 9) and attempt = 0
-    union all select 'the job of an undo', greatest(min(u.owed_at), (select max(e.at) from leasehold.job_events e where e.job_id = u.owner_id and e.type = 'undo'))
-      from leasehold.undos u where u.state = 'owed' group by u.owner_id having count(u.undo_job_id) = 0
+    union all select 'the job of an undo', greatest(min(u.owed_at), (select max(e.at) from leasehold.job_events e where e.job_id = u.job_id and e.type = 'undo'))
+      from leasehold.undos u where u.state = 'owed' group by u.job_id having count(u.undo_job_id) = 0
     union all select 'the list of ' || id, check_at from leasehold.limit_keys
     union all select 'the turn of ' || t.key_id, greatest(t.since, k.paused_until, k.used_at + k.debt * l.per_ms / l.units * interval '1 ms',
         (select max(e.at) from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id where j.queue = t.queue))

@@ -17,13 +17,13 @@ const DELETED = `jobs(payload payload_types headers ordering_key dedup_key uniqu
   job_state(progress ordering_key dedup_key cancel_reason note waits_for error fingerprint failed_step)
   job_events(details error result result_types result_problem fingerprint) queue_events(details) stats(fingerprint)
   steps(name options) signals(name step payload payload_types) keyed_events(topic payload payload_types tags)
-  undos(via lost_in job result result_types) rollbacks(ordering_key) outputs(progress) output_chunks(step after_call name value)
+  undos(step idempotency_key via lost_in job result result_types) rollbacks(ordering_key) outputs(progress) output_chunks(step after_call name value)
   limit_keys(id) permits(step key_id) tickets(step key_id limits) limit_flows(key_id passed)
   quarantine(id message) schedule_slots(schedule)`;
 
 /** Copies in rows that stay. `erase_copies` clears most of them. */
 const OVERWRITTEN = `steps(result result_types result_problem) children(result result_types result_problem)
-  undos(step idempotency_key) idempotency_keys(headers body) outbox_events(payload headers)`;
+  idempotency_keys(headers body) outbox_events(payload headers)`;
 
 /** In any table, these hold a word of ours, or the name of a queue, a type, an app or an actor. */
 const NAMES =

@@ -38,8 +38,8 @@ test('a saga reads no undos or rollbacks of others, even with plans from a small
   const rowsRead = await scene.inTransaction(async (sql) => {
     for (let i = 0; i < 7; i += 1) await useSaga(sql);
     for (const rows of [
-      `undos (owner_id, seq, via, job_id, step, idempotency_key, is_pivot, state, effect, settle_ms, owed_at, undo_job_id)
-       select gen_random_uuid(), 1, 'a', gen_random_uuid(), 'a', 'k', n % 2 = 0, (array['open', 'held', 'owed'])[1 + n % 3], 'done', 0, now(),
+      `undos (job_id, seq, via, step, idempotency_key, is_pivot, state, effect, settle_ms, owed_at, undo_job_id)
+       select gen_random_uuid(), 1, 'a', 'a', 'k', n % 2 = 0, (array['open', 'held', 'owed'])[1 + n % 3], 'done', 0, now(),
          case when n % 5 < 3 then gen_random_uuid() end`,
       `rollbacks select gen_random_uuid(), null, '${scene.queue}', n`,
     ])

@@ -71,7 +71,7 @@ test('a success owes the undo of an unfinished step, and leaves other sagas alon
 test('a lost branch owes no undo of a step with a similar name', async () => {
   const job = await scene.start();
   for (const name of ['a', 'a-b', 'ab']) await book(job, name);
-  await scene.value(`leasehold.undos_after_race($1, 'race', '{"slow": ["a"]}')`, job.job_id);
+  await scene.value(`leasehold.undos_after_race($1, 'race', '["a"]')`, job.job_id);
   expect(await states(job)).toEqual(['a owed', 'a-b held', 'ab held']);
 });
 
@@ -99,7 +99,7 @@ test('no key merges the undos of two sagas, and no event cancels them', async ()
 
 test('undos run one at a time, and their saga is needed until the last has ended', async () => {
   const job = await scene.start();
-  const isNeeded = () => scene.value('leasehold.is_needed_for_undo($1, false)', job.job_id);
+  const isNeeded = () => scene.value('leasehold.is_needed_for_undo($1)', job.job_id);
   for (const name of 'ab') await book(job, name);
   await rollBack(job);
   for (const expected of [

@@ -252,12 +252,9 @@ function useJob(id: string): Loaded<Job> {
       events.some(({ type }) => type === 'retried' || type === 'cancelled')
     )
       stale.current = true;
-    // Undos are jobs of their own, and some belong to called jobs.
-    const saga = new Set(value?.undos.flatMap((undo) => [undo.job_id, undo.undo_job_id]));
-    if (
-      types.includes('undo') ||
-      events.some(({ job_id }) => job_id !== null && job_id !== id && saga.has(job_id))
-    )
+    // Undos are jobs of their own.
+    const undos = new Set(value?.undos.map((undo) => undo.undo_job_id));
+    if (types.includes('undo') || events.some(({ job_id }) => job_id && undos.has(job_id)))
       stale.current = true;
     if (types.some((type) => !QUIET.has(type))) reload();
     else if (value?.wait_reason && events.some(({ queue }) => queue === value.queue))

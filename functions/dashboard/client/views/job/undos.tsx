@@ -5,7 +5,7 @@ import type { Job, JobUndo } from '../../../../../shared/jobs/schemas.ts';
 import { requireChange } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded } from '../../hooks.ts';
-import { OUTCOME_STEP, plural, relative, shortId } from '../../parts/format.ts';
+import { OUTCOME_STEP, plural, relative } from '../../parts/format.ts';
 import { Button, endedWhy, Link } from '../../parts/parts.tsx';
 import { State, type Look } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
@@ -51,28 +51,21 @@ export function Undos({ job }: { readonly job: Job }) {
       )}
       <ol class="undos">
         {shown.map((undo) => (
-          <UndoRow undo={undo} isOwn={undo.job_id === job.id} />
+          <UndoRow undo={undo} />
         ))}
       </ol>
     </section>
   );
 }
 
-function UndoRow({ undo, isOwn }: { readonly undo: JobUndo; readonly isOwn: boolean }) {
-  const { step, job_id, undo_job_id: id, run_at } = undo;
+function UndoRow({ undo }: { readonly undo: JobUndo }) {
+  const { step, undo_job_id: id, run_at } = undo;
   const [look, word, meaning] = STATES[undo.state];
   const type = undo.type ?? 'Pivot';
   const detail = run_at ? `Due ${relative(run_at, clock.value)}` : meaning;
   return (
     <li>
-      <span>
-        {step}{' '}
-        {!isOwn && (
-          <Link class="small" to={jobPath(job_id)}>
-            in child {shortId(job_id)}
-          </Link>
-        )}
-      </span>
+      <span>{step}</span>
       <State look={look}>{word}</State>
       <p>
         {id ? <Link to={jobPath(id)}>{type}</Link> : type}
