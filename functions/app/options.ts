@@ -42,7 +42,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   readonly eventRetention?: EventRetention;
   /**
    * Names this app in the database, and among the apps of one deployment. Without a name, deleted limits and the schedules of
-   * deleted jobs stay, and are logged. If apps with different names implement one job type in one queue, only the first runs it.
+   * deleted jobs stay, and are logged. If apps with different names implement the same job type, the second one runs no jobs.
    */
   readonly name?: string;
   /**

@@ -176,7 +176,13 @@ describe('token', () => {
   test('by default, it is for all queues and lasts 30 days', async () => {
     const { out } = await cli.run(['token', '--scope', 'operate', '--actor', 'maria'], { env });
     const { iat, exp, ...claims } = await claimsOf(out);
-    expect(claims).toEqual({ aud: 'leasehold', sub: 'maria', scope: 'operate', queues: 'all' });
+    expect(claims).toEqual({
+      aud: 'leasehold',
+      sub: 'maria',
+      scope: 'operate',
+      queues: 'all',
+      apps: 'all',
+    });
     expect(Number(exp) - Number(iat)).toBe(30 * 86_400);
   });
 

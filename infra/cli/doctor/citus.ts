@@ -3,10 +3,16 @@ import type { Query } from './database.ts';
 import { fail, ok } from './finding.ts';
 import type { Finding } from './finding.ts';
 
+const IS_OURS = `objid in (select objid from pg_depend where refobjid = 'leasehold'::regnamespace union select 'leasehold'::regnamespace::oid)`;
+
 const PROBLEMS = {
   is_shared: [
     'Citus manages tables of Leasehold, but each node needs its own',
     'On the coordinator, call undistribute_table for each of them.',
+  ],
+  is_copied: [
+    'Citus copies this schema, so a drop or a rename on the coordinator would reach the jobs of every node',
+    `Drop your views and "begin atomic" functions that use it. Then run this on each node, as a superuser: delete from pg_dist_object where ${IS_OURS}`,
   ],
   is_one_phase: [
     'two-phase commits are not forced, so a crash can keep your rows and lose their job',
@@ -26,6 +32,7 @@ export async function checkCitus(query: Query): Promise<Finding[]> {
     `select current_setting('citus.recover_2pc_interval') in ('-1', '0') as never_recovers,
        exists (select from pg_dist_partition join pg_class c on c.oid = logicalrelid
          where c.relnamespace = 'leasehold'::regnamespace) as is_shared,
+       exists (select from pg_dist_object where ${IS_OURS}) as is_copied,
        exists (${TABLES_WITHOUT_TRIGGER}) or not exists (
          select from pg_dist_partition where logicalrelid = to_regclass('leasehold_citus.two_phase')) as is_one_phase
      from pg_dist_node limit 1`,

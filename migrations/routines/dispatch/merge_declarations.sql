@@ -60,11 +60,12 @@ $$;
 --
 -- A version declares all settings of its queues and types: what it leaves out has the default. Only the settings that some version
 -- has named are listed, so that no default overwrites what a person has set. An unnamed app may really be several, so it declares
--- only what it names, and that the keys of its handlers are no longer fair.
+-- only what it names, and that the keys of its handlers are no longer fair. If the app drops a setting that another app
+-- declares too, that app's value comes back.
 create or replace function leasehold.merge_settings(p_app text, p_moves jsonb) returns jsonb
 language sql
 as $$
-  with live as materialized (select v from leasehold.live_versions(p_app) v),
+  with live as materialized (select v, v.app = p_app as is_own from leasehold.code_versions v where v.is_merged),
   named as (
     select q.key as queue, k as name, substring(k from ':(.*)') as type,
       (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
@@ -80,12 +81,12 @@ as $$
     left join lateral (
       select s.settings
       from live l, coalesce((l.v).queues -> n.queue, '{}') s (settings)
-      where s.settings ? n.name or n.may_reset and case
+      where s.settings ? n.name or l.is_own and n.may_reset and case
         when n.type is not null then (l.v).types ->> n.type = n.queue
         else leasehold.runs_queue(l.v, n.queue) or p_app <> '' and (l.v).queues ? n.queue
       end
       -- Handlers rely on "ordered" and "internal", so these hold while any live version has them.
-      order by starts_with(n.name, 'key_') and not s.settings @> '{"key_mode": "fair"}'
+      order by l.is_own desc, starts_with(n.name, 'key_') and not s.settings @> '{"key_mode": "fair"}'
           or starts_with(n.name, 'internal:') and s.settings @> jsonb_build_object(n.name, true) desc,
         (l.v).first_seen_at desc
       limit 1
@@ -95,7 +96,7 @@ as $$
       and p_moves @> jsonb_build_array(jsonb_strip_nulls(jsonb_build_object('from', n.queue, 'type', n.type))) is not true
     group by n.queue
   )
-  select coalesce((select jsonb_object_agg(q, '{}'::jsonb) from live l, jsonb_object_keys((l.v).queues) q), '{}')
+  select coalesce((select jsonb_object_agg(q, '{}'::jsonb) from live l, jsonb_object_keys((l.v).queues) q where l.is_own), '{}')
     || coalesce((select jsonb_object_agg(m.queue, m.settings) from merged m), '{}')
 $$;
 

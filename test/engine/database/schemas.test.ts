@@ -1,6 +1,7 @@
 /** Two apps with the option `schema`, in a database that has no schema `leasehold`. */
 import { neon } from '@neondatabase/serverless';
-import { beforeEach, expect, test, vi } from 'vitest';
+import pg from 'pg';
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 
 import { joinApps } from '../../../functions/app/apps.ts';
 import { processInOrder, processOnce } from '../../../functions/package/inbox.ts';
@@ -169,6 +170,7 @@ test('a name that SQL would need to quote is rejected', async () => {
     'Eu',
     'pg_x',
     'public',
+    'leasehold_citus',
     'a'.repeat(51),
     'eu; --',
     'eu\n',
@@ -221,10 +223,17 @@ test('the migration of one app does not wait for that of another', async () => {
   });
 });
 
-test('an app keeps its jobs if its schema is renamed and migrated', async () => {
+test('an app keeps its jobs if its schema is renamed and migrated, and runs none before that', async () => {
   await migrate({ connectionString: pgUrl, schema: 'before' });
   await createApp('before').enqueue(echo, '');
   await pool.query('alter schema before rename to my_leasehold');
+  await migrate({ connectionString: pgUrl, schema: 'before' });
+  // The app was stopped for the rename, so it has new connections.
+  const database = new pg.Pool({ connectionString: pgUrl });
+  onTestFinished(() => database.end());
+  await expect(
+    leasehold({ jobs: [echo], database, schema: 'my_leasehold' }).runDue(),
+  ).rejects.toThrow('migrate --schema my_leasehold');
   await migrate({ connectionString: pgUrl, schema: 'my_leasehold' });
   expect(await createApp('my_leasehold').runDue()).toMatchObject({ succeeded: 1 });
 });

@@ -244,3 +244,18 @@ test(
     ]);
   },
 );
+
+test("when an app leaves a shared queue, the other app's limit holds again", async () => {
+  const getLimit = async () =>
+    (await pool.query(`select concurrency from leasehold.queues where name = 'shared'`)).rows;
+  await deploy('shop', [job('shop', 'mail', { queue: 'shared' })], {
+    queues: { shared: { concurrency: 1 } },
+  }).runDue();
+  await deploy('office', [job('office', 'fax', { queue: 'shared' })], {
+    queues: { shared: { concurrency: 9 } },
+  }).runDue();
+  expect(await getLimit()).toEqual([{ concurrency: 9 }]);
+  await pass('10 min');
+  await deploy('office', [job('office', 'fax')]).runDue();
+  expect(await getLimit()).toEqual([{ concurrency: 1 }]);
+});

@@ -191,6 +191,22 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
     expect(findings.map(({ found }) => found).join()).toContain('each node needs its own');
   });
 
+  test('the doctor reports a schema that Citus copies, and its advice ends that', async () => {
+    await coordinator.admin.query(
+      `create function public.new_id() returns uuid language sql begin atomic select leasehold.new_job_id(); end`,
+    );
+    const [finding] = await askDoctor(coordinator);
+    await coordinator.admin.query('drop function public.new_id');
+    const advice = /delete from[^"]+/.exec(JSON.stringify(finding))?.[0] ?? '';
+    for (const node of [coordinator, home, other]) await node.admin.query(advice);
+    await other.admin.query(
+      'set local citus.enable_ddl_propagation = off; drop schema leasehold cascade',
+    );
+    expect(finding?.found).toContain('Citus copies this schema');
+    for (const node of [coordinator, home])
+      expect(await askDoctor(node)).toMatchObject([{ status: 'ok' }]);
+  });
+
   test('the doctor reports a node that never recovers interrupted commits', async () => {
     const change = async (how: string, status: string) => {
       await home.admin.query(`alter system ${how}`);

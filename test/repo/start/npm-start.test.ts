@@ -97,10 +97,9 @@ describe('npm start', { timeout: LONG_MS }, () => {
     await run.until(READY);
     expect(run.output()).toContain('of an earlier run that was killed');
     const after = await signIn(run);
-    expect([after.cookie, await after.listTypes('succeeded')]).toEqual([
-      before.cookie,
-      ['http.request'],
-    ]);
+    expect(after.query).toBe(before.query);
+    for (const session of [before, after])
+      expect(await session.listTypes('succeeded')).toEqual(['http.request']);
 
     run.signal('SIGTERM');
     await run.exit;
@@ -158,7 +157,7 @@ async function signIn(run: Program) {
     };
     return jobs.map(({ type }) => type).toSorted();
   };
-  return { origin: link.origin, cookie, get, listTypes };
+  return { origin: link.origin, query: link.search, cookie, get, listTypes };
 }
 
 /** Runs a command in a shell. */
