@@ -237,6 +237,8 @@ export interface LimitStatus extends LimitValues {
   readonly key: string;
   /** What `set` has stored. Undefined: all is as declared. */
   readonly own: LimitValues | undefined;
+  /** The units spent beyond the burst. Nothing starts until the rate has repaid them, or `reset` clears them. */
+  readonly debt: number;
   /** The permits in use. Always 0 without a concurrency. */
   readonly running: number;
   /** The jobs and steps in its wait list. With `capped`, there are more. */
@@ -261,7 +263,7 @@ export interface Limits {
    * @example await jobs.limits.set(plan.for('acme'), { concurrency: 10 }, { tx });
    */
   set(key: LimitUse, values: LimitValues, options?: TxOption): Promise<LimitStatus>;
-  /** Gives a key the declared values again. */
+  /** Gives a key the declared values again, and a full bucket, which clears its debt. A pause stays. */
   reset(key: LimitUse, options?: TxOption): Promise<LimitStatus>;
   /** Reads the values of a key, and how much runs and waits. */
   get(key: LimitUse): Promise<LimitStatus>;

@@ -525,12 +525,13 @@ function parseLimitKey(use: LimitUse | undefined) {
 }
 
 function toLimitStatus(stored: LimitDocument): LimitStatus {
-  const { name, key, values, own, running, waiting, paused_until: until } = stored;
+  const { name, key, values, own, debt, running, waiting, paused_until: until } = stored;
   return {
     name,
     key,
     ...toLimitValues(values),
     own: own ? toLimitValues(own) : undefined,
+    debt,
     running,
     waiting,
     pausedUntil: until === null ? undefined : new Date(until),

@@ -6,17 +6,18 @@ import { collectLimits } from '../../shared/limits/declare.ts';
 /** Returns this part of the store of one job. */
 export function createMemoryLimits(): Pick<StepStore, 'callLimits' | 'declareLimits'> {
   const declared = new Map<string, Limit>();
-  let ofJob: LimitRequest['limits'] = [];
+  let held: string | undefined;
   const acquire = ({ step, limits }: LimitRequest): Acquired => {
-    if (step === '') ofJob = limits;
+    if (step === '') held = undefined;
     for (const { key_id, cost } of limits) {
       const [limit = ''] = key_id.split(':');
       const { rate, concurrency } = declared.get(limit)?.['~options'] ?? {};
       const most = rate?.burst ?? rate?.units ?? Infinity;
       if (cost > most)
         return { outcome: 'rejected', notice: { code: 'never_fits', limit, wanted: cost, most } };
-      if (concurrency && step !== '' && ofJob.some((held) => held.key_id === key_id))
-        return { outcome: 'rejected', notice: { code: 'own_permit', limit } };
+      if (concurrency && step === '') held = limit;
+      else if (concurrency && held)
+        return { outcome: 'rejected', notice: { code: 'second_permit', limit, held } };
     }
     return { outcome: 'acquired', wait_ms: 0, has_permit: false };
   };

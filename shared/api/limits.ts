@@ -51,7 +51,7 @@ export const LIMIT_API = {
       ...ofOne,
       summary: 'Set or reset the values of a key',
       description:
-        'They also apply to jobs that wait already. A rate or a concurrency that you leave out is as the code declares it, so `key` alone resets the key.',
+        'They also apply to jobs that wait already. A rate or a concurrency that you leave out is as the code declares it, so `key` alone resets the key. That also clears its debt.',
       access: 'operate',
       body: limitRequest,
       example: { key: 'acme', concurrency: 10 },

@@ -30,9 +30,12 @@ export interface LimitOptions extends LimitValues {
 
 /** What one run takes from a rate. */
 export interface LimitCost<Result> {
-  /** Units of the rate, or an estimate of them. 0 or more. Default: 1. */
+  /** Units of the rate, or an estimate of them. 0 or more, rounded down to millionths. Default: 1. */
   readonly cost?: number | undefined;
-  /** Returns the real cost from the result. The difference is charged or refunded. With undefined, the estimate stays. */
+  /**
+   * Returns the real cost from the result. With undefined, the estimate stays. The difference is refunded, or charged up to a debt
+   * that the rate repays in an hour, or in the queue's longest backoff.
+   */
   readonly actual?: ((result: Result) => number | undefined) | undefined;
 }
 
@@ -113,12 +116,17 @@ export function toStoredUses(uses: LimitUses | undefined): StoredUse[] {
     if (!isCost(cost)) throw invalidLimit(name, 'needs a cost of 0 or more');
     if (ids.has(key_id) || ids.add(key_id).size > 10)
       throw invalidLimit(name, 'is one too many: list up to 10, each key once');
-    return { key_id, cost };
+    return { key_id, cost: roundCost(cost) };
   });
 }
 
 export function isCost(value: unknown): value is number {
   return typeof value === 'number' && value >= 0 && value <= 1e12;
+}
+
+/** Postgres raises an error when a tiny number underflows. Rounding down keeps a cost within its burst. */
+export function roundCost(cost: number): number {
+  return Math.floor(cost * 1e6) / 1e6;
 }
 
 export function invalidLimit(name: string, rule: string): PermanentError {

@@ -367,11 +367,13 @@ export type LimitNotice = {
   readonly code:
     | 'not_stored'
     | 'never_fits'
-    | 'own_permit'
+    | 'second_permit'
     | 'limit_capped'
     | 'limit_not_corrected'
     | 'resumed_under_rate';
   readonly limit?: string;
+  /** The limit whose permit the job holds. */
+  readonly held?: string;
   readonly wanted?: number;
   readonly most?: number;
 };

@@ -13,7 +13,7 @@ import { afterTurn, createBatcher } from '../lib/batcher.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import type { Timer, WaitPorts } from '../lib/ports.ts';
 import { checkListed } from './declare.ts';
-import { invalidLimit, isCost, toStoredUses } from '../jobs/define-limit.ts';
+import { invalidLimit, isCost, roundCost, toStoredUses } from '../jobs/define-limit.ts';
 import type { Limit, LimitUse, LimitUses } from '../jobs/define-limit.ts';
 import { warnOnce } from './warnings.ts';
 
@@ -110,7 +110,7 @@ export async function acquire(
 function getActual(input: AcquireInput, use: LimitUse | undefined, value: unknown) {
   try {
     const cost = use?.actual?.(value);
-    if (cost === undefined || isCost(cost)) return cost;
+    if (cost === undefined || isCost(cost)) return cost && roundCost(cost);
   } catch {
     // The error may quote the result, so it stays out of the log.
   }
@@ -131,7 +131,7 @@ function toError(row: Acquired, step: string, lease: HeldLease): Error {
   return new Interruption({ kind: row.outcome });
 }
 
-function describeRejection({ code, limit = '', wanted, most }: LimitNotice): Error {
+function describeRejection({ code, limit = '', held, wanted, most }: LimitNotice): Error {
   if (code === 'not_stored')
     return new TransientError(`The app has not stored the limit "${limit}" yet. See its log.`, {
       code: 'invalid_limit',
@@ -140,7 +140,7 @@ function describeRejection({ code, limit = '', wanted, most }: LimitNotice): Err
     limit,
     code === 'never_fits'
       ? `allows a cost of at most ${most}, so ${wanted} would wait for ever. Split the work, or raise the "burst" of its rate. Then retry`
-      : 'is taken by a job and by one of its steps, so the step could wait for its own job. Keep only one of them. Then retry',
+      : `gives no permit to a step whose job holds a permit of "${held}". List both in one place: the "limit" of the job, or of the step. Then retry`,
   );
 }
 

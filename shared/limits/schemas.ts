@@ -57,6 +57,7 @@ export const limitDocument = named(
     own: values.nullable(),
     used: z.number().describe('An estimate of the units spent in the last `window_seconds`.'),
     window_seconds: z.number(),
+    debt: z.number().describe('The units spent beyond the burst, which the rate must repay first.'),
     running: count.describe('The permits in use. Always 0 without a concurrency.'),
     paused_until: instantText.nullable(),
     waiting: cappedCount,
@@ -70,7 +71,7 @@ export const limitDocument = named(
         }),
       )
       .describe(
-        'Up to five that have waited longest. With a capped count, there may be older ones.',
+        'Up to five from the front of the list, the longest wait first.',
       ),
     capped_by: z
       .object({ queue: z.string(), key_concurrency: count })

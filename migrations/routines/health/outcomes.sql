@@ -352,8 +352,8 @@ as $$
     union
     (
       select x.job_id, x.lane, x.run_at
-      from (select y.id, y.queue, y.min_ticket_id from leasehold.limit_flows y order by y.id limit least(p_cap, 500)) w
-      cross join lateral (select y.job_id from leasehold.tickets y where y.flow_id = w.id and y.due_at is null and y.id >= w.min_ticket_id order by y.id limit 1) t
+      from (select y.id, y.queue, y.min_place from leasehold.limit_flows y order by y.id limit least(p_cap, 500)) w
+      cross join lateral (select y.job_id from leasehold.tickets y where y.flow_id = w.id and y.due_at is null and y.place >= w.min_place order by y.place limit 1) t
       cross join lateral (select y.* from leasehold.job_state y where y.job_id = t.job_id offset 0) x
       where w.queue = p_queue and x.run_at = 'infinity'
     )

@@ -63,7 +63,7 @@ as $$
     select f.queue, f.key_id, array_agg(f.id) as flow_ids, (array_agg(t.job_id order by t.since))[1] as job_id,
       min(greatest(t.since, f.joined_at)) as since, leasehold.limit_of(f.key_id) as l
     from (select x.* from leasehold.limit_flows x order by x.id limit 500) f
-    cross join lateral (select x.job_id, x.since from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.id >= f.min_ticket_id order by x.id limit 1) t
+    cross join lateral (select x.job_id, x.since from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.place >= f.min_place order by x.place limit 1) t
     where f.stalled_by is null and (select q.paused_at from leasehold.queues q where q.name = f.queue) is null
       and leasehold.sla((select leasehold.slas()) -> f.queue, (select j.type from leasehold.jobs j where j.id = t.job_id)) is null
     group by f.queue, f.key_id

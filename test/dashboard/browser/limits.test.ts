@@ -16,12 +16,12 @@ withBrowser('limits', () => {
   });
   afterAll(() => dashboard.close());
 
-  test('it shows use, a pause and a wait list, and sets and resets own values', async () => {
+  test('it shows use, a pause, a debt and a wait list, and sets and resets own values', async () => {
     const { pool } = dashboard.deployment.database;
     await pool.query(`
       insert into leasehold.limits values ('llm', 90000, 3600000, null, null), ('plan', null, null, null, 1);
-      insert into leasehold.limit_keys (id, used, used_at, paused_until)
-      values ('llm:large', 61000, now() + '10 min', null), ('plan:acme', 0, now(), now() + '1 h');
+      insert into leasehold.limit_keys (id, used, used_at, paused_until, debt)
+      values ('llm:large', 61000, now() + '10 min', null, 0), ('plan:acme', 0, now(), now() + '1 h', 0), ('llm:small', 0, now(), null, 80000);
       select leasehold.configure_queue('reports', '{"key_mode": "fair", "key_concurrency": 2}', 'sam')`);
     const job = {
       queue: 'reports',
@@ -51,11 +51,16 @@ withBrowser('limits', () => {
     await page.getByText('Own values and other keys').last().click();
     await page.getByLabel('Key of plan').fill('acme');
     await press('Open');
-    await press('Clear all');
+    await see('Reset clears');
     expect(await axeFaults(page)).toEqual([]);
-    await press('Save');
+    await press('Reset');
     await see('acme now allows 1 at once.');
     await see('No key has its own values.');
+
+    const debt = page.getByRole('row', { name: /small.*A debt of [\d,]+ units takes/ });
+    await debt.getByRole('link').click();
+    await press('Reset');
+    await debt.waitFor({ state: 'detached' });
 
     await follow('Jobs');
     const row = page.getByRole('row', { name: 'Waiting for the limit' }).first();

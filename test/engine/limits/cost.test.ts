@@ -100,10 +100,10 @@ test('promoted jobs move up when work before them gives up its turn', async () =
     select<number>(`
       select round(date_part('epoch', s.run_at - clock_timestamp()) * 20)::int * 50
       from leasehold.tickets t join leasehold.job_state s using (job_id)
-      order by t.id limit 3`);
+      order by t.place limit 3`);
   expect(await firstDue()).toEqual([0, 50, 250]);
   await db.pool.query(
-    'select leasehold.drop_ticket(x.t) from (select t from leasehold.tickets t order by t.id limit 5) x',
+    'select leasehold.drop_ticket(x.t) from (select t from leasehold.tickets t order by t.place limit 5) x',
   );
   await db.pool.query('select leasehold.promote_waiting()');
   expect(await firstDue()).toEqual([0, 50, 250]);
@@ -125,4 +125,16 @@ test('a job under several rates pays the real cost of one, although the others s
   await expect
     .poll(() => select('select round(debt) from leasehold.limit_keys order by id'))
     .toEqual([5, 0]);
+});
+
+test('estimates and real costs are rounded', async () => {
+  const ask = defineJob({
+    type: 'ask',
+    limit: () => [fast.for('a', { cost: 5e-324 }), fast.for('b', { cost: 0, actual: () => 1 / 3 })],
+    run: () => 1,
+  });
+  const { jobs, pass } = createApp([ask], [fast]);
+  await jobs.enqueue(ask);
+  await pass('0 s');
+  await expect.poll(() => select('select debt from leasehold.limit_keys order by id')).toEqual([0, 0.333_333]);
 });

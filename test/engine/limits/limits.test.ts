@@ -250,7 +250,8 @@ test.for([
   [(() => llm) as never, 'from defineLimit'],
   [Promise.resolve(llm) as never, 'from defineLimit'],
   [[llm, llm], 'each key once'],
-  [plan, 'wait for its own job'],
+  [plan, 'holds a permit of "plan"'],
+  [plan.for('other'), 'List both in one place'],
 ] as const)('a limit that no wait can satisfy is an error: %#', async ([limit, message]) => {
   const wrong = job(
     'wrong',

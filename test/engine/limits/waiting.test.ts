@@ -245,9 +245,9 @@ test('the test kit runs limits, and rejects what production would', async () => 
       limit: [plan, api],
       run: (_, ctx) => ctx.step('call', run, { limit: ofStep }),
     });
-  expect(await runOnce(using([api, plan.for('other')]))).toMatchObject({ result: 1 });
+  expect(await runOnce(using(api))).toMatchObject({ result: 1 });
   await rehearse(using(limit));
-  await expect(runOnce(using(plan))).rejects.toThrow('could wait for its own job');
+  await expect(runOnce(using(plan.for('other')))).rejects.toThrow('permit of "plan". List both');
   await expect(runOnce(using(api.for('', { cost: 2 })))).rejects.toThrow('at most 1, so 2');
   await expect(runOnce(using(api.for(undefined as never)))).rejects.toThrow('needs .for(key)');
 });

@@ -20,8 +20,7 @@ import {
   LONG,
   QUEUE_BY_TYPE,
   ROWS,
-  SHORT_LEASE_MS,
-} from './plan.ts';
+  SHORT_LEASE_MS, takesSecondPermit } from './plan.ts';
 import type {
   Action,
   Disturbance,
@@ -352,8 +351,13 @@ const FEATURES = {
   stepLimits: {
     app: (plan, random) => {
       plan.permits ??= random.pick([1, 1, 2]);
-      for (const job of plan.jobs)
-        job.stepUses = pickUses('lines', createRandom(plan.seed, 'lines', job.name));
+      for (const job of plan.jobs) {
+        const ofJob = createRandom(plan.seed, 'lines', job.name);
+        job.stepUses = pickUses('lines', ofJob);
+        // Such a job fails at its first step, so most get only their rate, and go on to meet the other features.
+        if (takesSecondPermit(job) && ofJob.chance(0.75))
+          job.stepUses = job.stepUses.filter(({ name }) => name === 'units');
+      }
     },
   },
 

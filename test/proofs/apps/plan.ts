@@ -264,3 +264,8 @@ export function getExpected({ name, script, resultBytes = 0, text = '' }: Planne
     lines: said('log'),
   };
 }
+
+/** Whether both the job and its steps take a permit, which the engine must reject. */
+export function takesSecondPermit({ uses = [], stepUses = [] }: PlannedJob): boolean {
+  return [uses, stepUses].every((list) => list.some(({ name }) => name !== 'units'));
+}

@@ -10,8 +10,7 @@ import {
   getExpected,
   getKeyConcurrency,
   OLD_PREFIX,
-  PLANNED,
-} from './plan.ts';
+  PLANNED, takesSecondPermit } from './plan.ts';
 import type { Action, Change, Plan, PlannedJob, Queue } from './plan.ts';
 
 export const RULES: readonly {
@@ -225,6 +224,7 @@ function isPlanned(plan: Plan, job: PlannedJob | undefined, code: string): boole
   const sources = findAction(job, 'call') ? plan.jobs : [job];
   if (code === 'run_deadline_exceeded')
     return sources.some(({ type }) => plan.limits[type].timeout);
+  if (code === 'invalid_limit') return sources.some(takesSecondPermit);
   if (code === 'no_progress') return sources.some(({ type }) => plan.limits[type].progressEvery);
   return sources
     .flatMap(({ script }) => script)

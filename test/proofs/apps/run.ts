@@ -407,7 +407,8 @@ async function disturb(
       await jobs.limits.set(getKey('units'), { rate: { units: 1, per: LONG, burst: BURST } });
       await sleep(disturbance.ms);
       await withTx(run, (tx) => jobs.limits.reset(getKey('seats'), { tx }));
-      return await withTx(run, (tx) => jobs.limits.reset(getKey('units'), { tx }));
+      const since = Date.now();
+      return await withTx(run, (tx) => jobs.limits.reset(getKey('units'), { tx })).finally(() => note({ kind: 'reset', since }));
     }
     case 'restart':
     case 'retire':

@@ -68,10 +68,10 @@ async function findFaults(): Promise<string[]> {
 }
 
 /** Copies a ticket. The tests never reach these, so they need no jobs. */
-const addTickets = (count: number, id: string, flowId: string, dueAt: string) =>
+const addTickets = (count: number, place: string, flowId: string, dueAt: string) =>
   client.query(`
-    insert into leasehold.tickets (id, job_id, flow_id, due_at, since, joined_at, lane, is_paid, has_tenant, step, key_id, limits, queue, type)
-    select ${id}, gen_random_uuid(), ${flowId}, ${dueAt}, t.since, t.joined_at, t.lane, t.is_paid, t.has_tenant, t.step, t.key_id, t.limits, t.queue, t.type
+    insert into leasehold.tickets (place, job_id, flow_id, due_at, since, joined_at, lane, is_paid, has_tenant, step, key_id, limits, queue, type)
+    select ${place}, gen_random_uuid(), ${flowId}, ${dueAt}, t.since, t.joined_at, t.lane, t.is_paid, t.has_tenant, t.step, t.key_id, t.limits, t.queue, t.type
     from (select * from leasehold.tickets where flow_id not between 1 and 10000 limit 1) t, generate_series(1, ${count}) n`);
 
 test('adding jobs reads no other job, even with the plan for an empty table', async () => {
@@ -119,14 +119,14 @@ describe('with 100,000 tickets and 10,000 other keys, no scan of a frequent call
     for (const table of TABLES)
       await client.query(`alter table leasehold.${table} set (autovacuum_enabled = off)`);
     await client.query(`
-      select setval('leasehold.tickets_id_seq', 100000);
+      select setval('leasehold.job_event_id', 100000);
       insert into leasehold.limits (id, units, per_ms, concurrency) values ('api', 100, 1000, null), ('plan', null, null, 1)`);
     await client.query(ENQUEUE, [LIMITS, 50]);
     // The session makes its plans now, while the tables are nearly empty.
     await findFaults();
-    const nextId = `nextval('leasehold.tickets_id_seq')`;
-    await addTickets(100_000, nextId, 't.flow_id', 'null');
-    await addTickets(10_000, nextId, 'n', `clock_timestamp() + interval '1 day'`);
+    const nextPlace = `nextval('leasehold.job_event_id')`;
+    await addTickets(100_000, nextPlace, 't.flow_id', 'null');
+    await addTickets(10_000, nextPlace, 'n', `clock_timestamp() + interval '1 day'`);
     await client.query(`
       create temporary view others as select n, 'plan:' || n as key_id, clock_timestamp() + interval '1 day' as at from generate_series(1, 10000) n;
       insert into leasehold.limits (id, concurrency) select key_id, 2 from others;
@@ -150,9 +150,9 @@ describe('with 100,000 tickets and 10,000 other keys, no scan of a frequent call
   test('behind the dead index entries of 30,000 tickets that have had their turn', async () => {
     await addTickets(30_000, 'n', 't.flow_id', 'null');
     await client.query(`
-      update leasehold.tickets set due_at = clock_timestamp() - interval '1 hour' + id * interval '1 ms' where id <= 30000;
-      delete from leasehold.tickets where id <= 30000;
-      update leasehold.limit_flows set min_ticket_id = default, min_due_at = default where key_id in ('api:', 'plan:')`);
+      update leasehold.tickets set due_at = clock_timestamp() - interval '1 hour' + place * interval '1 ms' where place <= 30000;
+      delete from leasehold.tickets where place <= 30000;
+      update leasehold.limit_flows set min_place = default, min_due_at = default where key_id in ('api:', 'plan:')`);
     await findFaults();
     expect(await findFaults()).toEqual([]);
   });

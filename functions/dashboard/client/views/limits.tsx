@@ -156,6 +156,7 @@ function KeyLink({ of: { name, key } }: { readonly of: Key }) {
 
 function Use({ of }: { readonly of: LimitDocument }) {
   const { units, per_ms, concurrency } = of.values;
+  const debtSeconds = (of.debt * (per_ms ?? 0)) / (units ?? 1) / 1000;
   return (
     <>
       {units !== null && per_ms !== null && (
@@ -166,6 +167,11 @@ function Use({ of }: { readonly of: LimitDocument }) {
         />
       )}
       {concurrency !== null && <Budget used={of.running} of={concurrency} unit="running" />}
+      {debtSeconds > POLL_MS / 1000 && (
+        <p class="small watch">
+          A debt of {plural(Math.ceil(of.debt), 'unit')} takes {span(debtSeconds)} to repay.
+        </p>
+      )}
       {of.paused_until && Date.parse(of.paused_until) > clock.value && (
         <p class="small watch">
           Paused by a RetryAfter. Resumes <Ago at={of.paused_until} />.
@@ -251,6 +257,8 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
     saved: value?.own ?? {},
     send: (values) => save({ ...value?.own, ...values }),
   });
+  const reset = useSubmit(() => save({}));
+  const problem = form.problem || reset.problem;
   const { concurrency: _, ...rateFields } = LIMIT_FIELDS;
   return (
     <form class="edit drawer limit-key" aria-labelledby="edit-title" onSubmit={form.submit}>
@@ -272,7 +280,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
           <fieldset class="schedule-fields" aria-label="Own values" disabled={!may('operate')}>
             <p>
               <b>Own values.</b> What you leave empty is as the code declares:{' '}
-              {describeValues(value.declared)}.
+              {describeValues(value.declared)}. Reset clears them all, and any debt.
             </p>
             <div class="pair">
               <FormFields
@@ -282,7 +290,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
             </div>
           </fieldset>
           <div class="send">
-            {form.problem && <ProblemLine>{form.problem}</ProblemLine>}
+            {problem && <ProblemLine>{problem}</ProblemLine>}
             {may('operate') && (
               <button type="submit" class="button primary">
                 Save
@@ -291,15 +299,10 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
             <Link to={pathTo('limits')} class="button plain">
               Close
             </Link>
-            {may('operate') && value.own && (
-              <Button
-                class="plain"
-                onClick={() => {
-                  for (const field of Object.keys(LIMIT_FIELDS)) form.set(field, '');
-                }}
-              >
-                Clear all
-              </Button>
+            {may('operate') && (value.own || value.debt > 0) && (
+              <button type="button" class="button plain" onClick={reset.submit}>
+                Reset
+              </button>
             )}
           </div>
         </>

@@ -71,6 +71,64 @@ test('a pause lasts up to the longest backoff of its queue, if that is more than
   expect(await pausedSeconds()).toEqual([7200]);
 });
 
+test.for([
+  [60_000, 360],
+  [7_200_000, 720],
+])('with a backoff of up to %i ms, wrong costs leave a debt of %i', async ([backoff_max_ms, debt = 0]) => {
+  await scene.configure({ backoff_max_ms });
+  const job = await scene.start();
+  for (const step of 'ab') await acquire(job, {}, step);
+  for (const step of 'ab') await release(job, { cost: 1e12 }, step);
+  await advanceClock(db.pool, '1000 s');
+  expect(await scene.value(`leasehold.list_limits() #> '{limits,0,keys,0,debt}'`)).toBeCloseTo(debt - 100, 0);
+});
+
+test('the bound on debt forgives no estimate', async () => {
+  await set('api', 'a', { units: 5, per_ms: 86_400_000 });
+  const job = await scene.start();
+  await acquire(job, { cost: 5 });
+  await release(job, { cost: 6 });
+  expect(await debts()).toEqual([5]);
+});
+
+test('a reset clears the debt of its own key and moves the list on, and new values do not', async () => {
+  const job = await scene.start();
+  for (const key_id of ['api:a', 'api:b']) {
+    await acquire(job, { key_id }, 'a');
+    await release(job, { key_id, cost: 100 }, 'a');
+  }
+  expect(await acquire(job, {}, 'b')).toBe('waiting');
+  await set('api', 'b', { units: 1, per_ms: 1000 });
+  expect(await set('api', 'a', {})).toMatchObject({ debt: 0 });
+  expect(await debts()).toEqual([0, 100]);
+  expect(await acquire(job, {}, 'b')).toBe('acquired');
+  expect(
+    await db.select(`select details #>> '{fields,0,name}' from leasehold.queue_events where type = 'limit_reset'`),
+  ).toEqual(['debt']);
+});
+
+test('a cost that could underflow is rejected', async () => {
+  await expect(acquire(await scene.start(), { cost: 5e-324 })).rejects.toThrow('from 1e-6');
+});
+
+test('an older job is not blocked by the room that its flow has kept for a younger one', async () => {
+  const [old, young, holder] = [await scene.start(), await scene.start(), await scene.start()];
+  const limits = ['plan:a', 'plan:b'].map((key_id) => ({ key_id, cost: 1 }));
+  const askForBoth = ({ job_id, fencing_token, owner }: Lease) =>
+    scene.value('select outcome from leasehold.acquire_limits($1, $2)', owner, JSON.stringify([{ job_id, fencing_token, step: 'both', limits }]));
+  for (const key of 'ab') await set('plan', key, { concurrency: 1 });
+  await acquire(holder, { key_id: 'plan:b' }, 'b');
+  await askForBoth(young);
+  for (const [take, free] of ['ab', 'ba']) {
+    await acquire(holder, { key_id: `plan:${take}` }, take);
+    await release(holder, { key_id: `plan:${free}` }, free);
+  }
+  expect(await db.select(`select job_id from leasehold.permits where state = 'reserved'`)).toEqual([young.job_id]);
+  await askForBoth(old);
+  await release(holder, { key_id: 'plan:b' }, 'b');
+  expect(await db.select('select job_id from leasehold.tickets where due_at is not null')).toEqual([old.job_id]);
+});
+
 test('a repeated call neither charges nor refunds twice', async () => {
   const job = await scene.start();
   await acquire(job, { cost: 4 });
@@ -105,14 +163,15 @@ test('a key with its own rate does not inherit the declared burst', async () => 
   expect(await acquire(await scene.start(), { cost: 50 })).toBe('acquired');
 });
 
-test('a step may share the rate of its job, or take another key, but not the same permit', async () => {
+test('a step may take any rate, but a permit only if its job holds none', async () => {
   const [rated, holder] = [await scene.start(), await scene.start()];
   await acquire(rated);
   await acquire(holder, PLAN);
   expect(await acquire(rated, {}, 'a')).toBe('acquired');
   expect(await acquire(rated, PLAN, 'b')).toBe('acquired');
-  expect(await acquire(holder, { key_id: 'plan:b' }, 'a')).toBe('acquired');
-  expect(await acquire(holder, PLAN, 'b')).toBe('own_permit');
+  expect(await acquire(holder, {}, 'a')).toBe('acquired');
+  expect(await acquire(holder, { key_id: 'plan:b' }, 'b')).toBe('second_permit');
+  expect(await acquire(holder, PLAN, 'b')).toBe('second_permit');
 });
 
 test('a job that resumes pays its rate again only after a crash', async () => {
@@ -179,7 +238,7 @@ test('a wait for a limit keeps the counts of errors and the retry time of its jo
 test('a step that asks again keeps its place, and so do the other steps of its job', async () => {
   const job = await scene.start();
   const tickets = () =>
-    db.select('select (id, step, since)::text from leasehold.tickets order by id');
+    db.select('select (place, step, since)::text from leasehold.tickets order by step');
   for (const step of 'abcd') await acquire(job, PLAN, step);
   const before = await tickets();
   await advanceClock(db.pool, '1 s');
@@ -190,4 +249,22 @@ test('a step that asks again keeps its place, and so do the other steps of its j
     waiting: { count: 2 },
     oldest: [{ step: 'c' }, { step: 'd' }],
   });
+});
+
+test('jobs get their permits back oldest first, and before a newer job starts', async () => {
+  await set('plan', 'a', { concurrency: 1 });
+  const [first, second] = [await scene.start(), await scene.start()];
+  const [newer, holder] = [await scene.start(), await scene.start()];
+  for (const job of [holder, newer]) await acquire(job, PLAN);
+  for (const job of [second, first]) {
+    await scene.waitFor(job);
+    await scene.signal(job);
+    expect(await acquire(await scene.claim(), PLAN)).toBe('suspended');
+  }
+  await release(holder, PLAN);
+  for (const { job_id } of [first, second, newer]) {
+    const next = await scene.claim();
+    expect([next.job_id, await acquire(next, PLAN)]).toEqual([job_id, 'acquired']);
+    await release(next, PLAN);
+  }
 });

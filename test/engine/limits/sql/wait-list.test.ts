@@ -17,7 +17,7 @@ async function add(job: object = {}): Promise<string> {
   return added.id;
 }
 const waiting = () =>
-  db.select('select job_id from leasehold.tickets where due_at is null order by id');
+  db.select('select job_id from leasehold.tickets where due_at is null order by place');
 
 test('a promoted job keeps its retry time, and a delayed one does not join the list', async () => {
   const id = await add({ retry_for_seconds: 20 });
