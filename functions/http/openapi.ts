@@ -318,7 +318,7 @@ export const FIELD_NOTES: Readonly<Record<string, string> & Record<JobOptionName
   fencing_token: 'Proves that you hold the job. It grows each time the job is taken.',
   step: 'In a heartbeat: a counter that you increase when the work makes progress. Elsewhere: the name of a step.',
   from_step:
-    'This step and all later ones run again, so their effects may happen twice. Default: only failed steps that the handler has not built on.',
+    'This step and all later ones run again, so their effects may happen twice. It needs a token for all queues. Default: only failed steps that the handler has not built on.',
   anyway:
     'Also runs the step again whose error has ended the job (if that is unknown: the step that failed last), even if the handler has built on that error. Later steps stay done, so a refunded order may ship.',
   progress: 'The progress in words for people, such as `40 of 100 rows`.',

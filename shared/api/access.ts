@@ -26,7 +26,8 @@ export function requireQueue(caller: Caller, queue: string, what = `"${queue}"`)
 }
 
 /**
- * Rejects tokens that are limited to certain queues. Use it for resources without a queue, such as the outbox.
+ * Rejects tokens that are limited to certain queues. Use it for resources without a queue, such as the outbox, and for
+ * calls that skip or repeat effects, which may be in any queue.
  *
  * @throws {LeaseholdError} `forbidden`
  */

@@ -49,6 +49,7 @@ import {
 import { stating } from '../lib/parse.ts';
 import {
   listedQueue,
+  requireAllQueues,
   requireJob,
   requireOperatorOrLease,
   requirePublicInDatabase,
@@ -116,7 +117,7 @@ const cancelRequest = named(
       state: oneOf(['dead']).optional().meta({ description: 'gives up dead jobs, and no others' }),
       skip_undos: flag.meta({
         description:
-          'starts no more undos, so the effects of the steps stay. It needs a `reason` and the scope `operate`',
+          'starts no more undos, so the effects of the steps stay. It needs a `reason`, and the scope `operate` for all queues',
       }),
       unless_started: flag.meta({
         description: 'spares a job that is running, or has recorded a step or a wait',
@@ -255,7 +256,6 @@ const jobOutcome = z.object({
     'not_ended',
     'in_use',
     'shared',
-    'other_queue',
     'internal',
     'rescheduled',
     'not_pending',
@@ -321,7 +321,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/cancel',
       ...selecting,
       summary: 'Cancel jobs',
-      description: `Cancels each job and all its descendants. After the response, none of them starts. A job that waits ends at once (\`cancelled\`). A running one hears of it at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, that one is cancelled. A token that is limited to certain queues reaches only the descendants in these. The scope \`human\` allows only the id of one \`job\` that you have claimed. Dead jobs are \`already_ended\`, unless the call or its filter has the \`state\` \`dead\`. Then it needs a \`reason\`, and a filter needs \`expected_count\`. A filter takes \`onDead\` and \`onCancel\` jobs only if \`type\` names them, and never an undo or the question about a pivot. ${FILTER_RULES}`,
+      description: `Cancels each job and all its descendants. After the response, none of them starts. A job that waits ends at once (\`cancelled\`). A running one hears of it at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, that one is cancelled. A token needs only the job's queue, and not those of its descendants. The scope \`human\` allows only the id of one \`job\` that you have claimed. Dead jobs are \`already_ended\`, unless the call or its filter has the \`state\` \`dead\`. Then it needs a \`reason\`, and a filter needs \`expected_count\`. A filter takes \`onDead\` and \`onCancel\` jobs only if \`type\` names them, and never an undo or the question about a pivot. ${FILTER_RULES}`,
       access: ['operate', 'human'],
       body: cancelRequest,
       example: { job: JOB_ID, reason: 'ordered twice' },
@@ -329,6 +329,7 @@ export const ACTION_API = {
     },
     async (request, call) => {
       const { job, state } = request;
+      if (request.skip_undos) requireAllQueues(call);
       if (typeof job !== 'string' || state !== undefined || request.skip_undos)
         requireScope(call, 'operate');
       else if (!call.scopes.has('operate')) {
@@ -356,8 +357,10 @@ export const ACTION_API = {
     async (request, call) => {
       const selected = select(call, request, true);
       // That repeats finished steps, such as a refund that a user has approved once.
-      if (request.from_step !== undefined)
+      if (request.from_step !== undefined) {
+        requireAllQueues(call);
         for (const job of selected.jobs ?? []) await requirePublicRef(call, job);
+      }
       return toReply(request, await retry(call, { reason: '', ...request, ...selected }));
     },
   ),
@@ -366,7 +369,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/delete',
       ...selecting,
       summary: 'Delete ended jobs',
-      description: `Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their descendants and their \`onDead\` and \`onCancel\` jobs (\`deleted\`). Descendants that stay follow the other results: also those that another parent has too (\`shared\`), and those of a queue that the caller lacks (\`other_queue\`). Their unique keys become free. One event per queue records who did it, and the \`reason\`. A job stays if it has \`not_ended\`, if an unfinished job depends on it (\`in_use\`), if an undo that is held or owed needs it (\`undo_pending\`), or if it is \`internal\`. A filter with more than a \`tag\` needs \`expected_count\`. Counting needs the scope \`read\`. ${FILTER_RULES}`,
+      description: `Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their descendants and their \`onDead\` and \`onCancel\` jobs (\`deleted\`). Descendants that stay follow the other results: also those that another parent has too (\`shared\`). Their unique keys become free. One event per queue records who did it, and the \`reason\`. A job stays if it has \`not_ended\`, if an unfinished job depends on it (\`in_use\`), if an undo that is held or owed needs it (\`undo_pending\`), or if it is \`internal\`. A filter with more than a \`tag\` needs \`expected_count\`. Counting needs the scope \`read\`. ${FILTER_RULES}`,
       access: 'delete',
       body: deleteRequest,
       example: { filter: { tag: 'user:42' }, reason: 'erasure request 17' },

@@ -42,7 +42,7 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
         saga
       );
     };
-  const maySkip = undos > 0 && may('operate');
+  const maySkip = undos > 0 && may('operate') && session.queues === null;
   const hint = 'Needed to cancel without undos, which leaves the effects of all steps as they are.';
   const confirm = runs ? 'Ask it to stop' : hasEnded ? 'Cancel its children' : 'Cancel the job';
   ask({

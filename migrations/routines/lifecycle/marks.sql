@@ -46,10 +46,7 @@ declare
   c leasehold.jobs_to_cancel;
 begin
   while v_id is not null loop
-    select x.* into c
-    from leasehold.jobs_to_cancel x
-    where x.job_id = v_id and (x.only_queues is null or x.only_queues ? (select j.queue from leasehold.jobs j where j.id = p_job_id))
-    limit 1;
+    select x.* into c from leasehold.jobs_to_cancel x where x.job_id = v_id limit 1;
     exit when found or p_is_linked is not true;
     v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
     v_depth := v_depth + 1;

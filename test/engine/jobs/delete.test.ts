@@ -180,11 +180,12 @@ test(
   },
 );
 
-test('a token deletes no descendant in a queue that it lacks', async () => {
+test('a token also deletes the descendants in queues that it lacks', async () => {
   const { id } = await jobs.enqueue(tree, {});
   await runner.runDue();
   const { body } = await post('jobs/delete', { jobs: [id], reason: 'r' }, { queues: ['tree'] });
-  expect(body['results']).toMatchObject([{ outcome: 'deleted' }, { outcome: 'other_queue' }]);
+  expect(body['results']).toMatchObject([{ outcome: 'deleted' }]);
+  expect((await pool.query('select from leasehold.jobs')).rows).toEqual([]);
 });
 
 test('a dead job stays for its onDead, and for a job behind it', async () => {

@@ -102,7 +102,7 @@ describe('the parent continues after its last child', () => {
 });
 
 describe('cancel', () => {
-  test('S2.8 reaches only the descendants that the token may use', async () => {
+  test('S2.8 reaches all descendants, although the token lists only those of its queues', async () => {
     const parent = await startJob(app, 'family');
     const [running = ''] = await parent.spawn('mails', ['busy', 'family', 'foreign']);
     await claimJob(app, 'busy');
@@ -117,26 +117,38 @@ describe('cancel', () => {
     expect(await list()).toMatchObject([
       { state: 'open' },
       { state: 'cancelled' },
-      { state: 'open' },
+      { state: 'cancelled' },
     ]);
     expect(await readJob(app, running)).toMatchObject({
       parent_id: parent.id,
       cancel_requested: { reason: 'r' },
     });
-    expect(await post('jobs/cancel', { job: parent.id })).toMatchObject({
-      body: { outcome: 'descendants_cancelled' },
-    });
-    expect(await list()).toMatchObject([{}, {}, { state: 'cancelled' }]);
   });
 
-  test('by a filter, it too leaves the jobs of other queues alone', async () => {
+  test('by a filter, it matches no job of another queue, but reaches descendants there', async () => {
     const parent = await startJob(app, 'ours', { tags: ['both'] });
     const [own = '', foreign = ''] = await parent.spawn('mails', ['ours', 'theirs']);
     const other = await startJob(app, 'others', { tags: ['both'] });
     const done = await post('jobs/cancel', { filter: { tag: 'both' } }, { queues: ['ours'] });
     expect(done.body).toEqual({ count: 1, results: [] });
     expect(await Promise.all([own, foreign, other.id].map((id) => readJob(app, id)))).toMatchObject(
-      [{ state: 'cancelled' }, { state: 'queued' }, { cancel_requested: null }],
+      [{ state: 'cancelled' }, { state: 'cancelled' }, { cancel_requested: null }],
     );
   });
+});
+
+test('skipping undos and repeating steps need a token for all queues', async () => {
+  const { id } = await startJob(app, 'orders');
+  const skip = { skip_undos: true, reason: 'r' };
+  for (const [path, body] of [
+    ['jobs/retry', { job: id, reason: 'r', from_step: 'pay' }],
+    [`leases/${id}/send-back`, { fencing_token: '1', note: 'n', from_step: 'pay' }],
+    ['jobs/cancel', { job: id, ...skip }],
+    ['jobs/cancel', { jobs: [id], state: 'dead', ...skip }],
+    ['jobs/cancel', { filter: { queue: 'orders' }, ...skip }],
+  ] as const) {
+    const refused = await post(path, body, { queues: ['orders'] });
+    expect([refused.status, refused.body['detail']]).toEqual([403, expect.stringContaining('--all-queues')]);
+    expect((await post(path, body)).status).not.toBe(403);
+  }
 });

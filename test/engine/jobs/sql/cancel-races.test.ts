@@ -167,18 +167,6 @@ test('cancel_matching asks for another search after it has finished an earlier l
   ]);
 });
 
-test('an unfinished cancel for some queues stops only the descendants in those', async () => {
-  const [root, child] = await startPair();
-  await scene.spawn(child, [{ queue: 'spared' }]);
-  const spared = await claimJob(db.sql, 'spared');
-  await scene.inTransaction(async (sql) => {
-    await callValue(sql, 'check_cancelled', child); // locks the child, so that it stays listed
-    await callValue(db.sql, 'cancel', { job_id: root.job_id, actor: 'tom', only: [scene.queue] });
-  });
-  expect(await callValue(db.sql, 'check_cancelled', spared)).toBe(false);
-  expect(await callValue(db.sql, 'check_cancelled', child)).toBe(true);
-});
-
 test('a tree of more than one page starts nothing after the first', { tags: 'slow' }, async () => {
   const root = await scene.start();
   const rest = `${scene.queue} rest`;

@@ -38,16 +38,14 @@ test('a cancel by filter searches again after a running job, and counts it once'
   expect(await callRow(db.sql, 'cancel_matching', filter)).toEqual({ count: 0, more: false });
 });
 
-test('a cancel spares duplicates, and children outside of its queues', async () => {
+test('a cancel spares duplicates, but not children outside of its queues', async () => {
   const parent = await scene.start();
   const shared = await addJob(db.sql, { queue: scene.queue, type: 'child', dedup_key: 'a' });
-  const id = uuidv7();
-  await scene.spawn(parent, [{ dedup_key: 'a' }, { id, queue: 'other' }, {}]);
+  await scene.spawn(parent, [{ dedup_key: 'a' }, { queue: 'other' }, {}]);
   await callRow(db.sql, 'cancel', { ...parent, ...BY_MARIA, only: [scene.queue] });
   expect(await db.select('select job_id from leasehold.job_state order by 1')).toEqual([
     parent.job_id,
     shared,
-    id,
   ]);
 });
 

@@ -370,6 +370,7 @@ function StepDetails({ job, step }: Props) {
       )}
       {step.kind !== 'spawn' && result !== null && <JsonTree value={result} />}
       {step.name !== OUTCOME_STEP &&
+        session.queues === null &&
         (job.dead ? may('operate') : job.escalated && may('human')) && (
           <Button class="little" onClick={retry}>
             Retry from this step
