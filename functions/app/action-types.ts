@@ -263,7 +263,7 @@ export interface Limits {
    * @example await jobs.limits.set(plan.for('acme'), { concurrency: 10 }, { tx });
    */
   set(key: LimitUse, values: LimitValues, options?: TxOption): Promise<LimitStatus>;
-  /** Gives a key the declared values again, and a full bucket, which clears its debt. A pause stays. */
+  /** Gives a key the declared values again, and clears its debt. It gets no new burst, and a pause stays. */
   reset(key: LimitUse, options?: TxOption): Promise<LimitStatus>;
   /** Reads the values of a key, and how much runs and waits. */
   get(key: LimitUse): Promise<LimitStatus>;

@@ -70,9 +70,7 @@ export const limitDocument = named(
           since: instantText,
         }),
       )
-      .describe(
-        'Up to five from the front of the list, the longest wait first.',
-      ),
+      .describe('Up to five from the front of the list, the longest wait first.'),
     capped_by: z
       .object({ queue: z.string(), key_concurrency: count })
       .nullable()

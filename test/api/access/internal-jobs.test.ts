@@ -91,7 +91,11 @@ describe.each([
             reason: 'Again.',
             from_step: 'refund',
           }),
-          await send('POST', `leases/${id}/send-back`, { fencing_token: '1', note: 'n', from_step: 'refund' }),
+          await send('POST', `leases/${id}/send-back`, {
+            fencing_token: '1',
+            note: 'n',
+            from_step: 'refund',
+          }),
           await send('POST', `jobs/${id}/resolve-step`, { name: 'who', happened: true, result: 1 }),
           await send('POST', `queues/${queue}/claims`, {}),
           await send('POST', 'claims', { queues: [queue] }),

@@ -136,5 +136,7 @@ test('estimates and real costs are rounded', async () => {
   const { jobs, pass } = createApp([ask], [fast]);
   await jobs.enqueue(ask);
   await pass('0 s');
-  await expect.poll(() => select('select debt from leasehold.limit_keys order by id')).toEqual([0, 0.333_333]);
+  await expect
+    .poll(() => select('select debt from leasehold.limit_keys order by id'))
+    .toEqual([0, 0.333_333]);
 });

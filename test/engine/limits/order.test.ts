@@ -32,9 +32,11 @@ async function start(names: string[], run: Run, limit?: Limit) {
   return { calls, pass };
 }
 
-const threeSteps = (limit: Limit): Run => async (ctx, call) => {
-  for (const name of 'xyz') await ctx.step(name, call, { limit });
-};
+const threeSteps =
+  (limit: Limit): Run =>
+  async (ctx, call) => {
+    for (const name of 'xyz') await ctx.step(name, call, { limit });
+  };
 
 test.for([
   ['no limit', undefined],
@@ -67,10 +69,14 @@ test('each iteration of a loop counts as new, and keeps that place for its steps
 });
 
 test('a job that snoozes counts as new', async () => {
-  const { calls, pass } = await start(['a', 'b'], (_, call) => {
-    call();
-    throw new Snooze('1 s');
-  }, api);
+  const { calls, pass } = await start(
+    ['a', 'b'],
+    (_, call) => {
+      call();
+      throw new Snooze('1 s');
+    },
+    api,
+  );
   await pass('5 s', 8);
   expect(calls.join('')).toBe('abab');
 });

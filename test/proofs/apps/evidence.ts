@@ -45,7 +45,6 @@ export type Fact =
   | { kind: 'misread'; id: string }
   /** `spent`: a step begins, which was called at `since`. `occupied`: a job or a step has run since then. */
   | { kind: 'spent' | 'occupied'; id: string; uses: readonly Use[]; since: number }
-  | { kind: 'reset'; since: number }
   | { kind: 'killed' }
   | { kind: 'lost'; routine: string }
   /** No invocation was open, although these jobs could go on. */

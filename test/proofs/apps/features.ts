@@ -20,7 +20,9 @@ import {
   LONG,
   QUEUE_BY_TYPE,
   ROWS,
-  SHORT_LEASE_MS, takesSecondPermit } from './plan.ts';
+  SHORT_LEASE_MS,
+  takesSecondPermit,
+} from './plan.ts';
 import type {
   Action,
   Disturbance,

@@ -6,12 +6,14 @@ import type { Use } from './plan.ts';
 
 /** Notes have whole milliseconds, and a timer may fire one early. */
 const ROUNDING_MS = 3;
-/** If its key is locked, a reset takes effect only at the next promotion. */
-const RESET_MS = 500;
 
 export function* checkPermits({ plan, jobs, notes }: Evidence): Iterable<string> {
   for (const { id, name, planned } of jobs)
-    if (planned && takesSecondPermit(planned) && getNotes(notes, 'spent').some((one) => one.id === id))
+    if (
+      planned &&
+      takesSecondPermit(planned) &&
+      getNotes(notes, 'spent').some((one) => one.id === id)
+    )
       yield `a step of ${name} has run with a second permit`;
   const spans = getNotes(notes, 'occupied').flatMap(({ id, uses, since, at }) => {
     const { name, events = [] } = jobs.find((job) => job.id === id) ?? {};
@@ -65,9 +67,7 @@ export function* checkUnits({ jobs, notes }: Evidence): Iterable<string> {
         const refunds = ofKey
           .filter((one) => one.since < since && one.end.to >= since && one.end.from <= at)
           .reduce((sum, { use }) => sum + Math.max(0, use.cost - (use.actual ?? Infinity)), 0);
-        // A reset fills the bucket.
-        const resets = getNotes(notes, 'reset').filter((one) => one.since <= at && one.at + RESET_MS >= since);
-        if (units > BURST * (1 + resets.length) + refunds + (UNITS_PER_SECOND * (at - since + ROUNDING_MS)) / 1000)
+        if (units > BURST + refunds + (UNITS_PER_SECOND * (at - since + ROUNDING_MS)) / 1000)
           yield `the bucket of ${key} gave ${units} units within ${Math.round(at - since)} ms`;
       }
 }

@@ -10,7 +10,9 @@ import {
   getExpected,
   getKeyConcurrency,
   OLD_PREFIX,
-  PLANNED, takesSecondPermit } from './plan.ts';
+  PLANNED,
+  takesSecondPermit,
+} from './plan.ts';
 import type { Action, Change, Plan, PlannedJob, Queue } from './plan.ts';
 
 export const RULES: readonly {

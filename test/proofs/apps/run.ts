@@ -407,8 +407,7 @@ async function disturb(
       await jobs.limits.set(getKey('units'), { rate: { units: 1, per: LONG, burst: BURST } });
       await sleep(disturbance.ms);
       await withTx(run, (tx) => jobs.limits.reset(getKey('seats'), { tx }));
-      const since = Date.now();
-      return await withTx(run, (tx) => jobs.limits.reset(getKey('units'), { tx })).finally(() => note({ kind: 'reset', since }));
+      return await withTx(run, (tx) => jobs.limits.reset(getKey('units'), { tx }));
     }
     case 'restart':
     case 'retire':

@@ -148,7 +148,10 @@ test('skipping undos and repeating steps need a token for all queues', async () 
     ['jobs/cancel', { filter: { queue: 'orders' }, ...skip }],
   ] as const) {
     const refused = await post(path, body, { queues: ['orders'] });
-    expect([refused.status, refused.body['detail']]).toEqual([403, expect.stringContaining('--all-queues')]);
+    expect([refused.status, refused.body['detail']]).toEqual([
+      403,
+      expect.stringContaining('--all-queues'),
+    ]);
     expect((await post(path, body)).status).not.toBe(403);
   }
 });

@@ -74,14 +74,20 @@ test('a pause lasts up to the longest backoff of its queue, if that is more than
 test.for([
   [60_000, 360],
   [7_200_000, 720],
-])('with a backoff of up to %i ms, wrong costs leave a debt of %i', async ([backoff_max_ms, debt = 0]) => {
-  await scene.configure({ backoff_max_ms });
-  const job = await scene.start();
-  for (const step of 'ab') await acquire(job, {}, step);
-  for (const step of 'ab') await release(job, { cost: 1e12 }, step);
-  await advanceClock(db.pool, '1000 s');
-  expect(await scene.value(`leasehold.list_limits() #> '{limits,0,keys,0,debt}'`)).toBeCloseTo(debt - 100, 0);
-});
+])(
+  'with a backoff of up to %i ms, wrong costs leave a debt of %i',
+  async ([backoff_max_ms, debt = 0]) => {
+    await scene.configure({ backoff_max_ms });
+    const job = await scene.start();
+    for (const step of 'ab') await acquire(job, {}, step);
+    for (const step of 'ab') await release(job, { cost: 1e12 }, step);
+    await advanceClock(db.pool, '1000 s');
+    expect(await scene.value(`leasehold.list_limits() #> '{limits,0,keys,0,debt}'`)).toBeCloseTo(
+      debt - 100,
+      0,
+    );
+  },
+);
 
 test('the bound on debt forgives no estimate', async () => {
   await set('api', 'a', { units: 5, per_ms: 86_400_000 });
@@ -100,10 +106,14 @@ test('a reset clears the debt of its own key and moves the list on, and new valu
   expect(await acquire(job, {}, 'b')).toBe('waiting');
   await set('api', 'b', { units: 1, per_ms: 1000 });
   expect(await set('api', 'a', {})).toMatchObject({ debt: 0 });
-  expect(await debts()).toEqual([0, 100]);
+  expect(await debts()).toEqual([10, 100]); // the burst stays spent
+  await advanceClock(db.pool, '10 s');
+  await scene.value('leasehold.promote_waiting()');
   expect(await acquire(job, {}, 'b')).toBe('acquired');
   expect(
-    await db.select(`select details #>> '{fields,0,name}' from leasehold.queue_events where type = 'limit_reset'`),
+    await db.select(
+      `select details #>> '{fields,0,name}' from leasehold.queue_events where type = 'limit_reset'`,
+    ),
   ).toEqual(['debt']);
 });
 
@@ -115,7 +125,11 @@ test('an older job is not blocked by the room that its flow has kept for a young
   const [old, young, holder] = [await scene.start(), await scene.start(), await scene.start()];
   const limits = ['plan:a', 'plan:b'].map((key_id) => ({ key_id, cost: 1 }));
   const askForBoth = ({ job_id, fencing_token, owner }: Lease) =>
-    scene.value('select outcome from leasehold.acquire_limits($1, $2)', owner, JSON.stringify([{ job_id, fencing_token, step: 'both', limits }]));
+    scene.value(
+      'select outcome from leasehold.acquire_limits($1, $2)',
+      owner,
+      JSON.stringify([{ job_id, fencing_token, step: 'both', limits }]),
+    );
   for (const key of 'ab') await set('plan', key, { concurrency: 1 });
   await acquire(holder, { key_id: 'plan:b' }, 'b');
   await askForBoth(young);
@@ -123,10 +137,14 @@ test('an older job is not blocked by the room that its flow has kept for a young
     await acquire(holder, { key_id: `plan:${take}` }, take);
     await release(holder, { key_id: `plan:${free}` }, free);
   }
-  expect(await db.select(`select job_id from leasehold.permits where state = 'reserved'`)).toEqual([young.job_id]);
+  expect(await db.select(`select job_id from leasehold.permits where state = 'reserved'`)).toEqual([
+    young.job_id,
+  ]);
   await askForBoth(old);
   await release(holder, { key_id: 'plan:b' }, 'b');
-  expect(await db.select('select job_id from leasehold.tickets where due_at is not null')).toEqual([old.job_id]);
+  expect(await db.select('select job_id from leasehold.tickets where due_at is not null')).toEqual([
+    old.job_id,
+  ]);
 });
 
 test('a repeated call neither charges nor refunds twice', async () => {
