@@ -51,6 +51,7 @@ export interface TestRun {
   readonly steps: StepStore;
   readonly undos: MemoryUndos;
   readonly aroundStep?: AroundStep;
+  readonly isRehearsal?: boolean;
   readonly batchCall?: BatchCall;
   /** The attempt goes on after its waits. It then has no time limit and an endless lease, because it may span days. */
   readonly isUnbroken?: boolean;

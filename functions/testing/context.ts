@@ -13,7 +13,7 @@ import type {
 } from '../../shared/handlers/context.ts';
 import type { Job, JobDefinition } from '../../shared/handlers/define-job.ts';
 import { createNewJobs, splitArgs } from '../../shared/jobs/enqueue.ts';
-import { Escalate, PermanentError } from '../../shared/jobs/errors.ts';
+import { PermanentError } from '../../shared/jobs/errors.ts';
 import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { addThrough } from '../../shared/jobs/middleware.ts';
 import { runCallback, withoutTx } from '../../shared/jobs/tx.ts';
@@ -58,6 +58,7 @@ export type AroundStep = <Result>(
 interface Surroundings {
   readonly undos: MemoryUndos;
   readonly aroundStep?: AroundStep;
+  readonly isRehearsal?: boolean;
   /** Gets the result of each `ctx.transaction`. */
   readonly commits: Map<string, StepValue>;
   readonly jobs: MemoryJobs;
@@ -73,7 +74,7 @@ const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 
 export function extendInTest(
   given: TestContext,
-  { jobs, undos, aroundStep, commits, started, restores, onFinish, knowsTime }: Surroundings,
+  { jobs, undos, commits, started, restores, onFinish, knowsTime, ...run }: Surroundings,
 ): NonNullable<Hooks['extendContext']> {
   const { env = {}, attempt = 1, signal } = given;
   const replaced = Object.fromEntries(Object.entries(given).filter(([key]) => !PASSED_ON.has(key)));
@@ -105,9 +106,9 @@ export function extendInTest(
     if (!prepared.has(context)) {
       prepared.add(context);
       Object.assign(context, {
-        step: watchUndos(watchErrors(context.step, restores, onStart), undos, aroundStep),
-        call: rejectSagas(context.call, jobs),
+        step: watchUndos(watchErrors(context.step, restores, onStart), undos, run.aroundStep),
       });
+      if (run.isRehearsal) rejectCalledSagas(context as JobContext, jobs);
       hideListeners(context as JobContext, jobs);
       if (signal) restores.push(cancelOn(signal, context as JobContext, onCancel));
     }
@@ -138,17 +139,20 @@ export function extendInTest(
 }
 
 const COMMENT_OR_STRING = /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\.|(?!\1)[^\\])*\1/g;
-const SAGA_STEP = /\.(?:step|transaction)\b[^]*\b(?:undo: *[\w$.]+\.job\(|pivot: *true\b)/;
+const SAGA_OPTION =
+  /\bundo: *[\w$.]+\.job\(|\bpivot: *true\b[^{}]*\bcheck\b|\bcheck\b[^;]*\bpivot: *true\b/;
 
-/** A called child does not run in a test, so only the text of its handler can show that production would escalate it. */
-function rejectSagas(call: JobContext['call'], { world }: MemoryJobs): JobContext['call'] {
-  return (name, job, ...args) => {
-    const { run } = (job['~options'] ?? {}) as JobDefinition;
-    if (!SAGA_STEP.test(String(run).replaceAll(COMMENT_OR_STRING, '')))
-      return call(name, job, ...args);
+/** A called child does not run in a test, so only the text of its handler can suggest that production would escalate it. */
+function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
+  const { call } = context;
+  const checked: JobContext['call'] = (name, job, ...args) => {
+    const { run } = Object(Reflect.get(job, '~options')) as JobDefinition;
     // Stored, so that neither a `catch` nor a race hides it.
-    return Promise.reject((world.unknown ??= new Escalate(`Step "${name}": ${NOT_IN_CALL}`)));
+    if (SAGA_OPTION.test(String(run).replaceAll(COMMENT_OR_STRING, '')))
+      world.unknown ??= new Error(`The child of "${name}" looks like a saga. ${NOT_IN_CALL}`);
+    return call(name, job, ...args);
   };
+  Object.assign(context, { call: checked });
 }
 
 /** Notes what the store of steps does not see: the code of each undo, and whether its step's function still runs. */

@@ -12,16 +12,10 @@ import { scriptedRun } from '../../support/scripted-run.ts';
 function store(): StepStore {
   const job = { id: 'job', queue: 'flow', type: 'flow', payload: null };
   const world = new World();
-  return createMemorySteps(
-    job,
-    {},
-    new MemoryJobs(world, []),
-    new MemoryUndos(world),
-    (step, save) => ({
-      ...save(step),
-      lease_remaining_ms: '30000',
-    }),
-  );
+  return createMemorySteps(job, {}, new MemoryJobs(world, []), new MemoryUndos(), (step, save) => ({
+    ...save(step),
+    lease_remaining_ms: '30000',
+  }));
 }
 
 /** Runs steps of these lengths in a function that has 100 seconds. */

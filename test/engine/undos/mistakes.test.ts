@@ -6,7 +6,7 @@ import type { JobContext } from '../../../functions/package/index.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
 
-const { jobs, pool, scripts, start, run, book, issue, land, stateOf, unbook, blind, child } =
+const { jobs, pool, scripts, start, run, book, issue, land, stateOf, blind, child } =
   await useSagaApp();
 
 async function expectError(id: string, state: string, cure: string): Promise<void> {
@@ -58,14 +58,9 @@ test.for<[string, (ctx: JobContext) => unknown]>([
   expect(await run()).toBe('+card');
 });
 
-const withUndo = defineJob({
-  type: 'leg',
-  run: (_job, ctx) => ctx.step('car', () => 1, { undo: blind.job() }),
-});
 const withKey = { undo: blind.job(undefined, { orderingKey: 'k' }) };
 
 test.for<[string, (ctx: JobContext) => unknown]>([
-  ['A child of ctx.call', (ctx) => hide(ctx, () => ctx.call('leg', withUndo))],
   ['A "pivot" cannot be in ctx.race', (ctx) => hide(ctx, () => issue(ctx))],
   ['An undo cannot have an "orderingKey"', (ctx) => ctx.step('a', () => 1, withKey).catch(() => 1)],
 ])('runOnce and rehearse report: %s', async ([message, script]) => {
@@ -84,11 +79,24 @@ test('an undo may have a tenant', async () => {
   expect(rows).toMatchObject([{ ordering_key: 'acme' }]);
 });
 
-test('runOnce accepts a called child that only mentions a pivot', async () => {
-  const note = defineJob({ type: 'note', run: (_job, ctx) => ctx.step('a', () => 'pivot: true') });
-  const job = defineJob({ type: 'trip', run: (_job, ctx) => ctx.call('note', note) });
-  expect((await runOnce(job, undefined, { children: () => ({ result: 1 }) })).result).toBe(1);
-});
+type Run = (job: unknown, ctx: JobContext) => unknown;
+
+test.for<[string, boolean, Run]>([
+  ['an undo', true, (_, ctx) => ctx.step('a', () => 1, { undo: blind.job() })],
+  ['a pivot', true, (_, ctx) => ctx.step('a', () => 1, { pivot: true, check: 'person' })],
+  ['their names in a text', false, (_, ctx) => ctx.step('a', () => 'undo: refund.job()')],
+  ['their names in data', false, (_, ctx) => ctx.step('a', () => ({ undo: 1, pivot: true }))],
+])(
+  'runOnce accepts a called child with %s, and rehearse suspects it: %s',
+  async ([, isSaga, run]) => {
+    const leg = defineJob({ type: 'leg', run });
+    const job = defineJob({ type: 'trip', run: (_, ctx) => ctx.call('leg', leg).catch(() => 1) });
+    const children = () => ({ result: 1 });
+    expect((await runOnce(job, undefined, { children })).result).toBe(1);
+    const verdict = await rehearse(job, undefined, { children }).then(() => 'passed', String);
+    expect(verdict).toContain(isSaga ? 'A child of ctx.call' : 'passed');
+  },
+);
 
 test('correct steps that need no key ask nobody', async () => {
   const reserve = (ctx: JobContext) => ctx.step('stock', () => 'reserved', { undo: blind.job() });

@@ -251,31 +251,63 @@ describe('a pivot', () => {
 describe('children, races and loops', () => {
   const rent = (ctx: JobContext) => ctx.step('car', (step) => land('car', step.idempotencyKey));
   const dieDuringCall = (last: (ctx: JobContext) => unknown) => (ctx: JobContext) =>
-    Promise.all([ctx.call('car', child), ctx.sleep('nap', '1 s').then(() => last(ctx))]);
+    Promise.all([ctx.call('car', child), ctx.sleep('nap', '10 s').then(() => last(ctx))]);
 
   test('a saga that dies cancels its open calls', async () => {
     scripts.child = (ctx) => rest(ctx).then(() => rent(ctx));
     await start(trip(dieDuringCall(refuse)));
-    expect([await run('1 s'), await run('1 day')]).toEqual([UNDONE, UNDONE]);
+    expect([await run('10 s'), await run('1 day')]).toEqual([UNDONE, UNDONE]);
   });
 
   test('a job without undos leaves its calls running, so its retry does not pay twice', async () => {
     scripts.child = (ctx) => rent(ctx).then(() => rest(ctx));
     const id = await start(dieDuringCall(failOnce()));
-    await run('1 s');
+    await run('10 s');
     expect(await retry(id)).toBe('retried');
     expect([await run('1 day'), await stateOf(id)]).toEqual(['+car', 'succeeded']);
   });
 
-  test('the undos wait until a called child has stopped', async () => {
-    const far = defineJob({ type: 'far' });
-    await start(
-      trip((ctx) => Promise.all([ctx.call('far', far), ctx.sleep('nap', '1 s').then(refuse)])),
-    );
+  test('a saga that dies of its only step with an undo cancels its open calls', async () => {
+    scripts.child = (ctx) => rest(ctx).then(() => rent(ctx));
+    const charge = (step: StepContext) => land('card', step.idempotencyKey) && refuse();
+    await start(dieDuringCall((ctx) => ctx.step('card', charge, { undo: unbook.job() })));
+    expect([await run('10 s'), await run('1 day')]).toEqual(['+card -card', '+card -card']);
+  });
+
+  test('a saga that dies cancels the rerun of a called child', async () => {
+    scripts.child = (ctx) => book(ctx, 'car');
+    await start(trip(dieDuringCall(refuse)));
+    scripts.child = (ctx) => rest(ctx).then(() => rent(ctx));
+    await jobs.rerun(await findOne({ type: 'child', state: 'escalated' }));
+    await run();
+    expect([await run('10 s'), await run('1 day')]).toEqual([UNDONE, UNDONE]);
+  });
+
+  const far = defineJob({ type: 'far' });
+  const leaveInLoop = (called: typeof far | typeof child) => (ctx: JobContext) =>
+    ctx
+      .loop('all', 0, async (_, one) => {
+        await one.race('way', {
+          far: () => one.call('far', called),
+          late: () => one.sleep('nap', '10 s'),
+        });
+      })
+      .then(refuse);
+
+  test.for<[string, (ctx: JobContext) => unknown]>([
+    [
+      'a called child',
+      (ctx) => Promise.all([ctx.call('far', far), ctx.sleep('nap', '10 s').then(refuse)]),
+    ],
+    ['the child of a past iteration', leaveInLoop(far)],
+    ['the grandchild of a past iteration', leaveInLoop(child)],
+  ])('the undos wait until %s has stopped', async ([, last]) => {
+    scripts.child = (ctx) => ctx.call('far', far);
+    await start(trip(last));
     const { rows } = await pool.query<{ job_id: string; fencing_token: string }>(
       `select * from leasehold.claim('far', 'w', gen_random_uuid())`,
     );
-    expect(await run('1 s')).toBe('+flight +hotel');
+    expect(await run('10 s')).toBe('+flight +hotel');
     await pool.query(`select leasehold.complete($1, 'w', $2)`, [
       rows[0]?.job_id,
       rows[0]?.fencing_token,

@@ -86,7 +86,7 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'the end of a child does not wake its parent',
     rule: 'waits_end',
     shownBy: 3,
-    faults: [{ routine: 'end_links', from: 'from ended e;', to: 'from ended e where false;' }],
+    faults: [{ routine: 'end_links', from: 'from ended e', to: 'from ended e where false' }],
   },
   {
     name: 'a parent does not learn that its child is dead',

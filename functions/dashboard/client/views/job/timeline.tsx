@@ -320,7 +320,7 @@ function StepNeeds({ job, step }: Props) {
       </div>
     ) : null;
   // Once its undo is owed, the outcome of a step is recorded there.
-  const undo = job.undos.findLast((one) => one.job_id === job.id && one.step === name);
+  const undo = job.undos.findLast((one) => one.step === name);
   const isUncertain =
     state === 'uncertain' && (!undo || undo.state === 'held' || undo.state === 'open');
   const isNote = (question_id && state !== 'withdrawn') || isUncertain;

@@ -166,7 +166,7 @@ export function describeUndos({ undos, state, retry }: Job): string | undefined 
   const owed = undos.filter((undo) => undo.state === 'owed' || undo.state === 'running').length;
   if (owed > 0) return `${plural(owed, 'step is', 'steps are')} being undone`;
   // After a retry, a step has a row for each time that it ran.
-  const latest = [...new Map(undos.map((undo) => [undo.job_id + undo.step, undo])).values()];
+  const latest = [...new Map(undos.map((undo) => [undo.step, undo])).values()];
   const count = (wanted: JobUndo['state']) => latest.filter((undo) => undo.state === wanted).length;
   if (count('skipped') > 0) return `${plural(count('skipped'), 'undo was', 'undos were')} skipped`;
   if ((state !== 'dead' && state !== 'cancelled') || retry?.refused === 'undo_pending')
