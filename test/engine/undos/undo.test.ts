@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 
 import { defineJob, PermanentError, StepNotDone } from '../../../functions/package/index.ts';
 import type { JobContext, StepContext } from '../../../functions/package/index.ts';
-import { useSagaApp, refuse, timeOut } from './support/saga-app.ts';
+import { useSagaApp, refuse, roomy, timeOut } from './support/saga-app.ts';
 
 const { jobs, pool, scripts, start, run, book, issue, land, stateOf, unbook, blind, saga, child } =
   await useSagaApp();
@@ -462,3 +462,27 @@ test.for<[object, string]>([
   expect((await jobs.get(id))?.error?.message).toContain(cure);
   expect(await run()).toBe('');
 });
+
+test.each([
+  ['charge ticket', 'neither', false],
+  ['charge ticket', 'charge', false],
+  ['ticket charge', 'ticket', true],
+])(
+  'the order of concurrent calls decides what a pivot drops: %s, with a limit on %s',
+  async (names, limited, isRefunded) => {
+    await start(async (ctx) => {
+      const step = (name: string) =>
+        ctx.step(name, ({ idempotencyKey }) => land(name, idempotencyKey), {
+          ...(name === 'ticket' ? { pivot: true, check: 'person' } : { undo: unbook.job() }),
+          ...(name === limited && { limit: roomy }),
+        });
+      await Promise.all(names.split(' ').map(step));
+      await refuse();
+    });
+    expect((await run()).split(' ').sort()).toEqual([
+      '+charge',
+      '+ticket',
+      ...(isRefunded ? ['-charge'] : []),
+    ]);
+  },
+);

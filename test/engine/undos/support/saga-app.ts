@@ -2,6 +2,7 @@ import { beforeEach } from 'vitest';
 
 import {
   defineJob,
+  defineLimit,
   PermanentError,
   TransientError,
   unchecked,
@@ -16,6 +17,7 @@ import { withJobs } from '../../../support/with-jobs.ts';
 
 type Script = (ctx: JobContext) => unknown;
 
+export const roomy = defineLimit({ name: 'roomy', concurrency: 100 });
 export const refuse = (): Promise<never> =>
   Promise.reject(new PermanentError('Sold out.', { code: 'sold_out' }));
 export const timeOut = (): Promise<never> => Promise.reject(new TransientError('No response.'));
@@ -54,7 +56,13 @@ export async function useSagaApp(options?: FixtureOptions) {
   const { pool } = base.app.database;
   let runner: NodeJobs;
   beforeEach(() => {
-    runner = leasehold({ ...NO_GRACE, database: pool, logger: base.app.log, jobs: list });
+    runner = leasehold({
+      ...NO_GRACE,
+      database: pool,
+      logger: base.app.log,
+      jobs: list,
+      limits: [roomy],
+    });
     ledger.length = 0;
     booked.clear();
     delete scripts.undo;
