@@ -67,7 +67,7 @@ const VALUE_OPTIONS = [
   'without',
 ];
 /** Options without a value. */
-const FLAGS = ['schemas', 'faults', 'functions', 'no-shrink'];
+const FLAGS = ['schemas', 'faults', 'functions', 'limits', 'processes', 'workerd', 'no-shrink'];
 
 const { short, help, names, options, unknown } = readArguments(process.argv.slice(2));
 

@@ -61,11 +61,15 @@ export async function runSeeds<Place>(
     done += 1;
     (done % PRINT_EVERY === 0 ? print : progress)(`  ${done} of ${count} seeds, ${failed} failed`);
   });
-  for (const what of Object.keys(sums).sort())
-    print(`  ${String(sums[what]).padStart(8)}  ${what}`);
+  printCounts({ print }, sums);
   const seconds = Math.round((performance.now() - startedAt) / 1000);
   print(`  ${command}: ${count} seeds from ${from} in ${seconds} s, ${failed} failed`);
   return all;
+}
+
+export function printCounts({ print }: Pick<Lab, 'print'>, counts: Counts): void {
+  for (const what of Object.keys(counts).sort())
+    print(`  ${String(counts[what]).padStart(8)}  ${what}`);
 }
 
 export function listSeeds(from: number, count: number): number[] {

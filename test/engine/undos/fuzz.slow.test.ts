@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest';
 
 import { FAULTS, findFault } from '../../proofs/sagas/faults.ts';
+import { FIRST_SEEDS } from '../../proofs/sagas/program.ts';
 import { Trial } from '../../proofs/sagas/trial.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { useRealDate } from '../../support/clock.ts';
@@ -13,8 +14,9 @@ const db = await useDatabase();
 test.each([
   ['node', 1],
   ['functions', 2001],
+  ['node', FIRST_SEEDS.rejected],
 ] as const)(
-  'random sagas leave a whole ledger: %s',
+  'random sagas leave a whole ledger: %s, from seed %i',
   async (mode, from) => {
     for (let seed = from; seed < from + 5; seed += 1) {
       const { faults, story } = await new Trial(db.pool, seed, mode).run();

@@ -1,22 +1,25 @@
 /** The jobs of a trial. A handler runs its program, and returns the ids of the bookings that it relies on. */
-import type pg from 'pg';
-
-import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
-import type { JobContext, StepContext } from '../../../functions/package/index.ts';
-import type { Timer } from '../../../shared/lib/ports.ts';
-import type { SeededRandom } from '../../support/seeded-random.ts';
+import {
+  defineJob,
+  defineLimit,
+  Escalate,
+  PermanentError,
+  unchecked,
+} from '../../../functions/package/index.ts';
+import type { Duration, JobContext, StepContext } from '../../../functions/package/index.ts';
 import { PLANNED } from './bank.ts';
-import type { Bank, Recorder } from './bank.ts';
+import type { Bank, Order, Recorder } from './bank.ts';
 import type { Effect, Part } from './program.ts';
 
 export type Deploy =
   | { readonly kind: 'bug' | 'early return' | 'added step' }
   | { readonly kind: 'rename'; readonly place: string };
 
-/** What outlives the processes. */
-export interface World extends Recorder {
-  readonly bank: Bank;
-  readonly random: SeededRandom;
+/** What the handlers have seen, and which code they run. In virtual time, it outlives the processes. */
+export interface Witness extends Pick<Recorder, 'fault'> {
+  readonly bank: Pick<Bank, 'hasSeenPivot' | 'refunds'>;
+  /** Returns the name of a spawned job's trip. */
+  readonly nameTrip: (jobId: string) => string;
   /** The bookings whose result a handler has got. */
   readonly receipts: Set<number>;
   /** The places whose error a handler has got, since their last request. */
@@ -28,26 +31,50 @@ export interface World extends Recorder {
   keepsUndos?: true;
   /** A person has removed the reason to quit. */
   isMended?: true;
+  /** A person has seen the handler's own question. */
+  wasAsked?: true;
   /** How many refunds there were when the next job of the ordering key ran. */
   refundsBeforeNext?: number;
 }
 
-export interface Process {
-  /** It never fires after a kill. */
-  readonly timer: Timer;
-  readonly createPool: (onCommit: () => void) => pg.Pool;
+/** How one process reaches the bank. */
+export interface Services {
+  book(order: Order): Promise<number>;
+  find(key: string): Promise<number | undefined>;
+  refund(id: unknown, key: string): Promise<void>;
+  ship(order: Order): Promise<boolean>;
+  /** Books with `ctx.transaction`. */
+  commit?(
+    ctx: JobContext,
+    name: string,
+    order: Omit<Order, 'key'>,
+    options: object,
+  ): Promise<number>;
 }
 
-interface Payload {
+interface Settings {
+  /** The permits of each limit. The rate allows five times as many requests per second. */
+  readonly room: number;
+  /** Sleeps take this many times less. */
+  readonly speed?: number;
+  readonly job?: { readonly lease?: Duration; readonly backoff?: Duration };
+  readonly step?: { readonly settleTime?: Duration };
+}
+
+export interface Payload {
   readonly parts: readonly Part[];
   /** Undefined for a spawned job, which is a saga of its own. */
   readonly place?: string;
+  /** Only a called job has it. */
+  readonly sagaId?: string;
+  readonly hasPermit?: boolean;
   readonly basis: readonly number[];
 }
 
 interface Scope {
   readonly ctx: JobContext;
   readonly jobId: string;
+  readonly sagaId: string;
   readonly deploy: Deploy | undefined;
   readonly place: string;
   readonly basis: readonly number[];
@@ -57,37 +84,46 @@ export const ROOT = 'root';
 export const ADDED = `${ROOT}.added`;
 const ITERATIONS = 2;
 
-export function defineApp(world: World, { timer, createPool }: Process) {
-  const { bank, random } = world;
+export function defineApp(world: Witness, services: Services, settings: Settings) {
+  const { bank } = world;
+  const { room, speed = 1 } = settings;
+  const limits = {
+    rate: defineLimit({ name: 'rate', rate: { units: 5 * room, per: '1 s', burst: room } }),
+    permit: defineLimit({ name: 'permit', concurrency: room }),
+  };
   const refund = defineJob({
     type: 'refund',
     maxAttempts: 2,
-    find: ({ undoes }) => bank.find(undoes.idempotencyKey),
-    run: ({ undoes }, ctx) => bank.refund(undoes.result, ctx.idempotencyKey, timer),
+    ...settings.job,
+    find: ({ undoes }) => services.find(undoes.idempotencyKey),
+    run: ({ undoes }, ctx) => services.refund(undoes.result, ctx.idempotencyKey),
   });
   const blind = defineJob({
     type: 'blind',
     maxAttempts: 2,
+    ...settings.job,
   })
     .undoes<number>()
-    .implement(({ undoes }, ctx) => bank.refund(undoes.result, ctx.idempotencyKey, timer));
+    .implement(({ undoes }, ctx) => services.refund(undoes.result, ctx.idempotencyKey));
   const saga = defineJob({
     type: 'saga',
     schema: unchecked<Payload>(),
     maxAttempts: 2,
+    ...settings.job,
+    limit: ({ hasPermit }) => (hasPermit ? limits.permit : undefined),
     run: ({ id, payload }, ctx): Promise<number[]> => runHandler(id, payload, ctx),
   });
-  return { saga, refund, blind };
+  return { saga, options: { jobs: [saga, refund, blind], limits: Object.values(limits) } };
 
   async function runHandler(jobId: string, payload: Payload, ctx: JobContext): Promise<number[]> {
-    const { parts, basis, place = jobId.slice(-6) } = payload;
+    const { parts, basis, sagaId = jobId, place = world.nameTrip(jobId) } = payload;
     if (parts.length === 0) {
       world.refundsBeforeNext ??= bank.refunds;
       return [];
     }
     // Behind a pivot, a step holds no undo, so its rename repeats it as in any workflow.
     const deploy = world.deploy?.kind === 'rename' && bank.hasSeenPivot ? undefined : world.deploy;
-    const scope = { ctx, jobId, deploy, place, basis };
+    const scope = { ctx, jobId, sagaId, deploy, place, basis };
     if (deploy?.kind === 'bug') throw new TypeError(`A ${PLANNED} bug in ${jobId}.`);
     if (deploy?.kind === 'early return') return [];
     const added =
@@ -108,7 +144,7 @@ export function defineApp(world: World, { timer, createPool }: Process) {
 
   async function runPart(part: Part, scope: Scope): Promise<number[]> {
     if ('how' in part) return await runEffect(part, scope);
-    const { ctx, place, basis } = scope;
+    const { ctx, jobId, sagaId, place, basis } = scope;
     const parts = 'parts' in part ? part.parts : [];
     const branch = (index: number) => () =>
       runPart(parts[index] as Part, {
@@ -117,14 +153,19 @@ export function defineApp(world: World, { timer, createPool }: Process) {
       });
     switch (part.kind) {
       case 'sleep':
-        await ctx.sleep(place, random.pick(['1 s', '10 s']));
+        await ctx.sleep(place, `${Math.round(part.ms / speed)} ms`);
         return [];
       case 'plain':
-        await ctx.step(place, () => random.chance(0.5) && quit());
+        await ctx.step(place, async ({ idempotencyKey: key }) => {
+          if (!(await services.ship({ key, jobId, sagaId, place, basis, isPivot: false }))) quit();
+        });
         return [];
       case 'quit':
         quit();
         return [];
+      case 'ask':
+        if (world.wasAsked) return [];
+        throw new Escalate(`A ${PLANNED} question.`);
       case 'seq':
         return await runInOrder(parts, scope);
       case 'all':
@@ -134,10 +175,12 @@ export function defineApp(world: World, { timer, createPool }: Process) {
         world.losers.set(place, `${place}.${winner === 'a' ? 1 : 0}`);
         return value;
       }
+      case 'any':
+        return await Promise.race([branch(0)(), branch(1)()]);
       case 'fallback':
         return await branch(0)().catch(branch(1));
       case 'call':
-        return await ctx.call(place, saga, { parts, place, basis });
+        return await ctx.call(place, saga, { parts, sagaId, place, basis });
       case 'spawn':
         await ctx.spawn(place, [saga.job({ parts, basis: [] })]);
         return [];
@@ -177,32 +220,29 @@ export function defineApp(world: World, { timer, createPool }: Process) {
     return [id];
   }
 
-  async function callStep({ kind, how, attempts }: Effect, scope: Scope): Promise<number> {
-    const { ctx, jobId, deploy, place, basis } = scope;
+  async function callStep({ kind, how, attempts, limit }: Effect, scope: Scope): Promise<number> {
+    const { ctx, jobId, sagaId, deploy, place, basis } = scope;
     const name = deploy?.kind === 'rename' && deploy.place === place ? `${place}-renamed` : place;
-    const order = { jobId, place, basis, isPivot: kind === 'pivot' };
-    const undo = how === 'find' || how === 'check' ? refund.job() : blind.job();
+    const isPivot = kind === 'pivot';
+    const isForbidden =
+      how === 'ordered' || jobId !== sagaId || (isPivot && place.includes('race'));
+    const order = { jobId, sagaId, place, basis, isPivot, isForbidden };
+    const ordering = how === 'ordered' ? { orderingKey: 'customer' } : {};
+    const undo = how === 'find' || how === 'check' ? refund.job() : blind.job(undefined, ordering);
     const options = {
+      ...settings.step,
       maxAttempts: attempts,
-      ...(order.isPivot ? { pivot: true as const } : { undo }),
+      ...(limit && { limit: limits[limit] }),
+      ...(isPivot ? how !== 'unmarked' && { pivot: true as const } : { undo }),
     };
-    if (how === 'transaction') {
-      // No key protects a row, so each commit is a booking.
-      const id = bank.reserveId();
-      const pool = createPool(() => bank.land({ ...order, key: `row ${id}` }, id));
-      const write = async (): Promise<number> => {
-        world.failed.delete(place);
-        if (random.chance(bank.trouble / 2)) throw new Error(`A ${PLANNED} rollback.`);
-        return id;
-      };
-      return await ctx.transaction(name, pool, write, options);
-    }
+    if (how === 'transaction' && services.commit)
+      return await services.commit(ctx, name, order, options);
     const send = ({ idempotencyKey: key }: StepContext): Promise<number> => {
       world.failed.delete(place);
-      return bank.book({ ...order, key }, timer);
+      return services.book({ ...order, key });
     };
-    const find = (step: StepContext) => bank.find(step.idempotencyKey);
-    if (order.isPivot)
+    const find = (step: StepContext) => services.find(step.idempotencyKey);
+    if (isPivot)
       return await ctx.step(name, send, { ...options, check: how === 'blind' ? 'person' : find });
     return await ctx.step(name, send, {
       ...options,

@@ -1,7 +1,8 @@
 /** A service that books by idempotency key. It declines, loses requests and responses, and lets requests land late. */
 import { PermanentError, StepNotDone, TransientError } from '../../../functions/package/index.ts';
+import { hashCode } from '../../../shared/lib/hash.ts';
 import type { Timer } from '../../../shared/lib/ports.ts';
-import type { SeededRandom } from '../../support/seeded-random.ts';
+import { SeededRandom } from '../../support/seeded-random.ts';
 
 /** In the message of each error that the trial has caused on purpose. */
 export const PLANNED = 'planned';
@@ -9,9 +10,13 @@ export const PLANNED = 'planned';
 export interface Order {
   readonly key: string;
   readonly jobId: string;
+  /** The job itself, or its topmost caller. */
+  readonly sagaId: string;
   /** The path of the step in its program. It stays the same through a retry, a rerun and a rename. */
   readonly place: string;
   readonly isPivot: boolean;
+  /** The engine must reject the step before it runs. */
+  readonly isForbidden?: boolean;
   /** The ids of the bookings that the handler, with its callers, relies on at this step. */
   readonly basis: readonly number[];
 }
@@ -28,31 +33,47 @@ export interface Recorder {
   fault(text: string): void;
 }
 
+/** Returns the random numbers for one name. What a step draws then doesn't depend on when other steps run. */
+export type Dice = (name: string) => SeededRandom;
+
+export function createDice(seed: number): Dice {
+  const dice = new Map<string, SeededRandom>();
+  return (name) => {
+    const random = dice.get(name) ?? new SeededRandom(hashCode(`${seed} ${name}`));
+    dice.set(name, random);
+    return random;
+  };
+}
+
 export class Bank {
   readonly ledger: Booking[] = [];
+  /** The keys of the requests that were sent for a saga that had ended. */
+  readonly keysAfterEnd = new Set<string>();
+  /** Whether requests often take exactly as long as others, so that the order of statements decides a race. */
+  hasTies = true;
   refunds = 0;
   hasSeenPivot = false;
   /** The share of the requests that go wrong. */
   trouble: number;
   #lastId = 0;
-  readonly #random: SeededRandom;
+  readonly #dice: Dice;
   readonly #timer: Timer;
   readonly #recorder: Recorder;
 
-  constructor(random: SeededRandom, timer: Timer, recorder: Recorder) {
-    this.#random = random;
+  constructor(dice: Dice, timer: Timer, recorder: Recorder) {
+    this.#dice = dice;
     this.#timer = timer;
     this.#recorder = recorder;
-    this.trouble = random.pick([0.05, 0.25, 0.5]);
+    this.trouble = dice('trouble').pick([0.05, 0.25, 0.5]);
   }
 
   /** @param caller the timer of the calling process. A request lands also if that is killed */
   async book(order: Order, caller: Timer): Promise<number> {
-    const random = this.#random;
+    const random = this.#dice(order.place);
     const fate = random.chance(this.trouble)
       ? random.weighted({ declined: 3, busy: 1, lost: 1, 'response lost': 2, late: 3 })
       : 'served';
-    const tookMs = random.pick([0, 0, 200, 2000]);
+    const tookMs = this.#drawDuration(random);
     this.hasSeenPivot ||= order.isPivot;
     this.#recorder.count(`request: ${fate}`);
     if (fate === 'late') this.#timer.after(random.pick([5000, 50_000]), () => this.land(order));
@@ -85,12 +106,13 @@ export class Bank {
   }
 
   async refund(id: unknown, key: string, caller: Timer): Promise<void> {
-    const fate = this.#random.chance(this.trouble / 2)
-      ? this.#random.pick(['declined', 'lost', 'response lost'])
-      : 'served';
-    await caller.sleep(this.#random.pick([0, 0, 1000]));
-    if (fate === 'declined') throw new PermanentError(`A ${PLANNED} decline.`);
     const booking = this.ledger.find((one) => one.id === id);
+    const random = this.#dice(`refund ${booking?.place}`);
+    const fate = random.chance(this.trouble / 2)
+      ? random.pick(['declined', 'lost', 'response lost'])
+      : 'served';
+    await caller.sleep(this.#drawDuration(random));
+    if (fate === 'declined') throw new PermanentError(`A ${PLANNED} decline.`);
     if (!booking) return this.#recorder.fault(`refund of nothing: ${String(id)}`);
     if (fate !== 'lost') {
       booking.refund ??= { key, at: (this.refunds += 1) };
@@ -98,5 +120,19 @@ export class Bank {
       if (booking.refund.key !== key) this.#recorder.fault(`refunded twice: #${booking.id}`);
     }
     if (fate !== 'served') throw new TransientError(`A ${PLANNED} failure.`);
+  }
+
+  /** Work without an undo. It returns whether it has succeeded. A called child must never do it for a refunded order. */
+  async ship({ place, basis, jobId, sagaId }: Order, caller: Timer): Promise<boolean> {
+    const random = this.#dice(place);
+    const hasSucceeded = random.chance(0.5);
+    await caller.sleep(this.#drawDuration(random));
+    if (jobId !== sagaId && this.ledger.some(({ id, refund }) => refund && basis.includes(id)))
+      this.#recorder.fault(`shipped after a refund: ${place}`);
+    return hasSucceeded;
+  }
+
+  #drawDuration(random: SeededRandom): number {
+    return this.hasTies ? random.pick([0, 0, 200, 2000]) : random.between(1, 2000);
   }
 }

@@ -18,16 +18,30 @@ import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
 // Time would run away while their first use loads these.
 import '../../../functions/app/actions.ts';
 import '../../../shared/jobs/payload-defaults.ts';
+import '../../../shared/limits/acquire.ts';
 import '../../../shared/steps/steps.ts';
 import '../../../shared/transaction/commit.ts';
 import '../../../shared/transaction/same-database.ts';
 import '../../../shared/transaction/transaction.ts';
+import type { SeededRandom } from '../../support/seeded-random.ts';
 import type { VirtualTime } from '../steps/time.ts';
 import { defineApp } from './app.ts';
-import type { Process, World } from './app.ts';
+import type { Services, Witness } from './app.ts';
+import { PLANNED } from './bank.ts';
+import type { Bank, Recorder } from './bank.ts';
+import { readEnd } from './person.ts';
 
 export type Mode = 'node' | 'functions';
 
+/** What outlives the processes. */
+export interface World extends Witness, Recorder {
+  readonly bank: Bank;
+  readonly random: SeededRandom;
+  /** Nothing depends on the number of statements, so that two runs with different statements can be compared. */
+  readonly isSteady: boolean;
+}
+
+const ROOM = 1000;
 const INVOCATION_MS = 300_000;
 const never = new Promise<never>(() => undefined);
 
@@ -37,7 +51,7 @@ export function startHost(
   { pool, time, world }: { pool: pg.Pool; time: VirtualTime; world: World },
   onStatement: () => void,
 ) {
-  const { random } = world;
+  const { bank, random, isSteady } = world;
   const rollbacks = new Set<() => void>();
   const platform: Platform = {
     workerName: 'worker',
@@ -87,11 +101,11 @@ export function startHost(
   function startProcess(isWorker: boolean) {
     let isAlive = true;
     const timer = time.createTimer(() => isAlive);
-    const process: Process = { timer, createPool: (onCommit) => createPool(timer, onCommit) };
-    const app = defineApp(world, process);
+    const job = isSteady ? { backoff: '20 s' as const } : {};
+    const app = defineApp(world, createServices(timer), { room: ROOM, job });
     const log = (event: string, fields?: object): void => world.log(`${event} ${toText(fields)}`);
     const core = createCore(
-      { jobs: Object.values(app), logger: { info: () => undefined, warn: log, error: log } },
+      { ...app.options, logger: { info: () => undefined, warn: log, error: log } },
       {
         getInvocation: async () => ({ runtime: { ...runtime, createDeps: () => deps }, platform }),
         options: [],
@@ -100,7 +114,12 @@ export function startHost(
     );
     const runtime: Runtime = core.createRuntime({ env: {}, sql: createSql(timer, isWorker) });
     runtime.ports.schema.verified = true;
-    const deps: DispatchDeps = { ...runtime.createDeps(platform), clock: time, timer, random };
+    const deps: DispatchDeps = {
+      ...runtime.createDeps(platform),
+      clock: time,
+      timer,
+      random: isSteady ? { next: () => 0.5 } : random,
+    };
     if (isWorker && mode === 'node') {
       const poll = (own: DispatchDeps) => dispatch(own).then(() => Infinity);
       Object.assign(deps, {
@@ -108,6 +127,32 @@ export function startHost(
       });
     }
     return { jobs: core.jobs, saga: app.saga, deps, kill: () => void (isAlive = false) };
+  }
+
+  /** @param timer never fires after a kill */
+  function createServices(timer: Timer): Services {
+    return {
+      book: (order) => {
+        void time.freeze(async () => {
+          if ((await readEnd(pool, order.sagaId)) < Infinity) bank.keysAfterEnd.add(order.key);
+        });
+        return bank.book(order, timer);
+      },
+      find: async (key) => bank.find(key),
+      refund: (id, key) => bank.refund(id, key, timer),
+      ship: (order) => bank.ship(order, timer),
+      commit: (ctx, name, order, options) => {
+        // No key protects a row, so each commit is a booking.
+        const id = bank.reserveId();
+        const own = createPool(timer, () => bank.land({ ...order, key: `row ${id}` }, id));
+        const write = async (): Promise<number> => {
+          world.failed.delete(order.place);
+          if (random.chance(bank.trouble / 2)) throw new Error(`A ${PLANNED} rollback.`);
+          return id;
+        };
+        return ctx.transaction(name, own, write, options);
+      },
+    };
   }
 
   function createSql(timer: Timer, isWorker: boolean): Sql {
@@ -123,7 +168,7 @@ export function startHost(
               return never;
             });
         const isPoll = /has_deferred_work|queues|declarations/.test(routine);
-        const isDisturbed = isWorker && !isPoll;
+        const isDisturbed = isWorker && !isPoll && !isSteady;
         if (isDisturbed) onStatement();
         await timer.sleep(isDisturbed && random.chance(0.1) ? 100 : 0);
         // The driver repeats a statement whose response is lost.

@@ -1,42 +1,70 @@
-/** Judges a saga by the bank's ledger and by what its handlers have seen. It reads none of the engine's own books. */
+/**
+ * Judges trips as their customers would, by the bank's ledger. It reads none of the engine's books, and it takes no ticket
+ * as wanted just because it was issued.
+ *
+ * - Each thing that a trip needs has at most one ticket or standing charge. The branches of a race or a fallback serve one need.
+ * - Nothing is refunded that an issued ticket or a completed trip relies on.
+ * - Nothing new is booked after the saga has ended.
+ * - Once people have answered all questions, nothing else stands. Refunds come in the reverse order of the bookings.
+ */
 import { ADDED, ROOT } from './app.ts';
-import type { World } from './app.ts';
-import type { Booking } from './bank.ts';
+import type { Witness } from './app.ts';
+import type { Bank, Booking } from './bank.ts';
+
+type Seen = Pick<Witness, 'failed' | 'losers'>;
 
 /**
- * A booking must stand if a saga has succeeded with it, or a pivot has happened that relies on it. All others must be refunded,
- * each before those that it relies on.
+ * Returns what is wrong.
  *
- * @param results the ids that the sagas which have succeeded have returned
+ * @param results the ids of the bookings that the completed trips have returned
  */
-export function judgeLedger(world: World, results: readonly number[]): void {
-  const { ledger } = world.bank;
-  const pivots = ledger.filter(({ isPivot }) => isPivot);
-  const needed = new Set([...results, ...pivots.flatMap(({ id, basis }) => [id, ...basis])]);
-  const places = new Set<string>();
+export function judgeLedger(
+  { ledger, keysAfterEnd }: Bank,
+  results: readonly number[],
+  seen: Seen,
+): string[] {
+  const faults: string[] = [];
+  const tickets = ledger.filter(({ isPivot }) => isPivot);
+  const standing = ledger.filter(({ refund }) => !refund);
   for (const booking of ledger) {
-    const { id, place, refund, basis, isPivot } = booking;
-    const fault = (what: string): void => world.fault(`${what}: #${id} ${place}`);
+    const { id, key, place, refund, basis, isPivot } = booking;
+    const fault = (what: string): void => void faults.push(`${what}: #${id} ${place}`);
+    const hasTicket = isPivot || tickets.some((ticket) => ticket.basis.includes(id));
+    if (keysAfterEnd.has(key)) fault('booked after the end');
     if (refund) {
-      if (needed.has(id)) fault('wrongly undone');
+      if (hasTicket) fault('refund for an issued ticket');
+      else if (results.includes(id)) fault('refund for a completed trip');
       if (ledger.some((one) => basis.includes(one.id) && one.refund && one.refund.at < refund.at))
         fault('undone out of order');
       continue;
     }
-    if (places.has(place)) fault('booked twice');
-    places.add(place);
-    if (isPivot && world.failed.has(place)) fault('reported as failed');
-    if (!needed.has(id) && !pivots.some((pivot) => mayDrop(pivot, booking, world)))
-      fault('not undone');
+    const rival = standing.find((one) => one.id < id && servesSameNeed(one, booking));
+    if (rival) fault(isPivot && rival.isPivot ? 'two tickets' : 'charged twice');
+    if (isPivot && seen.failed.has(place)) fault('ticket reported as failed');
+    if (
+      !hasTicket &&
+      !results.includes(id) &&
+      !tickets.some((ticket) => goesWith(ticket, booking, seen))
+    )
+      fault('charged without a ticket');
   }
+  return faults;
 }
 
-/** A pivot also drops the undo of a concurrent step that has begun before it, unless that has failed, or lost a race. */
-function mayDrop(pivot: Booking, { place }: Booking, { losers, failed }: World): boolean {
-  const hasLost = (branch: string) => place.startsWith(branch) && !pivot.place.startsWith(branch);
-  if (failed.has(place) || [...losers.values()].some(hasLost)) return false;
-  if (place === ADDED) return pivot.place.startsWith(ROOT);
-  const [path, other] = [place.split('.'), pivot.place.split('.')];
-  const fork = path[path.findIndex((name, index) => name !== other[index]) - 1];
-  return /\d(all|race)$/.test(fork ?? '');
+function servesSameNeed(one: Booking, other: Booking): boolean {
+  return one.place === other.place || /(race|any|fallback)$/.test(findFork(one, other));
+}
+
+/** What was ordered side by side with a ticket may stay with it, unless the customer was told that it failed or lost. */
+function goesWith(ticket: Booking, booking: Booking, { losers, failed }: Seen): boolean {
+  const { place } = booking;
+  if (failed.has(place) || [...losers.values()].some((branch) => place.startsWith(branch)))
+    return false;
+  return place === ADDED ? ticket.place.startsWith(ROOT) : /\dall$/.test(findFork(ticket, booking));
+}
+
+/** The innermost group of the program that contains both. */
+function findFork(one: Booking, other: Booking): string {
+  const [path, otherPath] = [one.place.split('.'), other.place.split('.')];
+  return path[path.findIndex((name, index) => name !== otherPath[index]) - 1] ?? '';
 }

@@ -5,31 +5,24 @@
 import type pg from 'pg';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { getStepKey } from '../../../shared/steps/idempotency-key.ts';
 import { SeededRandom } from '../../support/seeded-random.ts';
 import { VirtualTime } from '../steps/time.ts';
 import { ROOT } from './app.ts';
-import type { World } from './app.ts';
-import { Bank, PLANNED } from './bank.ts';
+import { Bank, createDice, PLANNED } from './bank.ts';
 import { startHost } from './host.ts';
-import type { Mode } from './host.ts';
+import type { Mode, World } from './host.ts';
 import { judgeLedger } from './judge.ts';
-import { describeProgram, drawProgram, getRareProgram } from './program.ts';
+import { findCause, findRejection, listCompleted, listOpenJobs, lookUp } from './person.ts';
+import type { OpenJob } from './person.ts';
+import { describeProgram, getFamily, getProgram, withLimits } from './program.ts';
+import type { Part } from './program.ts';
 
 const LIMIT_MS = 4 * 3_600_000;
 const MAX_STATEMENTS = 3000;
 const MAX_VISITS = 40;
 
-/** A job that has neither succeeded nor been cancelled. */
-interface OpenJob {
-  readonly id: string;
-  readonly type: string;
-  readonly state: 'dead' | 'escalated' | 'live';
-  readonly place: string | null;
-  readonly code: string;
-  readonly message: string;
-  readonly steps: readonly string[];
-}
+/** One of two runs of a seed that differ only in whether some steps have a limit with room. */
+type Twin = 'with limits' | 'without limits';
 
 type Mishap = 'kill' | 'cancel' | 'deploy' | 'retry';
 
@@ -38,6 +31,7 @@ export class Trial {
   readonly counts: Record<string, number> = {};
   readonly #lines: (() => string)[] = [];
   readonly #seed: number;
+  readonly #twin: Twin | undefined;
   readonly #pool: pg.Pool;
   readonly #time: VirtualTime;
   readonly #random: SeededRandom;
@@ -53,7 +47,7 @@ export class Trial {
   #hasDeployed = false;
 
   /** @param pool of a database with a paused clock, which nothing else uses meanwhile */
-  constructor(pool: pg.Pool, seed: number, mode: Mode) {
+  constructor(pool: pg.Pool, seed: number, mode: Mode, twin?: Twin) {
     const time = (this.#time = new VirtualTime(pool));
     const random = (this.#random = new SeededRandom(seed));
     const log: World['log'] = (line) => {
@@ -72,15 +66,20 @@ export class Trial {
       },
     };
     this.#seed = seed;
+    this.#twin = twin;
     this.#pool = pool;
+    const trips = new Set<string>();
     this.#world = {
       ...recorder,
       random: random.fork(),
-      bank: new Bank(random.fork(), time.timer, recorder),
+      bank: new Bank(createDice(seed), time.timer, recorder),
+      isSteady: twin !== undefined,
+      nameTrip: (jobId) => `trip${[...trips.add(jobId)].indexOf(jobId)}`,
       receipts: new Set(),
       failed: new Set(),
       losers: new Map(),
     };
+    this.#world.bank.hasTies = twin === undefined;
     this.#retriesLeft = random.between(0, 3);
     for (let left = random.between(0, 4); left > 0; left -= 1)
       this.#mishaps.set(
@@ -95,9 +94,18 @@ export class Trial {
     return this.#lines.map((line) => line()).join('\n');
   }
 
+  /** The ledger without its ids and times. */
+  get ledger(): string {
+    const lines = this.#world.bank.ledger.map(
+      ({ place, refund }) => `${place} ${refund ? 'refunded' : 'stands'}`,
+    );
+    return lines.sort().join(', ');
+  }
+
   async run(): Promise<this> {
     const { jobs, saga } = this.#host;
-    const parts = getRareProgram(this.#seed) ?? drawProgram(this.#random);
+    const drawn = getProgram(this.#seed, this.#random);
+    const parts = this.#twin ? this.#prepareTwin(drawn) : drawn;
     const options = this.#random.chance(0.25) ? { orderingKey: 'customer' } : {};
     this.#world.log(describeProgram(parts));
     await clear(this.#pool);
@@ -116,6 +124,16 @@ export class Trial {
     if (this.faults.length === 0) await this.#judge();
     this.#host.kill();
     return this;
+  }
+
+  /** A limit adds statements, so the mishaps of twins come at fixed times instead. */
+  #prepareTwin(parts: readonly Part[]): Part[] {
+    for (const [moment, mishap] of this.#mishaps)
+      this.#time.timer.after(moment * 100 + 0.5, () => this.#suffer(mishap));
+    return withLimits(parts, () => {
+      const limit = this.#random.pick(['rate', 'permit', undefined] as const);
+      return this.#twin === 'with limits' ? limit : undefined;
+    });
   }
 
   /** Does something, and lets time pass until no timer is left. A sweep must then find nothing to do. */
@@ -140,11 +158,15 @@ export class Trial {
   #onStatement(): void {
     const mishap = this.#mishaps.get((this.#moments += 1));
     if (this.#moments > 2 * MAX_STATEMENTS) this.#world.fault('no end: the saga spins');
+    if (mishap) this.#suffer(mishap);
+  }
+
+  #suffer(mishap: Mishap): void {
     if (mishap === 'kill') {
       this.#world.count('kills');
       this.#host.kill();
     } else if (mishap === 'deploy') this.#deploy();
-    else if (mishap)
+    else
       this.#time.timer.after(this.#random.pick([0, 0, 500, 5000]), () =>
         this.#start(() => this.#interfere(mishap)),
       );
@@ -191,7 +213,10 @@ export class Trial {
     return root && open.length > dead.length ? () => this.#cancel(root) : undefined;
   }
 
-  #checkDeath({ id, code, message }: OpenJob): void {
+  #checkDeath(job: OpenJob): void {
+    const { id, code, message } = job;
+    const mistake = this.#findMistake(job);
+    if (mistake) return void (this.counts[`sagas that die of ${mistake}`] = 1);
     const world = this.#world;
     const isDeployed = this.#hasDeployed && /undo_not_reached|branch_changed/.test(code);
     if (!message.includes(PLANNED) && !/lease_expired|child_failed/.test(code) && !isDeployed)
@@ -211,43 +236,33 @@ export class Trial {
     if (this.#asked.size === 0) world.count('sagas in which a person is asked');
     if (!this.#asked.has(cause)) world.count(`sagas that ask: ${cause}`);
     this.#asked.add(cause);
-    const step = /tep "(.+?)"/.exec(job.message)?.[1] ?? '';
-    const key = /key is (\S+)[.,] /.exec(job.message)?.[1];
-    const found = world.bank.find(key ?? getStepKey(job.id, step));
-    const happened = found !== undefined;
-    if (job.code === 'question')
-      return await jobs.answer(job.id, step, happened ? 'happened' : 'not happened');
+    const { step, found, choice, resolution } = lookUp(job, world.bank);
+    if (job.code === 'question') return await jobs.answer(job.id, step, choice);
     if (cause.startsWith('unknown outcome')) {
-      if (job.type === 'blind' && happened && world.receipts.has(found))
+      if (job.type === 'blind' && found !== undefined && world.receipts.has(found))
         world.fault(`asked in vain: #${found} is known`);
-      const name = job.type === 'saga' ? step : '/outcome';
-      const result = JSON.stringify(found ?? null);
-      await callValue(deps.sql, 'resolve_step', {
-        job_id: job.id,
-        name,
-        happened,
-        result,
-        actor: 'person',
-      });
+      await callValue(deps.sql, 'resolve_step', resolution);
     }
     if (job.code === 'undos_held') world.keepsUndos = true;
-    const isGivenUp = job.type === 'saga' && this.#random.chance(0.25);
+    if (cause === 'the handler escalates') world.wasAsked = true;
+    const isGivenUp =
+      job.type === 'saga' && this.#random.chance(this.#findMistake(job) ? 0.5 : 0.25);
     return await (isGivenUp ? this.#cancel(job) : this.#retry(job));
   }
 
   /** Undefined: nobody should have been asked. */
-  #findCause({ type, state, code, message }: OpenJob): string | undefined {
-    if (code === 'question') return 'unknown outcome of a pivot that was cut short';
-    if (type !== 'saga' && state === 'dead')
-      return message.includes(PLANNED) || code === 'lease_expired' ? 'an undo is dead' : undefined;
-    if (type === 'blind' && message.startsWith('Has the step')) return 'unknown outcome, no find';
-    if (/pivot": The outcome is unknown/.test(message)) return `unknown outcome, check: 'person'`;
-    if (/pivot" has lost its race/.test(message))
-      return 'unknown outcome of a pivot that has lost a race';
+  #findCause(job: OpenJob): string | undefined {
+    const { code, message } = job;
+    const cause = findCause(job) ?? this.#findMistake(job);
+    if (cause) return cause;
     if (code === 'undos_held' && message.includes('careless')) return 'an iteration holds undos';
     if (!this.#hasDeployed) return undefined;
     if (message.includes(`${PLANNED} bug`)) return 'a bug outside of steps';
     return /undo_not_reached|branch_changed/.test(code) ? 'a step is no longer reached' : undefined;
+  }
+
+  #findMistake(job: OpenJob): string | undefined {
+    return getFamily(this.#seed) === 'rejected' ? findRejection(job) : undefined;
   }
 
   async #cancel({ id, state, place }: OpenJob): Promise<void> {
@@ -261,11 +276,11 @@ export class Trial {
       plain: 5,
       anyway: 2,
       fromStep: steps.length > 0 ? 2 : 0,
-      rerun: 1,
+      rerun: type === 'saga' && place !== ROOT ? 6 : 1,
     });
     if (type === 'saga') {
       if (world.deploy?.kind !== 'added step') world.deploy = undefined;
-      if (random.chance(0.7)) world.isMended = true;
+      if (state === 'dead' && random.chance(0.7)) world.isMended = true;
       world.bank.trouble /= 2;
     }
     const options =
@@ -283,28 +298,23 @@ export class Trial {
     return outcome;
   }
 
-  async #listOpenJobs(): Promise<OpenJob[]> {
-    const text = `
-      select j.id, j.type, j.payload ->> 'place' as place, s.error ->> 'code' as code, s.error ->> 'message' as message,
-        case when s.stop_reason is null then 'live' when s.lane = leasehold.lane('dead') then 'dead' else 'escalated' end as state,
-        array(select t.name from leasehold.steps t where t.job_id = j.id order by t.id) as steps
-      from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id
-      order by j.created_at`;
-    return (await this.#time.freeze(() => this.#pool.query<OpenJob>({ name: 'open', text }))).rows;
+  #listOpenJobs(): Promise<OpenJob[]> {
+    return this.#time.freeze(() => listOpenJobs(this.#pool));
   }
 
   async #judge(): Promise<void> {
     const world = this.#world;
-    const { rows } = await this.#pool.query<{ place: string | null; result: number[] }>({
-      name: 'results',
-      text: `select j.payload ->> 'place' as place, e.result from leasehold.jobs j, leasehold.job_end(j.id) e
-        where j.type = 'saga' and e.state = 'succeeded' and coalesce(j.payload ->> 'place', $1) = $1`,
-      values: [ROOT],
-    });
-    judgeLedger(
-      world,
+    const rows = await listCompleted(this.#pool);
+    const wrongs = judgeLedger(
+      world.bank,
       rows.flatMap(({ result }) => result),
+      world,
     );
+    if (getFamily(this.#seed) === 'warned')
+      return world.count(`ledger: ${wrongs[0]?.split(':')[0] ?? 'right'}`);
+    for (const wrong of wrongs) world.fault(wrong);
+    for (const { id, place, isForbidden } of world.bank.ledger)
+      if (isForbidden) world.fault(`not rejected: #${id} ${place}`);
     const own = world.bank.ledger.filter(({ place }) => place.startsWith(ROOT));
     if (rows.some(({ place }) => place === ROOT)) {
       const hasStopped =
@@ -321,6 +331,16 @@ export class Trial {
       own.some(({ isPivot }) => isPivot) ? 'end: undone back to a pivot' : 'end: all undone',
     );
   }
+}
+
+/** Runs a seed twice, to show that a limit with room changes no ledger. */
+export async function runTwins(pool: pg.Pool, seed: number) {
+  const plain = await new Trial(pool, seed, 'node', 'without limits').run();
+  const limited = await new Trial(pool, seed, 'node', 'with limits').run();
+  const faults = [...plain.faults, ...limited.faults];
+  if (plain.ledger !== limited.ledger)
+    faults.push(`a limit changed the ledger from [${plain.ledger}] to [${limited.ledger}]`);
+  return { faults, counts: limited.counts, story: `${plain.story}\n\n${limited.story}` };
 }
 
 const cleared = new WeakSet<pg.Pool>();
