@@ -1,4 +1,4 @@
-/** The ways in which `rehearse` lets a saga end: each step is refused, loses its response, and meets a cancel. */
+/** The ways in which `rehearse` lets a saga end: each step is refused, loses its response, and meets a cancel. A person retries it after a rollback. */
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import type { StepStore } from '../../shared/leases/store.ts';
 import type { AroundStep } from './context.ts';
@@ -6,6 +6,8 @@ import type { EndState } from './memory-undos.ts';
 
 /** A second fault reaches a fallback. Without a limit, a loop that tries again would have endless endings. */
 const MAX_FAULTS = 2;
+const KEY_ADVICE =
+  '\nCheck that each step with an undo sends its own `idempotencyKey`. With any other key, the service answers a retry with what was undone.';
 export const REFUSAL = { code: 'rehearsed', message: 'The rehearsal lets this fail.' };
 
 /** How one run of a saga has ended, after its undos. */
@@ -23,7 +25,7 @@ export interface Ending {
 
 export interface Fault {
   readonly step: string;
-  readonly kind: 'before' | 'after' | 'cancel';
+  readonly kind: 'before' | 'after' | 'cancel' | 'retry';
 }
 
 /** One run, with the faults that could have met it. */
@@ -47,16 +49,19 @@ export async function verifyEndings(
       if ((await verify({ name, ...ending })) === false) throw new Error('It has returned false.');
       if (faults.length === MAX_FAULTS || ending.state === 'cancelled') continue;
       for (const fault of possible) {
-        if (!planned.has(describeFault(fault))) plans.push([...faults, fault]);
+        if (fault.kind === 'retry' || !planned.has(describeFault(fault)))
+          plans.push([...faults, fault]);
         planned.add(describeFault(fault));
       }
     } catch (error) {
-      throw new Error(`If ${name}, ${outcome}: ${String(error)}`, { cause: error });
+      const advice = faults.at(-1)?.kind === 'retry' ? KEY_ADVICE : '';
+      throw new Error(`If ${name}, ${outcome}: ${String(error)}${advice}`, { cause: error });
     }
   }
 }
 
 function describeFault({ step, kind }: Fault): string {
+  if (kind === 'retry') return 'a person retries the job';
   return kind === 'cancel'
     ? `a cancel comes during "${step}"`
     : `"${step}" fails ${kind} its effect`;
@@ -70,7 +75,7 @@ function describeEnd({ state, pivot, question }: Omit<Ending, 'name'>): string {
 /** Causes the faults of one run, and notes which others are possible. */
 export class Faults {
   readonly possible: Fault[] = [];
-  readonly #planned: readonly Fault[];
+  #planned: readonly Fault[];
   readonly #lost = new Set<string>();
 
   constructor(planned: readonly Fault[]) {
@@ -80,6 +85,14 @@ export class Faults {
   strikes(step: string, kind: Fault['kind']): boolean {
     this.possible.push({ step, kind });
     return this.#planned.some((fault) => fault.step === step && fault.kind === kind);
+  }
+
+  /** Whether a person retries the job that one fault has killed. The fault is then over. */
+  takeRetry(): boolean {
+    if (this.#planned.length === 0 || !this.strikes('', 'retry')) return false;
+    this.#planned = [];
+    this.#lost.clear();
+    return true;
   }
 
   readonly aroundStep: AroundStep = async (name, run, isTransaction) => {

@@ -60,7 +60,7 @@ export const MEASURES = {
     labels: queue,
   },
   leasehold_oldest_dead_age_seconds: {
-    help: 'Age of the oldest dead job that was neither retried nor cancelled.',
+    help: 'Age of the oldest dead job that was not retried, cancelled or settled.',
     labels: queue,
   },
   leasehold_oldest_escalated_age_seconds: {

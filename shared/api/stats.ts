@@ -99,6 +99,7 @@ const errorGroup = z.object({
   is_new: z.boolean(),
   /** Jobs that are dead now, however long ago they died. */
   dead: count,
+  settled: count.describe('counts the dead jobs that need nobody: sagas that gave up on purpose'),
   retrying: count.meta({
     description: 'counts the jobs that wait in a backoff after this error now',
   }),

@@ -129,7 +129,7 @@ export const STEP_API = {
       ...ofJob,
       summary: 'Say whether an uncertain step has happened',
       description:
-        'An attempt started this step and did not report the end. If it has not happened, the next attempt runs it. The scope `human` allows only a job that you have claimed.',
+        'An attempt started this step and did not report the end. If it has not happened, the next attempt runs it. If the step has an undo, you can correct your answer until that has succeeded. Once the undo has a job, do so on its step `/outcome`. The scope `human` allows only a job that you have claimed.',
       access: ['operate', 'human'],
       body: resolveStepRequest,
       example: { name: 'charge', happened: true, result: { charge: 'ch_1' } },

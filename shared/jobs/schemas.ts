@@ -127,7 +127,16 @@ const summaryFields = {
   last_error: z
     .object({ code: z.string(), fingerprint: z.string(), message: z.string() })
     .nullable(),
-  dead: z.object(stoppedFields).nullable(),
+  dead: z
+    .object({
+      ...stoppedFields,
+      settled: z
+        .boolean()
+        .describe(
+          'is true for a saga that gave up on purpose and is fully undone. It needs nobody unless it blocks its ordering key',
+        ),
+    })
+    .nullable(),
   /** Set when the job needs a person; `lease` says who has it. With the reason `question`, `error` has `message` and `choices`. */
   escalated: z.object(stoppedFields).nullable(),
   /** The job that added this one as a child or a question. */
@@ -242,6 +251,11 @@ const jobUndo = named(
         description:
           'is `held` until the undo is `owed`, or `dropped` by a pivot. `stuck`: its job is dead or needs a person. `not_needed`: the step had not happened. `skipped`: a person has cancelled it, so the effect may stand. A pivot is `open` or `passed`, or a person is `asked`',
       }),
+    is_answered: z
+      .boolean()
+      .describe(
+        'is true if a person gave the outcome of the step, which can be corrected until it is undone',
+      ),
     undo_job_id: uuidText
       .nullable()
       .meta({ description: 'is the job of the undo, or the question about a pivot' }),

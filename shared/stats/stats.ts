@@ -174,7 +174,7 @@ export function percentileMs(histogram: string, percent: number): number | null 
 const LIST_ERRORS = `${WITH_PERIOD},
   found as (
     select e.queue, e.type, e.fingerprint, e.dead, e.retried, e.first_at, e.last_at, e.is_new, e.sample, e.trend, e.left_out,
-      e.retrying, e.has_recovered, e.expired, e.caught
+      e.retrying, e.has_recovered, e.expired, e.caught, e.settled
     from period p, leasehold.list_errors($1::int, p.start, $3::jsonb, $4::text, $5::text, $6::int) e
   )
   select
@@ -201,7 +201,7 @@ export async function listErrors(sql: Sql, input: StatsFilter & { readonly finge
 }
 
 type ErrorGroupRow = Record<'queue' | 'type' | 'fingerprint' | 'first_at' | 'last_at', string> &
-  Record<'dead' | 'retrying' | 'retried' | 'expired' | 'caught', number> &
+  Record<'dead' | 'settled' | 'retrying' | 'retried' | 'expired' | 'caught', number> &
   Record<'is_new' | 'has_recovered', boolean> & {
     sample: { job_id: string; name: string | null; message: string; step: string | null };
     trend: ByStep<number>;

@@ -102,6 +102,7 @@ describe('a list of jobs', () => {
           owner: null,
           note: null,
           blocks_ordering_key: false,
+          settled: false,
         },
       });
     const list = withPage(kind, EMPTY_LIST, { rows: [dead('b', '1'), dead('a', '3')], next: null });

@@ -15,6 +15,7 @@ const OTHER_WRITERS = {
   expire_jobs: 'expires_at',
   note_dead_job: 'owner note',
   resume: 'idle_ms',
+  settle: 'settlement',
   // Repairs: a row whose job was deleted by hand, and a trial that is always rolled back.
   adopt: 'delete',
   quarantine_broken: 'queue',

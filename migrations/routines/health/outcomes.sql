@@ -221,7 +221,14 @@ as $$
     union all
     (
       select s.job_id from leasehold.job_state s
-      where (f.kind = 'dead' or f.facts ->> 'cause' = 'ends') and s.queue = f.queue and s.lane = leasehold.lane('dead')
+      where f.kind = 'dead' and s.queue = f.queue and leasehold.needs_decision(s)
+      order by s.run_at desc
+      limit 20
+    )
+    union all
+    (
+      select s.job_id from leasehold.job_state s
+      where f.facts ->> 'cause' = 'ends' and s.queue = f.queue and s.lane = leasehold.lane('dead')
       order by s.run_at desc
       limit 20
     )

@@ -155,7 +155,7 @@ begin
     response_bytes = leasehold.response_bytes(jsonb_build_array(j.payload, j.headers, r.note))
       + leasehold.response_bytes(j.payload_types) + leasehold.response_bytes(j.origin),
     step = 0,
-    (stop_reason, stopped_at, error, fingerprint, assignee, failed_step, undone_by) = (null, null, null, null, null, null, null),
+    (stop_reason, stopped_at, error, fingerprint, assignee, failed_step, undone_by, settlement) = (null, null, null, null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null)
   where s.job_id = r.job_id;
   -- A parent whose join is not decided waits for this child again.

@@ -1,7 +1,7 @@
 /** What the dashboard shows and offers for real sagas, whose steps name their undos. */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
-import { defineJob, PermanentError } from '../../../functions/package/index.ts';
+import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { axeFaults } from './support/axe.ts';
@@ -38,9 +38,22 @@ const trip = defineJob({
   onDead: () => undefined,
 });
 
+const refund = defineJob({ type: 'order.refund' })
+  .undoes<string>()
+  .implement(({ undoes }) => call({ name: `refund ${undoes.result.trim()}` }));
+const order = defineJob({
+  type: 'order.pay',
+  schema: unchecked<{ orderId: string }>(),
+  maxAttempts: 1,
+  run: (_job, ctx) =>
+    ctx.step('charge', call, { undo: refund.job(), settleTime: '1 ms' }).catch(() => {
+      throw new PermanentError('The order cannot be paid.');
+    }),
+});
+
 function createJobs({ deployment }: DashboardHarness) {
   return leasehold({
-    jobs: [trip, unbook, mail],
+    jobs: [trip, unbook, mail, order, refund],
     database: deployment.database.pool,
     environment: 'production',
     logger: new RecordingLog(),
@@ -118,6 +131,39 @@ withBrowser('undos on the dashboard', () => {
     await submit('Retry the job');
     await expectStates('Undone', 'Undone', 'Dropped', 'Dropped', 'Passed', 'Held');
     expect(done.join()).toBe('flight,undo room 7,undo flight,flight,hotel,ticket,mail,taxi');
+  });
+
+  test('the question shows the order, and the saga is settled after an empty and a wrong answer', async () => {
+    faults.set('charge', 'is silent').set('refund ch_9', 'rejects');
+    const { id } = await jobs.enqueue(order, { orderId: 'A-1042' });
+    await openLive(page, `/jobs/${id}`);
+    await expectStates('Stuck');
+    await page.getByRole('link', { name: /^Needs a person/ }).click();
+    await page.getByText('About this job').waitFor();
+    await page.getByRole('region', { name: 'Payload of order.pay' }).getByText('A-1042').waitFor();
+    await press(page, 'It happened');
+    await confirm(page, 'Undo it');
+    await jobs.runDue();
+    await page.goBack();
+
+    // The undo has thrown a TypeError, and waits for its next attempt.
+    await undos().getByText('it happened, with no result').waitFor();
+    await press(undos(), 'It happened');
+    await submit('Undo it', 'ch_9');
+    await expectStates('Stuck');
+
+    await undos().getByRole('link', { name: 'order.refund' }).click();
+    await page.getByRole('region', { name: 'Payload of order.pay' }).waitFor();
+    await page.getByText('with the result "ch_9"').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+    await press(page, 'It happened');
+    await submit('Undo it', 'ch_1');
+    await jobs.runDue();
+    await page.goBack();
+    await page.getByText('Dead, and settled.').waitFor();
+    expect(done).toEqual(['refund ch_1']);
+    await page.getByRole('link', { name: /^Errors/ }).click();
+    await page.getByText('1 settled').waitFor();
   });
 
   test('after a cancel, the question about a pivot is answered on the page of the saga', async () => {

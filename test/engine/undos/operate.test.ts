@@ -246,8 +246,8 @@ describe('a person', () => {
         ).toBe(200);
         await queryAs(
           'operator',
-          `select leasehold.resolve_step($1, '/outcome', true, '"x"', 'maria')`,
-          [undo],
+          `select leasehold.resolve_step($1, '/outcome', $2, '"x"', 'maria')`,
+          [undo, outcome.happened],
         );
         await post(`leases/${undo}/send-back`, { ...lease, note: 'n' }, 'human');
         expect(await run()).toBe(ledger);

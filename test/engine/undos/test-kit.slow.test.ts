@@ -38,12 +38,18 @@ const {
 describe('rehearse', () => {
   const verify = (): void => {
     const kept = ['flight', 'hotel', 'ticket'].filter(
-      (name) => ledger.includes(`+${name}`) && !ledger.includes(`-${name}`),
+      (name) => ledger.lastIndexOf(`+${name}`) > ledger.lastIndexOf(`-${name}`),
     );
     if (kept.length % 3 !== 0) throw new Error(`Kept: ${kept.join()}`);
   };
 
-  test('passes a right saga, after three endings for each step', async () => {
+  const unbookOrder = defineJob({
+    type: 'unbook.order',
+    find: () => ledger.includes('+hotel'),
+    run: () => ledger.push('-hotel'),
+  });
+
+  test('passes a right saga, after three endings for each step and a retry of each rollback', async () => {
     const seen: string[] = [];
     await play(trip(hotel, issue, mail), {
       verify: ({ name, state, pivot }) => {
@@ -51,7 +57,10 @@ describe('rehearse', () => {
         seen.push(`${name}: ${state} ${pivot}`);
       },
     });
-    expect(seen).toHaveLength(13);
+    expect(seen).toHaveLength(18);
+    expect(seen.at(-1)).toBe(
+      '"ticket" fails before its effect and a person retries the job: succeeded ticket',
+    );
     expect(seen.slice(7, 10)).toEqual([
       '"ticket" fails before its effect: dead undefined',
       '"ticket" fails after its effect: succeeded ticket',
@@ -99,6 +108,14 @@ describe('rehearse', () => {
       trip((ctx) => act(ctx, 'hotel', { undo: blind.job() }), issue),
       'a person is asked (Has the step "hotel" happened?',
     ],
+    [
+      'an ignored idempotency key',
+      trip(
+        (ctx) => ctx.step('hotel', () => land('hotel', 'order 7'), { undo: unbookOrder.job() }),
+        issue,
+      ),
+      'a person retries the job, the job succeeds after its pivot "ticket", and `verify` throws: Error: Kept: flight,ticket\nCheck that each step',
+    ],
     ['a loop that holds undos', twice(hotel), 'keepUndos'],
     [
       'that it cannot know the code of an undo',
@@ -127,9 +144,10 @@ describe('rehearse', () => {
         issue,
       ),
     ],
+    ['a signal', trip(hotel, (ctx) => ctx.waitFor('paid'), issue)],
     ['a call', trip(hotel, (ctx) => ctx.call('c', child), issue)],
   ])('passes a right saga with %s', async ([, script]) => {
-    await play(script, { verify, children: () => ({}) });
+    await play(script, { verify, signals: [{ signal: 'paid' }], children: () => ({}) });
     expect(ledger.join(' ')).toBe('+flight +hotel +ticket');
   });
 

@@ -27,13 +27,16 @@ interface Props {
 export function JsonSection(
   props: Props & {
     readonly title: string;
+    /** The job that the value belongs to, if the page is about another one. */
+    readonly of?: string;
     readonly personal?: boolean;
     readonly children?: ComponentChildren;
   },
 ) {
-  const { title, value } = props;
+  const { value } = props;
+  const title = props.of ? `${props.title} of ${props.of}` : props.title;
   const name = title.toLowerCase();
-  const choice = stored(`hide_${name}`);
+  const choice = stored(`hide_${props.title.toLowerCase()}`);
   const hidden = choice.value !== '';
   const action = hidden ? 'Show' : 'Hide';
   const toggle = (): void => void (choice.value = hidden ? '' : 'yes');

@@ -18,6 +18,7 @@ const LOOKS = {
   running: { icon: 'running', word: 'Running' },
   person: { icon: 'ask', word: 'Escalated' },
   dead: { icon: 'dead', word: 'Dead' },
+  settled: { icon: 'off', word: 'Settled' },
   done: { icon: 'done', word: 'Succeeded' },
   cancelled: { icon: 'off', word: 'Cancelled' },
   paused: { icon: 'paused', word: 'Paused' },
@@ -49,6 +50,7 @@ export function getStateLook(state: string): Look {
 }
 
 export function getLook(job: JobSummary, nowMs: number): Look {
+  if (job.dead?.settled && !job.dead.blocks_ordering_key) return 'settled';
   return getStateLook(getState(job, nowMs));
 }
 

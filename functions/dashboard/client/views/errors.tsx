@@ -61,10 +61,10 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
 const getKey = ({ queue, type, fingerprint }: ErrorGroup): string =>
   JSON.stringify([queue, type, fingerprint]);
 
-const GONE = { dead: 0, retrying: 0, retried: 0, expired: 0, caught: 0 };
-const BANDS = ['Need a decision', 'Expired or caught', 'Retried automatically'];
-const getBand = ({ dead, expired, caught }: ErrorGroup) =>
-  BANDS[dead > 0 ? 0 : expired + caught > 0 ? 1 : 2];
+const GONE = { dead: 0, settled: 0, retrying: 0, retried: 0, expired: 0, caught: 0 };
+const BANDS = ['Need a decision', 'Expired or caught', 'Retried automatically', 'Settled'];
+const getBand = ({ dead, settled, expired, caught }: ErrorGroup) =>
+  BANDS[dead > settled ? 0 : dead > 0 ? 3 : expired + caught > 0 ? 1 : 2];
 
 /** Selects the jobs of a group. An expiry or a caught error stands only in their history. */
 export function toJobFilter({ queue, type, fingerprint, dead, expired, caught }: ErrorGroup) {
@@ -152,6 +152,7 @@ function Summary({ answer, period }: { readonly answer: ErrorGroups; readonly pe
     sum('retrying') > 0 &&
     `${plural(sum('retrying'), 'job is', 'jobs are', isCut && groups.filter((group) => group.retrying > 0).length >= MAX_STATS_GROUPS)} retrying.`;
   const others = [
+    sum('settled') > 0 && `${plural(sum('settled'), 'is a settled saga', 'are settled sagas')}.`,
     retrying,
     sum('expired') > 0 && `${plural(sum('expired'), 'job')} expired.`,
     sum('caught') > 0 && `${plural(sum('caught'), 'failed step was', 'failed steps were')} caught.`,
@@ -190,14 +191,14 @@ export function Group(props: {
   readonly top?: number;
 }) {
   const { group } = props;
-  const { dead, retrying, retried, expired, caught } = group;
+  const { dead, settled, retrying, retried, expired, caught } = group;
   const [open, setOpen] = useState(props.open === true);
-  const state = dead > 0 ? 'dead' : expired + caught > 0 ? 'late' : 'retrying';
+  const state = dead > settled ? 'dead' : settled + expired + caught > 0 ? 'late' : 'retrying';
   // Its own code, or else a name that says more than "Error".
   const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
     ? group.sample.name?.replace(/^Error$/, '')
     : withoutStep(group.fingerprint);
-  const counts = { dead, expired, caught, retrying, retried };
+  const counts = { dead: dead - settled, settled, expired, caught, retrying, retried };
   const [count = 'none dead', ...others] = namedCounts(counts);
   return (
     <li class={open ? 'group is-open' : 'group'}>
@@ -226,7 +227,7 @@ export function Group(props: {
           <Spark
             failed={group.trend}
             top={props.top ?? 0}
-            bars={dead + expired > 0 ? 'dead' : 'known'}
+            bars={dead - settled + expired > 0 ? 'dead' : 'known'}
           />
         </div>
         <p class="group-count">
@@ -247,7 +248,7 @@ export function Group(props: {
               {group.has_recovered ? 'No action needed' : 'Recovery unknown'}
             </span>
           )}
-          {dead > 0 && may('operate') && (
+          {dead > settled && may('operate') && (
             <Button onClick={() => void askResolveGroup('retry', group)}>
               <Icon name="retry" />
               Retry {wholeNumber(dead)}

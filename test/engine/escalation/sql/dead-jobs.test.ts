@@ -54,6 +54,7 @@ describe('leasehold.bury', () => {
         owner: null,
         note: null,
         blocks_ordering_key: false,
+        settled: false,
       },
       attempts: [{ error, next_state: 'dead' }],
     });

@@ -71,8 +71,10 @@ export async function useTrips() {
     playing = name;
     const id = await start(script);
     await run('61 s');
-    const left = await run('61 s');
+    await run('61 s');
     playing = '';
+    if (name.endsWith('retries the job')) await jobs.retry(id).then(() => run());
+    const left = ledger.join(' ');
     const { rowCount } = await pool.query(
       `select from leasehold.job_state where lane = leasehold.lane('escalated')`,
     );

@@ -13,7 +13,7 @@ import { Head, Terms } from '../../parts/page.tsx';
 import { Ago, Button, Empty, endedWhy, isQuestion, Link, LoadStatus } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
-import { getOutcomeQuestion, OutcomeButtons } from '../job/undos.tsx';
+import { getOutcomeQuestion, OutcomeButtons, SagaOf } from '../job/undos.tsx';
 import {
   askComplete,
   askSendBack,
@@ -198,6 +198,7 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
         <h2>About this job</h2>
         <Terms of={facts} />
       </section>
+      <SagaOf job={source} />
       <JsonSection title="Payload" value={source.payload} personal />
     </>
   );

@@ -32,7 +32,7 @@ import {
   LoadStatus,
   Moment,
 } from '../../parts/parts.tsx';
-import { setbackText, waitingFor, waitsForTime, waitsInStep } from '../../parts/state.tsx';
+import { getLook, setbackText, waitingFor, waitsForTime, waitsInStep } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../escalation/decisions.tsx';
@@ -48,7 +48,7 @@ import {
 import { needsPerson } from './retry.ts';
 import { getAwaitedSignals, isWaiting } from './timeline-entries.ts';
 import { Timeline } from './timeline.tsx';
-import { describeUndos, getOutcomeQuestion, Undos } from './undos.tsx';
+import { describeUndos, getOutcomeQuestion, SagaOf, Undos } from './undos.tsx';
 
 export function JobView({ id }: { readonly id: string }) {
   const loaded = useJob(id);
@@ -195,6 +195,7 @@ function Data({ job }: { readonly job: Job }) {
       {job.result !== null && (
         <JsonSection key="result" title="Result" value={job.result} personal />
       )}
+      <SagaOf job={job} />
       <JsonSection key="payload" title="Payload" value={job.payload} personal searchable />
       {Object.keys(job.headers).length > 0 && (
         <JsonSection key="headers" title="Headers" value={job.headers} personal />
@@ -280,7 +281,13 @@ function JobAnswer({ job }: { readonly job: Job }) {
   return (
     <>
       <Answer>
-        <strong class={dead || job.lost_worker || job.dead_children > 0 ? 'act' : ''}>
+        <strong
+          class={
+            getLook(job, clock.value) === 'dead' || job.lost_worker || job.dead_children > 0
+              ? 'act'
+              : ''
+          }
+        >
           {first}
         </strong>{' '}
         {rest.join(' ')}{' '}
@@ -314,7 +321,9 @@ function toSentences(job: Job, now: number): Sentence[] {
   if (dead)
     return [
       // Steps count their own tries, so the job's count says little about a workflow.
-      job.steps.length > 0 ? 'Dead' : `Dead after ${plural(job.attempt, 'attempt')}`,
+      job.steps.length > 0
+        ? `Dead${dead.settled ? ', and settled' : ''}`
+        : `Dead after ${plural(job.attempt, 'attempt')}`,
       error,
       dead.blocks_ordering_key && `It blocks later jobs of ${job.ordering_key}`,
     ];
@@ -460,7 +469,7 @@ function JobActions({ job }: { readonly job: Job }) {
       )}
       {state && canRetry(job) && (
         <Button
-          class={isStopped && !getOutcomeQuestion(job) ? 'primary' : ''}
+          class={isStopped && !job.dead?.settled && !getOutcomeQuestion(job) ? 'primary' : ''}
           onClick={() => void askRetry(job)}
         >
           <Icon name="retry" />

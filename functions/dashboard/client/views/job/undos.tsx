@@ -6,6 +6,7 @@ import { requireChange } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded } from '../../hooks.ts';
 import { OUTCOME_STEP, plural, relative } from '../../parts/format.ts';
+import { JsonSection } from '../../parts/json-tree.tsx';
 import { Button, endedWhy, Link } from '../../parts/parts.tsx';
 import { State, type Look } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
@@ -71,29 +72,67 @@ function UndoRow({ undo }: { readonly undo: JobUndo }) {
         {id ? <Link to={jobPath(id)}>{type}</Link> : type}
         {detail && <span class="quiet"> · {detail}</span>}
       </p>
-      {id && needsPerson(undo) && <Blocker key={id} id={id} />}
+      {id && (needsPerson(undo) || isCorrectable(undo)) && <Blocker key={id} id={id} undo={undo} />}
     </li>
   );
 }
 
-/** The job that holds up a rollback: an undo that is dead or escalated, or the question about a pivot. */
-function Blocker({ id }: { readonly id: string }) {
+/** The job that holds up a rollback: an undo that is dead, is escalated or relies on a person's answer, or the question about a pivot. */
+function Blocker({ id, undo }: { readonly id: string; readonly undo: JobUndo }) {
   const { value: job, reload } = useLoaded('getJob', { id });
   useChanges(({ events }) => {
     if (events.some(({ job_id }) => job_id === id)) reload();
   });
   const stop = job?.dead ?? job?.escalated;
-  if (!job || !stop) return null;
+  if (!job || (!stop && !isCorrectable(undo))) return null;
   const question = getQuestion(job);
   return (
     <div class="entry-needs note watch">
-      <p>{getOutcomeQuestion(job) ?? endedWhy(stop)}</p>
-      {question ? (
-        may('human') && <Answers id={id} text={question.message} choices={question.choices} />
-      ) : (
-        <UndoActions job={job} />
-      )}
+      <p>{getOutcomeQuestion(job) ?? (stop ? endedWhy(stop) : job.last_error?.message)}</p>
+      {question
+        ? may('human') && <Answers id={id} text={question.message} choices={question.choices} />
+        : stop && <UndoActions job={job} />}
+      {isCorrectable(undo) && <Correction job={job} />}
     </div>
+  );
+}
+
+function isCorrectable({ is_answered, state }: JobUndo): boolean {
+  return is_answered && (state === 'owed' || state === 'stuck');
+}
+
+function Correction({ job }: { readonly job: Job }) {
+  const step = job.steps.find(({ name }) => name === OUTCOME_STEP);
+  if (isOutcomeUnknown(job)) return null;
+  const result = step?.result_json ? `the result ${step.result_json.slice(0, 200)}` : 'no result';
+  return (
+    <div class="correction">
+      <p>
+        A person answered that it{' '}
+        {step?.state === 'done' ? `happened, with ${result}` : 'did not happen'}. If that is wrong,
+        answer again.
+      </p>
+      <OutcomeButtons job={job} />
+    </div>
+  );
+}
+
+/** An undo and the question about a pivot are jobs of their own. Only the payload of their saga says which order they are about. */
+export function SagaOf({ job }: { readonly job: Job }) {
+  const id = job.undoes?.job_id ?? (job.type === 'leasehold.question' && job.added_by);
+  return id ? <Saga key={id + job.state} id={id} job={job} /> : null;
+}
+
+function Saga({ id, job }: { readonly id: string; readonly job: Job }) {
+  const saga = useLoaded('getJob', { id }).value;
+  if (!saga) return null;
+  return (
+    <>
+      {saga.undos.some((undo) => undo.undo_job_id === job.id && isCorrectable(undo)) && (
+        <Correction job={job} />
+      )}
+      <JsonSection title="Payload" of={saga.type} value={saga.payload} personal />
+    </>
   );
 }
 
@@ -133,9 +172,9 @@ export function OutcomeButtons({ job }: { readonly job: Job }) {
 }
 
 /** Records the outcome and retries the undo. The record is idempotent, so the person can confirm again after an error. */
-function askOutcome({ id, type, undoes, escalated }: Job, happened: boolean): void {
+function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened: boolean): void {
   const outcome = `“${undoes?.step}” has ${happened ? '' : 'not '}happened`;
-  const hint = `What the step would have returned. The undo gets it as undoes.result. ${RESULT.hint}`;
+  const hint = `What the step would have returned. The undo gets it as undoes.result, so leave it empty only if the undo doesn't read it. ${RESULT.hint}`;
   ask({
     title: `Record that ${outcome}?`,
     effect: happened
@@ -150,7 +189,10 @@ function askOutcome({ id, type, undoes, escalated }: Job, happened: boolean): vo
       await call('resolveStep', { id, name: OUTCOME_STEP, happened, result: jsonOrText(result) });
       if (lease)
         await call('sendBackLease', { id, fencing_token: lease.fencing_token, note: outcome });
-      else requireChange(await call('retryJobs', { job: id, reason: outcome }));
+      else if (state === 'retrying')
+        await call('rescheduleJob', { job: id, run_at: new Date(clock.peek()).toISOString() });
+      else if (escalated || dead)
+        requireChange(await call('retryJobs', { job: id, reason: outcome }));
       return 'The outcome is saved, and the undos continue.';
     },
   });

@@ -85,7 +85,7 @@ export function getStatus(
               countFatal(right) - countFatal(left) || countBad(right) - countBad(left),
           ),
       ),
-      dead: commonErrors(own.filter((group) => group.dead > 0)),
+      dead: commonErrors(own.filter((group) => group.dead > group.settled)),
       late: why,
     };
     return {
