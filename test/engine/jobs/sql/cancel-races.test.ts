@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import { runDeferredWork } from '../../../../shared/dispatch/poll.ts';
 import { unlessCancelled } from '../../../../shared/jobs/cancel-guard.ts';
-import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
+import { addJob } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
 import { useDatabase } from '../../../support/fixture.ts';
