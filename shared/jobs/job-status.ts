@@ -64,7 +64,6 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   readonly headers: Job['headers'];
   /** Up to 1,000 undos and pivots of its steps, the oldest first. */
   readonly undos: readonly {
-    readonly jobId: string;
     readonly step: string;
     readonly isPivot: boolean;
     /**

@@ -90,8 +90,7 @@ export function toJobDetails(job: Job): JobDetails {
     payload: decode(job.payload, job.payload_types) ?? undefined,
     tags: job.tags,
     headers: job.headers,
-    undos: job.undos.map(({ job_id, step, is_pivot, state, undo_job_id }) => ({
-      jobId: job_id,
+    undos: job.undos.map(({ step, is_pivot, state, undo_job_id }) => ({
       step,
       isPivot: is_pivot,
       state,
