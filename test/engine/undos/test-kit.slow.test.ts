@@ -179,7 +179,7 @@ describe('rehearse', () => {
 describe('the kit agrees with Postgres', () => {
   /** The first branch books a hotel, and then hangs in a step. */
   const race =
-    (options: Options, before: Script = hotel): Script =>
+    (options: Options): Script =>
     (ctx) => {
       const { promise, resolve } = Promise.withResolvers<void>();
       const hang = ({ signal }: StepContext) =>
@@ -188,7 +188,7 @@ describe('the kit agrees with Postgres', () => {
           resolve();
         });
       return ctx.race('r', {
-        slow: async () => [await before(ctx), await act(ctx, 'card', options, hang)],
+        slow: async () => [await hotel(ctx), await act(ctx, 'card', options, hang)],
         fast: () => ctx.step('fast', () => promise),
       });
     };
@@ -203,7 +203,7 @@ describe('the kit agrees with Postgres', () => {
       trip(race({ undo }), issue),
       '+hotel +card +ticket -card -hotel',
     ],
-    ['has a pivot in a race', race({ undo }, trip(issue)), ''],
+    ['has a pivot in a race', trip((ctx) => ctx.race('r', { air: () => issue(ctx) })), ''],
     ['loses a race without an undo', trip(race({ check })), '+hotel +card'],
     [
       'is told that nothing has happened',
