@@ -69,7 +69,7 @@ describe('a dead saga', () => {
     const id = await start(soldOut);
     scripts.saga = (ctx) => book(ctx, 'flight').then(() => ctx.step('hotel', refuse));
     await jobs.retry(id);
-    await run();
+    expect(await run()).toBe('+flight -flight +flight -flight');
     await expectDead(id, false);
   });
 });
