@@ -34,7 +34,7 @@ export interface Recorder {
 }
 
 /** Returns the random numbers for one name. What a step draws then doesn't depend on when other steps run. */
-export type Dice = (name: string) => SeededRandom;
+type Dice = (name: string) => SeededRandom;
 
 export function createDice(seed: number): Dice {
   const dice = new Map<string, SeededRandom>();
@@ -126,8 +126,11 @@ export class Bank {
   async ship({ place, basis, jobId, sagaId }: Order, caller: Timer): Promise<boolean> {
     const random = this.#dice(place);
     const hasSucceeded = random.chance(0.5);
+    const isRefunded = () => this.ledger.some(({ id, refund }) => refund && basis.includes(id));
+    const wasRefunded = isRefunded();
     await caller.sleep(this.#drawDuration(random));
-    if (jobId !== sagaId && this.ledger.some(({ id, refund }) => refund && basis.includes(id)))
+    // A child doesn't wait for the loser of its own race, so there only the start of the request counts.
+    if (jobId !== sagaId && (/call.*race/.test(place) ? wasRefunded : isRefunded()))
       this.#recorder.fault(`shipped after a refund: ${place}`);
     return hasSucceeded;
   }

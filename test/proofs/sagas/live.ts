@@ -52,7 +52,7 @@ interface Host {
   readonly url: string;
   /** Kills it, and starts it again. */
   kill(): Promise<void>;
-  stop(): Promise<unknown>;
+  stop(): Promise<void>;
 }
 
 export async function runLive(
@@ -296,7 +296,7 @@ async function startProcess(databaseUrl: string, bankUrl: string): Promise<Host>
     const exit = once(child, 'exit');
     const [url] = (await Promise.race([once(child, 'message'), exit])) as unknown[];
     if (typeof url !== 'string') throw new Error('A process of the app did not start.');
-    return { url, stop: () => Promise.resolve(child.kill('SIGKILL') && exit) };
+    return { url, stop: async () => void (child.kill('SIGKILL') && (await exit)) };
   };
   const host: Host = {
     ...(await start()),

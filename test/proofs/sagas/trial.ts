@@ -108,7 +108,7 @@ export class Trial {
     const parts = this.#twin ? this.#prepareTwin(drawn) : drawn;
     const options = this.#random.chance(0.25) ? { orderingKey: 'customer' } : {};
     this.#world.log(describeProgram(parts));
-    await clear(this.#pool);
+    await clear(this.#pool, this.#time.now());
     await this.#act(async () => {
       await jobs.enqueue(saga, { parts, place: ROOT, basis: [] }, options);
       if (options.orderingKey) await jobs.enqueue(saga, { parts: [], basis: [] }, options);
@@ -345,8 +345,8 @@ export async function runTwins(pool: pg.Pool, seed: number) {
 
 const cleared = new WeakSet<pg.Pool>();
 
-/** Empties the tables that a migration leaves empty, and sets the clock back. */
-async function clear(pool: pg.Pool): Promise<void> {
+/** Empties the tables that a migration leaves empty, and sets the clock back to `now`. */
+async function clear(pool: pg.Pool, now: number): Promise<void> {
   if (!cleared.has(pool)) {
     const { rows } = await pool.query<{ name: string }>(
       `select format('leasehold.%I', tablename) as name from pg_tables where schemaname = 'leasehold'`,
@@ -366,7 +366,7 @@ async function clear(pool: pg.Pool): Promise<void> {
     );
     cleared.add(pool);
   }
-  await pool.query(
-    'select clear(), test_clock.advance(real_clock_timestamp() - clock_timestamp())',
-  );
+  await pool.query('select clear(), test_clock.advance($1::timestamptz - clock_timestamp())', [
+    new Date(now),
+  ]);
 }
