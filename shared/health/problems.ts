@@ -136,7 +136,7 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'unknown_type':
       return `No worker has had a handler for ${typeInQueue} for ${age}`;
     case 'app_conflict':
-      return `Two apps define ${typeInQueue}, so the second runs no jobs. Give each its own "schema", or after a rename copy the command "npx leasehold rename-app" from its log`;
+      return `Two apps define ${typeInQueue}, so the second runs no jobs. Give each its own "schema", or after a rename run the command in its log (npx leasehold rename-app)`;
     case 'stuck_relay':
       return `${some('event is', 'events are')} unpublished, the oldest for ${age}`;
     case 'quarantined':

@@ -247,7 +247,8 @@ test(
 
 test("when an app leaves a shared queue, the other app's limit holds again", async () => {
   const getLimit = async () =>
-    (await pool.query(`select concurrency from leasehold.queues where name = 'shared'`)).rows;
+    (await pool.query<object>(`select concurrency from leasehold.queues where name = 'shared'`))
+      .rows;
   await deploy('shop', [job('shop', 'mail', { queue: 'shared' })], {
     queues: { shared: { concurrency: 1 } },
   }).runDue();
