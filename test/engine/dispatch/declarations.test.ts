@@ -18,7 +18,8 @@ import { steadyPages } from '../../support/sql/steady-pages.ts';
 import { FAR_DAY } from '../schedules/support/far-day.ts';
 
 const mail = (options: object) => defineJob({ type: 'mail', run: () => undefined, ...options });
-const app = await useApp({ jobs: [mail({})] });
+// It has its own database, because the count of pages would otherwise depend on which tables earlier files have used.
+const app = await useApp({ changesSchema: true, jobs: [mail({})] });
 const db = app.database;
 const { pool, sql } = db;
 const FAIR = { fairShare: () => 'ada' };
