@@ -45,7 +45,7 @@ describe('rehearse', () => {
 
   const unbookOrder = defineJob({
     type: 'unbook.order',
-    find: () => ledger.find((entry) => entry === '+hotel'),
+    find: (): string | undefined => ledger.find((entry) => entry === '+hotel'),
     run: () => ledger.push('-hotel'),
   });
 
