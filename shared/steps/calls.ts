@@ -52,6 +52,8 @@ export interface Running {
 export interface Branch {
   readonly outer: Branch | undefined;
   hasLost: boolean;
+  /** It has called a step with an undo, or a loop that holds one. */
+  hasUndos?: true;
   /** The scope of its race. */
   readonly prefix: string;
   /** The names of its calls, also the finished ones. A loop stands for its steps. */

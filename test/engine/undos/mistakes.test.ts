@@ -58,10 +58,56 @@ test.for<[string, (ctx: JobContext) => unknown]>([
   expect(await run()).toBe('+card');
 });
 
+type Script = (ctx: JobContext) => Promise<unknown>;
+
+/** Its first branch wins a minute after it has run `script`. */
+const slowRace = (ctx: JobContext, script: Script) =>
+  ctx.race('way', {
+    air: () => script(ctx).then(() => ctx.sleep('confirm', '1 min')),
+    late: () => ctx.sleep('limit', '1 h'),
+  });
+const flight: Script = (ctx) => book(ctx, 'flight');
+const lateTicket: Script = (ctx) => ctx.sleep('think', '30 s').then(() => issue(ctx));
+const legs: Script = (ctx) =>
+  ctx.loop('legs', 0, (_, leg) => flight(leg).then(() => undefined), { keepUndos: true });
+
+test.for<[string, Script]>([
+  ['a step', flight],
+  ['an inner race that is over', (ctx) => ctx.race('inner', { only: () => flight(ctx) })],
+  ['a past iteration', legs],
+])('a pivot does not run beside an undecided race that has booked in %s', async ([, script]) => {
+  const id = await start((ctx) => Promise.all([slowRace(ctx, script), lateTicket(ctx)]));
+  expect(await run('30 s')).toBe('+flight');
+  await expectError(id, 'escalated', 'Await the race first');
+  scripts.saga = (ctx) => slowRace(ctx, script).then(() => lateTicket(ctx));
+  await jobs.retry(id);
+  expect([await run('30 s'), await stateOf(id)]).toEqual(['+flight +ticket', 'succeeded']);
+});
+
+test('a pivot may run beside a race without undos', async () => {
+  await start((ctx) => Promise.all([slowRace(ctx, async () => 1), flight(ctx), issue(ctx)]));
+  expect(await run()).toContain('+ticket');
+});
+
+test('a pivot may follow a race whose loser has left an inner race undecided', async () => {
+  await start(async (ctx) => {
+    await ctx.race('outer', { a: () => slowRace(ctx, flight), b: () => ctx.sleep('b', '30 s') });
+    await issue(ctx);
+  });
+  expect(await run('30 s')).toBe('+flight +ticket -flight');
+});
+
+test('a job does not succeed while a race with undos is undecided', async () => {
+  const id = await start((ctx) => Promise.race([slowRace(ctx, flight), ctx.sleep('b', '30 s')]));
+  await run('30 s');
+  await expectError(id, 'escalated', 'Await this race');
+});
+
 const withKey = { undo: blind.job(undefined, { orderingKey: 'k' }) };
 
 test.for<[string, (ctx: JobContext) => unknown]>([
   ['A "pivot" cannot be in ctx.race', (ctx) => hide(ctx, () => issue(ctx))],
+  ['Await the race first', (ctx) => Promise.all([issue(ctx), slowRace(ctx, flight)])],
   ['An undo cannot have an "orderingKey"', (ctx) => ctx.step('a', () => 1, withKey).catch(() => 1)],
 ])('runOnce and rehearse report: %s', async ([message, script]) => {
   const job = defineJob({ type: 'trip', run: (_job, ctx) => script(ctx) });

@@ -64,7 +64,7 @@ function goesWith(ticket: Booking, booking: Booking, { losers, failed }: Seen): 
 }
 
 /** The innermost group of the program that contains both. */
-function findFork(one: Booking, other: Booking): string {
+export function findFork(one: Pick<Booking, 'place'>, other: Pick<Booking, 'place'>): string {
   const [path, otherPath] = [one.place.split('.'), other.place.split('.')];
   return path[path.findIndex((name, index) => name !== otherPath[index]) - 1] ?? '';
 }

@@ -31,7 +31,14 @@ import type { Order } from './bank.ts';
 import { judgeLedger } from './judge.ts';
 import { SETTLE_MS, SPEED } from './live-app.ts';
 import type { Command } from './live-app.ts';
-import { findCause, listCompleted, listOpenJobs, lookUp, readEnd } from './person.ts';
+import {
+  findCause,
+  findPivotBesideRace,
+  listCompleted,
+  listOpenJobs,
+  lookUp,
+  readEnd,
+} from './person.ts';
 import type { OpenJob } from './person.ts';
 import { describeProgram, getProgram, withLimits } from './program.ts';
 
@@ -195,7 +202,7 @@ class LiveRun {
       if (hadAllSagas && rest.length === 0 && Date.now() - last.at > SETTLE_MS) return;
       if (Date.now() - last.at > STALL_MS)
         return void this.faults.add(`no end: ${JSON.stringify(rest)}`);
-      for (const { code, message } of dead)
+      for (const { code, message } of dead.filter((job) => !findPivotBesideRace(job)))
         if (!message.includes(PLANNED) && !/lease_expired|child_failed/.test(code))
           this.faults.add(`unplanned death: ${code}, ${message}`);
 
@@ -214,7 +221,8 @@ class LiveRun {
   }
 
   async #answer(job: OpenJob): Promise<unknown> {
-    const cause = findCause(job);
+    const mistake = findPivotBesideRace(job);
+    const cause = findCause(job) ?? mistake;
     if (cause === undefined) {
       this.faults.add(`asked in vain: ${job.code}, ${job.message}`);
       return await this.#cancel(job);
@@ -223,6 +231,7 @@ class LiveRun {
       if (!this.#counted.has(job.owner + what)) this.#count(what);
       this.#counted.add(job.owner + what);
     }
+    if (mistake) return await this.#cancel(job);
     const { step, choice, resolution } = lookUp(job, this.#bank);
     if (job.code === 'question')
       return await this.#send({ do: 'answer', id: job.id, step, choice });

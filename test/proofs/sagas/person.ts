@@ -4,6 +4,7 @@ import type pg from 'pg';
 import { getStepKey } from '../../../shared/steps/idempotency-key.ts';
 import { PLANNED } from './bank.ts';
 import type { Bank } from './bank.ts';
+import { findFork } from './judge.ts';
 
 /** A job that has neither succeeded nor been cancelled. */
 export interface OpenJob {
@@ -67,6 +68,14 @@ export function findRejection({ state, code, message }: OpenJob): string | undef
   if (code !== 'invalid_step') return undefined;
   if (message.includes('cannot be in ctx.race')) return 'a pivot in ctx.race';
   return message.includes('"orderingKey"') ? 'an undo with an ordering key' : undefined;
+}
+
+/** Any family may draw this form. Its rejection is right only if the program does run the two side by side. */
+export function findPivotBesideRace({ message }: OpenJob): string | undefined {
+  const [, pivot = '', race = ''] =
+    /([^"/]+)": .*cannot run beside the race "(?:[^"]*\/)?([^"]+)"/.exec(message) ?? [];
+  const fork = findFork({ place: pivot }, { place: race });
+  return /\dall$/.test(fork) ? 'a pivot beside an undecided race' : undefined;
 }
 
 /** Asks the bank about the step that a job's message names. Returns the answer, also as the arguments of `resolve_step`. */

@@ -12,7 +12,14 @@ import { Bank, createDice, PLANNED } from './bank.ts';
 import { startHost } from './host.ts';
 import type { Mode, World } from './host.ts';
 import { judgeLedger } from './judge.ts';
-import { findCause, findRejection, listCompleted, listOpenJobs, lookUp } from './person.ts';
+import {
+  findCause,
+  findPivotBesideRace,
+  findRejection,
+  listCompleted,
+  listOpenJobs,
+  lookUp,
+} from './person.ts';
 import type { OpenJob } from './person.ts';
 import { describeProgram, getFamily, getProgram, withLimits } from './program.ts';
 import type { Part } from './program.ts';
@@ -262,7 +269,8 @@ export class Trial {
   }
 
   #findMistake(job: OpenJob): string | undefined {
-    return getFamily(this.#seed) === 'rejected' ? findRejection(job) : undefined;
+    const rejection = getFamily(this.#seed) === 'rejected' ? findRejection(job) : undefined;
+    return rejection ?? findPivotBesideRace(job);
   }
 
   async #cancel({ id, state, place }: OpenJob): Promise<void> {
