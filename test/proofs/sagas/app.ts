@@ -71,7 +71,7 @@ export interface Payload {
   readonly basis: readonly number[];
 }
 
-interface Scope {
+interface Scope extends Pick<Order, 'hasLost'> {
   readonly ctx: JobContext;
   readonly jobId: string;
   readonly sagaId: string;
@@ -144,20 +144,23 @@ export function defineApp(world: Witness, services: Services, settings: Settings
 
   async function runPart(part: Part, scope: Scope): Promise<number[]> {
     if ('how' in part) return await runEffect(part, scope);
-    const { ctx, jobId, sagaId, place, basis } = scope;
+    const { ctx, jobId, sagaId, place, basis, hasLost } = scope;
     const parts = 'parts' in part ? part.parts : [];
+    let first: number | undefined;
     const branch = (index: number) => () =>
       runPart(parts[index] as Part, {
         ...scope,
+        hasLost: () => (part.kind === 'race' && first === 1 - index) || hasLost?.() === true,
         place: `${place}.${index}${parts[index]?.kind ?? ''}`,
-      });
+      }).finally(() => (first ??= index));
     switch (part.kind) {
       case 'sleep':
         await ctx.sleep(place, `${Math.round(part.ms / speed)} ms`);
         return [];
       case 'plain':
         await ctx.step(place, async ({ idempotencyKey: key }) => {
-          if (!(await services.ship({ key, jobId, sagaId, place, basis, isPivot: false }))) quit();
+          const order = { key, jobId, sagaId, place, basis, hasLost, isPivot: false };
+          if (!(await services.ship(order))) quit();
         });
         return [];
       case 'quit':

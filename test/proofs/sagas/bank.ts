@@ -17,6 +17,8 @@ export interface Order {
   readonly isPivot: boolean;
   /** The engine must reject the step before it runs. */
   readonly isForbidden?: boolean;
+  /** Whether another branch of a race around the step has ended first. */
+  readonly hasLost?: (() => boolean) | undefined;
   /** The ids of the bookings that the handler, with its callers, relies on at this step. */
   readonly basis: readonly number[];
 }
@@ -123,14 +125,14 @@ export class Bank {
   }
 
   /** Work without an undo. It returns whether it has succeeded. A called child must never do it for a refunded order. */
-  async ship({ place, basis, jobId, sagaId }: Order, caller: Timer): Promise<boolean> {
+  async ship({ place, basis, jobId, sagaId, hasLost }: Order, caller: Timer): Promise<boolean> {
     const random = this.#dice(place);
     const hasSucceeded = random.chance(0.5);
     const isRefunded = () => this.ledger.some(({ id, refund }) => refund && basis.includes(id));
     const wasRefunded = isRefunded();
     await caller.sleep(this.#drawDuration(random));
-    // A child doesn't wait for the loser of its own race, so there only the start of the request counts.
-    if (jobId !== sagaId && (/call.*race/.test(place) ? wasRefunded : isRefunded()))
+    // No job waits for a loser that has neither an undo nor a check, so only the start of its request counts.
+    if (jobId !== sagaId && (hasLost?.() ? wasRefunded : isRefunded()))
       this.#recorder.fault(`shipped after a refund: ${place}`);
     return hasSucceeded;
   }
