@@ -5,7 +5,7 @@
  * - `createOpener` opens a transaction. Its callback gets the library's own `tx`, and a `Transaction` for our statements.
  * - `toAdapter` gives that `Transaction` for a `tx` that is open already.
  * - Neon over HTTP has no open transactions. It sends a list of queries at once: see `toQuery` and `sendList`.
- * - Libraries differ in how they return rows and errors. `resultRows` and `errorWithState` read all their forms.
+ * - Libraries differ in how they return rows and errors. `readText` and `errorWithState` read all their forms.
  *
  * `shared/transaction/transaction.ts` builds `jobs.transaction` on this.
  */
@@ -289,7 +289,7 @@ async function runMarked(
   } catch (error) {
     throw errorWithState(error, FAILED_TRANSACTION) ? rolledBack() : error;
   }
-  if (resultRows(result, []).length > 0) return result;
+  if (resultRows(result).length > 0) return result;
   if (statement === NO_OP) throw rolledBack();
   // Either the mark is gone, or the statement has found nothing.
   await runMarked(adapter, NO_OP, mark);
@@ -521,72 +521,43 @@ function kyselyQuery({ text, values }: Statement): object {
   };
 }
 
-/** One row of a result. Each method reads a column and checks its type. */
-export interface ResultRow {
-  text(column: string): string;
-  integer(column: string): number;
-  time(column: string): Date;
-}
-
 /**
- * Reads the result of a statement from any driver. Their formats differ:
- *
- * - The result is a list of rows, or an object with `rows`.
- * - A row is an object or a list of values. Its keys can be in snake, camel, Pascal or kebab case.
- * - A time is a `Date` or text.
- *
- * @param columns the columns of the statement, in order
- * @throws {LeaseholdError} `database_error` when it is not the result of this statement
+ * Wraps a statement, so that its values and its rows travel as text. Libraries differ in how they encode other types and name
+ * columns. Pass the result to `readJson`.
  */
-export function resultRows(result: unknown, columns: readonly string[]): ResultRow[] {
-  const rows: unknown = hasFields(result) && !Array.isArray(result) ? result['rows'] : result;
-  if (!Array.isArray(rows)) throw unreadable('no rows');
-  return rows.map((row: unknown) => resultRow(row, columns));
-}
-
-function resultRow(row: unknown, columns: readonly string[]): ResultRow {
-  const getValue = valuesByColumn(row, columns);
+export function selectJson(text: string, values: Statement['values']): Statement {
+  const inner = text.replaceAll(/\$\d+/g, '$&::text');
   return {
-    text(column) {
-      const value = getValue(column);
-      return typeof value === 'string' ? value : reject(column, 'text');
-    },
-    integer(column) {
-      const value = Number(getValue(column));
-      return Number.isSafeInteger(value) ? value : reject(column, 'an integer');
-    },
-    time(column) {
-      const value = getValue(column);
-      const time = typeof value === 'string' ? parseTime(value) : value;
-      return time instanceof Date && !Number.isNaN(time.getTime())
-        ? time
-        : reject(column, 'a time');
-    },
+    text: `select (select coalesce(json_agg(added), '[]')::text from (${inner}) added) as value`,
+    values,
   };
 }
 
-function valuesByColumn(row: unknown, columns: readonly string[]): (column: string) => unknown {
-  if (Array.isArray(row)) return (column) => row[columns.indexOf(column)] as unknown;
-  if (!hasFields(row)) throw unreadable('a row of an unknown form');
-  const values = new Map(Object.entries(row).map(([name, value]) => [normalizeName(name), value]));
-  return (column) => values.get(normalizeName(column));
+/** Reads the rows of a statement of `selectJson`. @throws {LeaseholdError} `database_error` */
+export function readJson<Row>(result: unknown): Row[] {
+  const text = readText(result);
+  if (text === undefined) throw unreadable('no rows');
+  return JSON.parse(text) as Row[];
 }
 
-/** Makes `runAt`, `RunAt`, `run-at` and `run_at` the same name. */
-function normalizeName(name: string): string {
-  return name.replaceAll(/[_-]/g, '').toLowerCase();
+/**
+ * Reads the only column of a result from any driver, or undefined if it has no row. A row is an object or a list of values.
+ *
+ * @throws {LeaseholdError} `database_error` when it is not the result of such a statement
+ */
+export function readText(result: unknown): string | undefined {
+  const [row] = resultRows(result);
+  if (row === undefined) return undefined;
+  const value: unknown = (hasFields(row) || Array.isArray(row)) && Object.values(row)[0];
+  if (typeof value !== 'string') throw unreadable('a row of an unknown form');
+  return value;
 }
 
-/** Postgres writes `2026-11-30 08:41:25.123456+00`, JSON has a `T` and a longer offset. */
-const TIME = /^(\d{4,}-\d\d-\d\d)[ T](\d\d:\d\d:\d\d)(\.\d{1,3})?\d*(?:Z|([+-]\d\d)(?::?(\d\d))?)$/;
-
-function parseTime(text: string): Date | undefined {
-  const [, day, time, fraction = '', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
-  return day === undefined ? undefined : new Date(`${day}T${time}${fraction}${hours}:${minutes}`);
-}
-
-function reject(column: string, wanted: string): never {
-  throw unreadable(`a row whose ${column} is not ${wanted}`);
+/** A driver returns a list of rows, or an object with `rows`. */
+function resultRows(result: unknown): unknown[] {
+  const rows: unknown = hasFields(result) && !Array.isArray(result) ? result['rows'] : result;
+  if (!Array.isArray(rows)) throw unreadable('no rows');
+  return rows;
 }
 
 function unreadable(found: string): LeaseholdError {

@@ -125,13 +125,3 @@ export async function queryClaim<Rows>(
 function isCausedByARow(error: unknown): boolean {
   return error instanceof LeaseholdError && CAUSED_BY_A_ROW.test(error.sqlState ?? '');
 }
-
-/**
- * Returns a select list in which each time, a column `…_at`, is ISO text. Use it where the app's own statements run too: their
- * `DateStyle` and the parsers of their driver then do not matter.
- */
-export function selectList(columns: readonly string[]): string {
-  return columns
-    .join(', ')
-    .replaceAll(/\w+_at\b/g, `(to_json($& at time zone 'UTC') #>> '{}') || 'Z' as $&`);
-}

@@ -6,7 +6,7 @@
  * - Each statement announces the commit (`announce_commit.sql`), and the timer is set before the call returns. So the dispatcher
  *   finds the jobs if the transaction takes longer, or if the producer is dead or frozen by then.
  */
-import { errorWithState, resultRows, toAdapter } from '../database/adapters.ts';
+import { errorWithState, readText, selectJson, toAdapter } from '../database/adapters.ts';
 import type { Transaction } from '../database/adapters.ts';
 import { mergeChanges } from '../jobs/changed.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -67,21 +67,19 @@ export async function useAppTransaction(
 
 /**
  * A statement runs only in the transaction `xid`. On a pool, or after the commit, each statement has another id, so nothing is
- * written. Values and rows travel as text, because libraries differ in how they encode other types and name columns.
+ * written.
  *
  * @param xid undefined for a transaction of ours, whose adapter has such a check
  */
 function createTransactionSql(adapter: Transaction, xid?: string): Sql {
   return {
     query: async (text, values) => {
-      const inner = text
-        .replaceAll(
-          /p_(\w+) => \$(\d+)(?=[,)])/g,
-          (all, name: string, at: string) => `${all}::${toType(name, values[Number(at) - 1])}`,
-        )
-        .replaceAll(/\$\d+/g, '$&::text');
-      let select = `select (select coalesce(json_agg(added), '[]')::text from (${inner}) added) as value`;
+      const inner = text.replaceAll(
+        /p_(\w+) => \$(\d+)(?=[,)])/g,
+        (all, name: string, at: string) => `${all}::${toType(name, values[Number(at) - 1])}`,
+      );
       const texts = values.map((value) => (value === null ? null : String(value)));
+      let select = selectJson(inner, texts).text;
       if (xid !== undefined) {
         texts.push(xid);
         select += ` where pg_catalog.pg_current_xact_id()::text = $${texts.length}::text`;
@@ -103,8 +101,8 @@ function toType(parameter: string, value: unknown): string {
 
 async function selectText(adapter: Transaction, text: string, values: (string | null)[] = []) {
   try {
-    const [row] = resultRows(await adapter.run({ text, values }), ['value']);
-    if (row) return row.text('value');
+    const value = readText(await adapter.run({ text, values }));
+    if (value !== undefined) return value;
   } catch (error) {
     // Other errors stay as they are, because the app or its library may repeat the transaction after them.
     if (!errorWithState(error, '25P02')) throw error;

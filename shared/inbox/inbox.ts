@@ -13,7 +13,7 @@
  *
  * receive.ts reads an event from a request. functions/inbox.ts has the public functions, for the drivers that apps use.
  */
-import { errorWithState, resultRows } from '../database/adapters.ts';
+import { errorWithState, readJson, selectJson } from '../database/adapters.ts';
 import type { Statement, Transaction } from '../database/adapters.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 
@@ -81,14 +81,14 @@ export async function processOnceIn<Value>(
   effects: () => PromiseLike<Value> | Value,
 ): Promise<ProcessOutcome<Value>> {
   const result = await transaction.run(acceptStatement(receipt, { raise: false }));
-  const [row] = resultRows(result, ['outcome', 'expected_version']);
-  const outcome = row?.text('outcome');
+  const [row] = readJson<{ outcome: string; expected_version: number }>(result);
+  const outcome = row?.outcome;
   if (outcome === 'accepted') return { outcome: 'applied', value: await effects() };
   if (outcome === 'duplicate' || outcome === 'stale') return { outcome };
   if (row === undefined || outcome !== 'gap') {
     throw new LeaseholdError('database_error', 'The database returned no outcome for the event.');
   }
-  return { outcome, expectedVersion: row.integer('expected_version') };
+  return { outcome, expectedVersion: row.expected_version };
 }
 
 /**
@@ -134,19 +134,18 @@ function acceptStatement(
   { consumer, event, policy = 'any', sender = '' }: Receipt,
   { raise }: { readonly raise: boolean },
 ): Statement {
-  return {
-    text: `select outcome, coalesce(expected_version, 0) as expected_version from leasehold.accept_event($1::text, $2::text, $3::text, $4::text, $5::text::bigint, $6::text, $7::text::boolean, $8::text)`,
-    values: [
-      consumer,
-      event.id,
-      event.aggregateType ?? null,
-      event.aggregateId ?? null,
-      event.version === undefined ? null : String(event.version),
-      policy,
-      String(raise),
-      sender,
-    ],
-  };
+  const text =
+    'select * from leasehold.accept_event($1, $2, $3, $4, $5::bigint, $6, $7::boolean, $8)';
+  return selectJson(text, [
+    consumer,
+    event.id,
+    event.aggregateType ?? null,
+    event.aggregateId ?? null,
+    event.version === undefined ? null : String(event.version),
+    policy,
+    String(raise),
+    sender,
+  ]);
 }
 
 export interface OrderedConsumer<Event> extends Pick<Receipt, 'consumer' | 'sender'> {
@@ -189,14 +188,11 @@ async function applyParked<Event extends OrderedEvent>(
   { aggregateType, aggregateId }: Event,
 ): Promise<Set<number>> {
   const applied = new Set<number>();
+  const text = 'select event from leasehold.parked_event($1, $2, $3, $4)';
+  const next = selectJson(text, [consumer, aggregateType, aggregateId, sender]);
   for (;;) {
-    const result = await connection.run({
-      text: `select event::text as event from leasehold.parked_event($1::text, $2::text, $3::text, $4::text)`,
-      values: [consumer, aggregateType, aggregateId, sender],
-    });
-    const [row] = resultRows(result, ['event']);
-    if (row === undefined) return applied;
-    const event = JSON.parse(row.text('event')) as Event; // as this consumer parked it
+    const event = readJson<{ event: Event }>(await connection.run(next))[0]?.event; // as this consumer parked it
+    if (event === undefined) return applied;
     if (applied.has(event.version) || (await apply(event)).outcome === 'gap') return applied;
     applied.add(event.version);
   }
@@ -207,17 +203,16 @@ async function park<Event extends OrderedEvent>(
   { connection, consumer, sender = '' }: OrderedConsumer<Event>,
   event: Event,
 ): Promise<number | undefined> {
-  const result = await connection.run({
-    text: `select coalesce(leasehold.park_event($1::text, $2::text, $3::text, $4::text, $5::text::bigint, $6::text::jsonb, $7::text), 0) as missing_version`,
-    values: [
-      consumer,
-      event.id,
-      event.aggregateType,
-      event.aggregateId,
-      String(event.version),
-      JSON.stringify(event),
-      sender,
-    ],
-  });
-  return resultRows(result, ['missing_version'])[0]?.integer('missing_version') || undefined;
+  const text = 'select leasehold.park_event($1, $2, $3, $4, $5::bigint, $6::jsonb, $7) as missing';
+  const statement = selectJson(text, [
+    consumer,
+    event.id,
+    event.aggregateType,
+    event.aggregateId,
+    String(event.version),
+    JSON.stringify(event),
+    sender,
+  ]);
+  const [row] = readJson<{ missing: number | null }>(await connection.run(statement));
+  return row?.missing ?? undefined;
 }

@@ -10,7 +10,6 @@
  *
  * The caller creates the id of a job, which makes the call idempotent: it can be retried after a lost response.
  */
-import { selectList } from '../database/call-sql.ts';
 import { toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/adapters.ts';
 import type { TxOption } from '../database/adapters.ts';
@@ -163,17 +162,6 @@ export type EnqueuedJob<Time = Date> = {
   readonly expires_at?: Date;
 };
 
-export const ENQUEUED_COLUMNS = [
-  'job_id',
-  'outcome',
-  'queue',
-  'type',
-  'priority',
-  'max_attempts',
-  'run_at',
-  'created_at',
-];
-
 /**
  * Adds one job. Safe to repeat with the same job id.
  *
@@ -217,8 +205,7 @@ export async function enqueueBatch(
 ): Promise<EnqueuedJob[]> {
   const values = [toJobsJson(jobs), actor];
   if (jobs.length < GROUPED_FROM) {
-    const text = `select ${selectList(ENQUEUED_COLUMNS)} from ${CALL}`;
-    const rows = await sql.query<EnqueuedJob<string>>(text, values);
+    const rows = await sql.query<EnqueuedJob<string>>(UNGROUPED, values);
     return withExpiries(jobs, rows.map(parseTimes));
   }
   const groups = await sql.query<EnqueuedGroup>(GROUPED, values);
@@ -234,6 +221,10 @@ export function withExpiries(jobs: readonly NewJob[], rows: readonly EnqueuedJob
 }
 
 const CALL = 'leasehold.enqueue_batch($1::jsonb, $2::text)';
+
+/** Times are ISO text, so that the app's `DateStyle` and the parsers of its driver do not matter. */
+const toIso = (time: string) => `(to_json(${time} at time zone 'UTC') #>> '{}') || 'Z' as ${time}`;
+export const UNGROUPED = `select job_id, outcome, queue, type, priority, max_attempts, ${toIso('run_at')}, ${toIso('created_at')} from ${CALL}`;
 
 /**
  * In a large batch, most rows differ only in id and times, and parsing them takes a fifth of the whole time. So we group them
@@ -261,7 +252,8 @@ export function readGroups(groups: readonly EnqueuedGroup[]): EnqueuedJob[] {
   return added;
 }
 
-function parseTimes(row: EnqueuedJob<string>): EnqueuedJob {
+/** Reads a row of `UNGROUPED`. */
+export function parseTimes(row: EnqueuedJob<string>): EnqueuedJob {
   return { ...row, run_at: new Date(row.run_at), created_at: new Date(row.created_at) };
 }
 

@@ -1,6 +1,7 @@
-/** `publish`: one or many events in one statement, with the jobs of their listeners. Only an app that calls it loads this file. */
+/** `publish`: one or many events in one statement, with the jobs of their listeners. */
 import { toEventError } from '../database/errors.ts';
 import { toBatchJson, toJobsJson } from '../jobs/batch.ts';
+import type { Changed } from '../jobs/changed.ts';
 import type { Published } from '../jobs/define-event.ts';
 import {
   APP,
@@ -12,10 +13,11 @@ import {
 } from '../jobs/enqueue.ts';
 import type { EnqueuedGroup } from '../jobs/enqueue.ts';
 import { addThrough } from '../jobs/middleware.ts';
+import type { Chain } from '../jobs/middleware.ts';
+import type { NewJob } from '../jobs/options.ts';
 import type { Sql } from '../lib/ports.ts';
 import { newEventValues } from '../outbox/events.ts';
 import type { Publication } from './publish.ts';
-import type { TransactionHooks } from './transaction.ts';
 
 /** Each entry of `$3` has the arguments of one call. Events of one aggregate get their versions in the order of the list. */
 const PUBLISH_ALL = `select
@@ -33,33 +35,45 @@ type Row = { jobs: EnqueuedGroup[] | null; appended: NonNullable<Published['outb
 export async function publishEvents(
   sql: Sql,
   events: readonly Publication[],
-  hooks: TransactionHooks,
+  hooks: { readonly enqueueHooks: Chain | undefined; start(changed: Changed): Promise<void> },
 ): Promise<Published[]> {
-  const toAppend = events.flatMap(({ outbox }) =>
-    outbox ? [newEventValues(outbox, APP.actor)] : [],
-  );
   const newJobs = events.flatMap(({ jobs }) => jobs);
-  const dispatch = events.some(({ keyed }) => keyed);
-  const [row] = await addThrough(hooks.enqueueHooks, newJobs, async (jobs) => {
-    const values = [toJobsJson(jobs), APP.actor, toBatchJson(toAppend, 'events')];
-    if (dispatch) {
-      const entries = events.map(({ id, keyed }) => keyed ?? { id });
-      values.push(toBatchJson(entries, 'events'));
-    }
-    const text = `${PUBLISH_ALL}${dispatch ? KEYED : ''}`;
-    return await explainMissingTables(sql.query<Row>(text, values), sql);
+  const rows = await addThrough(hooks.enqueueHooks, newJobs, async (jobs) => {
+    return await explainMissingTables(sql.query<Row>(...publishQuery(events, jobs)), sql);
   }).catch((error: unknown) => {
     throw toEventError(error);
   });
-  const added = withExpiries(newJobs, readGroups(row?.jobs ?? []));
-  await hooks.start({ added, relay: toAppend.length > 0, dispatch });
+  const { added, results } = readPublished(events, rows);
+  const relay = events.some(({ outbox }) => outbox);
+  await hooks.start({ added, relay, dispatch: events.some(({ keyed }) => keyed) });
+  return results;
+}
 
+/** @param jobs those of all events, after the app's middleware */
+export function publishQuery(
+  events: readonly Publication[],
+  jobs: readonly NewJob[],
+): [text: string, values: string[]] {
+  const toAppend = events.flatMap(({ outbox }) =>
+    outbox ? [newEventValues(outbox, APP.actor)] : [],
+  );
+  const values = [toJobsJson(jobs), APP.actor, toBatchJson(toAppend, 'events')];
+  if (!events.some(({ keyed }) => keyed)) return [PUBLISH_ALL, values];
+  const entries = events.map(({ id, keyed }) => keyed ?? { id });
+  return [PUBLISH_ALL + KEYED, [...values, toBatchJson(entries, 'events')]];
+}
+
+/** Reads the rows of `publishQuery`: the jobs of all events, and what the app gets for each event. */
+export function readPublished(events: readonly Publication[], [row]: readonly Row[]) {
+  const newJobs = events.flatMap(({ jobs }) => jobs);
+  const added = withExpiries(newJobs, readGroups(row?.jobs ?? []));
   const appended = (row?.appended ?? []).values();
   let end = 0;
-  return events.map(({ id, jobs, outbox }) => {
+  const results = events.map(({ id, jobs, outbox }): Published => {
     const own = added.slice(end, (end += jobs.length));
     const published = { id, jobs: own.map((job) => ({ ...toEnqueued(job), type: job.type })) };
     const stored = outbox && appended.next().value;
     return stored ? { ...published, outbox: stored } : published;
   });
+  return { added, results };
 }

@@ -2,7 +2,6 @@
  * Turns an event into what the database stores: a job for each listener, and with `outbox` an event for the relay. See
  * define-event.ts for an overview. Only an app that publishes loads this file.
  */
-import type { Statement } from '../database/adapters.ts';
 import type { EventDefinition, EventRequest } from '../jobs/define-event.ts';
 import type { DefinedOptions } from '../jobs/defined-options.ts';
 import { checkList } from '../jobs/enqueue.ts';
@@ -38,8 +37,6 @@ export interface Publication {
   readonly outbox?: NewEvent | undefined;
   /** Only for an event with `key`: its entry for `leasehold.publish_keyed_events`. */
   readonly keyed?: { readonly topic: string } | undefined;
-  /** Makes a statement store that entry too. */
-  readonly extend: (statement: Statement, actor: string) => Statement;
 }
 
 /** Checks the arguments of `publish` for one event or a list, without `tx`. */
@@ -112,14 +109,6 @@ export async function createPublication(
     id: eventId,
     type,
     keyed,
-    extend: ({ text, values }, actor) => {
-      if (keyed === undefined) return { text, values };
-      const call = `leasehold.publish_keyed_events($${values.length + 1}::text::jsonb, $${values.length + 2}::text)`;
-      return {
-        text: `select p.* from ${call}, (${text}) p`,
-        values: [...values, JSON.stringify([keyed]), actor],
-      };
-    },
     data: withDefaults,
     jobs: await Promise.all(newJobs),
     outbox:

@@ -2,7 +2,7 @@
  * With one app per database, it is easy to pass a transaction of one to the app of another. The job would be stored in the first,
  * and the second would be woken for it. So both connections say where they are. URLs can't tell, because of poolers.
  */
-import { checkOpen, resultRows, sendList, toAdapter, toQuery } from '../database/adapters.ts';
+import { checkOpen, readText, sendList, toAdapter, toQuery } from '../database/adapters.ts';
 import type { NeonHttp, Transaction } from '../database/adapters.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -21,7 +21,7 @@ const INSTANCES = new WeakMap<Sql, string | undefined>();
 /** Each method throws `invalid_request` if its connection leads to another database than `sql`. */
 export function checkSameDatabase({ sql, timer }: { readonly sql: Sql; readonly timer: Timer }) {
   const compare = async (result: unknown): Promise<void> => {
-    const theirs = resultRows(result, ['instance']).at(0)?.text('instance');
+    const theirs = readText(result);
     const fits = (): boolean => theirs === INSTANCES.get(sql);
     if (fits()) return;
     // Ask again before an error, because the value changes when the server restarts.

@@ -10,19 +10,18 @@
  * Workers see a job only after the commit, so `start` runs then. It also runs when the response to the commit is lost, because
  * the jobs may exist.
  */
-import { selectList } from '../database/call-sql.ts';
 import {
   checkOpen,
   errorWithState,
   createOpener,
-  resultRows,
+  readJson,
+  selectJson,
   sendList,
   toQuery,
 } from '../database/adapters.ts';
 import type {
   NeonHttp,
   PoolLimit,
-  ResultRow,
   Statement,
   Transaction,
   TransactionClient,
@@ -33,22 +32,21 @@ import type { Changed } from '../jobs/changed.ts';
 import type { EventRequest, Published } from '../jobs/define-event.ts';
 import {
   APP,
-  ENQUEUED_COLUMNS,
   explainMissingTables,
+  parseTimes,
   toEnqueued,
+  UNGROUPED,
   withExpiries,
 } from '../jobs/enqueue.ts';
 import type { Enqueued, EnqueuedJob, JobRequest } from '../jobs/enqueue.ts';
 import { addThrough } from '../jobs/middleware.ts';
 import type { Chain } from '../jobs/middleware.ts';
 import { checkRequest } from '../jobs/new-job.ts';
-import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
 import { OWN_TRANSACTIONS, runCallback } from '../jobs/tx.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import { newEventValues } from '../outbox/events.ts';
-import type { NewEvent } from '../outbox/events.ts';
 import type { ScheduleQuery } from '../schedules/queries.ts';
+import { publishQuery, readPublished } from './publish-events.ts';
 import type { Listener, Publication } from './publish.ts';
 import { explainDenial, forApp } from './rights.ts';
 
@@ -190,10 +188,9 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   const runAt: Date[] = [];
   const statements = await Promise.all(
     queries.map(async (query, index) => {
-      if (isJob(query)) return enqueueStatement(left.splice(0, 1), APP);
+      if (isJob(query)) return selectJson(UNGROUPED, [toJobsJson(left.splice(0, 1)), APP.actor]);
       const event = events[index];
-      if (event)
-        return event.extend(publishStatement(event, left.splice(0, event.jobs.length)), APP.actor);
+      if (event) return selectJson(...publishQuery([event], left.splice(0, event.jobs.length)));
       if (!isSchedule(query)) return undefined;
       const { statement, changed } = await query['~schedule']();
       runAt.push(...(changed.runAt ?? []));
@@ -220,11 +217,15 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
     const result = results[index];
     if (isSchedule(query)) return undefined;
     const event = events[index];
-    if (event) return readPublished(event, result, added);
+    if (event) {
+      const published = readPublished([event], readJson(result));
+      added.push(...published.added);
+      return published.results[0];
+    }
     if (!isJob(query)) return result;
-    const stored = readEnqueued(result);
+    const stored = readJson<EnqueuedJob<string>>(result).map(parseTimes);
     added.push(...stored);
-    return toEnqueued(only(stored));
+    return stored.map(toEnqueued)[0];
   });
   if (hasWork) await start({ added: withExpiries(jobs, added), relay, runAt, dispatch });
   return values as ListResults<Queries>;
@@ -232,32 +233,6 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
 
 async function prepareEvent(request: EventRequest, hooks: TransactionHooks): Promise<Publication> {
   return await (await import('./publish.ts')).createPublication(request, hooks.jobs);
-}
-
-/** @param jobs those of the event, after the app's middleware */
-function publishStatement({ outbox }: Publication, jobs: readonly NewJob[]): Statement {
-  const enqueue = jobs.length > 0 ? enqueueStatement(jobs, APP) : undefined;
-  if (outbox === undefined) return enqueue ?? { text: 'select 1', values: [] };
-  const { text, values } = appendStatement(outbox, APP);
-  const event = `e.outcome as appended, e.version from (${text}) e`;
-  if (enqueue === undefined) return { text: `select ${event}`, values };
-  const shifted = enqueue.text.replaceAll(/\$(\d)/g, (_, at) => `$${values.length + Number(at)}`);
-  return { text: `select j.*, ${event}, (${shifted}) j`, values: [...values, ...enqueue.values] };
-}
-
-function readPublished(
-  { id, jobs, outbox }: Publication,
-  result: unknown,
-  added: EnqueuedJob[],
-): Published {
-  const stored = jobs.length > 0 ? withExpiries(jobs, readEnqueued(result)) : [];
-  added.push(...stored);
-  const published = { id, jobs: stored.map((job) => ({ ...toEnqueued(job), type: job.type })) };
-  if (outbox === undefined) return published;
-  const columns = [...(jobs.length > 0 ? ENQUEUED_COLUMNS : []), 'appended', 'version'];
-  const row = only(resultRows(result, columns));
-  const outcome = oneOf(row, 'appended', ['appended', 'exists']);
-  return { ...published, outbox: { outcome, version: row.integer('version') } };
 }
 
 function isJob(query: unknown): query is JobRequest {
@@ -271,80 +246,3 @@ function isSchedule(query: unknown): query is ScheduleQuery {
 function isEvent(query: unknown): query is EventRequest {
   return typeof query === 'object' && query !== null && '~event' in query;
 }
-
-/** @throws {LeaseholdError} `internal_error` when the list is empty */
-function only<Item>([item]: readonly Item[]): Item {
-  if (item === undefined) {
-    throw new LeaseholdError('internal_error', 'The database returned no row for the job.');
-  }
-  return item;
-}
-
-interface Producer {
-  /** Who adds the jobs, for the event log; 1 to 200 characters. */
-  readonly actor: string;
-}
-
-/**
- * Adds 1 to 100,000 jobs in your transaction. Postgres saves the jobs and your changes together, or neither. Workers see the jobs
- * only after the commit, so start them then (`afterCommit`).
- *
- * @throws the error of the driver; the transaction is then aborted. The SQLSTATE is LH001 when a job breaks a rule, and LH002
- * when an id belongs to another job. The message names the job and the rule
- */
-export async function enqueueIn(
-  transaction: Transaction,
-  jobs: readonly NewJob[],
-  producer: Producer,
-): Promise<EnqueuedJob[]> {
-  return withExpiries(jobs, readEnqueued(await transaction.run(enqueueStatement(jobs, producer))));
-}
-
-/** Creates only the statement of `enqueueIn`, for a list of queries. Pass the result to `readEnqueued`. */
-export function enqueueStatement(jobs: readonly NewJob[], producer: Producer): Statement {
-  return {
-    text: `select ${selectList(ENQUEUED_COLUMNS)} from leasehold.enqueue_batch($1::text::jsonb, $2::text)`,
-    values: [toJobsJson(jobs), producer.actor],
-  };
-}
-
-/**
- * Reads the result of `enqueueStatement`. It has the order of the jobs.
- *
- * @param result the rows from the driver, or its object with `rows`
- * @throws {LeaseholdError} `database_error` when it is the result of another statement
- */
-export function readEnqueued(result: unknown): EnqueuedJob[] {
-  return resultRows(result, ENQUEUED_COLUMNS).map((row) => ({
-    job_id: row.text('job_id'),
-    outcome: oneOf(row, 'outcome', ['created', 'exists', 'duplicate']),
-    queue: row.text('queue'),
-    type: row.text('type'),
-    priority: oneOf(row, 'priority', PRIORITIES),
-    max_attempts: row.integer('max_attempts'),
-    run_at: row.time('run_at'),
-    created_at: row.time('created_at'),
-  }));
-}
-
-function oneOf<Word extends string>(row: ResultRow, column: string, words: readonly Word[]): Word {
-  const text = row.text(column);
-  const word = words.find((known) => known === text);
-  if (word === undefined) {
-    throw new LeaseholdError('database_error', `The database returned an unknown ${column}.`);
-  }
-  return word;
-}
-
-/**
- * Creates the statement that appends one event to the outbox. Other producers of the same aggregate wait until the commit, so
- * that its events stay in order.
- */
-export function appendStatement(event: NewEvent, producer: Producer): Statement {
-  return {
-    text: `select ${selectList(COLUMNS)} from leasehold.append_event($1::text::uuid, $2::text, $3::text, $4::text, $5::text::jsonb, $6::text::bigint, $7::text::int, $8::text::jsonb, $9::text::timestamptz, $10::text, $11::text::int)`,
-    values: newEventValues(event, producer.actor),
-  };
-}
-
-const COLUMNS = ['outcome', 'event_id', 'version', 'created_at'];

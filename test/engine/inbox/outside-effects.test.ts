@@ -7,7 +7,7 @@ import { callSql, callValue } from '../../../shared/database/call-sql.ts';
 import { processOnceIn } from '../../../shared/inbox/inbox.ts';
 import type { Receipt } from '../../../shared/inbox/inbox.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
-import { enqueueIn } from '../../../shared/transaction/transaction.ts';
+import { enqueueIn } from '../../support/enqueue-in.ts';
 import { claimJob, expireLease, newJob } from '../../support/sql/lease-core.ts';
 import { callStep } from '../../support/sql/step-calls.ts';
 import { startEffects } from '../../support/effects.ts';

@@ -99,7 +99,10 @@ describe('in one batch over HTTP', () => {
     const before = driver.endpoint.requests;
     expect(await apply(one, 'first')).toMatchObject({
       outcome: 'applied',
-      value: [[{ outcome: 'accepted' }], [{ note: 'first' }]],
+      value: [
+        [{ value: expect.stringContaining('"outcome":"accepted"') as string }],
+        [{ note: 'first' }],
+      ],
     });
     expect(await apply(one, 'again')).toEqual({ outcome: 'duplicate' });
     expect(driver.endpoint.requests - before).toBe(2);

@@ -5,7 +5,7 @@ import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { resultRows, toAdapter } from '../../../shared/database/adapters.ts';
+import { readText, toAdapter } from '../../../shared/database/adapters.ts';
 import type { JobContext } from '../../../shared/handlers/context.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { JsonValue } from '../../../shared/lib/json.ts';
@@ -210,9 +210,7 @@ describe.each(listLibraries())('%s', (name) => {
     const levels: unknown[] = [];
     const run = async (tx: unknown): Promise<void> => {
       const text = `select current_setting('transaction_isolation') as level`;
-      levels.push(
-        resultRows(await toAdapter(tx).run({ text, values: [] }), ['level'])[0]?.text('level'),
-      );
+      levels.push(readText(await toAdapter(tx).run({ text, values: [] })));
     };
     await jobs.transaction(db, run, options);
     const { id } = await jobs.enqueue(ship);

@@ -2,7 +2,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 
-import { enqueueIn } from '../../../shared/transaction/transaction.ts';
+import { enqueueIn } from '../../support/enqueue-in.ts';
 import { appendIn } from '../../engine/outbox/support/append-in.ts';
 import type { SeededRandom } from '../../support/seeded-random.ts';
 import { pgTransaction } from '../../support/pg-transaction.ts';

@@ -5,4 +5,4 @@ export { work } from '../../../shared/client/work.ts';
 export { processOnceIn } from '../../../shared/inbox/inbox.ts';
 export { receiveSignedEvent } from '../../../shared/inbox/receive.ts';
 export { appendIn } from '../../engine/outbox/support/append-in.ts';
-export { enqueueIn } from '../../../shared/transaction/transaction.ts';
+export { enqueueIn } from '../../support/enqueue-in.ts';

@@ -1,6 +1,6 @@
-import { resultRows } from '../../../../shared/database/adapters.ts';
+import { readJson, selectJson } from '../../../../shared/database/adapters.ts';
 import type { Transaction } from '../../../../shared/database/adapters.ts';
-import { appendStatement } from '../../../../shared/transaction/transaction.ts';
+import { newEventValues } from '../../../../shared/outbox/events.ts';
 import type { NewEvent } from '../../../../shared/outbox/events.ts';
 
 export interface AppendedEvent {
@@ -10,19 +10,22 @@ export interface AppendedEvent {
   readonly createdAt: Date;
 }
 
-/** Appends one event in an open transaction, with the statement that `publish` uses. */
+/** Appends one event in an open transaction, with the values that `publish` uses. */
 export async function appendIn(
   transaction: Transaction,
   event: NewEvent,
   producer: { readonly actor: string },
 ): Promise<AppendedEvent> {
-  const result = await transaction.run(appendStatement(event, producer));
-  const [row] = resultRows(result, ['outcome', 'event_id', 'version', 'created_at']);
+  const text =
+    'select * from leasehold.append_event($1::uuid, $2, $3, $4, $5::jsonb, $6::bigint, $7::int, $8::jsonb, $9::timestamptz, $10, $11::int)';
+  const [row] = readJson<
+    Record<'outcome' | 'event_id' | 'created_at', string> & { version: number }
+  >(await transaction.run(selectJson(text, newEventValues(event, producer.actor))));
   if (row === undefined) throw new Error('The database returned no row for the event.');
   return {
-    outcome: row.text('outcome'),
-    eventId: row.text('event_id'),
-    version: row.integer('version'),
-    createdAt: row.time('created_at'),
+    outcome: row.outcome,
+    eventId: row.event_id,
+    version: row.version,
+    createdAt: new Date(row.created_at),
   };
 }
