@@ -200,7 +200,9 @@ async function cancelAtOnce(
     actor: context.actor,
     only: context.onlyQueues,
   };
-  const { count, more } = await cancelMatching(context, args);
+  const { count, more } = await sendPages(context, () =>
+    callRow(context.sql, 'cancel_matching', { ...args, request_id: context.ids.uuidv7() }),
+  );
   if (count === 0) await checkQueue(context, filter);
   await context.changed({ dispatch: true });
   // The database knows where to go on, so the cursor only says that the count has been checked.
@@ -210,13 +212,6 @@ async function cancelAtOnce(
     ...(effects && { undos: effects.undos }),
     ...(more && { next_cursor: '0' }),
   };
-}
-
-/** Cancels the jobs that match a filter. While `more` is true, the caller must repeat it. */
-function cancelMatching(ports: ActionContext, args: Args<'cancel_matching'>): Promise<Page> {
-  return sendPages(ports, () =>
-    callRow(ports.sql, 'cancel_matching', { ...args, request_id: ports.ids.uuidv7() }),
-  );
 }
 
 async function sendPages(

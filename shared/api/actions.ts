@@ -18,6 +18,7 @@ import type { Outcome, Result } from '../actions/select.ts';
 import type { Ref } from '../jobs/keys.ts';
 import { jobOptions, messageCounts } from '../jobs/schemas.ts';
 import {
+  arrayOf,
   count,
   instant,
   integer,
@@ -62,7 +63,6 @@ import type { CallContext } from './operation.ts';
 
 const REF_RULE =
   'must be the id of a job, an object with "queue" and "dedup_key", or one with "type" and one of "dedup_key", "debounce_key" and "unique_key"';
-const JOBS_RULE = `must be an array of 1 to ${MAX_RESOLVED_JOBS} ids or keys`;
 const SELECTION_RULE = 'must be an object with one of "job", "jobs" and "filter"';
 const CURSOR =
   /^[0-9]{1,9}((_[0-9]{1,16}_[0-9]{1,16})?_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$/;
@@ -89,11 +89,7 @@ const flag = z.boolean(stating('must be true or false')).optional();
 const selection = z.strictObject(
   {
     job: jobRef.optional(),
-    jobs: z
-      .array(jobRef, stating(JOBS_RULE))
-      .min(1, JOBS_RULE)
-      .max(MAX_RESOLVED_JOBS, JOBS_RULE)
-      .optional(),
+    jobs: arrayOf(jobRef, MAX_RESOLVED_JOBS, 'ids or keys').optional(),
     filter: jobFilter.optional(),
     dry_run: flag,
     expected_count: integer(0, MAX_MATCHING_JOBS).optional(),

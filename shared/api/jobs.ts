@@ -28,6 +28,7 @@ import { readTogether } from '../jobs/read-together.ts';
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
+  arrayOf,
   count,
   ENQUEUE,
   ENQUEUED,
@@ -105,18 +106,12 @@ export const enqueueRequest = named(
     }),
 );
 
-const JOBS_RULE = `must be an array of 1 to ${MAX_BATCH_JOBS} jobs`;
-
 /** Several jobs; all of them are added, or none. Problems name the field as `jobs[i].field`. */
 const enqueueBatchRequest = named(
   'EnqueueBatchRequest',
   z.strictObject(
     {
-      jobs: z
-        .array(enqueueRequest, stating(JOBS_RULE))
-        .min(1, JOBS_RULE)
-        .max(MAX_BATCH_JOBS, JOBS_RULE)
-        .superRefine(rejectRepeatedIds),
+      jobs: arrayOf(enqueueRequest, MAX_BATCH_JOBS, 'jobs').superRefine(rejectRepeatedIds),
     },
     stating('must be an object with "jobs"'),
   ),

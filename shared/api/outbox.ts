@@ -14,6 +14,7 @@ import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import {
   anyJson,
   anyObject,
+  arrayOf,
   cappedCount,
   count,
   instant,
@@ -168,16 +169,11 @@ const aggregateEvents = named(
   }),
 );
 
-const IDS_RULE = `must be an array of 1 to ${MAX_CHOSEN_EVENTS} event ids`;
-
 const chosenEventsRequest = named(
   'ChosenEventsRequest',
   z.strictObject(
     {
-      event_ids: z
-        .array(jobId, stating(IDS_RULE))
-        .min(1, IDS_RULE)
-        .max(MAX_CHOSEN_EVENTS, IDS_RULE),
+      event_ids: arrayOf(jobId, MAX_CHOSEN_EVENTS, 'event ids'),
       reason: textForPeople(1, MAX_REASON_CHARS),
     },
     stating('must be an object with "event_ids" and "reason"'),

@@ -48,6 +48,12 @@ export function seconds(min: number, max: number): z.ZodType<number, number> {
   return z.number(stating(rule)).min(min, rule).max(max, rule);
 }
 
+/** An array of 1 to `max` items. The error message calls them `what`. */
+export function arrayOf<Item extends z.ZodType>(item: Item, max: number, what: string) {
+  const rule = `must be an array of 1 to ${max} ${what}`;
+  return z.array(item, stating(rule)).min(1, rule).max(max, rule);
+}
+
 /** One of these words. The error message lists them. */
 export function oneOf<const Word extends string>(words: readonly Word[]) {
   return z.enum(words, stating(`must be one of ${words.map((word) => `"${word}"`).join(', ')}`));

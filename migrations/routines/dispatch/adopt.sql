@@ -27,15 +27,12 @@ as $$
 declare
   v_actor constant text := 'adopt';
   v_reason constant text := 'Inherited from the database of another environment.';
-  v_problem constant text := leasehold.name_problem('environment', p_environment);
   v_ids uuid[];
   v_id uuid;
   e leasehold.installation;
   r leasehold.job_state;
 begin
-  if v_problem is not null then
-    raise exception using errcode = 'LH001', message = v_problem;
-  end if;
+  perform leasehold.reject_if(leasehold.name_problem('environment', p_environment));
   select * into e from leasehold.installation for update;
   select e.environment, 0, 0, 0 into previous, jobs, events, schedules;
   outcome := case
