@@ -62,6 +62,8 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   readonly payload: Payload;
   readonly tags: readonly string[];
   readonly headers: Job['headers'];
+  /** Only for a dead job: whether it is a saga that gave up on purpose and is fully undone. */
+  readonly settled?: boolean;
   /** Up to 1,000 undos and pivots of its steps, the oldest first. */
   readonly undos: readonly {
     readonly step: string;

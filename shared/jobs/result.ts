@@ -90,6 +90,7 @@ export function toJobDetails(job: Job): JobDetails {
     payload: decode(job.payload, job.payload_types) ?? undefined,
     tags: job.tags,
     headers: job.headers,
+    ...(job.dead && { settled: job.dead.settled }),
     undos: job.undos.map(({ step, is_pivot, state, undo_job_id }) => ({
       step,
       isPivot: is_pivot,

@@ -96,6 +96,7 @@ export type Reported = {
   readonly more_due?: boolean;
   readonly keyed_queue?: string | null;
   readonly wakes_parent?: boolean | null;
+  readonly gave_up?: boolean | null;
   readonly unread_signals?: number | null;
 };
 

@@ -5,7 +5,8 @@ import type { JobContext } from '../../../functions/package/index.ts';
 import type { Job } from '../../../shared/jobs/schemas.ts';
 import { refuse, timeOut, useSagaApp } from './support/saga-app.ts';
 
-const { jobs, pool, scripts, start, run, book, issue, blind, saga, stateOf } = await useSagaApp();
+const { app, jobs, pool, scripts, start, run, book, issue, blind, saga, stateOf } =
+  await useSagaApp();
 
 async function select<Value>(what: string, ...values: unknown[]): Promise<Value> {
   return (await pool.query<{ value: Value }>(`select (${what}) as value`, values)).rows[0]
@@ -19,6 +20,7 @@ describe('a dead saga', () => {
   /** Every place that asks for a person must agree. */
   async function expectDead(id: string, settled: boolean, needsPerson = !settled) {
     expect((await read(id)).dead).toMatchObject({ settled });
+    expect(await jobs.get(id)).toMatchObject({ settled });
     const places = [
       `leasehold.problems('["saga"]') @? '$.problems[*] ? (@.kind == "dead")'`,
       `select dead > 0 from leasehold.queue_counts('saga', now(), 10)`,
@@ -63,6 +65,21 @@ describe('a dead saga', () => {
     expect(await isKeptAfter(id, 8)).toBe(true);
     await jobs.queues.configure(saga, { keyAfterDeath: 'continue' });
     await expectDead(id, true);
+  });
+
+  test.for([
+    ['job_gave_up', 'it needs nobody', soldOut, {}],
+    ['job_dead', 'it blocks its key', soldOut, { orderingKey: 'k' }],
+    ['job_dead', 'it has nothing to undo', refuse, {}],
+  ] as const)('is logged as %s if %s', async ([event, , script, options]) => {
+    const before = app.log.events.length;
+    const id = await start(script, options);
+    expect(app.log.events.slice(before).filter((one) => /^job_(dead|gave_up)$/.test(one))).toEqual([
+      event,
+    ]);
+    const repeat = `select f.gave_up is true from leasehold.attempts a, leasehold.fail(a.job_id, a.owner, a.fencing_token, '{}') f
+      where a.job_id = $1 and a.outcome = 'failed'`;
+    expect(await select(repeat, id)).toBe(event === 'job_gave_up');
   });
 
   test('is judged again after a retry', async () => {

@@ -182,6 +182,7 @@ describe('a process that runs jobs', () => {
         ...known,
         id: failed.id,
         payload: 'eve',
+        settled: false,
         createdAt,
         runAt: failed.runAt,
         state: 'dead',

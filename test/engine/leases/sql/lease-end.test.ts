@@ -188,6 +188,7 @@ describe('leasehold.fail', () => {
     ).toMatchObject({
       outcome: 'dead',
       more_due: false,
+      gave_up: null,
     });
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'dead',

@@ -67,3 +67,29 @@ test('a replacement inherits its place in the list, and a cancelled job leaves i
   await callRow(db.sql, 'cancel', { job_id, ...BY_MARIA });
   expect(await waiting()).toEqual([id, last]);
 });
+
+test.for([
+  ['4 min', 0, 'high'],
+  ['6 min', 0, 'normal'],
+  ['6 min', 9, 'normal'],
+  ['6 min', 10, 'high'],
+] as const)(
+  'if normal work has waited %s behind %i new tickets, %s priority goes next',
+  async ([age, ahead, priority]) => {
+    await add();
+    for (let added = 0; added < ahead; added += 1) await add();
+    const old = await add();
+    await add({ priority: 'high' });
+    // New tickets stand before an old one if they are the next steps of older jobs.
+    await db.pool.query(
+      'update leasehold.tickets set since = since - $2::interval where job_id = $1',
+      [old, age],
+    );
+    await callRow(db.sql, 'promote_waiting', {});
+    expect(
+      await db.select(
+        `select leasehold.lane_priority((flow).lane) from leasehold.next_flow('plan:a', 0, '{}')`,
+      ),
+    ).toEqual([priority]);
+  },
+);
