@@ -2,6 +2,7 @@
 import { spawnSync } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { randomInt } from 'node:crypto';
+import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -69,19 +70,25 @@ function ps(args: readonly string[]): string {
 const PORTS = { from: 12_000, to: 32_768, tries: 100 };
 
 /**
- * Finds a free TCP port on 127.0.0.1. It is not reserved.
+ * Finds a free TCP port on 127.0.0.1. No other call gets it while this process lives, not even in another process.
+ *
+ * The server may listen only seconds later, or restart. So we hold the UDP port with the same number as a lock, which leaves the
+ * TCP port free, and which the system releases however this process ends.
  *
  * @param wanted check only this port, and reject if it is taken
  */
 export async function freePort(wanted = 0): Promise<number> {
   for (let tries = 1; ; tries += 1) {
     const port = wanted || randomInt(PORTS.from, PORTS.to);
+    const lock = createSocket('udp4').unref();
     try {
+      await once(lock.bind(port, '127.0.0.1'), 'listening');
       const server = createServer().listen(port, '127.0.0.1');
       await once(server, 'listening');
       await once(server.close(), 'close');
       return port;
     } catch (error) {
+      lock.close();
       if (wanted || tries === PORTS.tries) throw error;
     }
   }
