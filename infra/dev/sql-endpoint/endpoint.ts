@@ -1,16 +1,16 @@
 /**
  * A Neon-compatible `/sql` endpoint for an ordinary Postgres, for development and tests. The official driver
- * (`@neondatabase/serverless`) can use it like Neon's own proxy, with the same headers, errors and status codes. Other drivers
+ * (`@neondatabase/serverless`) can use it like Neon's own proxy, with the same errors and status codes. Other drivers
  * can use the same port, because it also speaks the Postgres protocol.
  *
  * It differs from the proxy on purpose:
  * - It uses plain http, only on this machine, and sends no CORS headers, so that web pages cannot use it.
  * - It accepts any host in the connection string, including IP addresses, because there is only one Postgres.
  * - It accepts only passwords. It rejects requests with an `Authorization` header (the driver's `authToken`).
+ * - It has only the output that the driver asks for: rows as arrays of raw text.
  * - It opens at most `poolSize` connections per user and database. The proxy opens more and closes them again.
  * - It resets the session before it sends the response. The proxy does that before the next use of the connection.
  */
-import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { IncomingMessage, Server as HttpServer, ServerResponse } from 'node:http';
@@ -20,7 +20,7 @@ import { pipeline } from 'node:stream';
 import pg from 'pg';
 
 import { connectError, EndpointError } from './errors.ts';
-import { readCredentials, readMode, readPayload } from './request.ts';
+import { readBegin, readCredentials, readPayload } from './request.ts';
 import type { Credentials } from './request.ts';
 import { ClientGoneError, runPayload } from './statements.ts';
 
@@ -99,17 +99,10 @@ async function serve(
   response: ServerResponse,
   context: Context,
 ): Promise<void> {
-  response.setHeader('neon-request-id', randomUUID());
   try {
     if (request.url?.split('?')[0] !== '/sql') throw new EndpointError(404, 'not found');
-    if (request.method === 'OPTIONS') {
-      response.writeHead(204, { allow: 'POST, OPTIONS' }).end();
-    } else if (request.method === 'POST') {
-      await servePost(request, response, context);
-    } else {
-      response.setHeader('allow', 'POST, OPTIONS');
-      throw new EndpointError(405, 'method not allowed');
-    }
+    if (request.method !== 'POST') throw new EndpointError(405, 'method not allowed');
+    await servePost(request, response, context);
   } catch (error) {
     if (response.destroyed || error instanceof ClientGoneError) return;
     const { status, body } =
@@ -132,24 +125,16 @@ async function servePost(
     throw new EndpointError(400, 'the local endpoint accepts passwords, not bearer tokens');
   }
   const credentials = readCredentials(request.headers['neon-connection-string']);
-  const mode = readMode(request.headers);
+  const begin = readBegin(request.headers);
+  if (['neon-raw-text-output', 'neon-array-mode'].some((name) => request.headers[name] !== 'true'))
+    throw new EndpointError(400, 'the local endpoint only returns raw text in array mode');
   const payload = await readPayload(request);
   const statements = ('queries' in payload ? payload.queries : [payload]).map(({ query }) => query);
   const body = await context.intercept({ statements, response, gone: gone.signal }, async () => {
     const client = await context.pools.acquire(credentials);
-    return await runPayload(payload, { ...mode, client, gone: gone.signal });
+    return await runPayload(payload, { begin, client, gone: gone.signal });
   });
-  if (body === undefined) return;
-  if ('queries' in payload) echoTransactionMode(request, response);
-  sendJson(response, 200, body);
-}
-
-function echoTransactionMode({ headers }: IncomingMessage, response: ServerResponse): void {
-  const level = headers['neon-batch-isolation-level'];
-  if (level !== undefined) response.setHeader('neon-batch-isolation-level', level);
-  for (const name of ['neon-batch-read-only', 'neon-batch-deferrable']) {
-    if (headers[name] === 'true') response.setHeader(name, 'true');
-  }
+  if (body !== undefined) sendJson(response, 200, body);
 }
 
 /**

@@ -1,4 +1,4 @@
-/** Parses a request in Neon's HTTP protocol: headers, body, parameters and credentials. */
+/** Parses a request in Neon's HTTP protocol: headers, body and credentials. */
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
 import * as z from 'zod';
 
@@ -7,24 +7,11 @@ import { EndpointError } from './errors.ts';
 /** Size of a request body. Above it, as with Neon's proxy, the response is 413. */
 const MAX_REQUEST_BYTES = 10 * 1024 * 1024;
 
-const STATEMENT = z.object({
-  query: z.string(),
-  params: z.array(z.unknown().transform(parameterText)).nullish(),
-  /** Whether rows are arrays instead of objects. Default: as the header says. */
-  arrayMode: z.boolean().nullish(),
-});
+const STATEMENT = z.object({ query: z.string(), params: z.array(z.unknown()).nullish() });
 const PAYLOAD = z.union([STATEMENT, z.object({ queries: z.array(STATEMENT) })]);
 
 export type Statement = z.output<typeof STATEMENT>;
 export type Payload = z.output<typeof PAYLOAD>;
-
-export interface Mode {
-  /** Whether each cell is the text from Postgres. The client then parses it by its type. */
-  readonly rawText: boolean;
-  readonly arrayMode: boolean;
-  /** The statement that begins the transaction of a batch. */
-  readonly begin: string;
-}
 
 const ISOLATION_LEVELS = new Map<unknown, string>([
   ['ReadUncommitted', 'read uncommitted'],
@@ -33,8 +20,8 @@ const ISOLATION_LEVELS = new Map<unknown, string>([
   ['Serializable', 'serializable'],
 ]);
 
-/** Only the exact value `true` turns an option on. */
-export function readMode(headers: IncomingHttpHeaders): Mode {
+/** Returns the statement that begins the transaction of a batch. Only the exact value `true` turns an option on. */
+export function readBegin(headers: IncomingHttpHeaders): string {
   const level = headers['neon-batch-isolation-level'];
   if (level !== undefined && !ISOLATION_LEVELS.has(level)) {
     throw new EndpointError(400, 'invalid isolation level');
@@ -45,11 +32,7 @@ export function readMode(headers: IncomingHttpHeaders): Mode {
     headers['neon-batch-read-only'] === 'true' && 'read only',
     headers['neon-batch-deferrable'] === 'true' && 'deferrable',
   ];
-  return {
-    rawText: headers['neon-raw-text-output'] === 'true',
-    arrayMode: headers['neon-array-mode'] === 'true',
-    begin: begin.filter(Boolean).join(' '),
-  };
+  return begin.filter(Boolean).join(' ');
 }
 
 /**
@@ -75,25 +58,6 @@ export async function readPayload(request: IncomingMessage): Promise<Payload> {
       'could not parse the HTTP request body: data did not match any variant of untagged enum Payload',
     );
   }
-}
-
-/**
- * Converts a parameter to text for Postgres, in the same way as Neon's proxy. A string stays as it is, and so does null. A
- * number, boolean or object becomes JSON text, and an array becomes a Postgres array literal. Postgres infers the types.
- *
- * @example parameterText([1, null, 'a"b']) // {1,NULL,"a\"b"}
- */
-function parameterText(value: unknown): string | null {
-  if (value === null || typeof value === 'string') return value;
-  return Array.isArray(value) ? `{${value.map(arrayElement).join(',')}}` : JSON.stringify(value);
-}
-
-function arrayElement(value: unknown): string {
-  const text = parameterText(value);
-  if (text === null) return 'NULL';
-  if (Array.isArray(value) || typeof value === 'number' || typeof value === 'boolean') return text;
-  // Inside an array literal, Postgres knows only the escapes \" and \\. So `JSON.stringify` would not work here.
-  return `"${text.replaceAll(/["\\]/g, '\\$&')}"`;
 }
 
 export interface Credentials {

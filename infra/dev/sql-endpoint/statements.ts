@@ -5,14 +5,16 @@ import { cancelStatement } from '../../../functions/platforms/node/pg.ts';
 import { waitAtMost } from '../../../shared/lib/async.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { EndpointError, statementError } from './errors.ts';
-import type { Mode, Payload, Statement } from './request.ts';
+import type { Payload, Statement } from './request.ts';
 
 /** Size of the rows in a response, as JSON text. Above it, as with Neon's proxy, the response is 507. */
 const MAX_RESPONSE_BYTES = 10 * 1024 * 1024;
 /** How long a cancelled statement may take to stop. Then its connection is closed. */
 const CANCEL_GRACE_MS = 1_000;
 
-interface Run extends Mode {
+interface Run {
+  /** The statement that begins the transaction of a batch. */
+  readonly begin: string;
   readonly client: pg.PoolClient;
   /** Aborts when the HTTP client has disconnected. */
   readonly gone: AbortSignal;
@@ -85,7 +87,6 @@ async function runStatement(statement: Statement, context: RunContext): Promise<
   const { client, gone } = context;
   if (gone.aborted) throw new ClientGoneError();
   const rows: string[] = [];
-  const arrayMode = statement.arrayMode ?? context.arrayMode;
   const query = new pg.Query<(string | null)[]>({
     text: statement.query,
     values: statement.params ?? [],
@@ -93,9 +94,9 @@ async function runStatement(statement: Statement, context: RunContext): Promise<
     queryMode: 'extended',
     types: AS_TEXT,
   } as pg.QueryConfig);
-  query.on('row', (cells, result) => {
+  query.on('row', (cells) => {
     if (context.bytesLeft < 0) return;
-    const row = rowJson(cells, result?.fields ?? [], context.rawText, arrayMode);
+    const row = JSON.stringify(cells);
     context.bytesLeft -= Buffer.byteLength(row) + 1;
     rows.push(row);
   });
@@ -108,7 +109,14 @@ async function runStatement(statement: Statement, context: RunContext): Promise<
   if (context.bytesLeft < 0) {
     throw new EndpointError(507, `response is too large (max is ${MAX_RESPONSE_BYTES} bytes)`);
   }
-  return resultJson(result, rows, arrayMode);
+  const { fields, rowCount } = result;
+  const head = JSON.stringify({
+    rowAsArray: true,
+    fields,
+    command: result.command ?? '',
+    rowCount,
+  });
+  return `${head.slice(0, -1)},"rows":[${rows.join(',')}]}`;
 }
 
 const AS_TEXT: pg.CustomTypesConfig = { getTypeParser: () => (text: unknown) => text };
@@ -131,29 +139,6 @@ async function untilDoneOrGone<Result>(
   throw new ClientGoneError();
 }
 
-function rowJson(
-  cells: readonly (string | null)[],
-  fields: readonly pg.FieldDef[],
-  rawText: boolean,
-  arrayMode: boolean,
-): string {
-  const values = cells.map((cell, index) =>
-    rawText ? JSON.stringify(cell) : cellJson(cell, fields[index]?.dataTypeID ?? 0),
-  );
-  if (arrayMode) return `[${values.join(',')}]`;
-  return `{${values.map((value, index) => `${JSON.stringify(fields[index]?.name)}:${value}`).join(',')}}`;
-}
-
-function resultJson(result: pg.ResultBuilder, rows: readonly string[], arrayMode: boolean): string {
-  const head = JSON.stringify({
-    rowAsArray: arrayMode,
-    fields: result.fields ?? [],
-    command: result.command ?? '',
-    rowCount: result.rowCount,
-  });
-  return `${head.slice(0, -1)},"rows":[${rows.join(',')}]}`;
-}
-
 /**
  * Resets a session, so that no transaction, cursor, setting, role, listener, session lock, temporary table or sequence state
  * survives. Neon's proxy does the same, apart from the role.
@@ -174,58 +159,3 @@ export const RESET_SESSION = [
   'discard temp',
   'discard sequences',
 ].join('; ');
-
-const { BOOL, INT2, INT4, FLOAT4, FLOAT8, JSON: JSON_OID, JSONB } = pg.types.builtins;
-
-/** The element type of each known array type. */
-const ARRAY_ELEMENTS: ReadonlyMap<number, number> = new Map<number, number>([
-  [1000, BOOL],
-  [1005, INT2],
-  [1007, INT4],
-  [1021, FLOAT4],
-  [1022, FLOAT8],
-  [199, JSON_OID],
-  [3807, JSONB],
-  // Elements of these types stay text: text, varchar, bpchar, name, int8, numeric, uuid, timestamptz, timestamp, date.
-  ...[1009, 1015, 1014, 1003, 1016, 1231, 2951, 1185, 1115, 1182].map((oid): [number, number] => [
-    oid,
-    pg.types.builtins.TEXT,
-  ]),
-]);
-
-/**
- * Converts a cell to JSON for clients that don't ask for raw text. The official driver always asks for raw text.
- *
- * Booleans, small integers, floats, json and arrays get their JSON form. All other types, including int8 and numeric, become
- * strings. Neon's proxy looks up array types in the catalogue; this function only knows those in the list above.
- */
-function cellJson(text: string | null, typeOid: number): string {
-  if (text === null) return 'null';
-  const elementOid = ARRAY_ELEMENTS.get(typeOid);
-  if (elementOid !== undefined) return arrayJson(parseTextArray(text), elementOid);
-  switch (typeOid) {
-    case BOOL:
-      return text === 't' ? 'true' : 'false';
-    case INT2:
-    case INT4:
-    case JSON_OID:
-    case JSONB:
-      return text;
-    case FLOAT4:
-    case FLOAT8:
-      // JSON has no numbers for NaN and infinity.
-      return Number.isFinite(Number(text)) ? String(Number(text)) : JSON.stringify(text);
-    default:
-      return JSON.stringify(text);
-  }
-}
-
-type Element = string | null | Element[];
-
-const TEXT_ARRAY: number = 1009;
-const parseTextArray = pg.types.getTypeParser(TEXT_ARRAY) as (literal: string) => Element[];
-
-function arrayJson(element: Element, typeOid: number): string {
-  if (!Array.isArray(element)) return cellJson(element, typeOid);
-  return `[${element.map((inner) => arrayJson(inner, typeOid)).join(',')}]`;
-}

@@ -163,29 +163,24 @@ describe('errors before a statement', () => {
     expect(await response.text()).toContain('could not parse the HTTP request body');
   });
 
-  test('only POST and OPTIONS on /sql are allowed', async () => {
+  test('only POST on /sql is allowed', async () => {
     const { url } = driver.endpoint;
     const options = await fetch(url, { method: 'OPTIONS' });
-    expect([options.status, options.headers.get('allow')]).toEqual([204, 'POST, OPTIONS']);
+    expect(options.status).toBe(405);
     expect(options.headers.get('access-control-allow-origin')).toBeNull();
     expect((await fetch(url)).status).toBe(405);
     expect((await fetch(url, { method: 'PUT', body: '{}' })).status).toBe(405);
     expect((await fetch(`${url}/x`, { method: 'POST', body: '{}' })).status).toBe(404);
   });
 
-  test('every response has its own neon-request-id', async () => {
-    const { url } = driver.endpoint;
-    const answers = await Promise.all([
-      driver.post({ query: 'select 1' }),
-      driver.post({ query: 'selec' }),
-      driver.post('{'),
-      fetch(url),
-      fetch(url, { method: 'OPTIONS' }),
-    ]);
-    const ids = answers.map((answer) => answer.headers.get('neon-request-id'));
-    expect(ids.every((id) => /^[0-9a-f-]{36}$/.test(id ?? ''))).toBe(true);
-    expect(new Set(ids).size).toBe(answers.length);
-  });
+  test.each(['neon-raw-text-output', 'neon-array-mode'])(
+    'a request with only %s is refused',
+    async (name) => {
+      const response = await driver.post({ query: 'select 1' }, { [name]: 'true' });
+      expect(response.status).toBe(400);
+      expect(await response.text()).toContain('only returns raw text in array mode');
+    },
+  );
 
   // Only Linux has more than one loopback address by default.
   test.runIf(process.platform === 'linux')('the endpoint listens only on loopback', async () => {

@@ -116,18 +116,4 @@ describe('the official driver, transactions', () => {
       { v: 'on' },
     ]);
   });
-
-  test('the response repeats the transaction headers', async () => {
-    const response = await driver.post(
-      { queries: [{ query: 'select 1' }] },
-      {
-        'neon-batch-isolation-level': 'RepeatableRead',
-        'neon-batch-read-only': 'true',
-        'neon-batch-deferrable': 'false',
-      },
-    );
-    expect(response.headers.get('neon-batch-isolation-level')).toBe('RepeatableRead');
-    expect(response.headers.get('neon-batch-read-only')).toBe('true');
-    expect(response.headers.get('neon-batch-deferrable')).toBeNull();
-  });
 });

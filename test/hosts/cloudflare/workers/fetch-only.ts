@@ -22,7 +22,11 @@ export default {
 async function sendStatement({ DATABASE_URL: url }: Env): Promise<void> {
   const response = await fetch(`http://${new URL(url).host}/sql`, {
     method: 'POST',
-    headers: { 'neon-connection-string': url },
+    headers: {
+      'neon-connection-string': url,
+      'neon-raw-text-output': 'true',
+      'neon-array-mode': 'true',
+    },
     body: JSON.stringify({ query: 'select 1', params: [] }),
   });
   if (!response.ok) throw new Error(await response.text());
