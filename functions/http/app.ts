@@ -123,7 +123,7 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
         const log = logWith(deps.log, { request_id: context.get('requestId') });
         const requestDeps: HttpDeps = { ...deps, log };
         context.set('route', path);
-        const caller = await authorise(context, requestDeps, route.access);
+        const caller = await authorise(context, requestDeps, route);
         context.set('actor', caller.actor);
         context.set('queues', caller.queues);
         context.set('expiresAtMs', caller.expiresAtMs);

@@ -28,9 +28,6 @@ const ANONYMOUS: Caller = {
   expiresAtMs: undefined,
 };
 
-/** Open dashboards and scrapers call these all day, and a host may answer them without the database. */
-const LETS_SLEEP = new Set(['/v1/events/stream', '/metrics']);
-
 /**
  * Identifies the caller and checks its access. Without an access rule, a route rejects every request.
  *
@@ -39,7 +36,7 @@ const LETS_SLEEP = new Set(['/v1/events/stream', '/metrics']);
 export async function authorise(
   context: RouteContext,
   deps: HttpDeps,
-  access: Route['access'] | undefined,
+  { access, letsSleep }: Partial<Route>,
 ): Promise<Caller> {
   if (access === 'public') return ANONYMOUS;
   if (!access) {
@@ -52,7 +49,6 @@ export async function authorise(
   // With an `Authorization` header, the cookie does not count, even if the header holds no bearer token.
   const token = header === undefined ? readSessionToken(context) : parseBearerToken(header);
   const verify = header === undefined ? verifySession : verifyToken;
-  const letsSleep = LETS_SLEEP.has(context.req.path);
   const verified = token === undefined ? undefined : await verify(token, deps, letsSleep);
   if (verified?.ok === true) {
     const { subject, queues, expiresAtMs } = verified.token;

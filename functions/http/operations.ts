@@ -47,12 +47,11 @@ function toRoute(operation: Operation, handle: Handle): Route {
   const onlyStatus = Number(Object.keys(operation.responses)[0]);
   let maxBodyBytes: number | undefined;
   return {
+    ...operation,
     method,
     path,
-    access: operation.access,
     database: operation.database ?? true,
     largestBody: () => (maxBodyBytes ??= largestBody(operation.body)),
-    ...defined({ idempotencyKey: operation.idempotencyKey, isUnderLease: operation.isUnderLease }),
     handle: async (context, deps) => {
       const call = createCall(context, deps);
       const reply = await handle(await readInput(context, call, operation), call);

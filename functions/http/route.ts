@@ -49,7 +49,10 @@ export interface Visitor {
 }
 
 /** A route without `access` rejects every call. With `any_token`, the calls that it makes for the caller check the scope. */
-export interface Route extends Pick<Operation, 'access' | 'idempotencyKey' | 'isUnderLease'> {
+export interface Route extends Pick<
+  Operation,
+  'access' | 'idempotencyKey' | 'isUnderLease' | 'letsSleep'
+> {
   readonly method: Method;
   /** Path pattern of Hono, such as `/v1/jobs/:id`. */
   readonly path: string;

@@ -271,6 +271,7 @@ export const LOG_API = {
       queueCheck: 'handler',
       // On some platforms one shared object reads the log for all viewers. Then a resumed stream does not query the database.
       database: false,
+      letsSleep: true,
       query: z.strictObject({ cursor: logCursor, queue: queueName.optional() }),
       responses: { 200: { description: 'The stream.', mediaType: 'text/event-stream' } },
       errors: [...DATABASE_ERRORS, 'feed_full'],

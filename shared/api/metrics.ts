@@ -24,6 +24,7 @@ export const METRICS_API = {
       access: 'read',
       queueCheck: 'all',
       database: false,
+      letsSleep: true,
       query: z.strictObject({ fresh: z.literal('1', stating('must be 1')).optional() }),
       responses: { 200: { description: 'The metrics.', mediaType: 'text/plain' } },
       errors: DATABASE_ERRORS,
