@@ -31,6 +31,7 @@ import {
   readPayload,
 } from '../../shared/jobs/payload.ts';
 import type { JobSummary } from '../../shared/jobs/schemas.ts';
+import { isCounted, JOB_STATES } from '../../shared/jobs/states.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { checkKnownOptions, invalid } from '../../shared/lib/errors.ts';
 import {
@@ -331,21 +332,9 @@ export async function countJobs(app: ActionContext, target: QueueRef): Promise<J
     queues: [toQueueName(target)],
   });
   const [queue] = (await reading).queues;
-  let capped = false;
-  const count = (state: Exclude<keyof JobCounts, 'capped'>): number => {
-    capped ||= queue?.[state].capped ?? false;
-    return queue?.[state].count ?? 0;
-  };
-  return {
-    scheduled: count('scheduled'),
-    queued: count('queued'),
-    waiting: count('waiting'),
-    retrying: count('retrying'),
-    running: count('running'),
-    dead: count('dead'),
-    escalated: count('escalated'),
-    capped,
-  };
+  const states = JOB_STATES.filter(isCounted);
+  const counts = Object.fromEntries(states.map((state) => [state, queue?.[state].count ?? 0]));
+  return { ...counts, capped: states.some((state) => queue?.[state].capped) } as JobCounts;
 }
 
 export async function getQueue(

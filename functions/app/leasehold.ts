@@ -18,12 +18,7 @@ import { checkSchemaName, withSchema } from '../../shared/database/in-schema.ts'
 import { createDeclared } from '../../shared/dispatch/declarations.ts';
 import { hashCode } from '../../shared/lib/hash.ts';
 import { createDispatchState } from '../../shared/dispatch/platform.ts';
-import type {
-  Declared,
-  DispatchDeps,
-  Platform,
-  PollFacts,
-} from '../../shared/dispatch/platform.ts';
+import type { Declared, DispatchDeps, Platform } from '../../shared/dispatch/platform.ts';
 import type { Env, Hooks, OnError } from '../../shared/handlers/context.ts';
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
@@ -367,12 +362,8 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
 
 const loadAlerts = () => import('../../shared/alerts/alerts.ts');
 
-async function watchProblems(
-  deps: DispatchDeps,
-  poll: PollFacts | { error: unknown },
-): Promise<number> {
-  return (await loadAlerts()).watchProblems(deps, poll);
-}
+const watchProblems: DispatchDeps['watchProblems'] = async (deps, poll) =>
+  (await loadAlerts()).watchProblems(deps, poll);
 
 /** Returns the platform's feed, which also tells this process's metrics of each change. Shared metrics hear of it from the host. */
 export function connectFeed({ feed, metrics }: Platform, ownMetrics: MetricsSource): LiveFeed {

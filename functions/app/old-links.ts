@@ -14,16 +14,16 @@ export async function redirectOldLink(
   apps: Apps<unknown>,
   token: string,
 ): Promise<Response | undefined> {
+  const notOurs = new Error('The token belongs to another app.');
   const asked = apps.list().map(async ({ path, getDeps }) => {
     const deps = await getDeps?.();
     const claims = deps && (await readToken(deps, 'signal', token));
-    if (!claims || !(await isOwnAppId(deps, claims.app, true))) return undefined;
+    if (!claims || !(await isOwnAppId(deps, claims.app, true))) throw notOurs;
     const location = toAddress(`/dashboard/signal/${token}`, parseMount(path));
     return new Response(null, { status: 307, headers: { location } });
   });
-  const all = Promise.allSettled(asked).then(async () => (await Promise.all(asked)).find(Boolean));
-  return await Promise.race([
-    all,
-    ...asked.map(async (one) => (await one.catch(() => undefined)) ?? all),
-  ]);
+  return await Promise.any(asked).catch(({ errors }: AggregateError) => {
+    for (const error of errors) if (error !== notOurs) throw error;
+    return undefined;
+  });
 }

@@ -13,6 +13,7 @@ import {
 import type { EnqueueOptions, JobContext, Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { clearJobs, rehearse, runOnce } from '../../../functions/package/testing.ts';
+import { readRelease } from '../../../functions/platforms/node/migrations/sql.ts';
 import * as limits from '../../../shared/lib/limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -354,4 +355,16 @@ test('clearJobs refuses a database of production', async () => {
   await adopt('production');
   onTestFinished(async () => void (await adopt(null)));
   await expect(clearJobs(db.pool)).rejects.toThrow('belongs to "production"');
+});
+
+test('clearJobs names each of our tables, except those of the installation and the code', async () => {
+  let sent = '';
+  await clearJobs({ query: async (text) => (sent = text) });
+  const cleared: string[] = /'\{([^}]+)\}'/.exec(sent)?.[1]?.match(/\w+/g) ?? [];
+  const kept =
+    'installation queues queue_events schedules code_versions job_types maintenance outbox_shards';
+  const ours = readRelease().migrations.flatMap(
+    ({ text }) => text.match(/(?<=^create (?:unlogged )?table leasehold\.)\w+/gm) ?? [],
+  );
+  expect([...cleared, ...kept.split(' ')].toSorted()).toEqual(ours.toSorted());
 });

@@ -1,3 +1,5 @@
+import { createHash } from 'node:crypto';
+
 import { PublishCommand, SNSClient } from '@aws-sdk/client-sns';
 
 import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
@@ -66,7 +68,7 @@ export function createSnsPublisher({ client, topicArn, source }: SnsPublisherOpt
           aggregatetype: { DataType: 'String', StringValue: event.aggregateType },
         },
         ...(fifo && {
-          MessageGroupId: await messageGroup(getSubject(event)),
+          MessageGroupId: messageGroup(getSubject(event)),
           MessageDeduplicationId: event.id,
         }),
       });
@@ -81,9 +83,7 @@ export function createSnsPublisher({ client, topicArn, source }: SnsPublisherOpt
 }
 
 /** SNS accepts up to 128 printable ASCII characters. Other names are hashed; a hash has no slash, so it matches no name. */
-async function messageGroup(subject: string): Promise<string> {
+function messageGroup(subject: string): string {
   if (/^[!-~]{1,128}$/.test(subject)) return subject;
-  const hashInput = new TextEncoder().encode(subject.toWellFormed());
-  const bytes = new Uint8Array(await crypto.subtle.digest('SHA-256', hashInput));
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
+  return createHash('sha256').update(subject).digest('hex');
 }
