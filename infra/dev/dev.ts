@@ -11,7 +11,7 @@
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 
@@ -152,8 +152,7 @@ const SINGLE_PAGE_ADVICE =
 /** With this setting, Cloudflare gives a browser the app's page for every path, and never asks the Worker. */
 function hidesDashboard(folder: string): boolean {
   return ['jsonc', 'json', 'toml'].some((extension) => {
-    const file = join(folder, `wrangler.${extension}`);
-    const text = existsSync(file) ? readFileSync(file, 'utf8') : '';
+    const text = readText(join(folder, `wrangler.${extension}`));
     return (
       text.includes('single-page-application') &&
       !/run_worker_first\W*(?:true|[^\]]*\/leasehold)/.test(text)

@@ -1,8 +1,7 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { ROOT } from './state-folder.ts';
+import { readJsonFile, ROOT } from './state-folder.ts';
 
 interface Lock {
   readonly packages: Readonly<Record<string, { version?: string; optional?: boolean }>>;
@@ -37,6 +36,5 @@ export function installPackages(folder: string, print: (line: string) => void): 
 }
 
 function readPackages(lockFile: string): Lock['packages'] {
-  if (!existsSync(lockFile)) return {};
-  return (JSON.parse(readFileSync(lockFile, 'utf8')) as Lock).packages;
+  return readJsonFile<Lock>(lockFile)?.packages ?? {};
 }
