@@ -315,6 +315,8 @@ export type LoadedStep = StepRecord & {
   readonly backs_off?: boolean | null;
   /** Whether a step has no attempt left. If it is `begun`, only its check is missing. */
   readonly is_used_up?: boolean | null;
+  /** A retry has kept it only for its check, so the handler has new work to do before it reaches it. */
+  readonly is_redone?: boolean | null;
   readonly is_built_on?: boolean | null;
   /** The type of an undo that it holds. */
   readonly undo_type?: string | null;

@@ -15,9 +15,11 @@ export class BranchGuard {
   readonly #held: (() => void)[] = [];
 
   constructor(steps: Iterable<LoadedStep>) {
-    for (const { name, kind, state, position } of steps)
-      if (['step', 'spawn', 'loop'].includes(kind) && (position !== null || state === 'begun'))
+    for (const { name, kind, state, position, is_redone } of steps) {
+      const wasReached = position !== null || (state === 'begun' && !is_redone);
+      if (['step', 'spawn', 'loop'].includes(kind) && wasReached)
         this.#ahead.set(name, position ?? Infinity);
+    }
   }
 
   /** The step for which new work is held back, if any is. */

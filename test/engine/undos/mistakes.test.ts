@@ -99,8 +99,20 @@ test('a pivot may follow a race whose loser has left an inner race undecided', a
 
 test('a job does not succeed while a race with undos is undecided', async () => {
   const id = await start((ctx) => Promise.race([slowRace(ctx, flight), ctx.sleep('b', '30 s')]));
-  await run('30 s');
+  expect(await run('30 s')).toBe('+flight');
   await expectError(id, 'escalated', 'Await this race');
+});
+
+test('a second retry books again, although the first did not get as far as the declined pivot', async () => {
+  const id = await start((ctx) =>
+    flight(ctx).then(() => ctx.step('ticket', refuse, { pivot: true, check: () => undefined })),
+  );
+  scripts.saga = (ctx) => ctx.step('flight', refuse, { undo: blind.job() });
+  await jobs.retry(id);
+  expect([await run(), await stateOf(id)]).toEqual(['+flight -flight', 'dead']);
+  scripts.saga = (ctx) => flight(ctx).then(() => issue(ctx));
+  await jobs.retry(id);
+  expect(await run()).toBe('+flight -flight +flight +ticket');
 });
 
 const withKey = { undo: blind.job(undefined, { orderingKey: 'k' }) };
