@@ -113,7 +113,7 @@ export function toStoredUses(uses: LimitUses | undefined): StoredUse[] {
       throw invalidLimit(name, `needs .for(key) with a text, not ${typeof key}`);
     if (!/^[^\p{Cc}\p{Cs}]{0,200}$/u.test(key))
       throw invalidLimit(name, 'needs .for(key), with a text of up to 200 characters');
-    if (!isCost(cost)) throw invalidLimit(name, 'needs a cost of 0 or more');
+    if (!isCost(cost)) throw invalidLimit(name, 'needs a cost of type number, from 0 to 1e12');
     if (ids.has(key_id) || ids.add(key_id).size > 10)
       throw invalidLimit(name, 'is one too many: list up to 10, each key once');
     return { key_id, cost: roundCost(cost) };
@@ -124,9 +124,9 @@ export function isCost(value: unknown): value is number {
   return typeof value === 'number' && value >= 0 && value <= 1e12;
 }
 
-/** Postgres raises an error when a tiny number underflows. Rounding down keeps a cost within its burst. */
+/** Postgres raises an error when a number underflows or overflows. Rounding down keeps a cost within its burst. */
 export function roundCost(cost: number): number {
-  return Math.floor(cost * 1e6) / 1e6;
+  return Math.floor(Math.min(cost, 1e12) * 1e6) / 1e6;
 }
 
 export function invalidLimit(name: string, rule: string): PermanentError {

@@ -13,7 +13,7 @@ import { afterTurn, createBatcher } from '../lib/batcher.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import type { Timer, WaitPorts } from '../lib/ports.ts';
 import { checkListed } from './declare.ts';
-import { invalidLimit, isCost, roundCost, toStoredUses } from '../jobs/define-limit.ts';
+import { invalidLimit, roundCost, toStoredUses } from '../jobs/define-limit.ts';
 import type { Limit, LimitUse, LimitUses } from '../jobs/define-limit.ts';
 import { warnOnce } from './warnings.ts';
 
@@ -110,7 +110,7 @@ export async function acquire(
 function getActual(input: AcquireInput, use: LimitUse | undefined, value: unknown) {
   try {
     const cost = use?.actual?.(value);
-    if (cost === undefined || isCost(cost)) return cost && roundCost(cost);
+    if (cost === undefined || (Number.isFinite(cost) && cost >= 0)) return cost && roundCost(cost);
   } catch {
     // The error may quote the result, so it stays out of the log.
   }

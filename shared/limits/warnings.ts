@@ -12,7 +12,7 @@ const ADVICE: Partial<Record<Warning['code'], string>> = {
   limit_capped:
     '"fairShare" runs fewer jobs of a tenant at once than this limit allows. Raise the "keyConcurrency" of the job.',
   limit_not_corrected:
-    '"actual" has thrown, or has returned no cost of 0 or more. So the estimate was charged.',
+    '"actual" has thrown, or has returned no finite number of 0 or more. So the estimate was charged.',
 };
 
 export interface WarningInput {

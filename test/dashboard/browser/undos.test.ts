@@ -116,6 +116,9 @@ withBrowser('undos on the dashboard', () => {
     await page.getByRole('link', { name: /^Needs a person/ }).click();
     await page.getByText('About this job').waitFor();
     await press(page, 'It happened');
+    await dialog().getByRole('textbox').fill('{id: 7}');
+    await press(dialog(), 'Undo it');
+    await dialog().getByText('This is not valid JSON').waitFor();
     await submit('Undo it', 'room 7');
     await page.goBack();
     await expectStates('Stuck', 'Undone');
@@ -164,6 +167,22 @@ withBrowser('undos on the dashboard', () => {
     expect(done).toEqual(['refund ch_1']);
     await page.getByRole('link', { name: /^Errors/ }).click();
     await page.getByText('1 settled').waitFor();
+  });
+
+  test('a pivot that a person checks is answered in “Needs a person”', async () => {
+    faults.set('ticket', 'is silent');
+    await openTrip();
+    await expectStates('Held', 'Held', 'Begun');
+    await page.getByRole('link', { name: /^Needs a person/ }).click();
+    await page.getByText('About this job').waitFor();
+    expect(await readDialog('It was done')).toContain('This is final.');
+    await confirm(page, 'It was done');
+    await page.getByText('did not report its end').waitFor({ state: 'detached' });
+    await page.getByLabel('Note for the next worker').fill('The ticket was issued.');
+    await press(page, 'Send it back');
+    await page.getByText('The job is back in its queue.').waitFor();
+    await page.goBack();
+    await expectStates('Dropped', 'Dropped', 'Passed', 'Held');
   });
 
   test('after a cancel, the question about a pivot is answered on the page of the saga', async () => {

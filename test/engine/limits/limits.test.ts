@@ -174,6 +174,19 @@ test('a permit lasts as long as its lease', async () => {
   await hanging;
 });
 
+test('a real cost above the largest estimate makes a debt too', async () => {
+  const limit = llm.for('huge', { cost: 1, actual: () => 1e300 });
+  const ask = flow((name, ctx) => ctx.step('ask', () => ran.push(name), { limit }));
+  const { jobs, pass } = createApp([ask], ALL);
+  for (const name of ['first', 'second']) {
+    await jobs.enqueue(ask, name);
+    await pass('0 s');
+  }
+  expect(ran).toEqual(['first']);
+  await pass('2 h');
+  expect(ran).toEqual(['first', 'second']);
+});
+
 test('the real cost corrects the estimate, in both directions', async () => {
   const ask = flow((used, ctx) =>
     ctx.step('ask', async () => ({ at: ran.push(used), tokens: Number(used) }), {
@@ -241,7 +254,9 @@ test.for([
   [defineLimit({ name: 'other', concurrency: 1 }), 'Add it to leasehold({ limits })'],
   [llm.for('', { cost: 101 }), 'at most 100'],
   [api.for('', { cost: 2 }), 'at most 1,'],
-  [llm.for('', { cost: NaN }), 'cost of 0 or more'],
+  [llm.for('', { cost: NaN }), 'from 0 to 1e12'],
+  [llm.for('', { cost: 1e30 }), 'from 0 to 1e12'],
+  [llm.for('', { cost: '3' as never }), 'of type number'],
   [llm.for(undefined as never), 'needs .for(key)'],
   [llm.for(7 as never), 'not number'],
   [llm.for('', 50 as never), '{ cost, actual }'],

@@ -191,6 +191,14 @@ describe('an unknown outcome', () => {
     expect(await stateOf(id)).toBe('escalated');
   });
 
+  test('names the pivot and the cure if its check keeps failing', async () => {
+    const id = await start(
+      trip((ctx) => ctx.step('ticket', timeOut, { pivot: true, check: timeOut })),
+    );
+    expect([await run('1 h'), await stateOf(id)]).toEqual(['+flight +hotel', 'escalated']);
+    expect((await jobs.get(id))?.error?.message).toMatch(/"ticket": Its check has failed.*Retry/);
+  });
+
   test.for([true, false])(
     'needs a person if the undo has no find: it has happened %s',
     async (happened) => {

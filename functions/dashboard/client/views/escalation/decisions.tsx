@@ -16,6 +16,7 @@ import {
 import { readJson, secondsSince, span } from '../../parts/format.ts';
 import { Button } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
+import { Problem } from '../../problem.ts';
 import { withSteps } from '../job/retry.ts';
 import { getHolder, LEASE_SECONDS, report, takeJob, type Holder } from './lease-calls.ts';
 
@@ -100,13 +101,14 @@ export function askSendBack(
 }
 
 /** Records whether a step with an unknown outcome has happened. */
-export function askResolveStep(id: string, name: string, happened: boolean): void {
+export function askResolveStep({ id, undos }: Job, name: string, happened: boolean): void {
   const state = happened ? 'done' : 'not done';
+  const final = undos.some((one) => one.step === name && !one.is_pivot) ? '' : ' This is final.';
   ask({
     title: `Mark “${name}” as ${state}?`,
     effect: happened
-      ? 'First check that it really happened. The next attempt will not do it again.'
-      : 'First check that it did not happen. The next attempt will do it. If it was done already, it happens twice.',
+      ? `First check that it really happened. The next attempt will not do it again.${final}`
+      : `First check that it did not happen. The next attempt will do it. If it was done already, it happens twice.${final}`,
     confirm: `It was ${state}`,
     danger: !happened,
     fields: happened ? [RESULT] : [],
@@ -117,9 +119,10 @@ export function askResolveStep(id: string, name: string, happened: boolean): voi
   });
 }
 
-/** An empty field has no value. A number that would be rounded stays text. */
+/** An empty field has no value. A number that would be rounded stays text. Throws a `Problem` for a broken object or array. */
 export function jsonOrText(text = ''): JsonValue | undefined {
   const { value, problem } = readJson(text);
+  if (problem && /^\s*[{[]/.test(text)) throw new Problem(`${problem} Put plain text in quotes.`);
   return problem ? text || undefined : value;
 }
 

@@ -13,6 +13,7 @@ import { Head, Terms } from '../../parts/page.tsx';
 import { Ago, Button, Empty, endedWhy, isQuestion, Link, LoadStatus } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
+import { StepNeeds } from '../job/timeline.tsx';
 import { getOutcomeQuestion, OutcomeButtons, SagaOf } from '../job/undos.tsx';
 import {
   askComplete,
@@ -86,7 +87,7 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
           {open && <Question key={open.id} job={open} />}
           {lost && (
             <div role="alert">
-              <Empty title="This job no longer needs a person">
+              <Empty title="This job no longer waits for an answer">
                 <Link to={jobPath(lost)}>See what happened</Link> ·{' '}
                 <Link to={pathOf(oldest.id)}>Open the next one</Link>
               </Empty>
@@ -135,10 +136,14 @@ function Question({ job }: { readonly job: JobSummary }) {
   const id = (isStep && job.parent_id) || job.id;
   const loaded = useLoaded('getJob', { id });
   const source = loaded.value;
+  useChanges(({ events }) => {
+    if (events.some(({ job_id }) => job_id === job.id)) loaded.reload();
+  });
   if (escalated === null) return null;
   const worker = isStep ? job.created_by : lastWorker(source);
   const details = isStep ? undefined : source;
   const outcomeQuestion = details && getOutcomeQuestion(details);
+  const unknown = details?.steps.filter(({ state }) => state === 'uncertain' && !outcomeQuestion);
   const asker = source?.type ?? shortId(id);
   return (
     <>
@@ -157,6 +162,7 @@ function Question({ job }: { readonly job: JobSummary }) {
           </p>
           <h2 id="question-title">{outcomeQuestion ?? endedWhy(escalated)}</h2>
           {escalated.note && <p>Note: {escalated.note}</p>}
+          {details && unknown?.map((step) => <StepNeeds job={details} step={step} />)}
         </header>
         {outcomeQuestion ? (
           <form>

@@ -78,6 +78,7 @@ export function JobView({ id }: { readonly id: string }) {
         <>
           <JobAnswer job={job} />
           <Facts job={job} />
+          <SagaOf job={job} only="correction" />
           <Undos job={job} />
           <Timeline key={job.id} job={job} />
           <Data job={job} />
@@ -195,7 +196,7 @@ function Data({ job }: { readonly job: Job }) {
       {job.result !== null && (
         <JsonSection key="result" title="Result" value={job.result} personal />
       )}
-      <SagaOf job={job} />
+      <SagaOf job={job} only="payload" />
       <JsonSection key="payload" title="Payload" value={job.payload} personal searchable />
       {Object.keys(job.headers).length > 0 && (
         <JsonSection key="headers" title="Headers" value={job.headers} personal />

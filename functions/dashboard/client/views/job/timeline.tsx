@@ -307,7 +307,7 @@ interface WaitOptions {
 }
 
 /** What a step waits for, and the buttons with which a person lets it continue. */
-function StepNeeds({ job, step }: Props) {
+export function StepNeeds({ job, step }: Props) {
   const { name, state, question_id } = step;
   const mayDecide = may('operate') || job.lease?.owner === session.actor;
   const { question = 'Question', choices } = (step.options ?? {}) as WaitOptions;
@@ -346,11 +346,11 @@ function StepNeeds({ job, step }: Props) {
       {waits && question_id && step.children?.['open'] === 1 && may('human') && (
         <Answers id={question_id} text={question} choices={choices} />
       )}
-      {isUncertain && <p>The step started, but did not report its end.</p>}
+      {isUncertain && <p>The step “{name}” started, but did not report its end.</p>}
       {isUncertain &&
         mayDecide &&
         [true, false].map((happened) => (
-          <Button class="little" onClick={() => askResolveStep(job.id, name, happened)}>
+          <Button class="little" onClick={() => askResolveStep(job, name, happened)}>
             {happened ? 'It was done' : 'It was not done'}
           </Button>
         ))}

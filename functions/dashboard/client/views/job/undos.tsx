@@ -111,27 +111,32 @@ function Correction({ job }: { readonly job: Job }) {
         A person answered that it{' '}
         {step?.state === 'done' ? `happened, with ${result}` : 'did not happen'}. If that is wrong,
         answer again.
+        {job.steps.length > 1 &&
+          ' Finished steps of the undo keep their results, so then use “Retry from this step” on the first one that used the wrong answer.'}
       </p>
       <OutcomeButtons job={job} />
     </div>
   );
 }
 
+type SagaProps = { readonly job: Job; readonly only?: 'correction' | 'payload' | undefined };
+
 /** An undo and the question about a pivot are jobs of their own. Only the payload of their saga says which order they are about. */
-export function SagaOf({ job }: { readonly job: Job }) {
+export function SagaOf({ job, only }: SagaProps) {
   const id = job.undoes?.job_id ?? (job.type === 'leasehold.question' && job.added_by);
-  return id ? <Saga key={id + job.state} id={id} job={job} /> : null;
+  return id ? <Saga key={id + job.state} id={id} job={job} only={only} /> : null;
 }
 
-function Saga({ id, job }: { readonly id: string; readonly job: Job }) {
+function Saga({ id, job, only }: SagaProps & { readonly id: string }) {
   const saga = useLoaded('getJob', { id }).value;
   if (!saga) return null;
+  const undo = saga.undos.find((one) => one.undo_job_id === job.id);
   return (
     <>
-      {saga.undos.some((undo) => undo.undo_job_id === job.id && isCorrectable(undo)) && (
-        <Correction job={job} />
+      {only !== 'payload' && undo && isCorrectable(undo) && <Correction job={job} />}
+      {only !== 'correction' && (
+        <JsonSection title="Payload" of={saga.type} value={saga.payload} personal />
       )}
-      <JsonSection title="Payload" of={saga.type} value={saga.payload} personal />
     </>
   );
 }
@@ -179,21 +184,24 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
     title: `Record that ${outcome}?`,
     effect: happened
       ? `First look it up at the service. ${type} then undoes it, and the earlier undos follow.`
-      : 'First look it up at the service, because nothing will undo this step. The earlier undos then run.',
+      : 'First look it up at the service, because this answer is final. If the step did happen, nothing will undo it, and a retry of the saga does it a second time. The earlier undos run next.',
     confirm: happened ? 'Undo it' : 'Nothing to undo',
     danger: !happened,
     fields: happened ? [{ ...RESULT, hint }] : [],
-    async run({ result }) {
+    async run(typed) {
+      const result = jsonOrText(typed['result']);
       // Taking the job keeps a colleague from answering too, and needs no right to operate.
       const lease = escalated && may('human') && (await takeJob(me(), { job_id: id }));
-      await call('resolveStep', { id, name: OUTCOME_STEP, happened, result: jsonOrText(result) });
+      await call('resolveStep', { id, name: OUTCOME_STEP, happened, result });
       if (lease)
         await call('sendBackLease', { id, fencing_token: lease.fencing_token, note: outcome });
       else if (state === 'retrying')
         await call('rescheduleJob', { job: id, run_at: new Date(clock.peek()).toISOString() });
       else if (escalated || dead)
         requireChange(await call('retryJobs', { job: id, reason: outcome }));
-      return 'The outcome is saved, and the undos continue.';
+      return happened
+        ? `Saved. Watch ${type} on the page of its saga. If it fails, you can correct your answer there.`
+        : 'The outcome is saved, and the undos continue.';
     },
   });
 }
