@@ -169,7 +169,7 @@ export interface Queues {
    * Creates a queue or changes its settings. What you leave out keeps its value, and `null` removes a limit.
    *
    * @throws {LeaseholdError} `invalid_request` naming the setting
-   * @example await jobs.queues.configure(sendMail, { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } });
+   * @example await jobs.queues.configure(sendMail, { concurrency: 5, rateLimit: { units: 100, per: '1 min' } });
    */
   configure(queue: QueueRef, settings: QueueOptions & NoTxOption): Promise<QueueStatus>;
   /** No more jobs of this queue start. Running jobs continue, and you can still add jobs. An unknown name throws `not_found`. */

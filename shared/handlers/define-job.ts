@@ -83,7 +83,7 @@ export interface JobOptions<
   readonly schemaVersions?: readonly number[];
   /** How many jobs of its queue may run at the same time, 1 to 10,000. Default: no limit. */
   readonly concurrency?: number;
-  /** How many jobs of its queue may start within a time: `{ jobs: 100, per: '1 min' }`. Default: no limit. */
+  /** How many jobs of its queue may start within a time: `{ units: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit;
   /** How many jobs of one `fairShare` tenant or `orderingKey` may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
   readonly keyConcurrency?: number;
@@ -121,10 +121,10 @@ export interface JobOptions<
   readonly internal?: boolean;
 }
 
-/** How many jobs may start within a time. */
+/** How many jobs may start within a time. It is written like the `rate` of a limit, and has no `burst`: all may start at once. */
 export interface RateLimit {
-  /** 1 to 10,000. */
-  readonly jobs: number;
+  /** 1 to 10,000. Each start of a job is one unit. */
+  readonly units: number;
   /** 100 ms to 1 day, such as `'1 min'`. */
   readonly per: Duration;
 }

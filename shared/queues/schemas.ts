@@ -76,7 +76,7 @@ const queueFields = {
   /** 1 to 10,000 jobs that run at the same time, or null for no limit. */
   concurrency: count.nullable(),
   /** 1 to 10,000 jobs that start per interval, or null for no limit. */
-  rate_limit_jobs: count.nullable(),
+  rate_limit_units: count.nullable(),
   /** 100 ms to 1 day; default 1 minute. */
   rate_limit_per_ms: count,
   /** `ordered`, the default: a job holds up the later jobs of its ordering key until it has ended. `fair`: only while it is due or runs. */

@@ -29,7 +29,7 @@ import type { Duration } from '../lib/time.ts';
 export interface QueueOptions {
   /** How many jobs may run at the same time, 1 to 10,000. Default: no limit. */
   readonly concurrency?: number | null;
-  /** How many jobs may start within a time: `{ jobs: 100, per: '1 min' }`. Default: no limit. */
+  /** How many jobs may start within a time: `{ units: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit | null;
   /** The queue's share when several queues have due jobs, 1 to 100. Default: 1. */
   readonly weight?: number;
@@ -103,7 +103,7 @@ const QUEUE_SETTINGS = {
   sla_seconds: { range: [1, MAX_DELAY_SECONDS], unit: 'seconds', nullable: true },
   weight: { range: [1, MAX_WEIGHT] },
   concurrency: { range: JOBS, nullable: true },
-  rate_limit_jobs: { group: 'rate_limit', range: JOBS, nullable: true },
+  rate_limit_units: { group: 'rate_limit', range: JOBS, nullable: true },
   rate_limit_per_ms: { group: 'rate_limit', range: INTERVAL_MS, unit: 'ms' },
   key_mode: { words: ['ordered', 'fair'] },
   key_concurrency: { range: [1, 100] },

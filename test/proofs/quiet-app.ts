@@ -37,7 +37,7 @@ export const rateLimit: Experiment = {
     const shop = await installation.start({
       ...QUIET,
       databaseUrl: String(lab.pool.options.connectionString),
-      options: { queues: { [JOB.type]: { rateLimit: { jobs: 1, per: `${PERIOD_MS} ms` } } } },
+      options: { queues: { [JOB.type]: { rateLimit: { units: 1, per: `${PERIOD_MS} ms` } } } },
     });
     try {
       const { faults } = shop.endpoint;

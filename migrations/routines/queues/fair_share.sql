@@ -147,7 +147,7 @@ as $$
 begin
   return exists (
     select from leasehold.queues q
-    where q.name = p_queue and q.key_mode = 'fair' and num_nonnulls(q.concurrency, q.rate_limit_jobs) = 0
+    where q.name = p_queue and q.key_mode = 'fair' and num_nonnulls(q.concurrency, q.rate_limit_units) = 0
   );
 end
 $$;

@@ -117,8 +117,8 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   [
     'null that is no longer allowed',
     (d) =>
-      set(at(schema(d, 'QueueSettings'), 'properties'), 'rate_limit_jobs', { type: 'integer' }),
-    'PUT /v1/queues/{queue}: body.rate_limit_jobs: type "null" → "integer"',
+      set(at(schema(d, 'QueueSettings'), 'properties'), 'rate_limit_units', { type: 'integer' }),
+    'PUT /v1/queues/{queue}: body.rate_limit_units: type "null" → "integer"',
   ],
   [
     'fields that must go together',

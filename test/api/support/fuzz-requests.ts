@@ -68,7 +68,7 @@ const TEMPLATES: readonly Template[] = [
     path: '/queues/:queue',
     body: { weight: 2 },
     optional:
-      'lease_seconds max_attempts max_unknown_attempts retry_for_seconds weight concurrency rate_limit_jobs ' +
+      'lease_seconds max_attempts max_unknown_attempts retry_for_seconds weight concurrency rate_limit_units ' +
       'backoff_initial_ms delivery key_mode key_after_death on_exhausted escalate_after max_snoozes',
   },
   { path: '/pause', body: {}, optional: 'reason' },

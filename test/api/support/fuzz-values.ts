@@ -117,7 +117,7 @@ const FIELDS: Readonly<Record<string, fc.Arbitrary<unknown>>> = {
   state: fc.constantFrom('done', 'not_done', 'dead', 'queued'),
   weight: fc.integer({ min: 1, max: 100 }),
   concurrency: fc.constantFrom(null, 1),
-  rate_limit_jobs: fc.constantFrom(null, 10),
+  rate_limit_units: fc.constantFrom(null, 10),
   backoff_initial_ms: fc.constantFrom(0, 2_592_000_000),
   delivery: fc.constantFrom('handler', 'pull'),
   key_mode: fc.constantFrom('ordered', 'fair'),

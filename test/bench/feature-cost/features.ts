@@ -53,7 +53,7 @@ export const FEATURES: readonly Feature[] = [
   { name: 'concurrency limit', settings: { concurrency: 100 }, run: jobs({}) },
   {
     name: 'rate limit',
-    settings: { rate_limit_jobs: 10_000, rate_limit_per_ms: 1000 },
+    settings: { rate_limit_units: 10_000, rate_limit_per_ms: 1000 },
     run: jobs({}),
   },
   { name: 'one retry', settings: { backoff_initial_ms: 0 }, run: jobs({ failsOnce: true }) },

@@ -71,7 +71,7 @@ export function createApp(settings: AppSettings) {
     'hot-queue': defineJob({
       type: 'hot-queue',
       schema,
-      rateLimit: { jobs: HOT_RATE.units, per: HOT_RATE.per },
+      rateLimit: { units: HOT_RATE.units, per: HOT_RATE.per },
       run: () => undefined,
     }),
   };

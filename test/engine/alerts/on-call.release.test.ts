@@ -274,7 +274,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
       const push = defineJob({
         type: 'push',
         expiresIn: '10 s',
-        rateLimit: { jobs: 2, per: '20 s' },
+        rateLimit: { units: 2, per: '20 s' },
         run,
       });
       const jobs = await app.deploy([push]);
@@ -393,7 +393,7 @@ const CALM: [title: string, Scene][] = [
       await (
         await steady(
           app,
-          defineJob({ type: 'news', ...numbered, rateLimit: { jobs: 20, per: '1 min' }, run }),
+          defineJob({ type: 'news', ...numbered, rateLimit: { units: 20, per: '1 min' }, run }),
           100_000,
         )
       ).traffic();

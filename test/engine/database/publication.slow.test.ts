@@ -42,7 +42,7 @@ test('every table has a primary key', async () => {
 test('joins, delayed jobs, rate limits and retention work while all tables are published', async () => {
   await db.pool.query('create publication everything for all tables');
   await db.pool.query(
-    `select leasehold.configure_queue('child', '{"rate_limit_jobs": 100}', 'test')`,
+    `select leasehold.configure_queue('child', '{"rate_limit_units": 100}', 'test')`,
   );
   const { jobs, running, succeeds } = await startApp();
   try {

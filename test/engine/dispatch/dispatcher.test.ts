@@ -121,7 +121,7 @@ describe('the dispatcher', () => {
   });
 
   test('asks for the time at which a rate allows the next job, and does not poll until then', async () => {
-    await add('a', 30, { rate_limit_jobs: 2, rate_limit_per_ms: 20_000 });
+    await add('a', 30, { rate_limit_units: 2, rate_limit_per_ms: 20_000 });
     expect(await poll()).toBe('aa');
     for (const task of app.launched) await runTask(app.deps(), task);
     expect(await poll()).toBe('');

@@ -59,7 +59,7 @@ async function occupy(settings: object, options = {}): Promise<void> {
 test.each([
   ['in a paused queue', () => pause('code'), {}],
   ['behind a concurrency limit', () => occupy({ concurrency: 1 }), {}],
-  ['behind a rate limit', () => occupy({ rate_limit_jobs: 1, rate_limit_per_ms: 3_600_000 }), {}],
+  ['behind a rate limit', () => occupy({ rate_limit_units: 1, rate_limit_per_ms: 3_600_000 }), {}],
   ['behind its ordering key', () => occupy({}, { ordering_key: 'k' }), { ordering_key: 'k' }],
   ['in a queue that has no worker', () => undefined, { queue: 'elsewhere', type: 'elsewhere' }],
 ])('a job expires on time %s', async (_, block, options) => {

@@ -134,7 +134,7 @@ test.each([
 
 test('a job that waits for a rate is left to the dispatcher', async () => {
   await add(null, 2);
-  await pool.query('update leasehold.queues set rate_limit_jobs = 1, rate_limit_per_ms = 60000');
+  await pool.query('update leasehold.queues set rate_limit_units = 1, rate_limit_per_ms = 60000');
   await poke('parent');
   expect(await poke('child')).toEqual(['parent', 'dispatcher']);
 });

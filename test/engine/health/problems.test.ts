@@ -173,7 +173,7 @@ test('jobs are late after four minutes behind a busy worker', async () => {
 });
 
 test('a pause and a rate limit raise nothing, nor does the moment after them', async () => {
-  await configure({ rate_limit_jobs: 1, rate_limit_per_ms: 3_600_000 });
+  await configure({ rate_limit_units: 1, rate_limit_per_ms: 3_600_000 });
   await add();
   await add();
   await db.pool.query(`select leasehold.set_queue_paused($1, true, 'ana')`, [queue]);

@@ -87,11 +87,11 @@ test('jobs counts, reads and sets a queue', { tags: 'slow' }, async () => {
 
   const set = await jobs.queues.configure(mail, {
     concurrency: 5,
-    rateLimit: { jobs: 9, per: '2 s' },
+    rateLimit: { units: 9, per: '2 s' },
   });
   expect(set.settings).toMatchObject({
     concurrency: 5,
-    rateLimit: { jobs: 9, per: '2000 ms' },
+    rateLimit: { units: 9, per: '2000 ms' },
     lease: '30 seconds',
   });
   expect((await jobs.queues.configure('copy', set.settings)).settings).toEqual(set.settings);

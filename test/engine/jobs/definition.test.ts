@@ -20,7 +20,7 @@ const sync = defineJob({
   orderingKey: ({ id }) => `order-${id}`,
   dedupKey: ({ id }) => `dedup-${id}`,
   concurrency: 3,
-  rateLimit: { jobs: 100, per: '1 min' },
+  rateLimit: { units: 100, per: '1 min' },
   backoff: { initial: '2 s', max: '10 min' },
 });
 const parent = defineJob({
@@ -139,7 +139,7 @@ test('the limits of a definition are those of its queue, and `queues` wins', asy
   expect(rows.map(({ queue }) => queue)).toMatchObject([
     {
       concurrency: 4,
-      rate_limit_jobs: 100,
+      rate_limit_units: 100,
       rate_limit_per_ms: 60_000,
       backoff_initial_ms: 2000,
       backoff_max_ms: 600_000,
@@ -168,7 +168,7 @@ test('the unique key of a definition does not stop its schedules', { tags: 'slow
 
 describe('the app does not start with', () => {
   const limited = (type: string, per: '1 min' | '60 s' | '1 s') =>
-    defineJob({ type, queue: 'mail', rateLimit: { jobs: 1, per } });
+    defineJob({ type, queue: 'mail', rateLimit: { units: 1, per } });
   const run = () => undefined;
 
   test('two definitions that disagree on their queue', () => {

@@ -65,7 +65,7 @@ const order = defineJob({
   type: 'order',
   schema,
   orderingKey: () => mark('ordering_key'),
-  rateLimit: { jobs: 100, per: '1 day' },
+  rateLimit: { units: 100, per: '1 day' },
   run: async (_job, ctx) => {
     ctx.log.info(mark('log'), { field: mark('log_field') });
     ctx.progress(0.5, mark('progress'), { data: mark('progress_data') });

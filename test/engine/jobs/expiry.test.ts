@@ -166,7 +166,7 @@ test('a child that expires in the claim of a pull worker wakes its parent', asyn
 
 test('a job that becomes late during a claim does not count towards the rate of its queue', async () => {
   const queue = 'rated';
-  const settings = { rate_limit_jobs: 2, rate_limit_per_ms: 86_400_000 };
+  const settings = { rate_limit_units: 2, rate_limit_per_ms: 86_400_000 };
   await app.call('PUT', `/v1/queues/${queue}`, { body: settings });
   await addJob(sql, { queue, ...HOUR });
   await addJob(sql, { queue, expires_in_seconds: 60 });

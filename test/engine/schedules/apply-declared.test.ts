@@ -28,7 +28,7 @@ const NIGHTLY: DeclaredSchedule = {
 const SHOP: Declarations = {
   app: 'shop',
   schedules: [NIGHTLY],
-  queues: { emails: { concurrency: 5, rateLimit: { jobs: 100, per: '1 min' } } },
+  queues: { emails: { concurrency: 5, rateLimit: { units: 100, per: '1 min' } } },
 };
 
 const apply = async (changes: Partial<Declarations> = {}) => {
@@ -65,7 +65,7 @@ describe('schedules and limits in the code', () => {
     });
     expect(await queue()).toMatchObject({
       concurrency: 5,
-      rate_limit_jobs: 100,
+      rate_limit_units: 100,
       rate_limit_per_ms: 60_000,
     });
     const before = await rows();
@@ -114,7 +114,7 @@ describe('schedules and limits in the code', () => {
         'The retention of queue "emails" must be a duration from "1 days" to "3650 days"',
       ],
       [
-        { queues: { emails: { rateLimit: { jobs: 1 } } as object } },
+        { queues: { emails: { rateLimit: { units: 1 } } as object } },
         'The rateLimit.per of queue "emails" must be a duration',
       ],
       [
@@ -202,7 +202,7 @@ describe('a limit in the code', () => {
       actor: 'maria',
     });
     await apply({ queues: { emails: { concurrency: 5, rateLimit: null } } });
-    expect(await queue()).toMatchObject({ concurrency: 1, rate_limit_jobs: null, weight: 7 });
+    expect(await queue()).toMatchObject({ concurrency: 1, rate_limit_units: null, weight: 7 });
     await apply({ queues: { emails: { concurrency: 6 } } });
     expect(await queue()).toMatchObject({ concurrency: 6, weight: 7 });
   });
@@ -233,7 +233,7 @@ describe('a limit in the code', () => {
   test('can have every setting of the API and of the database, by the same words', async () => {
     const all: Required<QueueOptions> = {
       concurrency: 6,
-      rateLimit: { jobs: 7, per: '1 hour' },
+      rateLimit: { units: 7, per: '1 hour' },
       weight: 8,
       keyMode: 'fair',
       keyConcurrency: 2,
@@ -254,7 +254,7 @@ describe('a limit in the code', () => {
     };
     const stored = {
       concurrency: 6,
-      rate_limit_jobs: 7,
+      rate_limit_units: 7,
       rate_limit_per_ms: 3_600_000,
       weight: 8,
       key_mode: 'fair',
@@ -290,7 +290,7 @@ describe('a limit in the code', () => {
     await apply({ queues: { all: { concurrency: null, rateLimit: null } } });
     expect(await queue('all')).toMatchObject({
       concurrency: null,
-      rate_limit_jobs: null,
+      rate_limit_units: null,
     });
   });
 });

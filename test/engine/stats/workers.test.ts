@@ -102,7 +102,7 @@ test('long jobs raise no alarm: at the limit, in the queue, or in another queue 
 test('a rate limit says when the next job can start, and the alarm counts from then', async () => {
   await addJob(sql, { queue: 'rated' });
   const id = await addJob(sql, { queue: 'rated' });
-  await set('rated', 'rate_limit_jobs = 1, rate_limit_per_ms = 3600000');
+  await set('rated', 'rate_limit_units = 1, rate_limit_per_ms = 3600000');
   await callRow(sql, 'complete', await claim('rated'));
   await threeMinutesPass();
   expect(await print('get', id)).toMatch(/rate limit of 1 job; the next can start in 57 min/);

@@ -306,7 +306,7 @@ test.each(['job', 'iteration'])(
 
 test('a cancel that commits between the lock and the lease of a claim starts nothing', async () => {
   const { id } = await jobs.enqueue(draft, { key });
-  await jobs.queues.configure(draft, { rateLimit: { jobs: 100, per: '1 min' } });
+  await jobs.queues.configure(draft, { rateLimit: { units: 100, per: '1 min' } });
   const gate = await pool.connect();
   try {
     await gate.query('begin; lock table leasehold.job_events in share mode');

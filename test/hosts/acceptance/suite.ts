@@ -93,7 +93,7 @@ export function acceptanceSuite<D extends Deployment>(host: Host<D>) {
 
   describe(`the shop on ${host.name}`, { timeout: 60_000 }, () => {
     test('the first eight jobs of a deployment respect its concurrency, rate and attempts', async () => {
-      const limits = { concurrency: 1, rateLimit: { jobs: 2, per: '600 ms' }, maxAttempts: 1 };
+      const limits = { concurrency: 1, rateLimit: { units: 2, per: '600 ms' }, maxAttempts: 1 };
       const shop = await deploy({ isCold: true, options: { queues: { 'partner.call': limits } } });
       const orders = many(8, { type: 'partner.call', name: 'first', ms: 50, failures: 9 });
       await Promise.all(orders.map((order) => shop.add(order)));

@@ -499,7 +499,7 @@ const FEATURES = {
       const [during, after] = random.pick<[QueueSettings, QueueSettings]>([
         [{ concurrency: 1 }, { concurrency }],
         [{ keyConcurrency: 1 }, { keyConcurrency: getKeyConcurrency(plan, queue) }],
-        [{ rateLimit: { jobs: 1, per: LONG } }, { rateLimit }],
+        [{ rateLimit: { units: 1, per: LONG } }, { rateLimit }],
       ]);
       disturb(plan, random, { do: 'configure', queue, ms: random.below(300), during, after });
     },

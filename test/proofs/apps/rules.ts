@@ -488,7 +488,7 @@ function* checkConcurrency(
 function* checkRate(
   what: string,
   jobs: readonly StoredJob[],
-  rate: { jobs: number; per: Duration } | null | undefined,
+  rate: { units: number; per: Duration } | null | undefined,
 ): Iterable<string> {
   if (!rate) return;
   const starts = jobs.flatMap(getStarts);
@@ -497,7 +497,7 @@ function* checkRate(
     const within = starts.filter(
       (start) => (start.since ?? 0) >= from && start.at < from + milliseconds(rate.per),
     );
-    if (within.length > rate.jobs) yield `${what} had ${within.length} starts within ${rate.per}`;
+    if (within.length > rate.units) yield `${what} had ${within.length} starts within ${rate.per}`;
   }
 }
 

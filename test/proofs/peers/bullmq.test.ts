@@ -130,7 +130,7 @@ testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
   limiter: [
     startsAfter([0, 0, 1], 3),
     { work: { limiter: { max: 2, duration: 1000 } } },
-    { define: { rateLimit: { jobs: 2, per: '1 s' } } },
+    { define: { rateLimit: { units: 2, per: '1 s' } } },
     THRICE,
   ],
   addBulk: [

@@ -67,9 +67,9 @@ describe('a function that may take several jobs', () => {
   test('S1.16 stops at the rate limit, and the dispatcher finds the next possible start', async () => {
     const time = new ManualClock(Date.now());
     const [, , left] = await addJobs(scripted, fine(3));
-    await updateQueue('rate_limit_jobs = 2, rate_limit_per_ms = 600000');
+    await updateQueue('rate_limit_units = 2, rate_limit_per_ms = 600000');
     const { body } = await workOnce(scripted, { clock: time });
-    await updateQueue('rate_limit_jobs = null');
+    await updateQueue('rate_limit_units = null');
     expect(body).toMatchObject({ jobs_run: 2 });
     expect(await scripted.job(left ?? '')).toMatchObject({ state: 'queued', attempt: 0 });
     expect(scripted.app.wakes).toContain(time.now());

@@ -178,7 +178,7 @@ describe('leasehold.starts_left', () => {
     expect(await startsLeft('left')).toBeNull();
     await callValue(db.sql, 'configure_queue', {
       queue: 'left',
-      settings: { concurrency: 4, rate_limit_jobs: 3 },
+      settings: { concurrency: 4, rate_limit_units: 3 },
       actor: 'test',
     });
     expect(await startsLeft('left')).toBe(3);

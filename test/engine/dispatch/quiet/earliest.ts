@@ -5,7 +5,7 @@ export const EARLIEST = `
     select 'a job of ' || s.queue, greatest(
       s.run_at,
       (select r.at + q.rate_limit_per_ms * interval '1 ms' from leasehold.rate_starts r
-       where r.queue = s.queue order by r.at desc offset q.rate_limit_jobs - 1 limit 1),
+       where r.queue = s.queue order by r.at desc offset q.rate_limit_units - 1 limit 1),
       (select max(e.at) from leasehold.job_events e join leasehold.jobs j on j.id = e.job_id
        where e.next_state is not null and ($1::int is not null or q.concurrency is not null and j.queue = s.queue)))
     from leasehold.job_state s join leasehold.queues q on q.name = s.queue

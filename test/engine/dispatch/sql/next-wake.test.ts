@@ -68,7 +68,7 @@ describe('leasehold.next_wake', () => {
   });
 
   test('for a queue at its rate limit, when it may start the next job', async () => {
-    await configure('mine', { rate_limit_jobs: 2, rate_limit_per_ms: 60_000 });
+    await configure('mine', { rate_limit_units: 2, rate_limit_per_ms: 60_000 });
     for (let job = 0; job < 3; job += 1) await addJob(db.sql, { queue: 'mine' });
     await claimJob(db.sql, 'mine');
     await claimJob(db.sql, 'mine');
@@ -135,7 +135,7 @@ test('the earliest expiry sets the timer, in any queue', async () => {
 
 test('a rate limit counts from the oldest start of its own queue, and only while a job is due', async () => {
   for (const queue of ['mine', 'mine', 'other']) {
-    await configure(queue, { rate_limit_jobs: 2, rate_limit_per_ms: 60_000 });
+    await configure(queue, { rate_limit_units: 2, rate_limit_per_ms: 60_000 });
     await addJob(db.sql, { queue });
     await claimJob(db.sql, queue, 'worker', 600);
     await advanceClock(db.pool, '10 s');

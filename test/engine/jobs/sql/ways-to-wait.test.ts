@@ -86,7 +86,7 @@ const WAYS: Record<(typeof TABLE)[number][0], Way> = {
     return addBehind(job, {});
   },
   'the rate of its queue': async (job) => {
-    await scene.configure({ rate_limit_jobs: 1, rate_limit_per_ms: WAIT_MS });
+    await scene.configure({ rate_limit_units: 1, rate_limit_per_ms: WAIT_MS });
     await complete(await start());
     await add(job);
   },

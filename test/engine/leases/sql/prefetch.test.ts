@@ -58,7 +58,7 @@ describe('leasehold.claim with leasehold.first_last_chance', () => {
     expect(await claim(queue, false)).toEqual([0, null]);
   });
 
-  test.each([{}, { rate_limit_jobs: 3, rate_limit_per_ms: 600_000 }])(
+  test.each([{}, { rate_limit_units: 3, rate_limit_per_ms: 600_000 }])(
     'no job overtakes the one that prefetch leaves, and it spends no start: %o',
     async (settings) => {
       const queue = await createQueue(settings, {}, { max_attempts: 1 }, {});

@@ -70,7 +70,7 @@ describe('a concurrency limit', () => {
 describe('a rate limit', () => {
   test('limits the starts per interval for all workers together', async () => {
     await updateQueue('rate', {
-      rate_limit_jobs: 7,
+      rate_limit_units: 7,
       rate_limit_per_ms: 60_000,
       lease_seconds: 600,
     });

@@ -47,7 +47,7 @@ test('null removes each optional setting', async () => {
   const limits = {
     max_unknown_attempts: 2,
     concurrency: 3,
-    rate_limit_jobs: 4,
+    rate_limit_units: 4,
     dead_retention_days: 5,
     sla_seconds: 6,
   };

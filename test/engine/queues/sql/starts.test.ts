@@ -19,14 +19,14 @@ const claim = (args = {}) =>
 test('the concurrency of a queue holds while its rate has room', async () => {
   for (let count = 0; count < 3; count += 1) await addJob(db.sql);
   await db.pool.query(
-    'update leasehold.queues set concurrency = 2, rate_limit_jobs = 9, rate_limit_per_ms = 1000',
+    'update leasehold.queues set concurrency = 2, rate_limit_units = 9, rate_limit_per_ms = 1000',
   );
   expect(await claim()).toHaveLength(2);
 });
 
 test('each start counts towards the rate of its own queue', async () => {
   for (const queue of ['other', 'other', 'other', 'emails']) await addJob(db.sql, { queue });
-  await db.pool.query('update leasehold.queues set rate_limit_jobs = 2, rate_limit_per_ms = 1000');
+  await db.pool.query('update leasehold.queues set rate_limit_units = 2, rate_limit_per_ms = 1000');
   expect(await claim({ queue: 'other' })).toHaveLength(2);
   expect(await claim({ queue: 'other' })).toEqual([]);
   expect(await claim()).toHaveLength(1);

@@ -58,7 +58,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
   });
 
   test('only the first claim counts towards a rate limit', async () => {
-    await scene.configure({ rate_limit_jobs: 2 });
+    await scene.configure({ rate_limit_units: 2 });
     let job = await scene.start({ ordering_key: 'a' });
     for (const name of 'abc') {
       await scene.waitFor(job, { name });
@@ -69,7 +69,7 @@ describe('leasehold.wait and leasehold.suspend', () => {
     await expect(scene.start({ ordering_key: 'a' })).rejects.toThrow(/nothing was due/);
   });
 
-  describe.each([{ rate_limit_jobs: 2 }, { rate_limit_jobs: 2, key_mode: 'fair' }] as const)(
+  describe.each([{ rate_limit_units: 2 }, { rate_limit_units: 2, key_mode: 'fair' }] as const)(
     'with %j',
     (limit) => {
       test.each(['fails', 'snoozes'])(

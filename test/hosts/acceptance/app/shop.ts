@@ -156,7 +156,7 @@ export function createShop(
         email: { backoff: { initial: '500 ms', max: '500 ms' } },
         'chat.answer': { backoff: { initial: '500 ms', max: '500 ms' } },
         'order.pay': QUICK_RETRIES,
-        'partner.call': { rateLimit: { jobs: 2, per: '1 s' } },
+        'partner.call': { rateLimit: { units: 2, per: '1 s' } },
         ...(release && TRADE_QUEUES),
       } as const,
       ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
@@ -421,7 +421,7 @@ const TRADE_QUEUES = {
   'payment.charge': QUICK_RETRIES,
   'crm.sync': QUICK_RETRIES,
   'order.return': QUICK_RETRIES,
-  'sms.send': { rateLimit: { jobs: 2, per: '1 h' } },
+  'sms.send': { rateLimit: { units: 2, per: '1 h' } },
 } as const;
 
 /** No error here has a code or a class of Leasehold. They are what SDKs throw, and what bugs cause. */

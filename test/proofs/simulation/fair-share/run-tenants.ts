@@ -10,7 +10,7 @@ const ACTIONS = 250;
 const LIMITS = [
   {},
   { concurrency: 3 },
-  { rate_limit_jobs: 4, rate_limit_per_ms: 2000 },
+  { rate_limit_units: 4, rate_limit_per_ms: 2000 },
   { on_exhausted: 'escalate' },
 ];
 const ERROR = `'{"code": "broken", "message": "Broken."}'`;

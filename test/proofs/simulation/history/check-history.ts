@@ -141,7 +141,7 @@ async function checkDrained(
     cross join lateral (select ${clock} as now) c
     where s.lane <= 4 and s.run_at <= c.now and q.paused_at is null
       -- Jobs that wait for a limit are not left behind.
-      and coalesce(q.concurrency, q.rate_limit_jobs) is null`;
+      and coalesce(q.concurrency, q.rate_limit_units) is null`;
   type Row = { job_id: string; lane: number; queue: string; since: string };
   for await (const { job_id: job, lane, queue, since } of streamRows<Row>(client, due)) {
     report.fault('nothing_left_behind', job, `due in lane ${lane} of ${queue} for ${since}`);

@@ -6,7 +6,7 @@ export const QUEUES = {
   plain: { lease_seconds: 1 },
   keyed: { lease_seconds: 1 },
   loose: { lease_seconds: 2, key_after_death: 'continue', key_concurrency: 2 },
-  narrow: { lease_seconds: 1, concurrency: 2, rate_limit_jobs: 20, rate_limit_per_ms: 1000 },
+  narrow: { lease_seconds: 1, concurrency: 2, rate_limit_units: 20, rate_limit_per_ms: 1000 },
 } as const;
 export const QUEUE_NAMES = ['plain', 'keyed', 'loose', 'narrow'] as const;
 export type QueueName = (typeof QUEUE_NAMES)[number];

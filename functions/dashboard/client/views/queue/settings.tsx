@@ -22,7 +22,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     none: 'no limit',
     kind: 'number',
   },
-  rate_limit_jobs: { label: 'Starts per interval', none: 'no limit', kind: 'number' },
+  rate_limit_units: { label: 'Starts per interval', none: 'no limit', kind: 'number' },
   rate_limit_per_ms: { label: 'Interval', unitMs: 1, required: true },
   max_attempts: {
     label: 'Attempts',
