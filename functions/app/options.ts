@@ -21,6 +21,11 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   /** The settings of the queues of these jobs, by name. What you leave out keeps its value. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
   /**
+   * Settings for all of this app's own queues: those whose jobs it runs, and those in `queues`. A definition and `queues` win over
+   * them. They don't apply to built-in queues, such as the one for alerts.
+   */
+  readonly defaults?: QueueOptions;
+  /**
    * How many handlers run at the same time in all processes together, per database, 1 to 10,000. Claims enforce it, and run one
    * after another for that. Default: no exact limit. The dispatcher then launches up to 100 workers, and producers add their own.
    */
@@ -96,6 +101,7 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   jobs: true,
   limits: true,
   queues: true,
+  defaults: true,
   maxConcurrency: true,
   jobsPerInvocation: true,
   suspendGrace: true,

@@ -278,8 +278,10 @@ export const FIELD_NOTES: Readonly<Record<string, string> & Record<JobOptionName
   delay_seconds: 'The job is due after this many seconds.',
   run_at: 'The job does not start before this time.',
   max_attempts: "How many attempts the job gets. Default: the queue's setting.",
-  max_unknown_attempts:
+  max_errors:
     "A smaller number of attempts for failures with the class `unknown`. Default: the queue's setting. Queues have none by default.",
+  max_crashes:
+    "The job stops when this many of its leases have expired. Default: the queue's setting. Queues have none by default.",
   retry_for_seconds: 'No retry starts later than this many seconds after the first due time.',
   escalate_after:
     "After this many failed attempts the job needs a person, if its queue has `on_exhausted: escalate`. Default: the queue's setting.",

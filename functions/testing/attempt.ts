@@ -36,6 +36,7 @@ import type { AroundStep, TestContext } from './context.ts';
 import { toStoredHeaders } from './memory-jobs.ts';
 import type { MemoryJobs } from './memory-jobs.ts';
 import { asParent, getAttempts } from './memory-steps.ts';
+import type { Parent } from './memory-steps.ts';
 import type { MemoryUndos } from './memory-undos.ts';
 import {
   checkRetryPolicy,
@@ -191,7 +192,12 @@ export async function runAttempt(
       job: claim,
       definition: run.isUnbroken ? unlimited : definition,
       queue,
-      store: createStore(claim, given, { ...run, commits }, () => (isRetryable = true)),
+      store: createStore(
+        claim,
+        given,
+        { ...run, commits, parent: asParent(job, added, given) },
+        () => (isRetryable = true),
+      ),
       complete: async ({ result, result_types, result_problem }) => {
         const resultProblem = result_problem ?? undefined;
         success ??= { result: decode(result, result_types), resultProblem };
@@ -275,7 +281,7 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
 function createStore(
   claim: ClaimedJob,
   { stream }: TestContext,
-  run: TestRun & { readonly commits: ReadonlyMap<string, StepValue> },
+  run: TestRun & { readonly commits: ReadonlyMap<string, StepValue>; readonly parent: Parent },
   onRetryable: () => void,
 ): Store {
   const { steps, undos, commits, isUnbroken } = run;
@@ -299,13 +305,14 @@ function createStore(
       if (name === 'escalate') return { outcome: (undos.report = 'escalated') };
       const isPermanent = 'class' in request && request.class === 'permanent';
       if (name === 'fail' && !isPermanent) onRetryable();
-      const isLast = name === 'fail' && claim.attempt >= claim.max_attempts;
       if (name === 'fail') {
         const { class: kind, error, step } = request as Request<'fail'>;
         const { code } = error as { code: string };
+        const isLast = claim.attempt >= getAttempts(run.parent, kind);
         undos.report = { class: String(kind), code, step: step ?? undefined, isLast };
       }
-      return { outcome: isPermanent || isLast ? 'dead' : 'retrying' };
+      const hasStopped = name === 'fail' && undos.getStateAfterError(false) !== undefined;
+      return { outcome: isPermanent || hasStopped ? 'dead' : 'retrying' };
     },
     output: stream && {
       append: async (_lease, chunks) => {

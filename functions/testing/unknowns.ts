@@ -1,5 +1,6 @@
 /** What only the app or its host knows. A test fails where it would use a guess. */
 import type { Job } from '../../shared/handlers/define-job.ts';
+import { defined } from '../../shared/lib/collections.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { toSeconds } from '../../shared/lib/time.ts';
 import type { Duration } from '../../shared/lib/time.ts';
@@ -11,18 +12,27 @@ import type { World } from './world.ts';
 export interface AppSettings {
   /** The `queues` of your `leasehold()`, or `{}` if it has none. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
+  /** The `defaults` of your `leasehold()`. */
+  readonly defaults?: QueueOptions;
   /** The longest attempt on your host (docs/reference/hosts.md), such as `'55 s'`. */
   readonly timeLimit?: Duration;
 }
 
-export const PASS_QUEUES = "Pass your app's `queues` ({} if it has none)";
+export const PASS_QUEUES = "Pass your app's `queues` ({} if it has none) and `defaults`";
 /** The shortest time limit that a host sets by itself: the default on Cloudflare. */
 export const SAFE_SECONDS = 25;
 
 /** Undefined: the test does not say. */
-export function getQueueOptions({ queue }: Job, { queues }: AppSettings): QueueOptions | undefined {
-  if (!queues) return undefined;
-  const options = queues[queue] ?? {};
+export function getQueueOptions(
+  job: Job,
+  { queues, defaults }: AppSettings,
+): QueueOptions | undefined {
+  if (!queues && !defaults) return undefined;
+  const {
+    queue,
+    '~options': { backoff },
+  } = job;
+  const options = { ...defaults, ...defined({ backoff }), ...defined(queues?.[queue] ?? {}) };
   toQueueSettings(
     options,
     (option, rule) =>
@@ -33,9 +43,12 @@ export function getQueueOptions({ queue }: Job, { queues }: AppSettings): QueueO
 
 /** Only the database applies these settings to a failure. */
 export function checkRetryPolicy(world: World, queue: QueueOptions = {}): void {
-  for (const name of ['maxUnknownAttempts', 'retryFor', 'onExhausted'] as const)
+  for (const name of ['retryFor', 'onExhausted'] as const)
     if (queue[name] && queue[name] !== 'dead')
-      throw world.cannotKnow(`whether \`${name}\` allows a retry`, 'Leave it out of `queues`');
+      throw world.cannotKnow(
+        `whether \`${name}\` allows a retry`,
+        'Leave it out of `queues` and `defaults`',
+      );
 }
 
 export function knowsTimeLimit(job: Job, { timeLimit }: AppSettings): boolean {

@@ -19,6 +19,7 @@ export interface App {
   readonly name?: string;
   readonly jobs: readonly Job[];
   readonly queues?: Queues;
+  readonly defaults?: QueueOptions;
   readonly limits?: readonly Limit[];
 }
 
@@ -27,10 +28,14 @@ export interface App {
  *
  * @throws {LeaseholdError} `config_invalid` naming the schedule or limit that is wrong
  */
-export function collectDeclarations({ name, jobs, queues = {}, limits: shared = [] }: App) {
+export function collectDeclarations(app: App) {
+  const { name, jobs, queues = {}, limits: shared = [] } = app;
   const own = jobs.filter(({ '~options': { run, runBatch } }) => run ?? runBatch);
-  checkQueues(queues, jobs);
-  const limits = withTimeouts(withFairShare(withDefinedLimits(queues, jobs), jobs), own);
+  for (const [queue, options] of Object.entries(queues))
+    checkIsObject(`settings of queue "${queue}"`, options);
+  const given = withDefaults(withDefinedLimits(queues, jobs), app);
+  checkDelivery(given, jobs);
+  const limits = withTimeouts(withFairShare(given, jobs), own);
   const settings = new Map<string, object>(
     Object.entries(limits).map(([queue, options]) => [queue, toSettings(queue, options)]),
   );
@@ -80,15 +85,13 @@ function getQueuesByType(jobs: readonly Job[]) {
   return Object.fromEntries(jobs.map(({ type, queue }) => [type, queue]));
 }
 
+function checkIsObject(what: string, options: unknown): void {
+  if (typeof options !== 'object' || options === null)
+    throw invalid(what, 'must be an object, such as { concurrency: 5 }');
+}
+
 /** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
-function checkQueues(queues: Queues, jobs: readonly Job[]): void {
-  for (const [queue, options] of Object.entries<unknown>(queues)) {
-    if (typeof options !== 'object' || options === null)
-      throw invalid(
-        `settings of queue "${queue}"`,
-        'must be an object, such as { concurrency: 5 }',
-      );
-  }
+function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
   for (const { type, queue, '~options': options } of jobs) {
     if (queues[queue]?.delivery !== 'pull') continue;
     if (options.limit)
@@ -139,23 +142,34 @@ const DEFINED_LIMITS = [
   'backoff',
 ] as const;
 
-/** A limit in a definition holds for the whole queue, so its jobs must agree. `queues` wins over them. */
+/** A limit in a definition holds for the whole queue, where it would also throttle other types. `queues` wins over it. */
 function withDefinedLimits(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };
-  const first = new Map<string, { readonly type: string; readonly settings: string }>();
   for (const { type, queue, '~options': options } of jobs) {
     for (const name of DEFINED_LIMITS) {
       if (options[name] === undefined) continue;
-      const limit = { [name]: options[name] };
-      const settings = JSON.stringify(toSettings(queue, limit));
-      const other = first.get(`${name} ${queue}`) ?? { type, settings };
-      if (other.settings !== settings) {
-        const rule = `differs between the jobs "${other.type}" and "${type}": make it the same, or give each its own queue`;
-        throw invalid(`${name} of queue "${queue}"`, rule);
+      const other = jobs.find((job) => job.queue === queue && job.type !== type);
+      if (other) {
+        const rule = `would also apply to "${other.type}", which shares its queue: move it to leasehold({ queues: { "${queue}": { ${name} } } }), or give the job its own queue`;
+        throw invalid(`${name} of "${type}"`, rule);
       }
-      first.set(`${name} ${queue}`, other);
-      limits[queue] = { ...limit, ...limits[queue] };
+      limits[queue] = { [name]: options[name], ...defined(limits[queue] ?? {}) };
     }
+  }
+  return limits;
+}
+
+/** A queue to which the app only adds jobs may belong to another app, so it gets no defaults. */
+function withDefaults(queues: Queues, { jobs, defaults, queues: named = {} }: App): Queues {
+  if (defaults === undefined) return queues;
+  checkIsObject('defaults', defaults);
+  toQueueSettings(defaults, (option, rule) => invalid(`${option} of "defaults"`, rule));
+  const limits = { ...queues };
+  for (const { queue, '~options': options } of jobs) {
+    const isOwn = options.run ?? options.runBatch ?? named[queue] ?? defaults.delivery === 'pull';
+    if (!isOwn || queue.startsWith('leasehold.')) continue;
+    const keyMode = options.fairShare ? undefined : defaults.keyMode;
+    limits[queue] = { ...defined({ ...defaults, keyMode }), ...defined(queues[queue] ?? {}) };
   }
   return limits;
 }

@@ -75,7 +75,9 @@ export function createDeclared(app: App): Declared {
       // With neither a handler nor a name, this code may feed the workers of another service, whose keys are their own.
       return details.only_added[type] === queue ? app.name : undefined;
     },
-    forJobs: new Map(pickSettings(queues, /^(?:max_\w*attempts|retry_for_seconds)$/)),
+    forJobs: new Map(
+      pickSettings(queues, /^(?:max_(?:attempts|errors|crashes)|retry_for_seconds)$/),
+    ),
     apply: async (deps, declarer) => (await report(deps, declarer)).recheck_ms,
     guardClaim: async (deps, { queue, declarer, wake }, claim) => {
       const reportAndClaim = async () => {

@@ -69,7 +69,7 @@ export interface JobOptions<
 > extends DefinedOptions<Output> {
   /** Names this kind of job in the whole app, for ever: `'email.welcome'`. 1 to 128 characters. */
   readonly type: Type;
-  /** Jobs of one queue share its limits and can be paused together. Default: a queue of its own, with the name of the type. */
+  /** Jobs of one queue share its limits and can be paused together. If types share a queue, set its `concurrency`, `rateLimit`, `backoff`, `keyConcurrency` and `keyAfterDeath` in `queues`, and not here. Default: a queue of its own, with the name of the type. */
   readonly queue?: string;
   /** Checks the payload: a schema of zod, valibot, arktype or another library with Standard Schema. Default: that of the events in `on`, or no payload. */
   readonly schema?: StandardSchema<Input, Output>;

@@ -2,6 +2,7 @@
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
+  MAX_ATTEMPTS,
   MAX_CLAIM_BATCH,
   MAX_LEASE_SECONDS,
   MAX_QUEUE_NAME_CHARS,
@@ -208,6 +209,8 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   expiresIn: true,
   fairShare: true,
   maxAttempts: true,
+  maxErrors: true,
+  maxCrashes: true,
   timeout: true,
   progressEvery: true,
   lease: true,
@@ -291,6 +294,9 @@ function findProblem(definition: JobDefinition): string | undefined {
     !schemaVersions.every((one) => isCount(one, MAX_SCHEMA_VERSION))
   )
     return `has schemaVersions that are not one or more integers from 1 to ${MAX_SCHEMA_VERSION}`;
+  for (const option of ['maxErrors', 'maxCrashes'] as const)
+    if (!isCount(definition[option] ?? 1, MAX_ATTEMPTS))
+      return `has a ${option} that is not an integer from 1 to ${MAX_ATTEMPTS}: with 1, the first one ends the job`;
   if (!isCount(batchSize, MAX_CLAIM_BATCH))
     return `has a batchSize that is not an integer from 1 to ${MAX_CLAIM_BATCH}`;
   return undefined;

@@ -18,8 +18,12 @@ export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
 export interface DefinedOptions<Payload> {
   /** Jobs with a higher priority usually start first. May be a function of the payload. Default: `'normal'`. */
   readonly priority?: Priority | ((payload: Payload) => Priority | undefined);
-  /** Attempts before the job is dead, 1 to 100. Default: the setting of the queue. */
+  /** Attempts before the job is dead, 1 to 100. All errors and crashes count. Default: the setting of the queue. */
   readonly maxAttempts?: number;
+  /** A job is dead at this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. Default: the setting of the queue. */
+  readonly maxErrors?: number;
+  /** A job is dead at this many expired leases, 1 to 100, even with attempts left. With 1, it doesn't run again after a crash. A saga goes to a person instead. Default: the setting of the queue. */
+  readonly maxCrashes?: number;
   /** Returns a key of 1 to 200 characters. Jobs with the same key run one after another, in the order in which you add them. */
   readonly orderingKey?: KeyFunction<Payload>;
   /** Returns a key of 1 to 200 characters. Only one job with this key can wait or run. If you add another one, you get the first. */
@@ -99,6 +103,8 @@ export function withDefinedOptions(
   }
   return defined({
     ...call,
+    max_errors: call.max_errors ?? definition.maxErrors,
+    max_crashes: call.max_crashes ?? definition.maxCrashes,
     ...getLimits(definition, payload),
     cancel_on,
     priority:
@@ -121,7 +127,10 @@ export function withDefinedOptions(
       call.max_wait_seconds ??
       (call.debounce_seconds === undefined ? exactSeconds(waits?.maxWait) : undefined),
     expires_in_seconds: call.expires_in_seconds ?? exactSeconds(definition.expiresIn),
-  } satisfies Record<Exclude<AppOptionName, CallOnly> | 'cancel_on', unknown>);
+  } satisfies Record<
+    Exclude<AppOptionName, CallOnly> | 'cancel_on' | 'max_errors' | 'max_crashes',
+    unknown
+  >);
 }
 
 /** The limits in whose wait list a new job begins. Its worker computes them again. */

@@ -148,6 +148,8 @@ export async function applyDefinition(
       type: '',
       priority: typeof rules?.priority === 'function' ? undefined : rules?.priority,
       maxAttempts: rules?.maxAttempts,
+      maxErrors: rules?.maxErrors,
+      maxCrashes: rules?.maxCrashes,
       expiresIn: rules?.expiresIn,
     } satisfies Record<Exclude<keyof DefinedOptions<never>, NeedsPayload> | 'type', unknown>);
     return {

@@ -60,6 +60,8 @@ export type ClaimedJob = {
   /** Whether an earlier attempt has recorded a step. */
   readonly has_steps?: boolean;
   readonly is_first_lease?: boolean;
+  /** If this lease expires, the job has reached its `max_crashes`. */
+  readonly stops_at_crash?: boolean;
   /** The worker adds it. */
   claim_id?: string | undefined;
 };

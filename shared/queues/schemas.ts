@@ -59,7 +59,9 @@ const queueFields = {
   /** 1 to 100 attempts, whatever the error; default 15. A change applies to jobs that are added later. */
   max_attempts: count,
   /** The same as `max_attempts`, unless the queue has a smaller number for failures of the class `unknown`. */
-  max_unknown_attempts: count,
+  max_errors: count,
+  /** 1 to 100 expired leases until a job stops, or null if only `max_attempts` limits them. */
+  max_crashes: count.nullable(),
   /** 0 to 30 days; default 30,000. Then at most 6 % of a thousand jobs that fail together are retried in the same second. */
   backoff_initial_ms: count,
   /** 0 to 30 days; default 3,600,000. */

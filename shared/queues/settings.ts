@@ -21,7 +21,7 @@ import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
 /**
- * The settings of one queue in `leasehold({ queues })`. What you leave out keeps its value, and `null` removes a limit. A duration
+ * The settings of one queue in `leasehold({ queues })`, or of all in `defaults`. What you leave out keeps its value, and `null` removes a limit. A duration
  * is rounded up to the unit in which it is stored. A wrong value makes `leasehold()` throw `config_invalid`.
  *
  * @example queues: { 'image.resize': { concurrency: 5, retention: '30 days' } }
@@ -45,8 +45,10 @@ export interface QueueOptions {
   readonly lease?: Duration;
   /** Attempts before a job is dead, 1 to 100. A change applies to jobs that are added later. Default: 15. */
   readonly maxAttempts?: number;
-  /** A smaller number of attempts for errors that are often bugs: all except `TransientError` and `RetryAfter`. Default: none. */
-  readonly maxUnknownAttempts?: number | null;
+  /** A job is dead at this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. Default: no limit. */
+  readonly maxErrors?: number | null;
+  /** A job is dead at this many expired leases, 1 to 100, even with attempts left. With 1, it doesn't run again after a crash. A saga goes to a person instead. Default: no limit. */
+  readonly maxCrashes?: number | null;
   /** The pause before a retry, as in `defineJob`. Default: 30 s, 1 hour and full jitter. */
   readonly backoff?: Backoff;
   /** The `sla` of its jobs that have none. Default: none. */
@@ -94,7 +96,8 @@ const QUEUE_SETTINGS = {
   lease_seconds: { range: [MIN_LEASE_SECONDS, MAX_LEASE_SECONDS], unit: 'seconds' },
   timeout_seconds: { range: [1, MAX_RUN_SECONDS], unit: 'seconds' },
   max_attempts: { range: [1, MAX_ATTEMPTS] },
-  max_unknown_attempts: { range: [1, MAX_ATTEMPTS], nullable: true },
+  max_errors: { range: [1, MAX_ATTEMPTS], nullable: true },
+  max_crashes: { range: [1, MAX_ATTEMPTS], nullable: true },
   backoff_initial_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
   backoff_max_ms: { group: 'backoff', range: BACKOFF_MS, unit: 'ms' },
   backoff_factor: { group: 'backoff', range: [1, 100], fraction: true },

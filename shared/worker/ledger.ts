@@ -235,8 +235,9 @@ export function isChild({ origin }: ClaimedJob): boolean {
   return origin?.parent_id !== undefined;
 }
 
+/** Whether a crash would end the job. */
 export function isLastAttempt(job: ClaimedJob): boolean {
-  return job.attempt >= job.max_attempts;
+  return job.attempt >= job.max_attempts || job.stops_at_crash === true;
 }
 
 function getKind(recovered: ClaimedJob): keyof RecoveredJobs {

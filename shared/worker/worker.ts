@@ -369,7 +369,8 @@ function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number)
   for (const job of jobs) {
     const definition = queue.jobs.find(job.type);
     // A last retry runs alone, because its earlier attempts may have failed through another job of its batch.
-    const isLastRetry = job.attempt > 1 && isLastAttempt(job);
+    const isLastRetry =
+      job.attempt > 1 && (job.recovered ? isLastAttempt(job) : job.attempt >= job.max_attempts);
     const key = definition?.runBatch === undefined || isLastRetry ? job : definition;
     const call = calls.get(key);
     if (call === undefined) calls.set(key, { queue, definition, jobs: [job], claimSentAt });

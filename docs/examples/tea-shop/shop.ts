@@ -34,7 +34,6 @@ const syncStock = defineJob({
   schema: z.object({ tea: z.string() }),
   orderingKey: ({ tea }) => tea,
   maxAttempts: 2,
-  backoff: { initial: '2 s', max: '1 min' },
   run: async ({ payload: { tea } }) => {
     await work(400);
     // The supplier sends no `stock` for a tea that it does not know. This is the shop's bug, for you to find on the dashboard.

@@ -13,6 +13,7 @@ const jobs = leasehold({
   name: 'shop',
   jobs: [...SHOP_JOBS, chat.job],
   limits: SHOP_LIMITS,
+  queues: { stock: { backoff: { initial: '2 s', max: '1 min' } } },
   use: [apiDocs, mcp, metrics],
 });
 

@@ -46,7 +46,8 @@ type JobFields = { [Name in keyof typeof SCHEMAS]?: z.input<(typeof SCHEMAS)[Nam
 const HELP: Readonly<Record<string, readonly [value: string, description: string]>> = {
   priority: ['class', 'which jobs start first'],
   max_attempts: ['n', "instead of the queue's setting"],
-  max_unknown_attempts: ['n', 'attempts after unclassified errors'],
+  max_errors: ['n', 'attempts after unclassified errors'],
+  max_crashes: ['n', 'expired leases until the job stops'],
   escalate_after: ['n', 'failures until the job needs a person, if the queue allows that'],
   retry_for_seconds: ['duration', 'start no retry later than this after the first due time'],
   schema_version: ['n', 'schema version of the payload'],

@@ -68,6 +68,8 @@ as $$
   with live as materialized (select v, v.app = p_app as is_own from leasehold.code_versions v where v.is_merged),
   named as (
     select q.key as queue, k as name, substring(k from ':(.*)') as type,
+      -- An app's "defaults" reach a queue only where it has the handlers, so its processes that only add jobs must not reset them.
+      bool_or(not leasehold.runs_queue(v, q.key)) as is_from_producer,
       (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
         and not exists (select from leasehold.code_versions o where o.is_merged and o.app <> p_app and o.queues -> q.key ? k) as may_reset
     from leasehold.code_versions v, jsonb_each(v.queues) q, jsonb_object_keys(q.value) k
@@ -83,7 +85,7 @@ as $$
       from live l, coalesce((l.v).queues -> n.queue, '{}') s (settings)
       where s.settings ? n.name or l.is_own and n.may_reset and case
         when n.type is not null then (l.v).types ->> n.type = n.queue
-        else leasehold.runs_queue(l.v, n.queue) or p_app <> '' and (l.v).queues ? n.queue
+        else leasehold.runs_queue(l.v, n.queue) or p_app <> '' and n.is_from_producer and (l.v).queues ? n.queue
       end
       -- Handlers rely on "ordered" and "internal", so these hold while any live version has them.
       order by l.is_own desc, starts_with(n.name, 'key_') and not s.settings @> '{"key_mode": "fair"}'

@@ -73,7 +73,8 @@ begin
     when i.priority is not null and leasehold.priority_lane(i.priority) is null
       then 'priority: must be urgent, high, normal or low'
     when i.max_attempts not between 1 and 100 then 'max_attempts: must be between 1 and 100'
-    when i.max_unknown_attempts not between 1 and 100 then 'max_unknown_attempts: must be between 1 and 100'
+    when i.max_errors not between 1 and 100 then 'max_errors: must be between 1 and 100'
+    when i.max_crashes not between 1 and 100 then 'max_crashes: must be between 1 and 100'
     when i.escalate_after not between 1 and 100 then 'escalate_after: must be between 1 and 100'
     when i.retry_for_seconds not between 1 and 316224000
       then 'retry_for_seconds: must be between 1 and 316224000'
@@ -134,7 +135,7 @@ as $$
 begin
   return (
     select jsonb_agg(i.job || (
-      -- A declared max_unknown_attempts of null means no limit. In a job, null means the queue's setting, so use the maximum.
+      -- A declared max_errors or max_crashes of null means no limit. In a job, null means the queue's setting, so use the maximum.
       select coalesce(jsonb_object_agg(d.key, case d.value when 'null' then '100' else d.value end), '{}')
       from jsonb_each(i.job -> 'declared') d
       where i.job ->> d.key is null and d.value is distinct from q.declared -> d.key

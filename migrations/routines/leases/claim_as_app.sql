@@ -66,7 +66,7 @@ begin
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
-      note, recovered, origin, v_is_limited, is_first_lease, has_steps
+      note, recovered, origin, v_is_limited, stops_at_crash, is_first_lease, has_steps
     from leasehold.claimed_leases(p_claim_id, p_owner, leasehold.lane('leased')) l where l.queue = p_queue;
     return;
   end if;
@@ -91,7 +91,7 @@ begin
     return query
     select job_id, queue, type, payload, payload_types, headers, schema_version, priority, fencing_token, attempt, max_attempts,
       lease_seconds, lease_expires_at, lease_remaining_ms, run_deadline_at, run_remaining_ms, created_at, ordering_key, manual_retries,
-      note, recovered, origin, v_is_limited, is_first_lease, has_steps
+      note, recovered, origin, v_is_limited, stops_at_crash, is_first_lease, has_steps
     from leasehold.start_leases(
       case when p_prefetch and v_last_chance > 0 then v_locked.ctids[:v_last_chance - 1] else v_locked.ctids end,
       v_locked.run_ats, leasehold.lane('leased'), p_owner, p_claim_id, v_locked.lease_seconds, q.timeout_seconds, p_worker_id

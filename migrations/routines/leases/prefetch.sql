@@ -15,7 +15,7 @@ begin
     select min(array_position(p_ctids, s.ctid))
     from leasehold.job_state s
     where s.ctid = any (p_ctids) and (
-      s.attempt + 1 >= s.max_attempts
+      leasehold.crashes_left(s) <= 1
       or q.on_exhausted = 'escalate' and s.attempt + 1 >= leasehold.escalates_after(q, s.job_id)
       or s.retry_until < v_reaped_at + case s.lease_expiries when 0 then 0 else q.backoff_max_ms end * interval '1 millisecond'
     )

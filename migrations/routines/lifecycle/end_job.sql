@@ -144,7 +144,8 @@ begin
     attempt = 0,
     unknown_failures = 0,
     lease_expiries = 0,
-    max_unknown_attempts = coalesce(j.max_unknown_attempts, q.max_unknown_attempts),
+    max_errors = coalesce(j.max_errors, q.max_errors),
+    max_crashes = coalesce(j.max_crashes, q.max_crashes),
     retry_until = r.run_at + leasehold.retry_for(j.id),
     ordering_key = j.ordering_key,
     dedup_key = j.dedup_key,
@@ -207,8 +208,8 @@ begin
   values (j.id, j.queue, j.type || '.' || p_handler, j.payload, j.payload_types, j.headers, j.schema_version, r.home_lane,
     q.max_attempts, v_now, v_now, p_actor, r.job_id, j.origin);
   insert into leasehold.job_state
-    (job_id, queue, run_at, lane, home_lane, max_attempts, max_unknown_attempts, retry_until, response_bytes)
-  values (j.id, r.queue, v_now, r.home_lane, r.home_lane, q.max_attempts, q.max_unknown_attempts,
+    (job_id, queue, run_at, lane, home_lane, max_attempts, max_errors, max_crashes, retry_until, response_bytes)
+  values (j.id, r.queue, v_now, r.home_lane, r.home_lane, q.max_attempts, q.max_errors, q.max_crashes,
     v_now + q.retry_for_seconds * interval '1 second',
     leasehold.response_bytes(j.payload) + leasehold.response_bytes(j.payload_types) + leasehold.response_bytes(j.headers)
       + leasehold.response_bytes(j.origin));

@@ -31,7 +31,8 @@ begin
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
     -- Cancels skip locked rows, so one may have committed since our lock. Its job gets no lease, and continue_cancel ends it.
     where s.ctid = l.tid and (s.is_linked is not true and s.fencing_token = 0 or (leasehold.pending_cancel(s.job_id, s.is_linked)).job_id is null)
-    returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.has_steps, l.run_at as since
+    returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.max_crashes, s.has_steps,
+      l.run_at as since
   ),
   logged as (
     insert into leasehold.job_events (job_id, at, since, run_at, fencing_token, attempt, type, actor, details)
@@ -40,7 +41,7 @@ begin
   select j.id, j.queue, j.type, j.payload, j.payload_types, j.headers, j.schema_version, leasehold.lane_priority(t.home_lane),
     t.fencing_token, t.attempt, j.max_attempts, p_lease_seconds, v_until, p_lease_seconds * 1000::bigint, v_deadline,
     p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0, j.origin,
-    false, t.fencing_token = 1, t.has_steps is true
+    false, (t.lease_expiries + 1 >= t.max_crashes) is true, t.fencing_token = 1, t.has_steps is true
   from taken t
   join leasehold.jobs j on j.id = t.job_id;
 end

@@ -27,8 +27,8 @@ declare
   q record;
   v_new_queue leasehold.queues;
 begin
-  select array_agg(x.name) as names, array_agg(x.max_attempts) as attempts, array_agg(x.max_unknown_attempts) as unknown_attempts,
-    array_agg(x.retry_for_seconds) as budgets
+  select array_agg(x.name) as names, array_agg(x.max_attempts) as attempts, array_agg(x.max_errors) as errors,
+    array_agg(x.max_crashes) as crashes, array_agg(x.retry_for_seconds) as budgets
   into q
   from leasehold.queues x
   where x.name = any (p_queues);
@@ -49,13 +49,13 @@ begin
   new_jobs as (
     -- Insert in the order of ids, so that two batches with the same ids wait for each other instead of deadlocking.
     insert into leasehold.jobs
-      (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_unknown_attempts,
+      (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_errors, max_crashes,
         retry_for_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
         key_seq, tags, run_at, created_at, created_by, origin, cancel_on, nonce, build, app, has_own_attempts, by_token, added_by)
     select
       n.id, n.queue, n.type, coalesce(n.payload, 'null'), n.payload_types,
       coalesce(n.headers, '{}'), coalesce(n.schema_version, 1),
-      leasehold.priority_lane(n.final_priority), n.final_attempts, n.max_unknown_attempts, n.retry_for_seconds,
+      leasehold.priority_lane(n.final_priority), n.final_attempts, n.max_errors, n.max_crashes, n.retry_for_seconds,
       n.escalate_after, n.ordering_key, n.dedup_key, n.unique_key, p_debounce_until, n.expires_in_seconds,
       case when n.ordering_key is not null then p_key_seq + n.ordinality - 1 end,
       case when n.tags is not null then array(select distinct jsonb_array_elements_text(n.tags) order by 1) end,
@@ -65,17 +65,18 @@ begin
     from input n
     order by n.id, n.ordinality
     on conflict do nothing
-    returning id, expires_in_seconds, queue, run_at, max_attempts, max_unknown_attempts, retry_for_seconds, home_lane, ordering_key,
+    returning id, expires_in_seconds, queue, run_at, max_attempts, max_errors, max_crashes, retry_for_seconds, home_lane, ordering_key,
       dedup_key, key_seq, tags, cancel_on, leasehold.response_bytes(payload) + leasehold.response_bytes(payload_types)
         + leasehold.response_bytes(nullif(headers, '{}')) + leasehold.response_bytes(origin) as response_bytes
   ),
   new_state as (
     insert into leasehold.job_state
-      (job_id, run_at, max_attempts, max_unknown_attempts, retry_until, lane, home_lane, queue, ordering_key, dedup_key,
+      (job_id, run_at, max_attempts, max_errors, max_crashes, retry_until, lane, home_lane, queue, ordering_key, dedup_key,
         key_seq, expires_at, after_job_id, response_bytes, is_linked)
     select
       j.id, j.run_at, j.max_attempts,
-      coalesce(j.max_unknown_attempts, q.unknown_attempts[array_position(q.names, j.queue)]),
+      coalesce(j.max_errors, q.errors[array_position(q.names, j.queue)]),
+      coalesce(j.max_crashes, q.crashes[array_position(q.names, j.queue)]),
       j.run_at + coalesce(j.retry_for_seconds, q.budgets[array_position(q.names, j.queue)], v_new_queue.retry_for_seconds)
         * interval '1 second',
       case when j.ordering_key is null and p_after_job_id is null then j.home_lane else leasehold.lane('parked') end,

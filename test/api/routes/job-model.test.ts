@@ -114,7 +114,7 @@ describe('tags and filters', () => {
 
 describe('retry limits of one job', () => {
   test('S1.8 a job can have its own number of attempts', async () => {
-    await addJob(app, 'budget', { max_unknown_attempts: 1 });
+    await addJob(app, 'budget', { max_errors: 1 });
     const job = await claimJob(app, 'budget');
     const end = await report(app, job, 'fail', { error: { code: 'e', message: 'm' } });
     expect(end.body).toMatchObject({ outcome: 'dead' });

@@ -66,7 +66,8 @@ const EDGES: readonly Row[] = [
   [enqueueRequest, JOB, 'ordering_key', '🐘'.repeat(MAX_KEY_CHARS), 'k'.repeat(MAX_KEY_CHARS + 1)],
   [enqueueRequest, JOB, 'dedup_key', '🐘'.repeat(MAX_KEY_CHARS), ''],
   [enqueueRequest, JOB, 'tags', Array(MAX_TAGS).fill('t'), Array(MAX_TAGS + 1).fill('t')],
-  [enqueueRequest, JOB, 'max_unknown_attempts', 100, 101],
+  [enqueueRequest, JOB, 'max_errors', 100, 101],
+  [enqueueRequest, JOB, 'max_crashes', 100, 101],
   [enqueueRequest, JOB, 'retry_for_seconds', MAX_DELAY_SECONDS, MAX_DELAY_SECONDS + 1],
   // A time in the past means "now". Text that is not a time is refused.
   [enqueueRequest, JOB, 'run_at', '0000-01-01T00:00:00Z', '2030-01-01'],

@@ -31,7 +31,7 @@ const TEMPLATES: readonly Template[] = [
     path: '/jobs',
     body: job,
     optional:
-      'id priority delay_seconds run_at max_attempts max_unknown_attempts escalate_after retry_for_seconds ' +
+      'id priority delay_seconds run_at max_attempts max_errors max_crashes escalate_after retry_for_seconds ' +
       'schema_version ordering_key dedup_key on_duplicate tags headers ' +
       'unique_key debounce_key debounce_seconds max_wait_seconds expires_in_seconds',
   },
@@ -68,7 +68,7 @@ const TEMPLATES: readonly Template[] = [
     path: '/queues/:queue',
     body: { weight: 2 },
     optional:
-      'lease_seconds max_attempts max_unknown_attempts retry_for_seconds weight concurrency rate_limit_units ' +
+      'lease_seconds max_attempts max_errors max_crashes retry_for_seconds weight concurrency rate_limit_units ' +
       'backoff_initial_ms delivery key_mode key_after_death on_exhausted escalate_after max_snoozes',
   },
   { path: '/pause', body: {}, optional: 'reason' },

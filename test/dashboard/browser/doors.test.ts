@@ -13,7 +13,7 @@ withBrowser('doors of the dashboard', () => {
   beforeAll(async () => {
     dashboard = await createDashboardHarness();
     agent = await createAgent(dashboard, 'agent-7');
-    await agent.call('PUT', '/v1/queues/parcels', { delivery: 'pull', max_unknown_attempts: 1 });
+    await agent.call('PUT', '/v1/queues/parcels', { delivery: 'pull', max_errors: 1 });
     await agent.call('PUT', '/v1/schedules/nightly', {
       cron: '0 3 * * *',
       time_zone: 'Europe/Lisbon',

@@ -157,7 +157,7 @@ withBrowser('the Errors page', () => {
     const queue = 'smtp';
     const planned = await addJobs(agent, queue, 1, { delay_seconds: 172_800 });
     const fail = async (message: string): Promise<string> => {
-      await addJobs(agent, queue, 1, { max_unknown_attempts: 9 });
+      await addJobs(agent, queue, 1, { max_errors: 9 });
       const job = await agent.claim(queue);
       await job.fail('handler_error', message, 3600);
       return job.id;

@@ -135,7 +135,7 @@ async function fill(
 ): Promise<{ waiting: string; running: string; dead: string; asking: string }> {
   const agent = await createAgent(dashboard, hostile('agent'));
   const queue = encodeURIComponent(QUEUE);
-  await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_unknown_attempts: 1 });
+  await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_errors: 1 });
   const add = async (type: string): Promise<string> => {
     const job = {
       queue: QUEUE,

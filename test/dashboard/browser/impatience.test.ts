@@ -158,7 +158,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
   });
 
   test('an error that was only retried is announced when its first job dies', async () => {
-    await addJobs(agent, 'worse', 1, { max_unknown_attempts: 2 });
+    await addJobs(agent, 'worse', 1, { max_errors: 2 });
     await agent.call('PUT', '/v1/queues/worse', { backoff_initial_ms: 0 });
     await (await agent.claim('worse')).fail('auth', 'No');
     await openLive(page, '/errors?queue=worse');
@@ -219,7 +219,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
   });
 
   test('Jobs shows a question, and the job that asked it is not retrying', async () => {
-    await addJobs(agent, 'asks', 1, { max_unknown_attempts: 2 });
+    await addJobs(agent, 'asks', 1, { max_errors: 2 });
     await agent.call('PUT', '/v1/queues/asks', { backoff_initial_ms: 0 });
     await (await agent.claim('asks')).fail('timeout', 'No');
     await (

@@ -59,7 +59,7 @@ withBrowser('actions on one job', () => {
       dedup_key: 'refund-1',
       priority: 'high',
       max_attempts: 9,
-      max_unknown_attempts: 4,
+      max_errors: 4,
       escalate_after: 7,
       retry_for_seconds: 600,
       schema_version: 2,

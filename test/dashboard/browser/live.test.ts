@@ -25,7 +25,7 @@ withBrowser('one dashboard, two people and an agent', () => {
     agent = await createAgent(dashboard, 'agent-7');
     const quick = { backoff_initial_ms: 0, backoff_max_ms: 0, delivery: 'pull' };
     await agent.call('PUT', '/v1/queues/refunds', { ...quick, on_exhausted: 'escalate' });
-    await agent.call('PUT', '/v1/queues/parcels', { ...quick, max_unknown_attempts: 1 });
+    await agent.call('PUT', '/v1/queues/parcels', { ...quick, max_errors: 1 });
     anna = await dashboard.person({ subject: 'anna' });
     ben = await dashboard.person({ subject: 'ben' });
   });

@@ -21,7 +21,7 @@ withBrowser('operations on the dashboard', () => {
   beforeAll(async () => {
     dashboard = await createDashboardHarness();
     agent = await createAgent(dashboard, 'agent-7');
-    const pull = { delivery: 'pull', max_unknown_attempts: 1 };
+    const pull = { delivery: 'pull', max_errors: 1 };
     await agent.call('PUT', '/v1/queues/cards', pull);
     anna = await dashboard.person({ subject: 'anna' });
     ({ page } = anna);

@@ -24,7 +24,7 @@ withBrowser('steps on the dashboard', () => {
   afterAll(() => dashboard.close());
 
   async function start(queue: string): Promise<HeldJob> {
-    await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_unknown_attempts: 1 });
+    await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_errors: 1 });
     await agent.call('POST', '/v1/jobs', { queue, type: 'order.fulfil', payload: {} });
     return await agent.claim(queue);
   }

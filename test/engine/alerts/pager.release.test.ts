@@ -151,8 +151,8 @@ const OUTAGES: [title: string, Scene][] = [
     async (app, world) => {
       const mail = defineJob({ type: 'mail', run: () => undefined });
       const run = () => world.isDown && refuse();
-      const report = defineJob({ type: 'report', queue: 'mail', backoff: '1 h', run });
-      const jobs = await app.deploy([mail, report]);
+      const report = defineJob({ type: 'report', queue: 'mail', run });
+      const jobs = await app.deploy([mail, report], { queues: { mail: { backoff: '1 h' } } });
       let turns = 0;
       return () =>
         jobs.enqueue([

@@ -17,6 +17,8 @@ const sync = defineJob({
   schema,
   priority: 'high',
   maxAttempts: 7,
+  maxErrors: 3,
+  maxCrashes: 2,
   orderingKey: ({ id }) => `order-${id}`,
   dedupKey: ({ id }) => `dedup-${id}`,
   concurrency: 3,
@@ -93,6 +95,8 @@ describe('priority, attempts and keys of the definition', () => {
     expect(await api.getJob({ id: await add(way) })).toMatchObject({
       priority: 'high',
       max_attempts: 7,
+      max_errors: 3,
+      max_crashes: 2,
       ordering_key: `order-${way}`,
       dedup_key: `dedup-${way}`,
     });
@@ -167,15 +171,26 @@ test('the unique key of a definition does not stop its schedules', { tags: 'slow
 });
 
 describe('the app does not start with', () => {
-  const limited = (type: string, per: '1 min' | '60 s' | '1 s') =>
-    defineJob({ type, queue: 'mail', rateLimit: { units: 1, per } });
   const run = () => undefined;
 
-  test('two definitions that disagree on their queue', () => {
-    expect(() => leasehold({ jobs: [limited('a', '1 min'), limited('b', '60 s')] })).not.toThrow();
-    expect(() => leasehold({ jobs: [limited('a', '1 min'), limited('b', '1 s')] })).toThrow(
-      'The rateLimit of queue "mail" differs between the jobs "a" and "b"',
-    );
+  test.each([
+    { concurrency: 1 },
+    { rateLimit: { units: 1, per: '1 s' } },
+    { backoff: '1 s' },
+    { keyConcurrency: 2 },
+    { keyAfterDeath: 'continue' },
+  ] as const)('%o on a definition that shares its queue', (setting) => {
+    const limited = defineJob({ type: 'a', queue: 'mail', ...setting });
+    expect(() => leasehold({ jobs: [limited] })).not.toThrow();
+    for (const other of [{}, setting])
+      expect(() => leasehold({ jobs: [limited, defineJob({ type: 'mail', ...other })] })).toThrow(
+        /of "a" would also apply to "mail".*queues/,
+      );
+  });
+
+  test.each(['maxErrors', 'maxCrashes'])('a %s of 0', async (name) => {
+    const app = leasehold({ jobs: [defineJob({ type: 'a', run, [name]: 0 })], database: pool });
+    await expect(app.runDue()).rejects.toThrow('with 1, the first one ends the job');
   });
 
   test('limits for a queue that no job uses', () => {

@@ -17,7 +17,8 @@ const schedules = withSchedules(app);
 const OPTIONS = {
   priority: 'high',
   max_attempts: 7,
-  max_unknown_attempts: 2,
+  max_errors: 2,
+  max_crashes: 2,
   escalate_after: 4,
   retry_for_seconds: 3600,
   schema_version: 2,

@@ -58,10 +58,10 @@ describe('before any worker has started', () => {
   });
 
   test('a job brings along that the code has removed the limit of unknown errors', async () => {
-    await deploy([pay], { queues: { pay: { maxUnknownAttempts: 1 } } }).runDue();
-    await deploy([pay], { queues: { pay: { maxUnknownAttempts: null } } }).enqueue(pay);
-    const { rows } = await pool.query('select max_unknown_attempts from leasehold.job_state');
-    expect(rows).toEqual([{ max_unknown_attempts: 100 }]);
+    await deploy([pay], { queues: { pay: { maxErrors: 1 } } }).runDue();
+    await deploy([pay], { queues: { pay: { maxErrors: null } } }).enqueue(pay);
+    const { rows } = await pool.query('select max_errors from leasehold.job_state');
+    expect(rows).toEqual([{ max_errors: 100 }]);
   });
 
   test(

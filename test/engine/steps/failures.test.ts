@@ -119,7 +119,7 @@ describe('each step counts its own errors', () => {
   test('errors without a class have their own limit, which others do not use up', async () => {
     const fail = ({ attempt }: StepContext) =>
       attempt <= 3 ? away() : Promise.reject(new Error('Bug.'));
-    await configure({ max_unknown_attempts: 2 });
+    await configure({ max_errors: 2 });
     await add((ctx) => ctx.step('a', fail));
     expect(await runToEnd()).toHaveLength(5);
     expect(await rowsOf('select stop_reason from leasehold.job_state')).toEqual([

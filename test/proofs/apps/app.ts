@@ -39,7 +39,6 @@ import {
   getExclusiveKeys,
   getExpected,
   getJob,
-  getKeyConcurrency,
   getSignalPayload,
   LONG,
   OLD_PREFIX,
@@ -132,7 +131,6 @@ export function createApp(scope: Scope): App {
       cancelOn: [{ event: withdrawn, key: ({ name }: Payload) => getJob(plan, name).cancelKey }],
       ...(queue === plan.fairQueue && {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
-        keyConcurrency: getKeyConcurrency(plan, queue),
       }),
       ...(type !== 'bulk' &&
         plan.jobs.some(({ uses }) => uses) && {
@@ -171,6 +169,7 @@ export function createApp(scope: Scope): App {
     queues: Object.fromEntries(
       Object.entries(plan.queues).map(([queue, settings]) => [prefix + queue, settings]),
     ),
+    ...(plan.defaults && { defaults: plan.defaults }),
     database: scope.database,
     // Node and functions have different defaults, and use the same databases.
     environment: 'production',

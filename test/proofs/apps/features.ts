@@ -342,6 +342,16 @@ const FEATURES = {
       (queues[pickQueue(random)].rateLimit = { jobs: random.between(2, 4), per: '200 ms' }),
   },
   queueAttempts: { app: ({ queues }, random) => (queues[pickQueue(random)].maxAttempts = 20) },
+  defaults: {
+    app: (plan) => (plan.defaults = { maxAttempts: 18, maxCrashes: 3, deadRetention: '30 days' }),
+  },
+  maxErrors: {
+    share: 0.15,
+    job: ({ type }, random, { limits }) => (limits[type].maxErrors = random.between(1, 3)),
+  },
+  maxCrashes: {
+    job: ({ type }, random, { limits }) => (limits[type].maxCrashes = random.between(1, 2)),
+  },
   keyConcurrency: { share: 0.1, app: ({ queues }) => (queues.side.keyConcurrency = 2) },
   jobLimits: {
     app: (plan, random) => {

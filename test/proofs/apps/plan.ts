@@ -19,8 +19,18 @@ export interface Plan {
   readonly middleware: (
     'passes' | 'throwsBefore' | 'throwsAfter' | 'asksWillRetry' | 'mapsErrors'
   )[];
+  defaults?: QueueSettings;
   /** The limits in the definitions. */
-  readonly limits: Record<Type, { timeout?: Duration; progressEvery?: Duration; internal?: true }>;
+  readonly limits: Record<
+    Type,
+    {
+      timeout?: Duration;
+      progressEvery?: Duration;
+      internal?: true;
+      maxErrors?: number;
+      maxCrashes?: number;
+    }
+  >;
   /** If it is set, the app runs as functions that live for this many seconds. */
   maxDuration?: number;
   /** Definitions without a `timeout` in `limits` ask for more than a function has. */

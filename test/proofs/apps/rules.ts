@@ -406,7 +406,7 @@ function* checkOrderAndLimits(evidence: Evidence): Iterable<string> {
   const { plan, jobs, countedStarts } = evidence;
   for (const queue of Object.keys(plan.queues) as Queue[]) {
     const isFair = queue === plan.fairQueue;
-    const { concurrency, rateLimit, maxAttempts } = plan.queues[queue];
+    const { concurrency, rateLimit, maxAttempts } = { ...plan.defaults, ...plan.queues[queue] };
     const places = getKeyConcurrency(plan, queue);
     const inBoth = jobs.filter((job) => job.queue === queue);
     // While a type changes its queue, each queue has its own limits and dedup keys (docs/run/versioning.md).

@@ -86,7 +86,6 @@ export async function startApp({
       queue,
       lease: `${leaseMs / 1000} s`,
       maxAttempts: 100,
-      backoff: { initial: '1 s', max: '1 s' },
       run: async (job, ctx) => {
         const token = BigInt(ctx.fencingToken);
         const run: Run = {
@@ -106,7 +105,12 @@ export async function startApp({
     }),
   );
   const logger = { info: ignore, warn: ignore, error: ignore };
-  const jobs = leasehold({ jobs: definitions, database, logger });
+  const jobs = leasehold({
+    queues: { [queue]: { backoff: { initial: '1 s', max: '1 s' } } },
+    jobs: definitions,
+    database,
+    logger,
+  });
   // With slots to spare, each claim starts its handler at once, so that the runs show all claims.
   const running = await jobs.start({ concurrency: 200, pollInterval: '200 ms' });
   return {

@@ -136,7 +136,7 @@ async function configureQueues(pool: pg.Pool): Promise<void> {
     lease_seconds: LEASE_SECONDS,
     timeout_seconds: LEASE_SECONDS,
     max_attempts: 100,
-    max_unknown_attempts: 100,
+    max_errors: 100,
     backoff_initial_ms: 100,
     backoff_max_ms: 2000,
     // Minutes, not days; see scaled-retention.ts.

@@ -56,16 +56,11 @@ const exponential = (seconds: number): [Side, Side] => [
 ];
 
 testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
-  'no attempts': [
-    runs(1, fail),
-    {},
-    { settings: { maxAttempts: 2, maxUnknownAttempts: 1, backoff: '0 s' } },
-    [1],
-  ],
+  'no attempts': [runs(1, fail), {}, { define: { maxErrors: 1, backoff: '0 s' } }, [1]],
   'attempts: 3, no backoff': [
     runs(1, fail),
     { add: { attempts: 3 } },
-    { settings: { maxAttempts: 4, maxUnknownAttempts: 3, backoff: '0 s' } },
+    { define: { maxErrors: 3, backoff: '0 s' } },
     [1, 1, 1],
   ],
   'a fixed backoff': [

@@ -35,7 +35,7 @@ export interface ModelJob {
   note: string | null;
 }
 
-export const MAX_UNKNOWN = 2;
+export const MAX_ERRORS = 2;
 
 export class Model {
   readonly jobs = new Map<string, ModelJob>();
@@ -152,7 +152,7 @@ export class Model {
       this.#isSpent(job) ||
       (this.escalateAfter === null &&
         failureClass === 'unknown' &&
-        job.unknownFailures >= MAX_UNKNOWN);
+        job.unknownFailures >= MAX_ERRORS);
     if (spent) {
       this.#end(job, this.#exhausted);
       return this.#exhausted;

@@ -7,7 +7,7 @@ import type { Sql } from '../../../shared/lib/ports.ts';
 import { tryClaim } from '../../support/sql/lease-core.ts';
 import { checkAgainst } from './check-against.ts';
 import { actAsPerson } from './human-steps.ts';
-import { MAX_UNKNOWN, Model } from './model.ts';
+import { MAX_ERRORS, Model } from './model.ts';
 import { equal, pickJob } from './step-parts.ts';
 import type { HumanStep, Step } from './steps.ts';
 
@@ -25,7 +25,7 @@ export async function runSequence(
   const queue = `model ${uuidv7()}`;
   const settings = {
     backoff_initial_ms: 0,
-    max_unknown_attempts: MAX_UNKNOWN,
+    max_errors: MAX_ERRORS,
     lease_seconds: 3600,
     timeout_seconds: 86_400,
     ...(escalateAfter !== null && {

@@ -113,7 +113,7 @@ describe('reporting about a leased job over HTTP', () => {
   test('every report accepts any text, and stores what it can', async () => {
     const odd = `\u0000a\ud800${'b'.repeat(20_000)}`;
     const text = expect.stringMatching(/^a\ufffdb+…$/) as string;
-    const id = await addJob(app, 'odd texts', { max_unknown_attempts: 10 });
+    const id = await addJob(app, 'odd texts', { max_errors: 10 });
     const beating = await claimJob(app, 'odd texts');
     expect(await report(app, beating, 'heartbeat', { step: 1, progress: odd })).toMatchObject({
       status: 200,

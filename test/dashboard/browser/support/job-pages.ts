@@ -23,7 +23,7 @@ export async function addJobs(
   count: number,
   fields: object = {},
 ): Promise<string[]> {
-  await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_unknown_attempts: 1 });
+  await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', max_errors: 1 });
   const jobs = Array.from({ length: count }, () => ({
     queue,
     type: 'payment.refund',

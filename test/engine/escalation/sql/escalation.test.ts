@@ -136,7 +136,7 @@ describe('leasehold.escalates_after: a job needs a person', () => {
   });
 
   test('S2.4 even if the limit for unknown errors is lower', async () => {
-    await createEscalatingQueue(db, 'unknown', { escalate_after: 4, max_unknown_attempts: 1 });
+    await createEscalatingQueue(db, 'unknown', { escalate_after: 4, max_errors: 1 });
     const jobId = await addJob(db.sql, { queue: 'unknown' });
     expect(await failUntilOut(db, 'unknown', jobId, 'unknown')).toEqual([4, 'escalated']);
   });

@@ -58,8 +58,8 @@ test('a rate counts earlier calls but no skipped jobs, and its delay does not us
 });
 
 test('a retried job keeps its priority, and its own limit for unknown errors', async () => {
-  await configure(db.sql, { max_unknown_attempts: 5 });
-  await retry(await addDead(db.sql, { priority: 'low', max_unknown_attempts: 1 }));
+  await configure(db.sql, { max_errors: 5 });
+  await retry(await addDead(db.sql, { priority: 'low', max_errors: 1 }));
   const lease = await claimJob(db.sql);
   expect(lease.priority).toBe('low');
   expect(await failAs(db.sql, lease, 'unknown')).toBe('dead');

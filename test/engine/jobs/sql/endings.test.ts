@@ -158,7 +158,7 @@ const ATTEMPTS: Record<string, Ending> = {
     gives: { attempt: 'failed', state: 'dead', reason: 'attempts_used_up' },
   },
   'the last unknown failure': {
-    job: { max_unknown_attempts: 1 },
+    job: { max_errors: 1 },
     without: ['undo'],
     call: fail,
     gives: { attempt: 'failed', state: 'dead', reason: 'unknown_failures_used_up' },
@@ -242,6 +242,19 @@ const ATTEMPTS: Record<string, Ending> = {
   },
   'the last crash of a saga': {
     job: { max_attempts: 1 },
+    passes: '1 min',
+    call: reap,
+    gives: { attempt: 'lease_expired', state: 'escalated', reason: 'lease_expired' },
+  },
+  'a crash that reaches max_crashes': {
+    job: { max_crashes: 1 },
+    without: ['undo'],
+    passes: '1 min',
+    call: claim,
+    gives: { attempt: 'lease_expired', state: 'dead', reason: 'lease_expired' },
+  },
+  'a crash of a saga that reaches max_crashes': {
+    job: { max_crashes: 1 },
     passes: '1 min',
     call: reap,
     gives: { attempt: 'lease_expired', state: 'escalated', reason: 'lease_expired' },

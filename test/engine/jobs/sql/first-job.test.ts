@@ -64,7 +64,7 @@ describe('leasehold.create_queues_at_commit, leasehold.create_queues_now and lea
     await addJob(sql, { queue: scene.queue });
     await addJob(sql, { queue: scene.queue });
     const { rows } = await pool.query(
-      `select distinct max_attempts, max_unknown_attempts, retry_until - run_at
+      `select distinct max_attempts, max_errors, retry_until - run_at
        from leasehold.job_state where queue = $1`,
       [scene.queue],
     );

@@ -6,7 +6,7 @@ import type { Job } from '../../../../shared/jobs/schemas.ts';
 import type { QueueSettings } from '../../../../shared/queues/settings.ts';
 import { advanceClock, JITTER } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { addJob, claimJob, makeDue } from '../../../support/sql/lease-core.ts';
+import { addJob, claimJob, expireLease, makeDue } from '../../../support/sql/lease-core.ts';
 import { withSeededRandom } from '../../../support/sql/seeded-random.ts';
 
 const db = await useDatabase();
@@ -63,7 +63,7 @@ describe('the number of attempts', () => {
   });
 
   test('S1.8 can be smaller for unknown errors, and is one for permanent errors', async () => {
-    await updateQueue('classes', { max_attempts: 6, max_unknown_attempts: 2 });
+    await updateQueue('classes', { max_attempts: 6, max_errors: 2 });
     for (const [failureClass, attempts, reason] of [
       ['permanent', 1, 'permanent_failure'],
       ['transient', 6, 'attempts_used_up'],
@@ -76,13 +76,13 @@ describe('the number of attempts', () => {
           ?.reason,
       ).toBe(reason);
     }
-    await updateQueue('classes', { max_unknown_attempts: null });
+    await updateQueue('classes', { max_errors: null });
     const jobId = await addJob(db.sql, { queue: 'classes' });
     expect(await failUntilDead('classes', jobId, twentyTimes('unknown'))).toBe(6);
   });
 
   test('S1.8 unknown errors have their own count', async () => {
-    await updateQueue('mixed', { max_attempts: 10, max_unknown_attempts: 2 });
+    await updateQueue('mixed', { max_attempts: 10, max_errors: 2 });
     const jobId = await addJob(db.sql, { queue: 'mixed' });
     const classes = [
       'transient',
@@ -95,8 +95,23 @@ describe('the number of attempts', () => {
     expect(await failUntilDead('mixed', jobId, classes)).toBe(5);
   });
 
+  test('crashes have their own count, which an error between them does not reset', async () => {
+    await updateQueue('crashes', { max_errors: 2, max_crashes: 2 });
+    const jobId = await addJob(db.sql, { queue: 'crashes' });
+    const crash = async () => {
+      const { stops_at_crash } = await claimJob(db.sql, 'crashes');
+      await expireLease(db.pool, jobId);
+      await callValue(db.sql, 'reap', { queue: 'crashes', limit: 1, actor: 'test' });
+      const job = await callValue<'get_job', Job>(db.sql, 'get_job', { job_id: jobId });
+      return [stops_at_crash, job.state];
+    };
+    expect(await crash()).toEqual([false, 'queued']);
+    expect(await failUntilDead('crashes', jobId, ['unknown'])).toBe(Infinity);
+    expect(await crash()).toEqual([true, 'dead']);
+  });
+
   test('S1.8 a job can have its own numbers', async () => {
-    const jobId = await addJob(db.sql, { queue: 'own', max_attempts: 8, max_unknown_attempts: 4 });
+    const jobId = await addJob(db.sql, { queue: 'own', max_attempts: 8, max_errors: 4 });
     expect(await failUntilDead('own', jobId, twentyTimes('unknown'))).toBe(4);
     const other = await addJob(db.sql, { queue: 'own', max_attempts: 7 });
     expect(await failUntilDead('own', other, twentyTimes('transient'))).toBe(7);
@@ -170,9 +185,7 @@ describe('the number of attempts', () => {
       db.pool.query(`select leasehold.fail(gen_random_uuid(), 'w', 1, '{}', 'odd')`),
     ).rejects.toThrow(/class/);
     for (const bad of [0, 101]) {
-      await expect(addJob(db.sql, { max_unknown_attempts: bad })).rejects.toThrow(
-        /max_unknown_attempts/,
-      );
+      await expect(addJob(db.sql, { max_errors: bad })).rejects.toThrow(/max_errors/);
     }
     for (const bad of [0, 316_224_001]) {
       await expect(addJob(db.sql, { retry_for_seconds: bad })).rejects.toThrow(/retry_for_seconds/);

@@ -32,6 +32,8 @@ describe('leasehold.claim with leasehold.first_last_chance', () => {
     ['five attempts', {}, { max_attempts: 5 }, 4],
     ['its own escalate_after', escalates, { escalate_after: 1 }, 0],
     ['the escalate_after of its queue', { ...escalates, escalate_after: 3 }, {}, 2],
+    ['one crash', { max_crashes: 1 }, {}, 0],
+    ['two crashes', {}, { max_crashes: 2 }, 1],
     ['little retry time', {}, { retry_for_seconds: 20 }, 0],
     ['no retry time for a backoff', {}, { retry_for_seconds: 6000 }, 1],
   ])(

@@ -13,6 +13,7 @@ const db = await useDatabase({ changesSchema: true });
 interface Job {
   readonly type: string;
   readonly max_attempts?: number;
+  readonly max_crashes?: number;
   readonly priority?: Priority;
 }
 
@@ -82,6 +83,13 @@ describe.each([
     const queue = await queueWith([LAST, NOT_LAST, LAST, NOT_LAST], 2);
     expect(await claim(queue, 10)).toEqual(['fresh', 'fresh', 'last*']);
     expect(await claim(queue, 10, 'any')).toEqual(['not last*', 'not last*']);
+    expect(await claim(queue, 10)).toEqual(['last*']);
+  });
+
+  test('an attempt whose crash would reach max_crashes counts as the last', async () => {
+    const last = { type: 'last', max_crashes: 2 };
+    const queue = await queueWith([last, last, { type: 'not last', max_crashes: 3 }]);
+    expect(await claim(queue, 10, 'not_last')).toEqual(['not last*']);
     expect(await claim(queue, 10)).toEqual(['last*']);
   });
 

@@ -45,7 +45,8 @@ test('a pause keeps its first actor and reason until the queue resumes, and stop
 
 test('null removes each optional setting', async () => {
   const limits = {
-    max_unknown_attempts: 2,
+    max_errors: 2,
+    max_crashes: 2,
     concurrency: 3,
     rate_limit_units: 4,
     dead_retention_days: 5,

@@ -26,7 +26,7 @@ export interface JobRow {
   readonly job_id: string;
   readonly queue: string;
   readonly max_attempts: number;
-  readonly max_unknown_attempts: number | null;
+  readonly max_errors: number | null;
   /** From the current settings, if the queue escalates. */
   readonly escalate_after: number | null;
   readonly ordering_key: string | null;
@@ -80,7 +80,7 @@ export interface JobRows {
 const MS = (column: string): string => `(extract(epoch from ${column}) * 1000)::float8`;
 
 const QUERIES = {
-  jobs: `select j.id as job_id, j.queue, j.max_attempts, j.max_unknown_attempts, j.ordering_key,
+  jobs: `select j.id as job_id, j.queue, j.max_attempts, j.max_errors, j.ordering_key,
       exists (select from leasehold.queues q where q.name = j.queue and q.key_mode = 'fair') as is_fair,
       (select coalesce(j.escalate_after, q.escalate_after) from leasehold.queues q
        where q.name = j.queue and q.on_exhausted = 'escalate') as escalate_after,

@@ -93,7 +93,7 @@ function newJob(actor: Actor): NewJob {
     priority: random.pick(['urgent', 'high', 'normal', 'normal', 'low']),
     ...(random.chance(0.2) && { delay_ms: random.between(50, 2000) }),
     ...(random.chance(0.4) && { max_attempts: random.between(1, 3) }),
-    ...(random.chance(0.3) && { max_unknown_attempts: random.between(1, 2) }),
+    ...(random.chance(0.3) && { max_errors: random.between(1, 2) }),
     ...(world.weather.people > 0 && random.chance(0.2) && { escalate_after: random.between(1, 3) }),
     ...(keyed && random.chance(0.8) && { ordering_key: `key ${random.below(world.weather.keys)}` }),
     ...(random.chance(0.25) && {

@@ -13,7 +13,7 @@ export type QueueName = (typeof QUEUE_NAMES)[number];
 /** Settings of every queue. The times are short, so that much happens in a few simulated seconds. */
 export const COMMON = {
   max_attempts: 4,
-  max_unknown_attempts: 2,
+  max_errors: 2,
   backoff_initial_ms: 100,
   backoff_max_ms: 1000,
   timeout_seconds: 8,

@@ -44,11 +44,12 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   },
   retention_days: { label: 'Keep finished jobs for', unitMs: UNITS.d, required: true },
   timeout_seconds: { label: 'Longest attempt', unitMs: UNITS.s, required: true },
-  max_unknown_attempts: {
+  max_errors: {
     label: 'Attempts for unclassified errors',
     none: 'the same',
     kind: 'number',
   },
+  max_crashes: { label: 'Crashes until it stops', none: 'no limit', kind: 'number' },
   backoff_max_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
   backoff_factor: {
     label: 'Backoff factor',
