@@ -339,7 +339,7 @@ const FEATURES = {
   rateLimit: {
     share: 0.15,
     app: ({ queues }, random) =>
-      (queues[pickQueue(random)].rateLimit = { jobs: random.between(2, 4), per: '200 ms' }),
+      (queues[pickQueue(random)].rateLimit = { units: random.between(2, 4), per: '200 ms' }),
   },
   queueAttempts: { app: ({ queues }, random) => (queues[pickQueue(random)].maxAttempts = 20) },
   defaults: {
