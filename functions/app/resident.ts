@@ -182,6 +182,7 @@ export function createIdlePlatform(
     workerName,
     deadline: () => Infinity,
     recovered: { last: 0, others: 0 },
+    liveJobs: new Map(),
     waitUntil: () => undefined,
     isProducerOnly: true,
     launch: async () => undefined,

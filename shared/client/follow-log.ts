@@ -17,7 +17,7 @@ export interface FollowOptions {
    * Called after each part of the stream that you have handled, also after a heartbeat. A later call of `followLog` can continue
    * at `cursor`. `polls`: the open stream queries the database even while nothing changes.
    */
-  readonly onProgress?: (progress: { readonly cursor: string; readonly polls: boolean }) => void;
+  readonly onProgress?: (progress: { readonly cursor: string; readonly polls: boolean }) => unknown;
 }
 
 export type Followed =
@@ -64,7 +64,7 @@ export async function* followLog(
             if (followed !== undefined) yield followed;
           }
           last = parser.lastEventId ?? last;
-          if (last !== undefined) onProgress?.({ cursor: last, polls });
+          if (last !== undefined) await onProgress?.({ cursor: last, polls });
         }
       } finally {
         await reader.cancel().catch(() => undefined);

@@ -8,13 +8,14 @@ import type { ClaimedJob, Heartbeat, Reported, Store } from '../leases/store.ts'
 import { waitAtMost } from '../lib/async.ts';
 import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
-import { guardLogger } from '../lib/guard-logger.ts';
+import { callUnawaited, guardLogger } from '../lib/guard-logger.ts';
 import { MAX_CLAIM_BATCH } from '../lib/limits.ts';
 import type { Logger } from '../lib/ports.ts';
 import { milliseconds, toSeconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 import { toHandlerJob } from '../worker/context.ts';
 import type { ReportResult } from '../worker/report.ts';
+import type { LiveJobs } from '../worker/live-code.ts';
 import { Worker } from '../worker/worker.ts';
 import { isRetryable, LeaseholdApiError, orOn } from './connection.ts';
 import type { ApiInput, Connected } from './connection.ts';
@@ -58,9 +59,12 @@ export interface WorkOptions {
    */
   readonly stopTimeout?: Duration;
   readonly logger?: Logger;
-  /** Called after each job, also one that was released. If it throws, the worker stops as with `signal`, and `work` throws the error. */
-  readonly onEnd?: (job: HandlerJob<unknown>, outcome: ReportResult) => void;
+  /** Called after each job, also one that was released. If it throws or rejects, the worker stops as with `signal`, and `work` throws the error. */
+  readonly onEnd?: (job: HandlerJob<unknown>, outcome: ReportResult) => unknown;
 }
+
+/** Shared by all calls of `work`, because several may serve one queue. */
+const liveJobs: LiveJobs = new Map();
 
 /**
  * Takes jobs from one queue and runs them until `signal` fires. While a job runs, its lease is renewed. The signal of a job fires
@@ -126,13 +130,11 @@ export async function work(
       concurrency,
       store,
       longPolls: true,
+      liveJobs,
       getQueue: () => jobs,
       onEnd: (job, outcome) => {
-        try {
-          options.onEnd?.(toHandlerJob(job, readPayload(job)), outcome);
-        } catch (error) {
-          fault.abort(error);
-        }
+        const call = () => options.onEnd?.(toHandlerJob(job, readPayload(job)), outcome);
+        callUnawaited(call, (error) => fault.abort(error));
       },
       onClaimError: (error) => {
         if (isRejected(error) && error.status >= 400 && error.status < 500)

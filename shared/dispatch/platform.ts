@@ -10,6 +10,7 @@ import type { Publisher } from '../outbox/publish.ts';
 import type { relayPass } from '../outbox/relay.ts';
 import type { WatchRequest } from '../output/reader.ts';
 import type { TokenDeps } from '../output/tokens.ts';
+import type { LiveJobs } from '../worker/live-code.ts';
 import type { RecoveredJobs } from '../worker/policy.ts';
 import type { SqlStoreDeps } from '../worker/sql-store.ts';
 
@@ -82,6 +83,8 @@ export interface Platform {
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
   /** Shared by the workers of a process. Not for a host that can cancel one invocation, whose jobs would never be subtracted. */
   readonly recovered?: RecoveredJobs;
+  /** Shared in the same way. Not for a host that ends the code of an invocation together with it. */
+  readonly liveJobs?: LiveJobs;
   /** Runs a function outside of the request's asynchronous context, where a job can start in the process of a request. */
   readonly detach?: <Value>(run: () => Value) => Value;
   /** How long this version of the code counts as running after a tick. Default: a function with a tick every minute. */

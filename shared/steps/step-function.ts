@@ -25,6 +25,8 @@ export interface StepFunctionInput extends SchedulerInput {
   /** Only if middleware has such a hook. Returns the error that counts. */
   readonly mapError?: ((error: unknown, step?: string) => Promise<unknown>) | undefined;
   readonly write: (output: Output) => void;
+  /** Gets `ended` of each function that is called. */
+  readonly onCall?: (ended: Promise<void>) => void;
 }
 
 /** The step of the current async context. */
@@ -103,6 +105,7 @@ export class StepFunction {
       (value) => this.#onReturn(value, wasSignalRead || hasReadSignal()),
       (thrown: unknown) => this.#onThrow(thrown),
     );
+    this.#input.onCall?.(this.ended);
     return new Promise((resolve) => (this.#resolve = resolve));
   }
 

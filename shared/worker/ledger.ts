@@ -129,8 +129,18 @@ export class Ledger {
     return inFlight.reduce((left, claim) => left - (claim.isPrefetch ? 0 : claim.calls), slots);
   }
 
-  /** Replaces the reservation by what the claim has returned. @param claimed undefined if it has failed */
-  endClaim(claim: SentClaim, claimed: Claimed | undefined, calls: number): void {
+  /**
+   * Replaces the reservation by what the claim has returned.
+   *
+   * @param claimed undefined if it has failed
+   * @param toRun its jobs without those that are held back, which cannot crash the process
+   */
+  endClaim(
+    claim: SentClaim,
+    claimed: Claimed | undefined,
+    calls: number,
+    toRun = claimed?.jobs ?? [],
+  ): void {
     const state = this.#state;
     const { queue } = claim;
     const { jobs, metLastChance } = claimed ?? {};
@@ -151,7 +161,7 @@ export class Ledger {
     queue.virtualTime += 1 / queue.weight;
     if (metLastChance) queue.lastJobs = 'last_attempts';
     if (!jobs?.length) return;
-    for (const job of jobs) if (job.recovered) state.recovered[getKind(job)] += 1;
+    for (const job of toRun) if (job.recovered) state.recovered[getKind(job)] += 1;
     queue.lastJobs =
       metLastChance || jobs.some(isLastAttempt)
         ? 'last_attempts'

@@ -5,7 +5,7 @@
  * The life of one job:
  * 1. `wake` marks its queue as due. The worker claims from it until a claim returns fewer jobs than it asked for.
  * 2. `#sendClaims` asks the ledger what to claim. `#claim` gets those jobs from the store (`leases/store.ts`), each with a
- *    lease.
+ *    lease. `#holdBack` sets a job aside if code from its earlier lease still runs here (`live-code.ts`).
  * 3. `toCalls` groups them into calls of one job, or of many with `runBatch` (`batch.ts`). `#accept` gives each call a slot.
  * 4. `#start` creates an `Attempt` for each job (`attempt.ts`), which runs the handler and renews the lease.
  * 5. When the handler ends, `#free` gives the slot to the next call. Meanwhile the attempt reports (`wrap-up.ts`).
@@ -30,6 +30,8 @@ import { createBatchCall } from './batch.ts';
 import type { BatchCall } from './batch.ts';
 import { isChild, isLastAttempt, Ledger } from './ledger.ts';
 import type { LedgerOptions, Queue, QueueHints, SentClaim } from './ledger.ts';
+import { holdLease } from './live-code.ts';
+import type { LiveJobs } from './live-code.ts';
 import { createCompleter, report } from './report.ts';
 import type { Completer, ReportResult } from './report.ts';
 
@@ -41,6 +43,7 @@ const RELEASES_AT_ONCE = 3;
 const STOP_NOTICE_MS = 1000;
 /** Shown in the history of a released job. */
 const NOT_STARTED = 'It was prefetched, and got no slot in time.';
+const STILL_RAN = 'Code from an earlier lease was still running in this process.';
 
 interface WorkerPorts extends WaitPorts {
   readonly ids: Ids;
@@ -49,6 +52,8 @@ interface WorkerPorts extends WaitPorts {
 
 export interface WorkerOptions extends LedgerOptions {
   readonly store: Store;
+  /** Shared by all workers of a process. Default: this worker knows only its own. */
+  readonly liveJobs?: LiveJobs | undefined;
   /** How many steps its jobs may run together. Default: no limit. */
   readonly maxSteps?: number | undefined;
   /** Called after the report of each claimed job, also of one that never started. Must not throw. */
@@ -89,6 +94,8 @@ export class Worker {
   readonly #claims = new Set<Promise<void>>();
   /** Not a `Set`: its outgrown tables would keep ended attempts alive until V8's next full collection. */
   readonly #attempts: Attempt[] = [];
+  /** Each of these ends the wait of a job that is held back. */
+  readonly #heldBack = new Set<() => void>();
   /** Prefetched calls, which have no slot yet. */
   #waiting: HandlerCall[] = [];
   /** Cancels the timer that releases them. */
@@ -106,6 +113,7 @@ export class Worker {
       deadline,
       stepBudget: { left: maxSteps ?? Infinity, isLimited: maxSteps !== undefined },
       stopping: this.#stopping.signal,
+      liveJobs: options.liveJobs ?? new Map(),
     };
     this.#options = options;
     this.#ids = ids;
@@ -135,6 +143,7 @@ export class Worker {
     this.#stopping.abort(new Interruption(SHUTTING_DOWN));
     stepBudget.left = 0; // Running jobs pause at their next step.
     this.#release(this.#takeWaiting(), SHUTTING_DOWN.reason);
+    for (const end of this.#heldBack) end();
     const noticeMs = Math.min(STOP_NOTICE_MS, timeoutMs / 2);
     await waitAtMost(timer, timeoutMs - noticeMs, () => this.idle());
     for (const attempt of this.#attempts) attempt.interrupt();
@@ -199,9 +208,31 @@ export class Worker {
       onClaimError(error, queue.name);
     });
     for (const job of claimed?.jobs ?? []) job.claim_id = request.claim_id;
-    const calls = claimed?.jobs.length ? toCalls(queue, claimed.jobs, claimed.sentAt) : [];
-    this.#ledger.endClaim(claim, claimed, calls.length);
+    const jobs = claimed?.jobs.filter((job) => !this.#holdBack(job, claimed.sentAt)) ?? [];
+    const calls = claimed && jobs.length > 0 ? toCalls(queue, jobs, claimed.sentAt) : [];
+    this.#ledger.endClaim(claim, claimed, calls.length, jobs);
     this.#accept(calls, isPrefetch);
+  }
+
+  /**
+   * Returns whether code of this job still runs here. If so, the job waits without a slot, and is then released, so that its next
+   * claim has the whole time limit.
+   */
+  #holdBack(job: ClaimedJob, claimSentAt: number): boolean {
+    const { clock, liveJobs, stopping } = this.#deps;
+    const { store, onEnd } = this.#options;
+    const code = liveJobs?.get(job.job_id);
+    if (code === undefined || clock.now() >= code.until || stopping.aborted) return false;
+    const log = createJobLog(this.#deps.log, job);
+    log.info('job_held_back', { reason: STILL_RAN });
+    const held = holdLease(code, { ...this.#deps, log, job, claimSentAt, store }, this.#heldBack);
+    this.#track(
+      held.then(async () => {
+        onEnd(job, await this.#sendRelease(job, STILL_RAN));
+        this.wake(job.queue);
+      }),
+    );
+    return true;
   }
 
   /** Starts claimed calls, and lets those wait that have no slot. */
@@ -334,26 +365,22 @@ export class Worker {
   /** Releases calls that have not started. That spends no attempt. If it fails, the job is due again when its lease ends. */
   #release(calls: readonly HandlerCall[], reason: string): void {
     if (calls.length === 0) return;
-    const { store } = this.#options;
     const jobs = calls.flatMap(({ queue, jobs: ofCall }) => {
       this.#ledger.endCall(queue);
       return ofCall.map((job) => ({ job, queue }));
     });
     const released = inParallel(jobs, RELEASES_AT_ONCE, async ({ job, queue }) => {
-      const log = createJobLog(this.#deps.log, job);
-      const input = {
-        ...this.#deps,
-        log,
-        lease: job,
-        store,
-        complete: this.#complete,
-        getUntil: () => 0,
-      };
       this.#ledger.beginReport();
-      this.#end(queue, job, await report(input, { kind: 'released', reason }));
+      this.#end(queue, job, await this.#sendRelease(job, reason));
       this.wake(queue.name);
     });
     this.#track(released);
+  }
+
+  #sendRelease(lease: ClaimedJob, reason: string): Promise<ReportResult> {
+    const log = createJobLog(this.#deps.log, lease);
+    const input = { log, lease, store: this.#options.store, complete: this.#complete };
+    return report({ ...this.#deps, ...input, getUntil: () => 0 }, { kind: 'released', reason });
   }
 
   /** Runs after the report of each job. */

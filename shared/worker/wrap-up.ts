@@ -45,7 +45,7 @@ interface Handled extends Ended, Pick<ReportInput, 'steps' | 'minDelayMs'> {
   /** Ends the output, and frees the slot. Returns what the report should wait for. */
   readonly leave: (hasLease: boolean) => Promise<unknown> | undefined;
   /** Called when the report is over. */
-  readonly onReported: () => void;
+  readonly onReported: (outcome: ReportResult) => void;
 }
 
 /** The end of one attempt. No method rejects. */
@@ -96,7 +96,7 @@ export class WrapUp {
       minDelayMs,
     };
     const outcome = await report(input, final);
-    handled.onReported();
+    handled.onReported(outcome);
 
     const willRetry = (this.#willRetry = runsAgain(outcome, job.attempt < job.max_attempts));
     for (const resolve of this.#whenReported ?? []) resolve(willRetry);

@@ -1,7 +1,7 @@
 /** An app on Node with a real server, as its jobs, its operators and a user's browser see it. */
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { afterAll, expect, vi } from 'vitest';
+import { afterAll, beforeEach, expect, vi } from 'vitest';
 
 import { createClient, watch } from '../../functions/package/client.ts';
 import type { WatchedJob, WatchOptions } from '../../functions/package/client.ts';
@@ -10,6 +10,7 @@ import { leasehold } from '../../functions/package/node.ts';
 import type { NodeJobs, NodeOptions } from '../../functions/package/node.ts';
 import { signJwt } from '../../shared/lib/jwt.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
+import { LiveCode } from '../../shared/worker/live-code.ts';
 import { useDatabase } from './fixture.ts';
 import { RecordingLog } from './recording-log.ts';
 
@@ -66,6 +67,15 @@ export async function startApp(
     readAll: async <J>(job: Enqueued<J> | string) => await (await follow(job)).ended,
     select: db.select,
   };
+}
+
+/** For a file in which an expired lease stands for a crash. The worker then knows nothing of the old handler, like a new process. */
+export function retryAsNewProcess(): void {
+  beforeEach(() => {
+    vi.spyOn(LiveCode.prototype, 'add').mockImplementation(function (this: LiveCode) {
+      this.forget();
+    });
+  });
 }
 
 /** Lets a handler wait for the test, and the other way round. Each name opens once. */

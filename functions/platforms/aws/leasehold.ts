@@ -11,6 +11,7 @@ import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
 import { BILLED_SUSPEND_GRACE_MS, OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
+import type { LiveJobs } from '../../../shared/worker/live-code.ts';
 import { joinApps, runAll } from '../../app/apps.ts';
 import { parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../app/jobs.ts';
@@ -101,6 +102,8 @@ export function leasehold<const List extends readonly Job[]>(
   /** A container runs one invocation at a time. Undefined: it runs a handler of the app, which only adds jobs. */
   let current: HandlerRun | undefined;
   let hasTime = false;
+  /** Code that an invocation leaves behind is frozen, and goes on during the next one. */
+  const liveJobs: LiveJobs = new Map();
 
   const waitUntil = (task: Promise<unknown>): void => {
     const running = task.finally(() => background.delete(running));
@@ -136,6 +139,7 @@ export function leasehold<const List extends readonly Job[]>(
         ...createLauncher(event),
         workerName,
         feed,
+        liveJobs,
         waitUntil,
         buffersResponses: !streams,
         suspendGraceMs: BILLED_SUSPEND_GRACE_MS,

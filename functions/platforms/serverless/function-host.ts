@@ -18,6 +18,7 @@ import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/plat
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
+import { callUnawaited } from '../../../shared/lib/guard-logger.ts';
 import { isSameSecret, signJwt, verifyJwt } from '../../../shared/lib/jwt.ts';
 import {
   BILLED_SUSPEND_GRACE_MS,
@@ -107,12 +108,11 @@ export function createFunctionHost(settings: FunctionSettings) {
   const keepAlive: Platform['waitUntil'] = (task) => {
     const advice =
       'Your host may freeze running jobs. Pass its waitUntil and maxDuration to leasehold(). On your own server, call jobs.start() instead.';
-    try {
-      if (settings.waitUntil === undefined) warnOnce('no_wait_until', { advice });
-      else settings.waitUntil(task);
-    } catch (error) {
-      warnOnce('wait_until_failed', errorFields(error));
-    }
+    if (settings.waitUntil === undefined) warnOnce('no_wait_until', { advice });
+    callUnawaited(
+      () => settings.waitUntil?.(task),
+      (error) => warnOnce('wait_until_failed', errorFields(error)),
+    );
   };
   const open = (isOurs: boolean, isRequest = true): Invocation => {
     const { start, deadline } = settings.getLifetime();

@@ -7,11 +7,10 @@
  */
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
-import { guardLogger } from '../../../shared/lib/guard-logger.ts';
+import { callUnawaited, guardLogger } from '../../../shared/lib/guard-logger.ts';
 import { OVERHEAD_SECONDS } from '../../../shared/lib/limits.ts';
 import { checkCount, settingError } from '../../../shared/lib/settings.ts';
 import { webClock, webIds } from '../../../shared/lib/web-ports.ts';
-import type { RecoveredJobs } from '../../../shared/worker/policy.ts';
 import { joinApps } from '../../app/apps.ts';
 import type { Apps } from '../../app/apps.ts';
 import { parseMount } from '../../http/mount.ts';
@@ -55,7 +54,7 @@ type App = Receiver & Pick<NodeJobs, 'fetch'>;
 interface Shared {
   /** Instances of a function may have the same host name and process id. */
   readonly id: string;
-  readonly recovered: RecoveredJobs;
+  readonly ofWorkers: Pick<Platform, 'recovered' | 'liveJobs'>;
   /** That of the worker. */
   platform?: Platform;
 }
@@ -136,9 +135,9 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   );
 
   const key = Symbol.for(`leasehold.v1.instance ${options.name} ${toCron(options.path)}`);
-  const shared = ((globalThis as Record<symbol, Shared | undefined>)[key] ??= {
+  const shared: Shared = ((globalThis as Record<symbol, Shared | undefined>)[key] ??= {
     id: webIds.uuidv7().slice(-8),
-    recovered: { last: 0, others: 0 },
+    ofWorkers: { recovered: { last: 0, others: 0 }, liveJobs: new Map() },
   });
   const isFunction = host !== undefined || (options.waitUntil !== undefined && !isDev);
   const instance = `${host?.name ?? 'function'}/${shared.id}`;
@@ -157,7 +156,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
       databaseUrl: host?.databaseUrl,
     }),
     platform: (...args) =>
-      shared.platform ?? { ...functions.platform(...args), ...name, recovered: shared.recovered },
+      shared.platform ?? { ...functions.platform(...args), ...name, ...shared.ofWorkers },
     serve: (request, path) => {
       const { pathname } = new URL(request.url);
       // The cron keeps its usual address when the apps move to paths below it.
@@ -182,12 +181,12 @@ function accepts(
   waitUntil?: Platform['waitUntil'],
   task: Promise<unknown> = Promise.resolve(),
 ): boolean {
-  try {
-    waitUntil?.(task);
-    return waitUntil !== undefined;
-  } catch {
-    return false;
-  }
+  let isAccepted = waitUntil !== undefined;
+  callUnawaited(
+    () => waitUntil?.(task),
+    () => (isAccepted = false),
+  );
+  return isAccepted;
 }
 
 /**

@@ -345,3 +345,13 @@ describe('S3.7 a pull worker', () => {
     );
   });
 });
+
+test('an async onEnd that rejects stops the worker, and not the process', async () => {
+  await network.client.enqueue([{ queue: 'async-end', ...JOB }]);
+  const working = work(network.client, 'async-end', () => undefined, {
+    signal: new AbortController().signal,
+    wait: '0 s',
+    onEnd: () => Promise.reject(new Error('The tracker is down.')),
+  });
+  await expect(working).rejects.toThrow('The tracker is down.');
+});

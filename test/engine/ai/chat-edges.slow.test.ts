@@ -11,7 +11,7 @@ import { openChat } from '../../../functions/package/chat.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { startModelServer } from '../output/support/anthropic.ts';
 import type { Reply } from '../output/support/anthropic.ts';
-import { createGates, QUICK_RETRY, startApp } from '../../support/node-app.ts';
+import { createGates, QUICK_RETRY, retryAsNewProcess, startApp } from '../../support/node-app.ts';
 import { redact } from '../output/support/redact.ts';
 
 interface Script {
@@ -66,6 +66,7 @@ const options: ChatOptions = {
 };
 const chat = defineChat(options);
 const { db, jobs, url, select } = await startApp([chat.job]);
+retryAsNewProcess();
 await db.pool.query(
   'create table chats (id text primary key, messages json not null, version int not null)',
 );

@@ -21,7 +21,7 @@ import { defineJob } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { startModelServer } from '../output/support/anthropic.ts';
 import type { Reply } from '../output/support/anthropic.ts';
-import { createGates, QUICK_RETRY, startApp } from '../../support/node-app.ts';
+import { createGates, QUICK_RETRY, retryAsNewProcess, startApp } from '../../support/node-app.ts';
 import { openPage } from '../output/support/page.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 
@@ -71,6 +71,7 @@ const chat = defineChat({
 const mail = defineJob({ type: 'mail', run: () => 'sent' });
 // The settings of the guide.
 const { db, jobs, url } = await startApp([chat.job, mail], {}, { queues: { chat: 50, mail: 10 } });
+retryAsNewProcess();
 await db.pool.query('create table chats (id text primary key, messages json, version int)');
 
 const inputSchema = z.object({});

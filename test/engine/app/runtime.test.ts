@@ -68,3 +68,10 @@ test('a line that the logger of the app cannot write goes to ours', () => {
   expect(theirs.lines).toEqual([{ level: 'info', event: 'drained', fields: { queues: 1 } }]);
   expect(ours.lines).toEqual([{ level: 'warn', event: 'wake_failed', fields: { queue: 'q' } }]);
 });
+
+test('a line that an async logger rejects goes to ours, and does not end the process', async () => {
+  const ours = new RecordingLog();
+  const reject = (): unknown => Promise.reject(new Error('The log service is down.'));
+  guardLogger({ info: reject, warn: reject, error: reject }, ours).warn('wake_failed');
+  await expect.poll(() => ours.events).toEqual(['wake_failed']);
+});

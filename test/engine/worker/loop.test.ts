@@ -108,6 +108,7 @@ function setUp(
     due,
     add,
     network,
+    store,
     finish: () => time.runUntil(worker.idle()),
   };
 }
@@ -324,6 +325,67 @@ test.each([{ run: never }, { runBatch: never, batchSize: 1 }])(
     expect(calls.claims).toEqual([1, 1]);
   },
 );
+
+describe('a job whose handler hangs after a lost lease', () => {
+  /** Leaves a0 with its second lease, 36 s after its first run began, and adds a1. */
+  async function claimAgain(isBatch = false, answer: 'lease_lost' | 'none' = 'lease_lost') {
+    const began: string[] = [];
+    const run = ({ id }: { id: string }) => (began.push(id) === 1 ? never() : undefined);
+    const runBatch = async (jobs: readonly { id: string }[]) => {
+      for (const job of jobs) await run(job);
+    };
+    const made = setUp(2, { a: { timeout: '2 min', ...(isBatch ? { runBatch } : { run }) } });
+    const { add, due, store, time } = made;
+    add('a', 1);
+    const again = { ...(due[0] as ClaimedJob), attempt: 5, recovered: true, fencing_token: '2' };
+    const renew = store.heartbeat.bind(store);
+    vi.spyOn(store, 'heartbeat').mockImplementation(async (request, signal) => {
+      const held = await renew(request, signal);
+      if (request.fencing_token === '2') return held;
+      return answer === 'none' ? await never() : { ...held, outcome: answer };
+    });
+    await time.advance(35_000);
+    made.calls.reports.length = 0;
+    due.push(again);
+    add('a', 1);
+    await time.advance(1000);
+    return { ...made, began, again };
+  }
+
+  test.each(['lease_lost', 'none'] as const)(
+    'waits for its timeout and the grace, and the log names the cure (heartbeat: %s)',
+    async (answer) => {
+      const { began, calls, time, due, again, worker, log } = await claimAgain(false, answer);
+      expect(JSON.stringify(log.lines)).toContain('ctx.signal');
+      await time.advance(120_000 + HANDLER_GRACE_MS - 37_000);
+      expect([began, calls.reports]).toEqual([['a0', 'a1'], []]);
+      await time.advance(1100);
+      expect(calls.reports).toEqual(['release a0']);
+      due.push(again);
+      worker.wake('a');
+      await time.advance(100);
+      expect(began).toEqual(['a0', 'a1', 'a0']);
+    },
+  );
+
+  test.each([false, true])(
+    'holds up neither a slot, its batch, nor recovered jobs (batch: %s)',
+    async (isBatch) => {
+      const { add, calls, time, store } = await claimAgain(isBatch);
+      const claim = vi.spyOn(store, 'claim');
+      add('a', 1);
+      await time.advance(100);
+      expect(calls.completes.flat()).toEqual(['a1', 'a2']);
+      expect(claim.mock.calls[0]?.[0].recovered).toBe('any');
+    },
+  );
+
+  test('is released at a shutdown', async () => {
+    const { calls, time, worker } = await claimAgain();
+    await time.runUntil(worker.stop(5000));
+    expect(calls.reports).toEqual(['release a0']);
+  });
+});
 
 test('the outcomes of a batch are saved while one of its jobs is still slow', async () => {
   const { add, calls, time } = setUp(1, {

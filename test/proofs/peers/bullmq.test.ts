@@ -9,6 +9,7 @@ import { installPackages } from '../../../infra/dev/install-packages.ts';
 import { freePort } from '../../../infra/dev/processes.ts';
 import { importPeer } from '../../bench/support/peer-module.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { IN_TURN, ONCE, OVERLAPPING, testDisruptions } from './support/disruptions.ts';
 import {
   afterEnd,
   answer,
@@ -349,3 +350,25 @@ test('ten exports hold up no mail', async () => {
   for (const list of Object.values(started))
     await expect.poll(() => list.toSorted()).toEqual(['export', 'export', 'mail']);
 });
+
+testDisruptions(
+  {
+    system: 'bullmq',
+    url: `redis://${connection.host}:${connection.port}`,
+    options: { lockDuration: 3000, stalledInterval: 1000 },
+  },
+  {
+    system: 'leasehold',
+    url: db.pgUrl,
+    options: { lease: '3 s', timeout: '1 day', maxErrors: 1, maxCrashes: 2, backoff: '0 s' },
+    stopMs: 86_400_000,
+  },
+  {
+    'an outage, with one process': [OVERLAPPING, IN_TURN],
+    'an outage of one of two processes': [OVERLAPPING, OVERLAPPING],
+    'a blocked event loop, with one process': [OVERLAPPING, IN_TURN],
+    'a blocked event loop in one of two processes': [OVERLAPPING, OVERLAPPING],
+    SIGTERM: [ONCE, ONCE],
+    SIGKILL: [IN_TURN, IN_TURN],
+  },
+);

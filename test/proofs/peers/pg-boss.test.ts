@@ -8,6 +8,7 @@ import { defineEvent, unchecked } from '../../../functions/package/index.ts';
 import { installPackages } from '../../../infra/dev/install-packages.ts';
 import { importPeer } from '../../bench/support/peer-module.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { IN_TURN, ONCE, testDisruptions } from './support/disruptions.ts';
 import {
   afterEnd,
   answer,
@@ -82,7 +83,7 @@ testRows('docs/guides/coming-from-pg-boss.md', openPgBoss(boss, db), openLeaseho
       handle: ({ signal }) => once(signal, 'abort'),
     },
     {
-      define: { timeout: '1 s', maxAttempts: 2, backoff: '0 s' },
+      define: { timeout: '1 s', lease: '1 s', maxAttempts: 2, backoff: '0 s' },
       handle: (_, { signal }) => once(signal, 'abort'),
     },
     [1, 1],
@@ -276,3 +277,21 @@ testRows('docs/guides/coming-from-pg-boss.md', openPgBoss(boss, db), openLeaseho
     [true, [1]],
   ],
 });
+
+testDisruptions(
+  { system: 'pg-boss', url: db.pgUrl, options: { expireInSeconds: 30 } },
+  {
+    system: 'leasehold',
+    url: db.pgUrl,
+    options: { lease: '30 s', timeout: '30 s', maxAttempts: 3, backoff: '0 s' },
+    stopMs: 30_000,
+  },
+  {
+    'an outage, with one process': [ONCE, ONCE],
+    'an outage of one of two processes': [ONCE, ONCE],
+    'a blocked event loop, with one process': [ONCE, ONCE],
+    'a blocked event loop in one of two processes': [ONCE, ONCE],
+    SIGTERM: [ONCE, ONCE],
+    SIGKILL: [IN_TURN, IN_TURN],
+  },
+);
