@@ -21,21 +21,21 @@ export interface PageOptions {
   readonly cursor?: string | undefined;
 }
 
-/** Which jobs to list, cancel, retry or delete. A job must match every field. */
+/** Which jobs to list, cancel, retry or delete. A job must match every field, and a field that is undefined is an error. */
 export interface JobFilter {
   /** The name of a queue, or the definition of one of its jobs. */
   readonly queue?: QueueRef;
   /** The type of a job, or its definition. */
   readonly type?: string | Pick<Job, 'type'>;
-  /** One of the nine states, such as `'queued'`, `'waiting'` or `'dead'` (docs/concepts.md). */
-  readonly state?: JobState;
+  /** One of the nine states, such as `'dead'`, or a list of them, such as `['scheduled', 'queued']` (docs/concepts.md). */
+  readonly state?: JobState | readonly JobState[];
   /** One of the job's `tags`. */
   readonly tag?: string;
   /** The job's `orderingKey`. */
   readonly orderingKey?: string;
   /** The job's `dedupKey`. */
   readonly dedupKey?: string;
-  /** As the search of the dashboard: up to five words, such as `'customerId:cus_4711'`. */
+  /** Only for `list`. As the search of the dashboard: up to five words, such as `'customerId:cus_4711'`. */
   readonly search?: string;
   /** Jobs that were added at this time or later. */
   readonly from?: Date;
@@ -95,8 +95,8 @@ export interface ReasonOption extends NoTxOption {
   readonly reason?: string;
 }
 
-/** Up to 1,000 references, or a filter with at least one field. An object with an `id` or a key is a reference. */
-export type JobSelection = JobRef | readonly JobRef[] | Omit<JobFilter, 'dedupKey'>;
+/** Up to 1,000 references, or a filter with at least one field, such as `{ where: { tag: 'user:42' } }`. */
+export type JobSelection = JobRef | readonly JobRef[] | { readonly where: Omit<JobFilter, 'search'>; readonly id?: never };
 
 /** Safeguards for a write by a filter. */
 export interface FilterOptions {

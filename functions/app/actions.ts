@@ -11,7 +11,7 @@ import * as actions from '../../shared/actions/jobs.ts';
 import * as limits from '../../shared/actions/limits.ts';
 import * as queues from '../../shared/actions/queues.ts';
 import * as schedules from '../../shared/actions/schedules.ts';
-import { jobFilter, listJobs, listRequest, pageSize } from '../../shared/actions/select.ts';
+import { getStates, jobFilter, listJobs, listRequest, pageSize } from '../../shared/actions/select.ts';
 import type { Filter, Outcome, Result, Selection } from '../../shared/actions/select.ts';
 import { callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
@@ -101,19 +101,22 @@ const retrying = selecting.extend({
   anyway: flag,
 });
 const deleting = selecting.extend({ reason: reasonText.default('Deleted by the app.') });
+const listing = listRequest.extend({ search: jobFilter.shape.search });
 const rerunning = z.object({ reason: reasonText.default('Run again by the app.') });
 
 export async function list(
   app: ActionContext,
   first: Job | (JobFilter & PageOptions) = {},
-  second: JobFilter & PageOptions = {},
+  second?: JobFilter & PageOptions,
 ): Promise<JobList> {
-  const job = '~options' in first ? first : undefined;
-  const filter = job ? { ...second, type: job } : { ...first, ...second };
-  const request = parse('list', listRequest, withNames(filter));
+  const job = '~options' in Object(first) ? (first as Job) : undefined;
+  if (second !== undefined && (!job || 'type' in Object(second)))
+    throw invalid('Write list(filter), or list(definition, filter) without a "type".');
+  const filter = checkFilter(job ? (second ?? {}) : first);
+  const request = parse('list', listing, withNames(job ? { ...filter, type: job } : filter));
   // A question has a type of its own, so a filter by type would hide it. The job that asks stands in for it.
   const orAsking =
-    request.state === 'escalated' && ![undefined, 'leasehold.question'].includes(request.type);
+    getStates(request).includes('escalated') && ![undefined, 'leasehold.question'].includes(request.type);
   const page = await listJobs(app, orAsking ? { ...request, or_asking: true } : request);
   const jobs = page.jobs.map(toListedJob);
   return {
@@ -188,7 +191,7 @@ async function change<Input extends Selection, Name>(
 ): Promise<ActionResult<Name | 'not_found'>> {
   if (!isFilter(given)) {
     if (input.dry_run || input.expected_count !== undefined)
-      throw invalid('"dryRun" and "expectedCount" need a filter, such as { tag }.');
+      throw invalid('"dryRun" and "expectedCount" need a filter, such as { where: { tag } }.');
     const jobs = [given].flat().map((ref) => parseRef(ref));
     if (jobs.length > MAX_RESOLVED_JOBS)
       throw invalid(`A list has at most ${MAX_RESOLVED_JOBS} jobs. Split it, or use a filter.`);
@@ -196,7 +199,7 @@ async function change<Input extends Selection, Name>(
     const results = done.results.map(toOutcome);
     return { ...(!Array.isArray(given) && results[0]), ...done, results };
   }
-  const filter = parseFilter(given);
+  const filter = parseWhere(given);
   const results: Outcome<Name>[] = [];
   let count = 0;
   let undos: number | undefined;
@@ -211,22 +214,33 @@ async function change<Input extends Selection, Name>(
   return { count, results: results.map(toOutcome), ...defined({ undos }) };
 }
 
-function isFilter(given: JobSelection): given is JobFilter {
-  if (typeof given !== 'object' || given === null || Array.isArray(given)) return false;
-  // A definition has `job`, and a promise that lacks its `await` has `then`. Neither must pass for a filter.
-  return !['id', 'job', 'dedupKey', 'debounceKey', 'uniqueKey', 'then'].some(
-    (field) => field in given,
-  );
+function isFilter(given: JobSelection): given is Extract<JobSelection, { where: object }> {
+  return 'where' in Object(given);
 }
 
-function parseFilter(given: JobFilter): Filter {
-  const fields = Object.entries(given);
-  if (fields.length === 0)
+function parseWhere({ where, ...others }: { readonly where: JobFilter }): Filter {
+  const [other] = Object.keys(others);
+  if (other !== undefined)
+    throw invalid(
+      `"${other}" cannot stand beside "where". Name one job, or put all conditions into "where". Options go last.`,
+    );
+  if (Object.keys(checkFilter(where)).length === 0)
     throw invalid('The filter is empty. Give a field, such as "queue", "type" or "tag".');
-  // A tag that is undefined by mistake would select the jobs of all users.
-  const [missing] = fields.find(([, value]) => value === undefined) ?? [];
-  if (missing) throw invalid(`"${missing}" is undefined. Give it a value, or leave it out.`);
-  return parse('a filter', jobFilter, withNames(given));
+  if ('search' in where)
+    throw invalid(
+      'A write takes no "search", which also matches nested fields and errors. Use a "tag", or list the jobs and check them first.',
+    );
+  return parse('a filter', jobFilter, withNames(where));
+}
+
+/** A tag that is undefined by mistake, or a promise that lacks its `await`, would select the jobs of all users. */
+function checkFilter(given: JobFilter): JobFilter {
+  if (Object.prototype.toString.call(given) !== '[object Object]')
+    throw invalid('A filter is an object, such as { tag }.');
+  for (const [name, value] of Object.entries(given))
+    if (value === undefined && name !== 'cursor' && name !== 'limit')
+      throw invalid(`"${name}" is undefined. Give it a value, or leave it out.`);
+  return given;
 }
 
 /** Replaces a definition with its type or its queue. */
@@ -293,7 +307,10 @@ export async function answer(
 
 /** @throws {LeaseholdError} `not_found` */
 export async function requireId(app: ActionContext, job: JobRef): Promise<string> {
-  const [id] = await knownJobs(app, await findIds(app, parseRef(job)));
+  const ref = parseRef(job);
+  // Its transaction may still be open, so what `enqueue` has returned is not looked up.
+  if (typeof job === 'object' && 'outcome' in job && 'runAt' in job) return ref as string;
+  const [id] = await knownJobs(app, await findIds(app, ref));
   if (id === undefined) throw noSuchJob();
   return id;
 }

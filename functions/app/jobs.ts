@@ -40,7 +40,7 @@ import {
   splitArgs,
   toEnqueued,
 } from '../../shared/jobs/enqueue.ts';
-import type { Enqueue, Enqueued } from '../../shared/jobs/enqueue.ts';
+import type { Enqueue } from '../../shared/jobs/enqueue.ts';
 import { JobStopped } from '../../shared/jobs/errors.ts';
 import type {
   CancelOptions,
@@ -198,7 +198,7 @@ export interface JobsApi {
    *
    * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field; `not_found` for an unknown queue
    * @example const { outcome } = await jobs.cancel({ job: sendReminder, dedupKey: booking.id }, { unlessStarted: true });
-   * @example const { count } = await jobs.cancel({ tag: `import:${id}` }, { reason: 'The wrong file.' });
+   * @example const { count } = await jobs.cancel({ where: { tag: `import:${id}` } }, { reason: 'The wrong file.' });
    */
   readonly cancel: ChangeJobs<CancelOptions & TxOption, CancelOutcome>;
   /**
@@ -235,6 +235,7 @@ export interface JobsApi {
    *
    * With a definition or a type, `state: 'escalated'` finds all its jobs that need a person, also those that are `waiting` in `askPerson`.
    *
+   * @throws {LeaseholdError} `invalid_request` for an unknown or undefined field of the filter
    * @example const { jobs: failed, nextCursor } = await jobs.list(sendMail, { state: 'dead', tag: mailing.id });
    */
   readonly list: ListJobs;
@@ -260,7 +261,7 @@ export interface JobsApi {
    * descendants that stay. Their unique keys become free.
    *
    * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field
-   * @example const { count, results: kept } = await jobs.delete({ tag: `user:${id}` }, { reason: 'Erasure request 17.' });
+   * @example const { count, results: kept } = await jobs.delete({ where: { tag: `user:${id}` } }, { reason: 'Erasure request 17.' });
    */
   readonly delete: ChangeJobs<ReasonOption, DeleteOutcome>;
   /** Changes the time or the priority of a pending job. */
@@ -510,12 +511,7 @@ function createManagement(ports: JobsPorts) {
       ),
     watchToken: async (job, options = {}) => {
       checkKnownOptions('watchToken', options, ['expiresIn']);
-      // Its transaction may still be open, so what `enqueue` has returned is not looked up.
-      const added = job as Enqueued | undefined;
-      const id =
-        added?.outcome && added.runAt
-          ? added.id
-          : await read((actions, app) => actions.requireId(app, job));
+      const id = await read((actions, app) => actions.requireId(app, job));
       return await (
         await loadTokens()
       ).createWatchToken(await ports.deps('read'), id, options.expiresIn);

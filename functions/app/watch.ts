@@ -5,7 +5,7 @@ import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { ReadPorts } from '../../shared/jobs/read-together.ts';
 import { pause } from '../../shared/lib/async.ts';
-import { getErrorCode } from '../../shared/lib/errors.ts';
+import { checkKnownOptions, getErrorCode } from '../../shared/lib/errors.ts';
 import { getPauseMs, readPage } from '../../shared/output/reader.ts';
 
 /** Shorter than in a browser, where a long pause ends when the user returns to the tab. */
@@ -15,8 +15,10 @@ const OUTAGE_PAUSE_MS = 1000;
 export async function* watchJob(
   ports: ReadPorts,
   job: JobRef,
-  { signal = new AbortController().signal }: Pick<WatchOptions, 'signal'> = {},
+  options: Pick<WatchOptions, 'signal'> = {},
 ): AsyncGenerator<WatchedJob<never>, void> {
+  checkKnownOptions('watch', options, ['signal']);
+  const { signal = new AbortController().signal } = options;
   const [job_id] = await findIds(ports, parseRef(job));
   let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
   while (!signal.aborted) {

@@ -12,7 +12,7 @@ import type {
   Middleware,
 } from '../../shared/handlers/context.ts';
 import type { Job, JobDefinition } from '../../shared/handlers/define-job.ts';
-import { createNewJobs, splitArgs } from '../../shared/jobs/enqueue.ts';
+import { createNewJobs, splitArgs, throwEnqueueError } from '../../shared/jobs/enqueue.ts';
 import { PermanentError } from '../../shared/jobs/errors.ts';
 import { pickEnqueueHooks } from '../../shared/jobs/current-handler.ts';
 import { addThrough } from '../../shared/jobs/middleware.ts';
@@ -224,7 +224,7 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
     };
   const enqueue = toAdder(async (what, payload, options, undo) => {
     const list = await createNewJobs(what, payload, options);
-    return await addThrough(chain, list, async (sent) => jobs.add(sent, undo));
+    return await addThrough(chain, list, async (sent) => jobs.add(sent, undo)).catch(throwEnqueueError);
   });
   const publish = toAdder(async (what, data, options, undo) => {
     const events = await createPublications(what, data, options, []);

@@ -61,10 +61,12 @@ export class MemoryJobs {
   readonly world: World;
   readonly #byId = new Map<string, Entry>();
   readonly #byKey = new Map<string | undefined, Entry | undefined>();
+  readonly #ownKeys: Set<string | undefined>;
 
   /** @param running the jobs under test, which hold their keys */
   constructor(world: World, running: readonly NewJob[]) {
     this.world = world;
+    this.#ownKeys = new Set(running.map((job) => toKeys(job)[1]));
     for (const job of running) {
       checkNewJob(job, world.now());
       this.#store(job, undefined, world.now(), toKeys(job), []);
@@ -165,6 +167,8 @@ export class MemoryJobs {
           'invalid_request',
           `dedup_key: a job of the type "${holder.type}" has this key in the same queue; put the type into the key, or give "${job.type}" its own queue`,
         );
+      if (this.#ownKeys.has(keys[1]) && !(job.on_duplicate ?? job.debounce_key ?? job.origin))
+        throw invalid("dedup_key: the running job has this key itself, so nothing would be added; pass onDuplicate: 'replace' to run the new job after it, or 'return' to add nothing");
       if (job.on_duplicate !== 'replace' && job.debounce_key === undefined)
         return ['duplicate', holder];
       holder.state = 'replaced';

@@ -7,7 +7,7 @@ import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import type { CancelOutcome } from '../jobs/job-status.ts';
 import { pause } from '../lib/async.ts';
-import { invalidRequest } from '../lib/errors.ts';
+import { invalid, invalidRequest } from '../lib/errors.ts';
 import { knownJobs } from './context.ts';
 import type { ActionContext } from './context.ts';
 import {
@@ -16,6 +16,7 @@ import {
   checkQueue,
   findMatching,
   findStopped,
+  getStates,
   hasOnly,
   wrongState,
 } from './select.ts';
@@ -49,12 +50,16 @@ export async function cancel(
   context: ActionContext,
   input: CancelInput,
 ): Promise<Result<CancelOutcome>> {
-  const { reason, unless_started, skip_undos, state = input.filter?.state } = input;
+  const { reason, unless_started, skip_undos, state } = input;
   if (skip_undos && !reason?.trim() && !input.dry_run)
     throw invalidRequest([{ path: 'reason', message: 'is required to skip undos' }]);
-  if (state !== (input.filter?.state ?? state)) throw wrongState('contradicts the option "state"');
-  if (state === 'dead') return await cancelDead(context, input);
-  if (state === 'succeeded' || state === 'cancelled')
+  const states = getStates(input.filter);
+  if (state === 'dead' || states.includes('dead')) {
+    if (states.some((one) => one !== 'dead'))
+      throw wrongState('cannot mix dead jobs with others: cancel them in two calls');
+    return await cancelDead(context, input);
+  }
+  if (states.includes('succeeded') || states.includes('cancelled'))
     throw wrongState('names jobs that have ended: delete them instead');
   const filter: Filter | undefined = input.filter && { ...input.filter, cancellable: true };
   if (
@@ -149,6 +154,7 @@ async function cancelDead(
   input: CancelInput,
 ): Promise<Result<CancelOutcome>> {
   const { sql, actor, ids } = context;
+  if (input.unless_started) throw invalid('A dead job has started, so leave out "unlessStarted".');
   const apply = async (chosen: readonly string[]): Promise<Outcome<CancelOutcome>[]> => {
     const job_ids = await knownJobs(context, chosen);
     if (job_ids.length === 0) return [];

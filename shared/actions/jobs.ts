@@ -13,6 +13,7 @@ import {
   changeJobs,
   findLive,
   findStopped,
+  getStates,
   hasOnly,
   notFound,
   parseCursor,
@@ -71,7 +72,7 @@ export async function retry(
   const { sql, actor, ids } = context;
   const { reason, per_second, from_step, anyway } = input;
   const state = input.filter?.state ?? 'dead';
-  if (state !== 'dead' && state !== 'escalated')
+  if (getStates({ state }).some((one) => one !== 'dead' && one !== 'escalated'))
     throw wrongState('must be dead or escalated. To end a backoff, reschedule the job');
   const apply = async (chosen: readonly string[], ahead: number) => {
     const job_ids = await knownJobs(context, chosen);

@@ -12,10 +12,12 @@ import { findIds } from '../jobs/keys.ts';
 import type { Ref } from '../jobs/keys.ts';
 import { countMessages, DELAYS } from '../jobs/schemas.ts';
 import { JOB_STATES } from '../jobs/states.ts';
+import type { JobState } from '../jobs/states.ts';
 import type { Job, JobSearchPage, JobSummary, MessageCounts } from '../jobs/schemas.ts';
 import { defined, groupBy } from '../lib/collections.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import {
+  arrayOf,
   instant,
   integer,
   keyText,
@@ -44,12 +46,13 @@ const MAX_SAMPLE_IDS = 20;
 const MAX_SAMPLE_ERRORS = 5;
 const CURSOR_RULE = 'must be the next_cursor of an earlier response';
 const FILTER_RULE = 'must have at least one field, such as "queue", "type" or "tag"';
+export const STATES_RULE = `must be one of "${JOB_STATES.join('", "')}", or a list of them`;
 
 export const pageSize = integer(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
 
 export const listRequest = z.strictObject({
   queue: queueName.optional(),
-  state: oneOf(JOB_STATES).optional(),
+  state: z.union([oneOf(JOB_STATES), arrayOf(oneOf(JOB_STATES), JOB_STATES.length, 'states')], stating(STATES_RULE)).optional(),
   type: typeName.optional(),
   tag: keyText(MAX_TAG_CHARS).optional(),
   ordering_key: keyText(MAX_KEY_CHARS).optional(),
@@ -225,6 +228,11 @@ export async function findStopped(context: ActionContext, ref: Ref): Promise<str
   return (await findIds(context, ref)).slice(0, 1);
 }
 
+/** The states that a filter names, each once. */
+export function getStates(filter: Pick<Filter, 'state'> | undefined): JobState[] {
+  return [...new Set([filter?.state ?? []].flat())];
+}
+
 export function hasOnly(filter: Filter, fields: readonly (keyof Filter)[]): boolean {
   return Object.keys(defined(filter)).every((field) => fields.includes(field as keyof Filter));
 }
@@ -276,7 +284,7 @@ export async function findMatching(
   const countsAll = dry_run || (cursor === undefined && expected_count !== undefined);
   const most = (countsAll ? MAX_MATCHING_JOBS : MAX_RESOLVED_JOBS) + 1;
   const isOfDeadJobs =
-    filter.state === 'dead' &&
+    getStates(filter).join() === 'dead' &&
     allowsQueue(context, filter.queue ?? '') &&
     hasOnly(filter, [
       'state',

@@ -13,7 +13,7 @@ import * as z from 'zod';
 import { cancel } from '../actions/cancel.ts';
 import { allowedJobs } from '../actions/context.ts';
 import { deleteJobs, rerun, reschedule, retry, sendSignal } from '../actions/jobs.ts';
-import { findStopped, hasOnly, jobFilter, notFound } from '../actions/select.ts';
+import { findStopped, getStates, hasOnly, jobFilter, notFound } from '../actions/select.ts';
 import type { Outcome, Result } from '../actions/select.ts';
 import type { Ref } from '../jobs/keys.ts';
 import { jobOptions, messageCounts } from '../jobs/schemas.ts';
@@ -176,7 +176,7 @@ function isOfDeadJobs({
   state,
   filter,
 }: Request & { readonly state?: 'dead' | undefined }): boolean {
-  return (state ?? filter?.state) === 'dead';
+  return state === 'dead' || getStates(filter).includes('dead');
 }
 
 /** @param needs what the call needs, unless it is a dry run. Only a filter needs a count */
@@ -301,7 +301,7 @@ export type ActionResponse = z.infer<typeof actionResult>;
 export type DryRun = z.infer<typeof preview> & { count: number };
 
 const FILTER_RULES =
-  'Name a `job`, up to 1,000 `jobs`, or a `filter` with the fields of `listJobs`. A `dry_run` counts the matches of a filter. If their number is not the `expected_count`, the call fails with `count_mismatch` and changes nothing. While the response has a `next_cursor`, send the same request again with it as `cursor`, and with a new `Idempotency-Key`.';
+  'Name a `job`, up to 1,000 `jobs`, or a `filter` with the fields of `listJobs`. Its `state` may be an array. A `dry_run` counts the matches of a filter. If their number is not the `expected_count`, the call fails with `count_mismatch` and changes nothing. While the response has a `next_cursor`, send the same request again with it as `cursor`, and with a new `Idempotency-Key`.';
 const selecting = { queueCheck: 'handler', errors: ['count_mismatch', 'not_found'] } as const;
 const responses = (outcome: string) => ({
   200: {

@@ -16,7 +16,7 @@
 import * as z from 'zod';
 
 import { allowsQueue, requireExisting } from '../actions/context.ts';
-import { findLive, findStopped, listJobs, listRequest } from '../actions/select.ts';
+import { findLive, findStopped, listJobs, listRequest, STATES_RULE } from '../actions/select.ts';
 import { noSuchJob as noJobWithKey } from '../jobs/keys.ts';
 import { listedQueue, noSuchJob, requireQueue, requireScope } from './access.ts';
 import { jobKey, toRef } from './actions.ts';
@@ -65,6 +65,8 @@ import type { EnqueuedJob } from '../jobs/enqueue.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
 import { countMessages, job, jobOptions, jobSearchPage, messageCounts } from '../jobs/schemas.ts';
+import { JOB_STATES } from '../jobs/states.ts';
+import type { JobState } from '../jobs/states.ts';
 import type { Job } from '../jobs/schemas.ts';
 import type { JobState } from '../jobs/states.ts';
 
@@ -187,6 +189,9 @@ const jobTypes = named(
   z.object({ types: z.array(z.object({ type: z.string(), queue: z.string() })) }),
 );
 
+const STATE = `(${JOB_STATES.join('|')})`;
+const statesInQuery = z.union([z.enum(JOB_STATES), z.string().regex(new RegExp(`^${STATE}(,${STATE}){1,8}$`), STATES_RULE)], STATES_RULE);
+
 export const JOB_API = {
   enqueueJob: operation(
     {
@@ -270,10 +275,10 @@ export const JOB_API = {
       route: 'GET /v1/jobs',
       summary: 'Find jobs',
       description:
-        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a trace id, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB.',
+        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `state` may list several states, with commas between them. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a trace id, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB.',
       access: 'read',
       queueCheck: 'handler',
-      query: listRequest.extend({ limit: pageLimit }),
+      query: listRequest.extend({ limit: pageLimit, state: statesInQuery.optional() }),
       responses: {
         200: {
           description: 'A page of jobs.',
@@ -283,7 +288,7 @@ export const JOB_API = {
       },
     },
     async (query, call) => ({
-      body: await listJobs(call, { ...query, queue: listedQueue(call, query.queue, 'queue') }),
+      body: await listJobs(call, { ...query, state: query.state?.split(',') as JobState[] | undefined, queue: listedQueue(call, query.queue, 'queue') }),
     }),
   ),
   listJobTypes: operation(

@@ -4,7 +4,7 @@
  */
 import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
-import { toJobStatus } from '../jobs/job-status.ts';
+import { isIdRef, toJobStatus } from '../jobs/job-status.ts';
 import type {
   ActionResult,
   CancelOptions,
@@ -181,9 +181,9 @@ export function buildClient<App, Values extends ValueKind>(
         }),
       );
     },
-    sendSignal: async (job, name, payload, { id = ids.uuidv7() } = {}) => {
+    sendSignal: async (job, name, payload, { id = ids.uuidv7(), ...same } = {}) => {
       const signal = { name, ...(payload !== undefined && encode(payload)), signal_id: id };
-      return toResult(await send('signalJob', { job: toRef(job), ...signal }));
+      return toResult(await send('signalJob', { ...same, job: toRef(job), ...signal }));
     },
     wake: async () => {
       await send('wake', {}, { maxAttempts: 2 });
@@ -232,14 +232,13 @@ export type Ref =
 
 function toRef(ref: Ref): ApiInput<'signalJob'>['job'] {
   if (typeof ref === 'string') return ref;
-  return (
-    ref.id ?? {
-      type: ref.job,
-      queue: ref.queue,
-      dedup_key: ref.dedupKey,
-      debounce_key: ref.debounceKey,
-      unique_key: ref.uniqueKey,
-    }
+  if (isIdRef(ref)) return ref.id;
+  // The API rejects unknown and empty fields, so it gets all of them. JSON would drop an undefined one.
+  return Object.fromEntries(
+    Object.entries(ref).map(([name, value]) => [
+      name === 'job' ? 'type' : name.replace('Key', '_key'),
+      value ?? '',
+    ]),
   );
 }
 

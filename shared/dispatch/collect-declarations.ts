@@ -180,7 +180,7 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
     const one: CronOptions<unknown> = typeof entry === 'string' ? { pattern: entry } : entry;
     const { name = index === 0 ? type : `${type}:${index + 1}` } = one;
     const what = `cron of "${name}"`;
-    const unknown = Object.keys(one).find((key) => !/^(pattern|payload|timeZone|name)$/.test(key));
+    const unknown = Object.keys(one).find((key) => !/^(pattern|payload|timeZone|overlap|name)$/.test(key));
     if (unknown) throw invalid(what, `has the unknown option "${unknown}"`);
     const [text, payloadTypes] = encodePayload(type, one.payload);
     const checked = schema?.['~standard'].validate(
@@ -194,13 +194,15 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
       const list = problems.map(({ path, message }) => `${path}: ${message}`).join('; ');
       throw invalid(what, `has a payload that does not fit the schema: ${list}`);
     }
-    const { pattern, timeZone = options.timeZone ?? 'UTC' } = one;
+    const { pattern, timeZone = options.timeZone ?? 'UTC', overlap } = one;
+    if (![undefined, 'allow', 'skip'].includes(overlap))
+      throw invalid(`overlap of "${name}"`, 'must be "allow" or "skip"');
     const [wrongCron, wrongZone] = [cronProblem(pattern), zoneProblem(timeZone)];
     if (wrongCron !== undefined) throw invalid(what, wrongCron);
     if (wrongZone !== undefined) throw invalid(`timeZone of "${name}"`, wrongZone);
     const payload = { payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes ?? null };
     const job = { max_attempts: maxAttempts, schema_version: newestVersion(options) ?? null };
-    return [name, { cron: pattern, time_zone: timeZone, queue, type, ...payload, ...job }];
+    return [name, { cron: pattern, time_zone: timeZone, overlap, queue, type, ...payload, ...job }];
   });
 }
 

@@ -37,14 +37,17 @@ export interface HandlerJob<Payload> {
   readonly createdAt: Date;
   /** Only if a schedule has added the job: the time that it stands for, however late it runs. */
   readonly scheduledAt?: Date;
-  /** Only if the job is the `undo` of a step. */
-  readonly undoes?: Undoes;
+  /** Only if the job is the `undo` of a step. With a `find` or `.undoes<Result>()`, it is always there, and has a typed result. */
+  readonly undoes?: Undoes<Untyped<'Write `find` before `run`, or defineJob({ type }).undoes<Result>().implement(run)'>>;
   /** Only if an event has started the job. */
   readonly event?: { readonly type: string; readonly id: string };
 }
 
+/** A value that needs a cast, as `unknown` does. The compiler prints the cure when code uses it without one. */
+interface Untyped<_Cure> {}
+
 /** An undo, as its handler gets it. */
-export interface UndoJob<Result, Payload = unknown> extends HandlerJob<Payload> {
+export interface UndoJob<Result, Payload = unknown> extends Omit<HandlerJob<Payload>, 'undoes'> {
   readonly undoes: Undoes<Result>;
 }
 

@@ -99,7 +99,7 @@ export interface JobOptions<
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
     ? readonly On[]
     : 'The data of an event does not fit the `schema` of this job';
-  /** Adds the job at these times: minute, hour, day of the month, month, weekday. With a payload: `{ pattern, payload }`. May be a list. */
+  /** Adds the job at these times: minute, hour, day of the month, month, weekday. With options: `{ pattern, payload, overlap: 'skip' }`. May be a list. */
   readonly cron?: Cron<NoInfer<Input>> | readonly Cron<NoInfer<Input>>[];
   /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
   readonly timeZone?: string;
@@ -145,6 +145,8 @@ export interface CronOptions<Input> {
   readonly payload?: Input;
   /** IANA time zone. Default: `timeZone` of the job. */
   readonly timeZone?: string;
+  /** With `'skip'`, a time adds no job while the last job of this schedule is unfinished. Default: `'allow'`. */
+  readonly overlap?: 'allow' | 'skip';
   /** Names the schedule in the whole app. Default: the type of the job; from the second entry on with its number, as in `'report:2'`. */
   readonly name?: string;
 }

@@ -17,6 +17,7 @@ import { inSchema } from '../database/in-schema.ts';
 import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { toJobsJson } from './batch.ts';
+import { PermanentError } from './errors.ts';
 import { checkRequest } from './new-job.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
@@ -38,8 +39,14 @@ export interface Enqueued<J = unknown> {
  * from another copy of the package would not be assignable.
  */
 export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [undefined]
-  ? [payload?: Input, options?: Options]
-  : [payload: Input, options?: Options];
+  ? [payload?: Input, options?: Options & NoTimeout]
+  : [payload: Input, options?: Options & NoTimeout];
+
+/** Other queues take a time limit for each job, so the compiler's error says where ours goes. */
+interface NoTimeout {
+  /** @deprecated It isn't an option of one job. */
+  readonly timeout?: 'Set `timeout` in defineJob. To drop a job that starts too late, use `expiresIn`';
+}
 
 export type JobInput<J> = J extends { readonly '~input'?: infer Input } ? Input : never;
 
@@ -268,7 +275,7 @@ export async function explainMissingTables<Value>(
   try {
     return await writing;
   } catch (error) {
-    if (!isMissing(error, schema)) throw toOwnError(error);
+    if (!isMissing(error, schema)) throwEnqueueError(toOwnError(error));
     throw new LeaseholdError(
       'schema_mismatch',
       inSchema(
@@ -278,6 +285,13 @@ export async function explainMissingTables<Value>(
       { cause: error },
     );
   }
+}
+
+/** A job that adds its own dedup key (`leasehold.dedup_problem`) would do so in each attempt, so that error is permanent. */
+export function throwEnqueueError(error: unknown): never {
+  if (error instanceof LeaseholdError && error.message.includes('dedup_key: the running job'))
+    throw new PermanentError(error.message, { code: error.code });
+  throw error;
 }
 
 /** In the app's transaction, our SQL errors come from the app's driver. Converts them to the errors that our driver throws. */

@@ -135,6 +135,24 @@ export type CancelOutcome =
   | 'not_dead'
   | 'not_found';
 
+/**
+ * Whether an object names a job by its `id` alone. Other fields are allowed only in what we have returned: a whole job, an ended
+ * child, or the result of a write. Anywhere else, as in `{ id, tag }`, they read like conditions, which nothing would check.
+ */
+export function isIdRef(ref: object): ref is { readonly id: string } {
+  const isJob =
+    ('queue' in ref && ('createdAt' in ref || 'created_at' in ref)) ||
+    ('result' in ref && 'error' in ref);
+  const allowed = isJob
+    ? /^(?!(where|tag|search|from|until|job|uniqueKey|debounceKey)$)/
+    : 'outcome' in ref
+      ? /^(id|outcome|runAt|type|count|results|undos|pivot)$/
+      : /^id$/;
+  return (
+    typeof (ref as JobStatus).id === 'string' && Object.keys(ref).every((name) => allowed.test(name))
+  );
+}
+
 /** Restores dates and other types. `leasehold/client` leaves values as plain JSON. */
 type Decode = (value: unknown, types: unknown) => unknown;
 

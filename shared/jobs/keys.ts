@@ -1,9 +1,10 @@
 /** References to jobs: how code names a job, and how its id is found. */
 import { callSql } from '../database/call-sql.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { invalid, LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { Enqueued } from './enqueue.ts';
+import { isIdRef } from './job-status.ts';
 import { checkStorable } from './payload.ts';
 
 type Definition = { readonly type: string; readonly queue: string };
@@ -20,8 +21,8 @@ export type JobKey<J = Definition> =
   | { readonly job: J & Definition; readonly debounceKey: string }
   | { readonly job: J & Definition; readonly uniqueKey: string };
 
-/** Names one job: by its id, by what `enqueue`, `get` or `list` has returned, or by a key. */
-export type JobRef<J = unknown> = string | Pick<Enqueued<J>, 'id' | '~job'> | JobKey<J>;
+/** Names one job: by its id, by what `enqueue`, `get` or `list` has returned, or by a key. It takes no conditions. */
+export type JobRef<J = unknown> = string | (Pick<Enqueued<J>, 'id' | '~job'> & { readonly where?: never; readonly tag?: never }) | JobKey<J>;
 
 /** A key by the names of `leasehold.find_by_key`. */
 export type Key = { readonly queue: string; readonly only_queues?: readonly string[] } & {
@@ -31,35 +32,31 @@ export type Key = { readonly queue: string; readonly only_queues?: readonly stri
 /** An id or a key. */
 export type Ref = string | Key;
 
-type Fields = Partial<Record<'id' | 'queue' | 'dedupKey' | 'debounceKey' | 'uniqueKey', string>> & {
+type Fields = Partial<Record<'queue' | 'dedupKey' | 'debounceKey' | 'uniqueKey', string>> & {
   readonly job?: Definition;
 };
 
-/** @throws {LeaseholdError} `invalid_request` unless it has an id, or exactly one key */
+/** @throws {LeaseholdError} `invalid_request` unless it has an id or exactly one key, and no other field */
 export function parseRef(given: unknown): Ref {
   if (typeof given === 'string') return given;
-  const {
-    id,
-    job,
-    queue = job?.queue,
-    dedupKey,
-    debounceKey,
-    uniqueKey,
-    ...unknown
-  }: Fields = given ?? {};
-  if (typeof id === 'string') return id;
-  const keys = [dedupKey, debounceKey, uniqueKey].filter((key) => typeof key === 'string');
+  const ref = Object(given) as Fields;
+  if (isIdRef(ref)) return ref.id;
+  const { job, queue = job?.queue, dedupKey, debounceKey, uniqueKey, ...unknown } = ref;
+  if ('id' in unknown)
+    throw invalid(
+      'Name the job by its id alone, as a string: a field beside "id" would not be checked. To check whose job it is, read it with get first.',
+    );
+  const texts = Object.values('job' in ref ? { ...ref, job: job?.type } : ref);
   if (
-    typeof queue !== 'string' ||
-    keys.length !== 1 ||
+    queue === undefined ||
+    texts.some((text) => typeof text !== 'string') ||
+    [dedupKey, debounceKey, uniqueKey].filter((key) => key !== undefined).length !== 1 ||
     (job ?? dedupKey) === undefined ||
     Object.keys(unknown).length > 0
-  ) {
-    throw new LeaseholdError(
-      'invalid_request',
-      'Name the job by its id, by what enqueue has returned, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey". A key is a string, and options go last.',
+  )
+    throw invalid(
+      'Name the job by its id, by what enqueue has returned, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey". A key is a string, and options go last. Only cancel, retry and delete take a filter, as { where: { tag } }.',
     );
-  }
   checkStorable({ queue, dedupKey, debounceKey, uniqueKey });
   return {
     queue,

@@ -1,5 +1,5 @@
 import { defined } from '../lib/collections.ts';
-import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, invalid, LeaseholdError } from '../lib/errors.ts';
 import { webIds } from '../lib/web-ports.ts';
 import { withDefinedOptions } from './defined-options.ts';
 import { ENQUEUE_OPTIONS, toJobFields } from './options.ts';
@@ -18,6 +18,8 @@ export async function checkRequest(request: RequestFields): Promise<NewJob> {
   const options = request['~options'] as PayloadRules & { readonly queue?: string };
   const { type, queue = type, fairShare } = options;
   const [payload, enqueueOptions] = request['~args'];
+  if (Object.hasOwn(enqueueOptions, 'timeout'))
+    throw invalid('Set "timeout" in defineJob. To drop a job that starts too late, use "expiresIn".');
   checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));
   const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));
   if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)

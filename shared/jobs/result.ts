@@ -5,7 +5,7 @@
  * wait on the server. The pauses grow, so a short job is seen soon, and a long wait fits into the 50 subrequests of a Worker.
  */
 import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
-import { checkKnownOptions, LeaseholdError } from '../lib/errors.ts';
+import { checkKnownOptions, invalid, LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
 import type { Clock } from '../lib/ports.ts';
 import { milliseconds } from '../lib/time.ts';
@@ -51,7 +51,10 @@ export async function getDetails(
   const read = (job_id: string) =>
     readTogether(ports, 'get_job', { job_id, explain: false }) as Promise<Job | null>;
   const named = await replaceKey(ports, args);
-  const job = await findJob(read, parseTarget(named), 0);
+  const target = parseTarget(named);
+  if (Object.keys(target.options).length > 0)
+    throw invalid('get takes no options or conditions. Check the job that it returns.');
+  const job = await findJob(read, target, 0);
   // A newer job has taken the key between the two reads, so return that one.
   if (named !== args && job?.replaced_by) return await getDetails(ports, [job.replaced_by]);
   return job && toJobDetails(job);
@@ -169,7 +172,7 @@ function parseTarget([first, second, third]: readonly unknown[]): Target {
   const given = first as string | Partial<Pick<Job, 'id' | 'type'>> | undefined;
   const isTyped = typeof second === 'string';
   const field = typeof given === 'string' ? given : given?.[isTyped ? 'type' : 'id'];
-  if (field === undefined && typeof given === 'object' && 'type' in given)
+  if (field === undefined && (isTyped || 'type' in Object(given)))
     throw new LeaseholdError('invalid_request', 'Pass the id of the job after its definition.');
   return isTyped
     ? { id: second, type: field, options: third ?? {} }

@@ -1,5 +1,5 @@
 /** The commands that find, show and cancel jobs: `get`, `list`, `logs` and `cancel`. */
-import { Option } from 'commander';
+import { InvalidArgumentError } from 'commander';
 
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
@@ -21,7 +21,7 @@ import { printable } from '../terminal.ts';
 
 interface ListOptions extends PageOptions {
   readonly queue?: string;
-  readonly state?: JobState;
+  readonly state?: JobState[];
   readonly error?: string;
   readonly type?: string;
   readonly tag?: string;
@@ -76,7 +76,7 @@ Example
     )
     .option('--error <error>', `jobs with this last error: ${ERROR_HELP}`)
     .option('--queue <queue>')
-    .addOption(new Option('--state <state>').choices(JOB_STATES))
+    .option('--state <states>', `one or more of ${JOB_STATES.join(', ')}`, addStates)
     .option('--type <type>')
     .option('--tag <tag>')
     .option('--ordering-key <key>')
@@ -115,7 +115,7 @@ Example
     .option('--queue <name>', 'instead of one job: the unfinished jobs of this queue')
     .option('--type <type>', 'those of this type')
     .option('--tag <tag>', 'those with this tag')
-    .option('--state <state>', 'those in this state; "dead" gives up dead jobs, also with an id')
+    .option('--state <states>', 'those in these states; "dead" gives up dead jobs, also with an id', addStates)
     .option(
       '--expect <n>',
       'with a filter: the exact number of jobs; required for dead ones',
@@ -127,8 +127,15 @@ Example
     .runs(cancel, { takesKey: true });
 };
 
+/** Reads `--state queued,scheduled`. The option may also be repeated. */
+function addStates(text: string, earlier: JobState[] = []): JobState[] {
+  const states = text.split(',') as JobState[];
+  if (states.every((state) => JOB_STATES.includes(state))) return [...earlier, ...states];
+  throw new InvalidArgumentError(`Allowed choices are ${JOB_STATES.join(', ')}.`);
+}
+
 interface CancelOptions extends Partial<Record<'queue' | 'type' | 'tag' | 'reason', string>> {
-  readonly state?: JobState;
+  readonly state?: JobState[];
   readonly expect?: number;
   readonly dryRun?: boolean;
   readonly skipUndos?: boolean;
@@ -147,9 +154,9 @@ async function cancel(cli: Cli, id: string | undefined, options: CancelOptions):
   const { api } = cli.client();
   const how = { reason, expected_count, dry_run, skip_undos: options.skipUndos };
   if (id !== undefined) {
-    if (state !== undefined && state !== 'dead')
+    if (state?.some((one) => one !== 'dead'))
       throw usageError('With an id, --state can only be "dead".');
-    const done = await api.cancelJobs({ ...how, job: parseJob(id), state });
+    const done = await api.cancelJobs({ ...how, job: parseJob(id), state: state && 'dead' });
     const { outcome = '' } = done;
     if (outcome === 'not_found') throw notFound(`job ${id}`);
     if (!(outcome in CANCELLED)) throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);
@@ -182,7 +189,7 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
     queue,
     type,
     tag,
-    state,
+    state: state?.join(),
     search: words.join(' ') || undefined,
     fingerprint: await findFingerprint(cli, options),
     ordering_key: options.orderingKey,

@@ -67,6 +67,10 @@ const kysely = new Kysely<{ orders: { id: number } }>({ dialect: new PostgresDia
 `.split('\n');
 
 const RIGHT = [
+  `ctx.waitFor('a', { schema: z.object({ cents: z.number() }) }).then((one) => one?.payload.cents.toFixed())`,
+  `defineJob({ type: 'a', cron: { pattern: '@daily', overlap: 'skip' }, rateLimit: { units: 1, per: '1 s' } })`,
+  `defineJob({ type: 'a', run: ({ undoes }) => [undoes?.result as Charge, undoes?.result as string] })`,
+  `jobs.cancel({ where: { type: welcome, state: ['scheduled', 'queued'] } }, { dryRun: true })`,
   `ctx.step('a', bank.charge, { undo: refund.job(), check: 'find' }).then((one): Date => one.at)`,
   `[ctx.step('a', (_step) => bank.charge(), { undo: blind.job() }), ctx.step('a', () => JSON.parse(''), { undo: refund.job() })]`,
   `[ctx.step('a', () => {}, { undo: welcome.job({ to }) }), ctx.transaction('a', pool, bank.charge, { undo: blind.job() }).then((one) => one.at)]`,
@@ -131,6 +135,9 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
     `defineJob({ type: 'a', run: (job) => job.id, ‸find: (job) => bank.find(job) })`,
     'Write `find` before `run`',
   ],
+  [`defineJob({ type: 'a', run: (job) => job.undoes?.result.‸id })`, '.undoes<Result>()'],
+  [`jobs.enqueue(welcome, { to }, { ‸timeout: '1 min' })`, 'Set `timeout` in defineJob'],
+  [`jobs.get({ id, ‸tag: 'a' })`, `is not assignable`],
   [`declared.implement(‸async () => { return { url: 1 }; })`, `No overload matches`],
   [`jobs.enqueue(welcome, { ‸too: to })`, `'too' does not exist in type '{ to: string;`],
   [`jobs.enqueue(tips, { ‸too: to })`, `'too' does not exist in type '{ to: string; }'`],

@@ -151,6 +151,21 @@ test('the limits of a definition are those of its queue, and `queues` wins', asy
   ]);
 });
 
+test('a `cron` entry skips overlaps for as long as the code says so', async () => {
+  const deploy = async (options: object) => {
+    const cron = { pattern: '@hourly', ...options };
+    const slow = defineJob({ type: 'slow', cron, run: (_job, ctx) => ctx.sleep('nap', '1 day') });
+    jobs = leasehold({ jobs: [slow], database: pool, logger: new RecordingLog() });
+    await jobs.runDue();
+  };
+  await expect(deploy({ overlap: false })).rejects.toThrow('must be "allow" or "skip"');
+  await deploy({ overlap: 'skip' });
+  const first = await fire('slow');
+  expect(await fire('slow')).toBe(first);
+  await deploy({});
+  expect(await fire('slow')).not.toBe(first);
+});
+
 test('each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {
   // Between the two slots, the first would be a year after the second.
   await fire('report:2');
@@ -234,6 +249,7 @@ describe('the app does not start with', () => {
     [{ uniqueKey: () => 'a' }, '"uniqueKey" is a function'],
     [{ debounce: '5 s' }, 'Write "debounce" like this'],
     [{ debounce: { key: 'a', wait: '5 s', maxwait: '9 s' } }, 'Write "debounce" like this'],
+    [{ timeout: '1 min' }, 'Set "timeout" in defineJob'],
     [{ attempts: 3 }, '"attempts" is no option of enqueue: use id, '],
     [{ run_at: '2030-01-01' }, '"run_at" is no option'],
     [{ payload: 'unchecked' }, '"payload" is no option'],

@@ -55,7 +55,7 @@ interface Kind {
 
 const KINDS = Object.entries<Kind>({
   'an id': { inCode: (id) => id, overHttp: (id) => id },
-  'a job': { inCode: (id) => ({ id, type: 'task', queue: 'tasks', dedupKey: 'another' }) },
+  'a job': { inCode: (id) => ({ id, type: 'task', queue: 'tasks', dedupKey: 'another', createdAt: new Date() }) },
   'a queue and a dedup key': {
     options: () => ({ dedupKey: key }),
     inCode: () => ({ queue: 'tasks', dedupKey: key }),
@@ -299,37 +299,37 @@ describe.each<[string, Stage, string, Many]>([
   test.each([
     ['a tag', () => ({ tag: key })],
     ['definitions', () => ({ type: job, queue: job, tag: key })],
-    ['a search and a time', () => ({ search: key, from: new Date(0) })],
+    ['a list of states and a time', () => ({ tag: key, state: stage === 'new' ? (['scheduled', 'queued'] as const) : (['dead'] as const), from: new Date(0) })],
   ])(
     'S1.11 a filter with %s takes what the list shows, if the count is right',
     async (_fields, filter) => {
       const other = await fixture.stored((await add(stage)).id);
       for (let at = 0; at < 2; at += 1) await add(stage, { tags: [key] });
       expect((await jobs.list(filter())).jobs).toHaveLength(2);
-      expect(await call(filter(), { dryRun: true })).toEqual({ count: 2, results: [] });
-      await expect(call(filter(), { expectedCount: 1 })).rejects.toMatchObject({
+      expect(await call({ where: filter() }, { dryRun: true })).toEqual({ count: 2, results: [] });
+      await expect(call({ where: filter() }, { expectedCount: 1 })).rejects.toMatchObject({
         code: 'count_mismatch',
       });
-      expect(await call(filter(), { expectedCount: 2 })).toEqual({ count: 2, results: [] });
-      expect((await call(filter(), { dryRun: true })).count).toBe(0);
+      expect(await call({ where: filter() }, { expectedCount: 2 })).toEqual({ count: 2, results: [] });
+      expect((await call({ where: filter() }, { dryRun: true })).count).toBe(0);
       expect((await jobs.get(other?.id ?? ''))?.state).toBe(other?.state);
     },
   );
 
   test('a mistake in a filter or an option changes nothing', async () => {
     const added = await add(stage);
-    for (const [selection, options, message] of [
+    for (const [where, options, message] of [
       [{}, {}, 'The filter is empty'],
       [{ type: job, tag: undefined }, {}, '"tag" is undefined'],
       [{ type: job, tag: null }, {}, 'tag must'],
       [{ type: job, tags: ['a'] }, {}, '"tags" is no option'],
       [{ type: job, limit: 1 }, {}, '"limit" is no option'],
-      [{ search: '""' }, {}, 'must have a word'],
+      [{ search: '""' }, {}, 'takes no "search"'],
       [{ queue: 'taks' }, {}, 'no queue "taks"'],
       [{ type: job }, { dryrun: true }, '"dryrun" is no option'],
-      [added, { dryRun: true }, 'need a filter'],
     ] as const)
-      await expect(call(selection as never, options)).rejects.toThrow(message);
+      await expect(call({ where } as never, options)).rejects.toThrow(message);
+    await expect(call(added, { dryRun: true })).rejects.toThrow('need a filter');
     expect((await call(added)).count).toBe(1);
   });
 });
@@ -337,14 +337,14 @@ describe.each<[string, Stage, string, Many]>([
 test('a cancel reaches dead jobs only if it names their state, and then no others', async () => {
   const dead = await add('dead');
   expect(await jobs.cancel(dead)).toMatchObject({ outcome: 'already_ended', count: 0 });
-  for (const filter of [{ type: job }, { search: 'task' }])
-    expect(await jobs.cancel(filter)).toEqual({ count: 0, results: [] });
+  for (const filter of [{ type: job }, { from: new Date(0) }])
+    expect(await jobs.cancel({ where: filter })).toEqual({ count: 0, results: [] });
   const live = await add('new');
   expect(await jobs.cancel(live, { state: 'dead' })).toMatchObject({
     outcome: 'not_dead',
     count: 0,
   });
-  expect((await jobs.cancel({ type: job, state: 'dead' })).count).toBe(1);
+  expect((await jobs.cancel({ where: { type: job, state: 'dead' } })).count).toBe(1);
   expect((await jobs.get(dead))?.state).toBe('cancelled');
 });
 
@@ -358,8 +358,8 @@ test('counts are exact beyond one page, also if the dispatcher does a part of th
     await pool.query('select leasehold.continue_cancel()');
     return await query(...args);
   });
-  expect((await jobs.cancel({ tag: key })).count).toBe(1010);
-  expect(await jobs.delete({ tag: key, state: 'cancelled' }, { expectedCount: 1010 })).toEqual({
+  expect((await jobs.cancel({ where: { tag: key } })).count).toBe(1010);
+  expect(await jobs.delete({ where: { tag: key, state: 'cancelled' } }, { expectedCount: 1010 })).toEqual({
     count: 1010,
     results: [],
   });

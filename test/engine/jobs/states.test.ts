@@ -67,9 +67,34 @@ test('counts and metrics have each unfinished job once', async () => {
 
 test('a cancel selects the one job in each state', { tags: 'slow' }, async () => {
   for (const state of JOB_STATES.filter(isCounted))
-    expect(await jobs.cancel({ state }, { dryRun: true }), `cancel ${state}`).toMatchObject({
+    expect(await jobs.cancel({ where: { state } }, { dryRun: true }), `cancel ${state}`).toMatchObject({
       count: 1,
     });
+});
+
+test('a list of states finds the jobs of each, in code and over HTTP', async () => {
+  for (const [at, first] of JOB_STATES.entries())
+    for (const second of JOB_STATES.slice(at + 1)) {
+      const page = await jobs.list(job, { state: [first, second] });
+      expect(new Set(page.jobs.map(({ state }) => state))).toEqual(new Set([first, second]));
+    }
+  expect((await app.call('GET', '/v1/jobs?state=succeeded,queued')).body).toMatchObject({
+    jobs: [{ id: ids.queued }, { id: ids.succeeded }],
+  });
+  expect((await app.call('GET', '/v1/jobs?state=queued,')).status).toBe(400);
+});
+
+test('a write takes several states, but none that it could not change', async () => {
+  const select = (...state: JobState[]) => ({ where: { state } });
+  await expect(jobs.cancel(select('queued', 'dead'))).rejects.toThrow('two calls');
+  await expect(jobs.cancel(select('queued', 'succeeded'))).rejects.toThrow('have ended');
+  await expect(jobs.retry(select('dead', 'queued'))).rejects.toThrow('dead or escalated');
+  const uncounted = { filter: { state: ['dead'] }, reason: 'Why not.' };
+  expect((await app.call('POST', '/v1/jobs/cancel', { body: uncounted })).status).toBe(400);
+
+  expect((await jobs.cancel(select('scheduled', 'queued', 'retrying'))).count).toBe(3);
+  expect((await jobs.retry(select('dead', 'escalated'))).count).toBe(2);
+  expect((await jobs.delete(select('succeeded', 'cancelled'))).count).toBe(5);
 });
 
 test('time alone makes a job queued, after a delay, a sleep, a backoff or a lease', async () => {
@@ -81,7 +106,7 @@ test('time alone makes a job queued, after a delay, a sleep, a backoff or a leas
     waiting: 0,
     retrying: 0,
   });
-  expect(await jobs.cancel({ state: 'queued' })).toMatchObject({ count: 5 });
+  expect(await jobs.cancel({ where: { state: 'queued' } })).toMatchObject({ count: 5 });
   for (const state of JOB_STATES.filter(isPending))
     expect(await jobs.get(ids[state])).toMatchObject({ state: 'cancelled' });
 });

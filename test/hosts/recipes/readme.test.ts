@@ -34,7 +34,7 @@ test(
       'order.js': toScript(sample),
       'work.js': toScript(sample.replace(/^await db[^]*/m, '')),
       'cancel.js': toScript(
-        sample.replace(/^await db[^]*/m, `await jobs.cancel({ type: 'order.fulfil' });`),
+        sample.replace(/^await db[^]*/m, `await jobs.cancel({ where: { type: 'order.fulfil' } });`),
       ),
     };
     const app = await installRecipe(files, ['drizzle-orm', 'pg']);

@@ -127,7 +127,7 @@ export function createApp(scope: Scope): App {
       on: [defineEventFor(type)],
       schema: isOld && has('schema') ? NARROW : unchecked<Payload>(),
       ...(!isOld && has('version') && { schemaVersions: [1, 2] }),
-      ...(isOld && has('cron') && { cron: { pattern: '0 0 29 2 *', payload: { name: 'j0' } } }),
+      ...(isOld && has('cron') && { cron: { pattern: '0 0 29 2 *', overlap: 'skip' as const, payload: { name: 'j0' } } }),
       cancelOn: [{ event: withdrawn, key: ({ name }: Payload) => getJob(plan, name).cancelKey }],
       ...(queue === plan.fairQueue && {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
@@ -490,6 +490,7 @@ async function runScript(
           });
         const received = await ctx.waitFor('signal', {
           signals: [scope.isOld && plan.changes.includes('wait') ? 'earlier' : 'signal'],
+          ...(job.signalBytes !== undefined && { schema: unchecked<string>() }),
           ...(action.timeout && { timeout: action.timeout }),
         });
         if (received !== null && (received.payload ?? undefined) !== getSignalPayload(job))

@@ -301,7 +301,13 @@ const FEATURES = {
       if (QUEUE_BY_TYPE[job.type] !== fairQueue) job.options.orderingKey = pickKey(job, random);
     },
   },
-  dedup: { job: (job, random) => (job.options.dedupKey = pickDedupKey(job, random)) },
+  dedup: {
+    job: (job, random) => {
+      job.options.dedupKey = pickDedupKey(job, random);
+      // The job that adds it may have the same key.
+      job.options.onDuplicate ??= 'return';
+    },
+  },
   replace: {
     job: (job, random, plan) => {
       if (isChild(plan, job)) return;
