@@ -96,7 +96,8 @@ export interface ReasonOption extends NoTxOption {
 }
 
 /** Up to 1,000 references, or a filter with at least one field, such as `{ where: { tag: 'user:42' } }`. */
-export type JobSelection = JobRef | readonly JobRef[] | { readonly where: Omit<JobFilter, 'search'>; readonly id?: never };
+export type JobSelection =
+  JobRef | readonly JobRef[] | { readonly where: Omit<JobFilter, 'search'>; readonly id?: never };
 
 /** Safeguards for a write by a filter. */
 export interface FilterOptions {

@@ -11,7 +11,13 @@ import * as actions from '../../shared/actions/jobs.ts';
 import * as limits from '../../shared/actions/limits.ts';
 import * as queues from '../../shared/actions/queues.ts';
 import * as schedules from '../../shared/actions/schedules.ts';
-import { getStates, jobFilter, listJobs, listRequest, pageSize } from '../../shared/actions/select.ts';
+import {
+  getStates,
+  jobFilter,
+  listJobs,
+  listRequest,
+  pageSize,
+} from '../../shared/actions/select.ts';
 import type { Filter, Outcome, Result, Selection } from '../../shared/actions/select.ts';
 import { callValue } from '../../shared/database/call-sql.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
@@ -116,7 +122,8 @@ export async function list(
   const request = parse('list', listing, withNames(job ? { ...filter, type: job } : filter));
   // A question has a type of its own, so a filter by type would hide it. The job that asks stands in for it.
   const orAsking =
-    getStates(request).includes('escalated') && ![undefined, 'leasehold.question'].includes(request.type);
+    getStates(request).includes('escalated') &&
+    ![undefined, 'leasehold.question'].includes(request.type);
   const page = await listJobs(app, orAsking ? { ...request, or_asking: true } : request);
   const jobs = page.jobs.map(toListedJob);
   return {

@@ -224,7 +224,9 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
     };
   const enqueue = toAdder(async (what, payload, options, undo) => {
     const list = await createNewJobs(what, payload, options);
-    return await addThrough(chain, list, async (sent) => jobs.add(sent, undo)).catch(throwEnqueueError);
+    return await addThrough(chain, list, async (sent) => jobs.add(sent, undo)).catch(
+      throwEnqueueError,
+    );
   });
   const publish = toAdder(async (what, data, options, undo) => {
     const events = await createPublications(what, data, options, []);

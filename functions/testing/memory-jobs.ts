@@ -168,7 +168,9 @@ export class MemoryJobs {
           `dedup_key: a job of the type "${holder.type}" has this key in the same queue; put the type into the key, or give "${job.type}" its own queue`,
         );
       if (this.#ownKeys.has(keys[1]) && !(job.on_duplicate ?? job.debounce_key ?? job.origin))
-        throw invalid("dedup_key: the running job has this key itself, so nothing would be added; pass onDuplicate: 'replace' to run the new job after it, or 'return' to add nothing");
+        throw invalid(
+          "dedup_key: the running job has this key itself, so nothing would be added; pass onDuplicate: 'replace' to run the new job after it, or 'return' to add nothing",
+        );
       if (job.on_duplicate !== 'replace' && job.debounce_key === undefined)
         return ['duplicate', holder];
       holder.state = 'replaced';

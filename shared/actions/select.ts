@@ -52,7 +52,12 @@ export const pageSize = integer(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
 
 export const listRequest = z.strictObject({
   queue: queueName.optional(),
-  state: z.union([oneOf(JOB_STATES), arrayOf(oneOf(JOB_STATES), JOB_STATES.length, 'states')], stating(STATES_RULE)).optional(),
+  state: z
+    .union(
+      [oneOf(JOB_STATES), arrayOf(oneOf(JOB_STATES), JOB_STATES.length, 'states')],
+      stating(STATES_RULE),
+    )
+    .optional(),
   type: typeName.optional(),
   tag: keyText(MAX_TAG_CHARS).optional(),
   ordering_key: keyText(MAX_KEY_CHARS).optional(),

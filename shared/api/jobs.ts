@@ -68,7 +68,6 @@ import { countMessages, job, jobOptions, jobSearchPage, messageCounts } from '..
 import { JOB_STATES } from '../jobs/states.ts';
 import type { JobState } from '../jobs/states.ts';
 import type { Job } from '../jobs/schemas.ts';
-import type { JobState } from '../jobs/states.ts';
 
 /** One new job. Unknown fields are rejected, because a job with a misspelt `delay_second` would run at once. */
 export const enqueueRequest = named(
@@ -190,7 +189,10 @@ const jobTypes = named(
 );
 
 const STATE = `(${JOB_STATES.join('|')})`;
-const statesInQuery = z.union([z.enum(JOB_STATES), z.string().regex(new RegExp(`^${STATE}(,${STATE}){1,8}$`), STATES_RULE)], STATES_RULE);
+const statesInQuery = z.union(
+  [z.enum(JOB_STATES), z.string().regex(new RegExp(`^${STATE}(,${STATE}){1,8}$`), STATES_RULE)],
+  STATES_RULE,
+);
 
 export const JOB_API = {
   enqueueJob: operation(
@@ -288,7 +290,11 @@ export const JOB_API = {
       },
     },
     async (query, call) => ({
-      body: await listJobs(call, { ...query, state: query.state?.split(',') as JobState[] | undefined, queue: listedQueue(call, query.queue, 'queue') }),
+      body: await listJobs(call, {
+        ...query,
+        state: query.state?.split(',') as JobState[] | undefined,
+        queue: listedQueue(call, query.queue, 'queue'),
+      }),
     }),
   ),
   listJobTypes: operation(

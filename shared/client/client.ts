@@ -140,8 +140,14 @@ export function buildClient<App, Values extends ValueKind>(
   /** The id is new for each job, so that a repeated request adds the job only once. */
   const toNewJob = ({ type, payload, ...options }: Request): NewJob => {
     const { id = ids.uuidv7(), delay_ms: delayMs, ...fields } = toJobFields(options);
-    const job = { ...fields, id, nonce: createNonce(), type, ...encode(payload ?? null) };
-    return { ...job, delay_seconds: delayMs && delayMs / 1000 } as NewJob;
+    return {
+      ...fields,
+      id,
+      nonce: createNonce(),
+      type,
+      ...encode(payload ?? null),
+      delay_seconds: delayMs && delayMs / 1000,
+    } as NewJob;
   };
   return {
     enqueue: async (what: string | readonly Request[], ...[payload, options]: unknown[]) => {

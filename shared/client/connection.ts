@@ -130,6 +130,9 @@ export type ApiClient = {
 /** @internal */
 export function createApi({ send }: Connection): ApiClient {
   const call = async (name: CallName, input: never, options?: SendOptions): Promise<unknown> => {
+    // JSON would drop the field, and the write would reach more jobs.
+    if (Object.values(input?.['filter'] ?? {}).includes(undefined))
+      throw new TypeError('A filter value is undefined.');
     const response = send(name, input, options).then(({ value }) => value);
     const known = orOn('lease_lost', { outcome: 'lease_lost' }, response);
     const mayBeGone = /^(GET|DELETE) .*\/:\w+$/.test(CALLS[name]);
@@ -284,20 +287,17 @@ function parseResponse(
   response: WaitOutcome<RawResponse>,
 ): JsonValue | undefined | LeaseholdApiError {
   if (response.kind !== 'value') {
-    const message = 'No response came. The request may or may not have been carried out.';
-    const cause = response.kind === 'error' ? response.error : undefined;
-    return new LeaseholdApiError(message, { status: 0, code: 'no_response', cause });
+    const cause = (response as { error?: unknown }).error;
+    return new LeaseholdApiError(
+      'No response came. The request may or may not have been carried out.',
+      { status: 0, code: 'no_response', cause },
+    );
   }
   const { status, headers, text } = response.value;
-  if (!isSuccessStatus(status)) return toApiError(status, headers, text);
   const body = parseObject(text);
   const isEmpty = text.trim() === '' && (status === 202 || status === 204);
-  if (isEmpty || body !== undefined) return body;
-  return new LeaseholdApiError(`This client does not understand the response (status ${status}).`, {
-    status,
-    code: 'unexpected_response',
-    requestId: headers.get('x-request-id') ?? undefined,
-  });
+  if (isSuccessStatus(status) && (isEmpty || body)) return body;
+  return toApiError(status, headers, text);
 }
 
 function parseObject(text: string): JsonObject | undefined {
@@ -356,46 +356,40 @@ type ApiErrorDetails = Pick<LeaseholdApiError, 'status' | 'code'> & Partial<Leas
 export class LeaseholdApiError extends Error {
   override readonly name = 'LeaseholdApiError';
   /** HTTP status, or 0 when there was no response. */
-  readonly status: number;
+  declare readonly status: number;
   /**
    * A code from docs/reference/errors.md, or one of two codes of the client. `no_response`: the request may or may not have been
    * carried out. `unexpected_response`: the response does not come from this API.
    */
-  readonly code: string;
+  declare readonly code: string;
   /** What to do about it, in a sentence. */
-  readonly remedy: string | undefined;
+  declare readonly remedy: string | undefined;
   /** The invalid fields of the request. */
-  readonly problems: readonly FieldProblem[];
+  declare readonly problems: readonly FieldProblem[];
   /** Identifies the request in the log of the service. */
-  readonly requestId: string | undefined;
-  readonly retryAfterSeconds: number | undefined;
+  declare readonly requestId: string | undefined;
+  declare readonly retryAfterSeconds: number | undefined;
   /** Values for your program, such as `actual_count`. */
-  readonly facts: ErrorFacts;
+  declare readonly facts: ErrorFacts;
 
   constructor(message: string, details: ApiErrorDetails) {
-    super(message, details.cause === undefined ? undefined : { cause: details.cause });
-    this.status = details.status;
-    this.code = details.code;
-    this.remedy = details.remedy;
-    this.problems = details.problems ?? [];
-    this.requestId = details.requestId;
-    this.retryAfterSeconds = details.retryAfterSeconds;
-    this.facts = details.facts ?? {};
+    super(message, details);
+    Object.assign(this, { problems: [], facts: {} }, details);
   }
 }
 
 /** The fields of every problem document. All other fields are facts. */
 const KNOWN = ['type', 'title', 'status', 'detail', 'code', 'remedy', 'problems', 'request_id'];
 
-/** Converts an unsuccessful response to an error. A proxy may have sent the response, so its body can be anything. */
+/** Converts an unsuccessful or garbled response to an error. A proxy may have sent the response, so its body can be anything. */
 export function toApiError(status: number, headers: Headers, text: string): LeaseholdApiError {
   const problem = parseObject(text) ?? {};
   const { detail, code, remedy, problems } = problem;
-  const after = Number(headers.get('retry-after') ?? Number.NaN);
+  const after = Number(headers.get('retry-after') ?? -1);
   const details = {
     status,
     requestId: headers.get('x-request-id') ?? undefined,
-    retryAfterSeconds: Number.isFinite(after) && after >= 0 ? after : undefined,
+    retryAfterSeconds: after >= 0 && after < Infinity ? after : undefined,
   };
   if (typeof detail !== 'string' || typeof code !== 'string') {
     return new LeaseholdApiError(`The response ${status} does not come from this API.`, {

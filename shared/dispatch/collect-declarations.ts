@@ -180,7 +180,9 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
     const one: CronOptions<unknown> = typeof entry === 'string' ? { pattern: entry } : entry;
     const { name = index === 0 ? type : `${type}:${index + 1}` } = one;
     const what = `cron of "${name}"`;
-    const unknown = Object.keys(one).find((key) => !/^(pattern|payload|timeZone|overlap|name)$/.test(key));
+    const unknown = Object.keys(one).find(
+      (key) => !/^(pattern|payload|timeZone|overlap|name)$/.test(key),
+    );
     if (unknown) throw invalid(what, `has the unknown option "${unknown}"`);
     const [text, payloadTypes] = encodePayload(type, one.payload);
     const checked = schema?.['~standard'].validate(

@@ -38,17 +38,18 @@ export interface HandlerJob<Payload> {
   /** Only if a schedule has added the job: the time that it stands for, however late it runs. */
   readonly scheduledAt?: Date;
   /** Only if the job is the `undo` of a step. With a `find` or `.undoes<Result>()`, it is always there, and has a typed result. */
-  readonly undoes?: Undoes<Untyped<'Write `find` before `run`, or defineJob({ type }).undoes<Result>().implement(run)'>>;
+  readonly undoes?: Undoes<Untyped<UndoCure>>;
   /** Only if an event has started the job. */
   readonly event?: { readonly type: string; readonly id: string };
 }
 
 /** A value that needs a cast, as `unknown` does. The compiler prints the cure when code uses it without one. */
 interface Untyped<_Cure> {}
+type UndoCure = 'Write `find` before `run`, or defineJob({ type }).undoes<Result>().implement(run)';
 
 /** An undo, as its handler gets it. */
 export interface UndoJob<Result, Payload = unknown> extends Omit<HandlerJob<Payload>, 'undoes'> {
-  readonly undoes: Undoes<Result>;
+  readonly undoes: Undoes<unknown extends Result ? Result & Untyped<UndoCure> : Result>;
 }
 
 /** Looks up the effect of a step. Returns its result, true if it has none, or null or undefined if it has not happened. */

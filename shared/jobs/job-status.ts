@@ -149,7 +149,8 @@ export function isIdRef(ref: object): ref is { readonly id: string } {
       ? /^(id|outcome|runAt|type|count|results|undos|pivot)$/
       : /^id$/;
   return (
-    typeof (ref as JobStatus).id === 'string' && Object.keys(ref).every((name) => allowed.test(name))
+    typeof (ref as JobStatus).id === 'string' &&
+    Object.keys(ref).every((name) => allowed.test(name))
   );
 }
 

@@ -22,7 +22,10 @@ export type JobKey<J = Definition> =
   | { readonly job: J & Definition; readonly uniqueKey: string };
 
 /** Names one job: by its id, by what `enqueue`, `get` or `list` has returned, or by a key. It takes no conditions. */
-export type JobRef<J = unknown> = string | (Pick<Enqueued<J>, 'id' | '~job'> & { readonly where?: never; readonly tag?: never }) | JobKey<J>;
+export type JobRef<J = unknown> =
+  | string
+  | (Pick<Enqueued<J>, 'id' | '~job'> & { readonly where?: never; readonly tag?: never })
+  | JobKey<J>;
 
 /** A key by the names of `leasehold.find_by_key`. */
 export type Key = { readonly queue: string; readonly only_queues?: readonly string[] } & {

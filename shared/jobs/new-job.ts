@@ -19,7 +19,9 @@ export async function checkRequest(request: RequestFields): Promise<NewJob> {
   const { type, queue = type, fairShare } = options;
   const [payload, enqueueOptions] = request['~args'];
   if (Object.hasOwn(enqueueOptions, 'timeout'))
-    throw invalid('Set "timeout" in defineJob. To drop a job that starts too late, use "expiresIn".');
+    throw invalid(
+      'Set "timeout" in defineJob. To drop a job that starts too late, use "expiresIn".',
+    );
   checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));
   const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));
   if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)

@@ -24,7 +24,7 @@ export async function waitAtMost<Value>(
   work: (signal: AbortSignal) => Promise<Value>,
   signal?: AbortSignal,
 ): Promise<WaitOutcome<Value>> {
-  if (signal?.aborted === true) return { kind: 'aborted' };
+  if (signal?.aborted) return { kind: 'aborted' };
   const over = new AbortController();
   let end!: (outcome: WaitOutcome<Value>) => void;
   const ended = new Promise<WaitOutcome<Value>>((resolve) => {
@@ -34,7 +34,7 @@ export async function waitAtMost<Value>(
     end({ kind: 'aborted' });
     over.abort(signal?.reason);
   };
-  signal?.addEventListener('abort', onAbort, { once: true });
+  signal?.addEventListener('abort', onAbort);
   const working = toOutcome(work, over.signal);
   const cancel = timer.after(Math.max(0, milliseconds), () => end({ kind: 'timeout' }));
   const outcome = await Promise.race([working, ended]);

@@ -14,8 +14,9 @@ export type Defined<Shape> = {
  * @example defined({ queue: 'a', limit: undefined }) // { queue: 'a' }
  */
 export function defined<Shape extends object>(shape: Shape): Defined<Shape> {
-  const entries = Object.entries(shape).filter(([, value]) => value !== undefined);
-  return Object.fromEntries(entries) as Defined<Shape>;
+  return Object.fromEntries(
+    Object.entries(shape).filter(([, value]) => value !== undefined),
+  ) as Defined<Shape>;
 }
 
 /**

@@ -47,15 +47,15 @@ export type ErrorFacts = Readonly<Record<string, string | number | boolean | nul
  */
 export class LeaseholdError extends Error {
   override readonly name = 'LeaseholdError';
-  readonly code: ErrorCode;
+  declare readonly code: ErrorCode;
   /** The invalid fields, if the input was invalid. */
-  readonly problems: readonly FieldProblem[];
+  declare readonly problems: readonly FieldProblem[];
   /** Seconds after which the same call may succeed. */
-  readonly retryAfterSeconds: number | undefined;
+  declare readonly retryAfterSeconds: number | undefined;
   /** SQLSTATE, when Postgres gave one. */
-  readonly sqlState: string | undefined;
+  declare readonly sqlState: string | undefined;
   /** Extra values for programs that handle this error. Each becomes a member of the problem document. */
-  readonly facts: ErrorFacts;
+  declare readonly facts: ErrorFacts;
 
   constructor(code: ErrorCode, message: string, options: Details & { cause?: unknown } = {}) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });

@@ -31,15 +31,15 @@ export type Duration =
  */
 export function milliseconds(duration: Duration): number {
   // JavaScript writes a computed number below 0.000001 with an exponent.
-  const [, count, unit = ''] = /^(\d+(?:\.\d+)?(?:e-\d+)?) ?([a-z]+)$/.exec(duration) ?? [];
-  const factor = Object.hasOwn(UNITS, unit) ? UNITS[unit as keyof typeof UNITS] : undefined;
-  if (count === undefined || factor === undefined) {
+  const [, count, unit] = /^(\d+(?:\.\d+)?(?:e-\d+)?) ?([a-z]+)$/.exec(duration) ?? [];
+  const ms = Number(count) * UNITS[unit as keyof typeof UNITS];
+  if (Number.isNaN(ms)) {
     throw new LeaseholdError(
       'invalid_request',
       `"${duration}" is not a duration. Write a number and a unit, such as "30 s" or "3 days".`,
     );
   }
-  return Math.round(Number(count) * factor);
+  return Math.round(ms);
 }
 
 /** Like `milliseconds`, for a time from now. A negative duration lies in the past, and means now. */

@@ -49,19 +49,16 @@ export const webTimer: Timer = {
   },
   sleep: (milliseconds, signal) =>
     new Promise((resolve, reject) => {
-      if (signal?.aborted === true) {
-        reject(toAbortError(signal));
-        return;
-      }
+      if (signal?.aborted) return reject(toAbortError(signal));
       const onAbort = (): void => {
         cancel();
-        if (signal !== undefined) reject(toAbortError(signal));
+        if (signal) reject(toAbortError(signal));
       };
       const cancel = webTimer.after(milliseconds, () => {
         signal?.removeEventListener('abort', onAbort);
         resolve();
       });
-      signal?.addEventListener('abort', onAbort, { once: true });
+      signal?.addEventListener('abort', onAbort);
     }),
 };
 

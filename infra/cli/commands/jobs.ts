@@ -5,6 +5,7 @@ import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
 import { isPending, JOB_STATES } from '../../../shared/jobs/states.ts';
 import type { JobState } from '../../../shared/jobs/states.ts';
+import { defined } from '../../../shared/lib/collections.ts';
 import {
   DEFAULT_PAGE_SIZE,
   MAX_MATCHING_JOBS,
@@ -115,7 +116,11 @@ Example
     .option('--queue <name>', 'instead of one job: the unfinished jobs of this queue')
     .option('--type <type>', 'those of this type')
     .option('--tag <tag>', 'those with this tag')
-    .option('--state <states>', 'those in these states; "dead" gives up dead jobs, also with an id', addStates)
+    .option(
+      '--state <states>',
+      'those in these states; "dead" gives up dead jobs, also with an id',
+      addStates,
+    )
     .option(
       '--expect <n>',
       'with a filter: the exact number of jobs; required for dead ones',
@@ -163,7 +168,7 @@ async function cancel(cli: Cli, id: string | undefined, options: CancelOptions):
     return cli.print(done, () => `${CANCELLED[outcome]}\n${sagaText(done)}`);
   }
   const send = (cursor?: string) =>
-    api.cancelJobs({ ...how, filter: { queue, type, tag, state }, cursor });
+    api.cancelJobs({ ...how, filter: defined({ queue, type, tag, state }), cursor });
   const total = dry_run ? await send() : { count: 0, results: [] };
   if (!dry_run) await resolveMatching(total, send, () => true);
   const jobs = `${total.count} ${total.count === 1 ? 'job' : 'jobs'}`;

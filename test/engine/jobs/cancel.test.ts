@@ -249,6 +249,8 @@ describe('a cancel by a filter', () => {
     expect((await jobs.cancel({ where: { queue: 'mail' } })).count).toBe(1);
     expect((await jobs.cancel({ where: { type: 'mail.onCancel' } })).count).toBe(3);
     await expect(jobs.cancel({ where: {} })).rejects.toMatchObject({ code: 'invalid_request' });
-    await expect(jobs.cancel({ where: { queue: 'mial' } })).rejects.toMatchObject({ code: 'not_found' });
+    await expect(jobs.cancel({ where: { queue: 'mial' } })).rejects.toMatchObject({
+      code: 'not_found',
+    });
   });
 });

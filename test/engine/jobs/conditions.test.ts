@@ -70,7 +70,7 @@ test('whatever a call has returned names its job, also after it was stored as JS
     ...(await jobs.list(job)).jobs,
     await jobs.sendSignal(id, 'go'),
     await client.api.getJob({ id }),
-    await client.api.enqueueJob({ type: 'mail', dedup_key: 'bob' }),
+    await client.api.enqueueJob({ type: 'mail', payload: null, dedup_key: 'bob' }),
   ];
   for (const ref of JSON.parse(JSON.stringify(returned)) as { id: string }[])
     expect([await jobs.get(ref), await client.get(ref)]).toMatchObject([{ id }, { id }]);
@@ -95,6 +95,8 @@ test('a filter or an option that would select too much is an error', async () =>
     () => client.sendSignal(id, 'go', null, { tag } as never),
   ])
     await expect(call(), String(call)).rejects.toMatchObject(INVALID);
+  const filter = { queue: 'mail', tag: undefined };
+  await expect(client.api.cancelJobs({ filter })).rejects.toThrow('is undefined');
   expect((await jobs.cancel({ where: { ...key, tag } })).count).toBe(0);
   expect((await jobs.cancel({ where: { ...key, tag: 'user:bob' } })).count).toBe(1);
 });

@@ -7,7 +7,7 @@ import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeJobs } from '../../../functions/package/node.ts';
 import { useApp } from '../../support/app.ts';
 import { withCli } from '../../support/with-cli.ts';
-import { advanceAllClocksTo } from '../../support/clock.ts';
+import { advanceAllClocks, advanceAllClocksTo } from '../../support/clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const YEARLY = '0 3 1 1 *';
@@ -158,12 +158,16 @@ test('a `cron` entry skips overlaps for as long as the code says so', async () =
     jobs = leasehold({ jobs: [slow], database: pool, logger: new RecordingLog() });
     await jobs.runDue();
   };
+  const countAfterAnHour = async () => {
+    await advanceAllClocks(pool, '1 h');
+    await jobs.runDue();
+    return (await jobs.list({ type: 'slow' })).jobs.length;
+  };
   await expect(deploy({ overlap: false })).rejects.toThrow('must be "allow" or "skip"');
   await deploy({ overlap: 'skip' });
-  const first = await fire('slow');
-  expect(await fire('slow')).toBe(first);
+  expect([await countAfterAnHour(), await countAfterAnHour()]).toEqual([1, 1]);
   await deploy({});
-  expect(await fire('slow')).not.toBe(first);
+  expect(await countAfterAnHour()).toBe(2);
 });
 
 test('each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {

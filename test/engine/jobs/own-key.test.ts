@@ -25,7 +25,8 @@ describe.each(
     'in a list': (ctx, options) => ctx.enqueue([poll.job(undefined, options)]),
     'as a step': (ctx, options) => ctx.enqueue('next', poll, undefined, options),
     'in a step': (ctx, options) => ctx.step('next', () => ctx.enqueue(poll, undefined, options)),
-    'in finish': (ctx, options) => ctx.finish(pool, (tx) => ctx.enqueue(poll, undefined, { ...options, tx })),
+    'in finish': (ctx, options) =>
+      ctx.finish(pool, (tx) => ctx.enqueue(poll, undefined, { ...options, tx })),
   }),
 )('%s', (_name, addNext) => {
   test('fails permanently and names both cures, also in the test kit', async () => {
@@ -35,7 +36,10 @@ describe.each(
     await expect(runOnce(poll)).rejects.toMatchObject({ failureClass: 'permanent', message });
   });
 
-  test.each([['replace', 1], ['return', 0]] as const)('with %s, it adds %i', async (onDuplicate, count) => {
+  test.each([
+    ['replace', 1],
+    ['return', 0],
+  ] as const)('with %s, it adds %i', async (onDuplicate, count) => {
     script = (ctx) => addNext(ctx, { delay: '1 h', onDuplicate });
     expect(await run()).toMatchObject({ state: 'succeeded' });
     expect((await jobs.list({ state: 'scheduled' })).jobs).toHaveLength(count);

@@ -55,7 +55,15 @@ interface Kind {
 
 const KINDS = Object.entries<Kind>({
   'an id': { inCode: (id) => id, overHttp: (id) => id },
-  'a job': { inCode: (id) => ({ id, type: 'task', queue: 'tasks', dedupKey: 'another', createdAt: new Date() }) },
+  'a job': {
+    inCode: (id) => ({
+      id,
+      type: 'task',
+      queue: 'tasks',
+      dedupKey: 'another',
+      createdAt: new Date(),
+    }),
+  },
   'a queue and a dedup key': {
     options: () => ({ dedupKey: key }),
     inCode: () => ({ queue: 'tasks', dedupKey: key }),
@@ -299,7 +307,14 @@ describe.each<[string, Stage, string, Many]>([
   test.each([
     ['a tag', () => ({ tag: key })],
     ['definitions', () => ({ type: job, queue: job, tag: key })],
-    ['a list of states and a time', () => ({ tag: key, state: stage === 'new' ? (['scheduled', 'queued'] as const) : (['dead'] as const), from: new Date(0) })],
+    [
+      'a list of states and a time',
+      () => ({
+        tag: key,
+        state: stage === 'new' ? (['scheduled', 'queued'] as const) : (['dead'] as const),
+        from: new Date(0),
+      }),
+    ],
   ])(
     'S1.11 a filter with %s takes what the list shows, if the count is right',
     async (_fields, filter) => {
@@ -310,7 +325,10 @@ describe.each<[string, Stage, string, Many]>([
       await expect(call({ where: filter() }, { expectedCount: 1 })).rejects.toMatchObject({
         code: 'count_mismatch',
       });
-      expect(await call({ where: filter() }, { expectedCount: 2 })).toEqual({ count: 2, results: [] });
+      expect(await call({ where: filter() }, { expectedCount: 2 })).toEqual({
+        count: 2,
+        results: [],
+      });
       expect((await call({ where: filter() }, { dryRun: true })).count).toBe(0);
       expect((await jobs.get(other?.id ?? ''))?.state).toBe(other?.state);
     },
@@ -359,7 +377,9 @@ test('counts are exact beyond one page, also if the dispatcher does a part of th
     return await query(...args);
   });
   expect((await jobs.cancel({ where: { tag: key } })).count).toBe(1010);
-  expect(await jobs.delete({ where: { tag: key, state: 'cancelled' } }, { expectedCount: 1010 })).toEqual({
+  expect(
+    await jobs.delete({ where: { tag: key, state: 'cancelled' } }, { expectedCount: 1010 }),
+  ).toEqual({
     count: 1010,
     results: [],
   });

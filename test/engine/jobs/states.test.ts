@@ -67,7 +67,10 @@ test('counts and metrics have each unfinished job once', async () => {
 
 test('a cancel selects the one job in each state', { tags: 'slow' }, async () => {
   for (const state of JOB_STATES.filter(isCounted))
-    expect(await jobs.cancel({ where: { state } }, { dryRun: true }), `cancel ${state}`).toMatchObject({
+    expect(
+      await jobs.cancel({ where: { state } }, { dryRun: true }),
+      `cancel ${state}`,
+    ).toMatchObject({
       count: 1,
     });
 });

@@ -19,7 +19,10 @@ async function offer(id: string, payload: unknown) {
   return await jobs.get(id);
 }
 
-test.each([[{ cents: '5' }, 5], [undefined, 0]])('the handler gets what the schema makes of %j', async (payload, result) => {
+test.each([
+  [{ cents: '5' }, 5],
+  [undefined, 0],
+])('the handler gets what the schema makes of %j', async (payload, result) => {
   const { id } = await jobs.enqueue(sale);
   expect(await offer(id, payload)).toMatchObject({ result });
 });
@@ -35,6 +38,9 @@ test('a signal that does not fit needs a person, who can let the job wait again'
 });
 
 test('a wait rejects an option that it would ignore', async () => {
-  const job = defineJob({ type: 'a', run: (_job, ctx) => ctx.waitFor('a', { match: 'id' } as object) });
+  const job = defineJob({
+    type: 'a',
+    run: (_job, ctx) => ctx.waitFor('a', { match: 'id' } as object),
+  });
   await expect(runOnce(job)).rejects.toThrow('"match" is no option of waitFor');
 });

@@ -292,7 +292,9 @@ describe('leasehold.cancel_at_commit', () => {
     expect(await Promise.all(children.map(stateOf))).toEqual(['cancelled']);
     expect(await cancel(parent)).toMatchObject({ outcome: 'already_ended' });
     await advanceAllClocks(pool, '1 s');
-    await jobs.transaction(pool, (tx) => jobs.cancel({ where: { queue: remind, state: 'dead' } }, { tx }));
+    await jobs.transaction(pool, (tx) =>
+      jobs.cancel({ where: { queue: remind, state: 'dead' } }, { tx }),
+    );
     expect(await stateOf(parent)).toBe('cancelled');
   });
 

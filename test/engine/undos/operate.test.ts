@@ -85,7 +85,8 @@ describe('a cancel', () => {
     'by id': (id, options) => jobs.cancel(id, options),
     'of a list': (id, options) => jobs.cancel([id], options),
     'by type': (_id, options) => jobs.cancel({ where: { type: saga } }, options),
-    'of both parent and child': (_id, options) => jobs.cancel({ where: { state: 'waiting' } }, options),
+    'of both parent and child': (_id, options) =>
+      jobs.cancel({ where: { state: 'waiting' } }, options),
     'by the client': (id, options) => cli.client.cancel(id, options),
     'in a transaction': (id, options) =>
       jobs.transaction(pool, (tx) => jobs.cancel(id, { ...options, tx })),
@@ -99,7 +100,9 @@ describe('a cancel', () => {
       ])('%s', async (_title, options, undos, undone) => {
         scripts.child = wait;
         const id = await start(trip((ctx) => book(ctx, 'c').then(() => ctx.call('leg', child))));
-        expect(await jobs.cancel({ where: { type: saga } }, { ...options, dryRun: true })).toMatchObject({
+        expect(
+          await jobs.cancel({ where: { type: saga } }, { ...options, dryRun: true }),
+        ).toMatchObject({
           undos,
         });
         expect(await cancel(id, options)).toMatchObject({ undos });

@@ -127,7 +127,10 @@ export function createApp(scope: Scope): App {
       on: [defineEventFor(type)],
       schema: isOld && has('schema') ? NARROW : unchecked<Payload>(),
       ...(!isOld && has('version') && { schemaVersions: [1, 2] }),
-      ...(isOld && has('cron') && { cron: { pattern: '0 0 29 2 *', overlap: 'skip' as const, payload: { name: 'j0' } } }),
+      ...(isOld &&
+        has('cron') && {
+          cron: { pattern: '0 0 29 2 *', overlap: 'skip' as const, payload: { name: 'j0' } },
+        }),
       cancelOn: [{ event: withdrawn, key: ({ name }: Payload) => getJob(plan, name).cancelKey }],
       ...(queue === plan.fairQueue && {
         fairShare: ({ name }: Payload) => getJob(plan, name).tenant ?? '',
