@@ -196,8 +196,8 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
       const list = problems.map(({ path, message }) => `${path}: ${message}`).join('; ');
       throw invalid(what, `has a payload that does not fit the schema: ${list}`);
     }
-    const { pattern, timeZone = options.timeZone ?? 'UTC', overlap } = one;
-    if (![undefined, 'allow', 'skip'].includes(overlap))
+    const { pattern, timeZone = options.timeZone ?? 'UTC', overlap = 'allow' } = one;
+    if (!['allow', 'skip'].includes(overlap))
       throw invalid(`overlap of "${name}"`, 'must be "allow" or "skip"');
     const [wrongCron, wrongZone] = [cronProblem(pattern), zoneProblem(timeZone)];
     if (wrongCron !== undefined) throw invalid(what, wrongCron);
