@@ -47,6 +47,7 @@ import {
 import { stating } from '../lib/parse.ts';
 import { createNonce } from '../lib/web-ports.ts';
 import { OUTBOX_STATES } from '../outbox/events.ts';
+import { keepKnownFields } from '../outbox/known-fields.ts';
 
 /** An aggregate is the thing that an event is about, such as `order` 42. Type and id name it. */
 const aggregateType = typeName;
@@ -494,14 +495,16 @@ async function checkKnownEvent(
     .find(({ type }) => type === event.type) as EventDefinition | undefined;
   if (known === undefined) return {};
   const { outbox } = known['~options'];
-  const { value } = await parseNewPayload(known['~options'], [
+  const checked = await parseNewPayload(known['~options'], [
     JSON.stringify(event.payload ?? null),
     undefined,
   ]);
-  if (outbox === undefined) return {};
+  const payload =
+    event.payload && (await keepKnownFields(known['~options'], checked, event.payload));
+  if (outbox === undefined) return { payload };
   const own = {
     aggregate_type: outbox.aggregateType,
-    aggregate_id: outbox.aggregateId(value),
+    aggregate_id: outbox.aggregateId(checked.value),
     schema_version: outbox.schemaVersion ?? 1,
   };
   for (const path of Object.keys(own) as (keyof typeof own)[]) {
@@ -509,5 +512,5 @@ async function checkKnownEvent(
     const message = `must be ${JSON.stringify(own[path])}, as the definition of "${event.type}" says`;
     throw invalidRequest([{ path, message }]);
   }
-  return own;
+  return { ...own, payload };
 }

@@ -29,7 +29,7 @@ interface StoredPayload {
 }
 
 /** What to store: the payload with its defaults. */
-interface NewPayload extends StoredPayload {
+export interface NewPayload extends StoredPayload {
   readonly payload_types?: JsonValue;
   /** The fields that the schema has added. Undefined: none. */
   readonly defaults?: readonly PayloadDefault[];

@@ -16,6 +16,7 @@ import { MAX_TYPE_NAME_CHARS } from '../lib/limits.ts';
 import { isValidName, TYPE_NAME_RULE } from '../lib/names.ts';
 import { webIds } from '../lib/web-ports.ts';
 import type { NewEvent } from '../outbox/events.ts';
+import { keepKnownFields } from '../outbox/known-fields.ts';
 
 /** What `publish` needs of the result of `defineJob`. */
 export interface Listener {
@@ -119,7 +120,10 @@ export async function createPublication(
         aggregateType: outbox.aggregateType,
         aggregateId: outbox.aggregateId(value),
         schemaVersion: outbox.schemaVersion,
-        payload: data === undefined && payload === null ? undefined : payload,
+        payload:
+          data === undefined && payload === null
+            ? undefined
+            : await keepKnownFields(definition, checked, payload),
         headers,
         version,
         occurredAt: occurredAt?.toISOString(),

@@ -17,11 +17,30 @@ const placed = defineEvent({
   schema: z.string(),
   outbox: { aggregateType: 'order', aggregateId: key },
 });
+const outbox = { aggregateType: 'order', aggregateId: () => '2' };
+const paid = defineEvent({
+  type: 'order.paid',
+  schema: z.object({
+    lines: z.array(z.object({ cents: z.string().transform(Number) })),
+    notes: z.unknown(),
+  }),
+  outbox,
+});
+const renamed = defineEvent({
+  type: 'order.renamed',
+  schema: z.object({ name: z.string().optional() }).transform(({ name }) => ({ title: name })),
+  outbox,
+});
 const bonus = defineJob({ ...base, type: 'bonus', uniqueKey: key, orderingKey: key });
 const sync = defineJob({ ...base, type: 'sync', debounce: { key, wait: '1 min' } });
 const mail = defineJob({ ...base, type: 'mail', queue: 'orders', dedupKey: key });
 const fraud = defineJob({ ...base, type: 'fraud', queue: 'orders', dedupKey: key });
-const listener = defineJob({ type: 'listener', on: [placed], run: () => null });
+const listener = defineJob({
+  type: 'listener',
+  schema: z.unknown(),
+  on: [placed, paid, renamed],
+  run: () => null,
+});
 const pay = defineJob({
   type: 'pay',
   internal: true,
@@ -122,6 +141,20 @@ test('a queue whose handler is gone opens with the delivery pull', async () => {
   expect(await send('POST queues/listener/claims', {}, [])).toContain('delivery to pull');
   await send('PUT queues/listener', { delivery: 'pull' }, []);
   expect(await send('POST queues/listener/claims', {}, [])).toBe('ok');
+});
+
+test('the outbox gets no field that the schema drops, and each one that it needs', async () => {
+  const known = { lines: [{ cents: '5' }], notes: { any: 1 } };
+  const payload = { ...known, lines: [{ cents: '5', free: true }], admin: true };
+  const named = { name: 'Ada' };
+  const order = { aggregate_type: 'order', aggregate_id: '2' };
+  await send('POST outbox/events', { ...order, type: paid.type, payload });
+  await jobs.publish(paid, payload);
+  await send('POST outbox/events', { ...order, type: renamed.type, payload: named });
+  await jobs.publish(renamed, named);
+  const { body } = await app.call('GET', '/v1/outbox/aggregates/order/2/events');
+  const { events } = body as { events: { payload: unknown }[] };
+  expect(events.map((event) => event.payload)).toEqual([known, known, named, named]);
 });
 
 test('a known event must fit its definition', async () => {
