@@ -383,6 +383,20 @@ test('no field of a new job lets another role reach an internal queue, or set an
   }
 });
 
+test('only the service can say which job has added a new one', async () => {
+  const added_by = jobs.internal.running.job_id;
+  for (const user of [service, others])
+    for (const fields of [{ added_by }, { for_all: { added_by } }, { declared: { added_by } }]) {
+      const job = { id: uuidv7(), queue: 'plain', type: 't', ...fields };
+      expect(
+        await readAfter(
+          `set local session authorization ${user}; select leasehold.enqueue_batch('${JSON.stringify([job])}', 'a')`,
+          `select added_by from leasehold.jobs where id = '${job.id}'`,
+        ),
+      ).toEqual([{ added_by: user === service ? added_by : null }]);
+    }
+});
+
 test('no parent trusts a child or a schedule of another role', async () => {
   const { job_id } = jobs.plain.running;
   const child = {
