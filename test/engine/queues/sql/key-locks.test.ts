@@ -113,6 +113,16 @@ describe('leasehold.check_key_at_commit, leasehold.check_keys and leasehold.chec
     expect(await lab.value('select count(*)::int from leasehold.keys_to_check')).toBe(0);
   });
 
+  test('at serializable, transactions with different unique keys can conflict, as the guide warns', async () => {
+    const addAround = (unique_key: string, meanwhile?: () => Promise<unknown>) =>
+      lab.inTransaction(async (on) => {
+        await on.query('set transaction isolation level serializable', []);
+        await add(on, { unique_key });
+        await meanwhile?.();
+      });
+    await expect(addAround('a', () => addAround('b'))).rejects.toThrow('could not serialize');
+  });
+
   test.each(['repeatable read', 'serializable'])(
     'at %s, a producer and a handler leave the key to the dispatcher',
     async (level) => {
