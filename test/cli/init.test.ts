@@ -137,7 +137,7 @@ test('an edit during the question is not lost', async () => {
 });
 
 test.for<[string, string[], Files, string]>([
-  ['an unknown framework', ['koa'], {}, PAGE],
+  ['an unknown framework on Vercel', ['koa'], { 'vercel.json': '{}' }, 'run/deploy-serverless.md'],
   [
     'a monorepo that shares a version of BullMQ',
     ['bullmq'],
@@ -453,6 +453,32 @@ test.for<[string, string[], Files, RegExp]>([
     { 'src/index.js': 'new Koa().listen(port);', '.env': 'PORT=4100' },
     /create: src\/leasehold-example\.js[^]*\?\? 4100[^]*node src\/leasehold-example\.js[^]*:4100/,
   ],
+  ['dependencies but no framework', ['pg', 'nodemailer'], {}, /^Recipe: Node/],
+  ...[
+    ['tsc --watch', 'npx tsx src/index.ts'],
+    ['rimraf dist && tsc -w -p .', 'npx tsx src/index.ts'],
+    ['tsc -w & node --watch dist/index.js', 'npm run dev'],
+    ['tsc-watch --onSuccess "node dist"', 'npm run dev'],
+  ].map(([dev, command]): [string, string[], Files, RegExp] => [
+    `the script ${dev}`,
+    [],
+    {
+      'package.json': JSON.stringify({
+        scripts: { dev, start: 'node dist/index.js' },
+        dependencies: { express: '*' },
+      }),
+      'src/index.ts': 'const app = express();\napp.listen(80);',
+    },
+    new RegExp(`dev -- ${command}\n`),
+  ]),
+  ['no shutdown', ['express'], { 'app.js': 'const app = express();' }, /'SIGTERM'.*stop.*exit/],
+  [
+    'its own shutdown',
+    ['express'],
+    { 'app.js': "const app = express();\nprocess.on('SIGTERM', close);" },
+    /jobs\.start\(\);\n.*your own shutdown/,
+  ],
+  ['no shutdown hooks', ['@nestjs/core'], {}, /app\.enableShutdownHooks/],
   [
     'its own workspace',
     ['bullmq'],
@@ -735,7 +761,7 @@ export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     /because you have a Dockerfile\. If this server runs on Vercel/,
   ],
   ['ESLint', ['next', 'eslint'], {}, /npx eslint --fix lib\/jobs\.js .*'app\/leasehold\/\[/],
-  ['no instrumentationHook', ['next'], installed('next', '14.2.0'), /instrumentationHook/],
+  ['a Next.js too old for a worker', ['next'], installed('next', '14.2.0'), /separate worker/],
   [
     'Express 4',
     ['express'],
@@ -747,7 +773,7 @@ export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     'a folder middleware/',
     ['astro'],
     { 'src/middleware/index.ts': '' },
-    /by hand: src\/middleware\/index\.ts\n.*'\.\.\/jobs\.js';\s+async function startJobs/,
+    /by hand: src\/middleware\/index\.ts\n.*'\.\.\/jobs\.js';\s+let running: .*\s+async function startJobs/,
   ],
   [
     'flat routes in its appDirectory',

@@ -393,12 +393,11 @@ function fitAstro(draft: Draft, route: string): void {
   if (own === undefined) return;
   move(draft, (path) => (path === 'src/middleware.js' ? own.path : path));
   replace(draft, /export async function onRequest/g, 'async function startJobs');
-  if (own.path.endsWith('ts'))
-    replace(
-      draft,
-      /, next\)/g,
-      ": import('astro').APIContext, next: import('astro').MiddlewareNext)",
-    );
+  if (own.path.endsWith('ts')) {
+    const types = ": import('astro').APIContext, next: import('astro').MiddlewareNext)";
+    replace(draft, /, next\)/g, types);
+    replace(draft, /let running/g, "let running: import('leasehold/node').Running | undefined");
+  }
   draft.notes.push(
     `In ${own.path}, export onRequest = sequence(startJobs, yours), with sequence from 'astro:middleware'. Let yours pass ${route} and /leasehold, which checks access itself.`,
   );
@@ -422,14 +421,6 @@ function fitReactRouter(draft: Draft): void {
     replace(draft, /(?<=\/jobs(?:\.server)?)(?:\.js)?'/g, style ? `.${style}'` : "'");
     replace(draft, /\(\{ request \}\)/g, '({ request }: { request: Request })');
     typeRequestBody(draft);
-  }
-  // Its default build target has no top-level await.
-  if (isOlder(draft, 'vite', '7')) {
-    replace(
-      draft,
-      /const \{ stop \} = await jobs\.start\(\);/g,
-      'const running = jobs.start();\n  const stop = async () => (await running).stop();',
-    );
   }
   if (/\bprerender\b/.test(config) && isOlder(draft, '@react-router/dev', '7.5.2'))
     draft.notes.push(
@@ -486,6 +477,9 @@ function fitNest(draft: Draft): void {
       'There is no src/app.module.ts. Add the new module to the imports of your root module.',
     );
   }
+  if (!listAppSources(draft).some(({ text }) => /enableShutdownHooks|SIGTERM/.test(text)))
+    draft.notes.push(`So that running steps finish at SIGTERM, add this before app.listen():
+    app.enableShutdownHooks();`);
   if (listAppSources(draft).some(({ text }) => /APP_GUARD|useGlobalGuards/.test(text)))
     draft.notes.push(toGuardNote(draft, style && `.${style}`));
 }
@@ -551,7 +545,9 @@ function fitNext(draft: Draft, route: string): void {
       /\{ GET.*jobs\.route/g,
       '{ fetch: GET, fetch: POST, fetch: PUT, fetch: PATCH, fetch: DELETE } = jobs',
     );
-    draft.notes.push('leasehold/next needs Next.js 15.1, so these files use leasehold/serverless.');
+    draft.notes.push(
+      'leasehold/next needs Next.js 15.1, so these files use leasehold/serverless. On your own server, run a separate worker.',
+    );
   }
   // Yarn installs the newest pg for us, even if that of the app would do.
   if (readInstalled(draft.folder, 'leasehold/node_modules/pg/package.json'))
@@ -573,14 +569,6 @@ function fitNext(draft: Draft, route: string): void {
   if (draft.stack === 'Next.js')
     draft.notes.push(
       `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${findPage(draft.folder, draft.page)}`,
-    );
-  if (
-    draft.stack === 'Next.js' &&
-    isOlder(draft, 'next', '15') &&
-    !readConfig(draft, 'next').includes('instrumentationHook')
-  )
-    draft.notes.push(
-      'Before Next.js 15, jobs.start() in instrumentation.ts needs experimental.instrumentationHook in next.config.',
     );
   for (const key of new Set(readConfig(draft, 'next').match(/\b(?:basePath|pageExtensions)\b/g)))
     draft.notes.push(

@@ -63,9 +63,6 @@ export const STACKS: readonly Stack[] = [
   on('server', 'bun.lockb', 'Bun'),
   on('server', 'deno.json', 'Deno'),
   on('server', 'deno.jsonc', 'Deno'),
-  // These queues need a process that stays up, so the app has one, whatever its framework.
-  on('server', 'bullmq', 'Node'),
-  on('server', 'pg-boss', 'Node'),
 ];
 
 /** Dependencies and files that show a host, and the page for an app there that has no recipe. */
@@ -122,17 +119,11 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
   const hosts = HOSTS.filter(([, , signs]) => signs.some(has));
   const [host, page] =
     hosts.find(([name]) => !(isImage && name === 'vercel')) ?? (['server', FRAMEWORKS] as const);
-  const stack = rows.find((row) => fits(row) && row.hosts.includes(host));
-  // The top of a monorepo may list a queue only to share its version.
-  if (
-    stack !== undefined &&
-    !(isOnlyWorkspace(folder) && /^(?:bullmq|pg-boss)$/.test(stack.sign ?? ''))
-  )
-    return host === 'server' && hosts.length > 0 ? { ...stack, note: IMAGE_OR_VERCEL } : stack;
-  const isEmpty = packages.every((name) => name === 'leasehold' || name === 'zod');
-  return host === 'server' && isEmpty && !isWorkspace(folder)
-    ? on(host, 'leasehold', 'Node')
-    : { page };
+  const stack =
+    rows.find((row) => fits(row) && row.hosts.includes(host)) ??
+    (host === 'server' && !isOnlyWorkspace(folder) ? on(host, 'leasehold', 'Node') : undefined);
+  if (stack === undefined) return { page };
+  return host === 'server' && hosts.length > 0 ? { ...stack, note: IMAGE_OR_VERCEL } : stack;
 }
 
 /** An app may be the top of a workspace too, for its SDK or for pnpm's settings. Then it has its own sources. */

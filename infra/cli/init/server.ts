@@ -23,6 +23,10 @@ const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
 /** A health check, an admin API and a queue's dashboard are servers too, but on another port or path. */
 const SIDE_SERVER = /worker|bull|health|metrics|admin/i;
 const RUNS_SOURCES = /\b(?:tsx|ts-node|nodemon)\b/;
+/** A script that is only the compiler, such as `tsc --watch`, starts no server. */
+const ONLY_COMPILES = /^(?:(?:rimraf|rm) [^&]*&& *)?(?:npx )?tsc(?: [^&|;]*)?$/;
+const HANDLES_SIGTERM =
+  /['"](?:SIGTERM|close-with-grace|@godaddy\/terminus|[\w-]*graceful-shutdown)['"]/;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]+)['"]/g;
 const TYPE_IMPORTS = /^import type [^'"]*['"].*/gm;
@@ -111,14 +115,15 @@ ${toStartLine(draft)}
   draft.files.push({ path: entry.path, text: isCommonJs(entry) ? toCommonJs(text) : text });
 }
 
-/** `start` comes last, because it often runs a build, which lacks the new lines. */
+/** `start` comes last, because it often runs a build, which lacks the new lines. If `dev` only compiles, it surely does. */
 function findScript(scripts: Readonly<Record<string, string>>): string | undefined {
   const runningSources = Object.entries(scripts)
     .filter(([name, text]) => /^(?:dev|start|serve|watch)\b/.test(name) && RUNS_SOURCES.test(text))
     .map(([name]) => name)
     .filter((name) => !SIDE_SERVER.test(name));
-  return ['dev', 'start:dev', 'dev:api', 'dev:server', ...runningSources, 'start'].find(
-    (name) => scripts[name],
+  const start = ONLY_COMPILES.test(scripts['dev'] ?? '') ? [] : ['start'];
+  return ['dev', 'start:dev', 'dev:api', 'dev:server', ...runningSources, ...start].find(
+    (name) => scripts[name] && !ONLY_COMPILES.test(scripts[name]),
   );
 }
 
@@ -190,13 +195,17 @@ function rankSources(sources: readonly SourceFile[], script: string): SourceFile
 }
 
 /** The app's tests load its server too. There, a worker would fail without a database, or keep the process alive. */
-function toStartLine({ manifest }: Draft): string {
-  const scripts = Object.values(manifest.scripts ?? {}).join(' ');
+function toStartLine(draft: Draft): string {
+  const scripts = Object.values(draft.manifest.scripts ?? {}).join(' ');
   const conditions = [
     "process.env['NODE_ENV'] !== 'test'",
     ...OUTSIDE_TESTS.filter(([runner]) => runner.test(scripts)).map(([, condition]) => condition),
   ];
-  return `if (${conditions.join(' && ')}) void jobs.start(); // this process runs jobs`;
+  const start = `if (${conditions.join(' && ')}) void jobs.start()`;
+  // With two handlers, the first to exit would cut the other one short.
+  return listAppSources(draft).some(({ text }) => HANDLES_SIGTERM.test(text))
+    ? `${start};\n// Begin your own shutdown with this, so that running steps finish: await (await jobs.start()).stop();`
+    : `${start}.then((running) => {\n  process.on('SIGTERM', () => void running.stop().then(() => process.exit())); // lets running steps finish\n});`;
 }
 
 function findFetch(text: string): RegExpExecArray | null {
@@ -240,7 +249,7 @@ function toAddedLines(draft: Draft, { text }: SourceFile, start: string): string
   draft.stack = framework.replace(/^./, (letter) => letter.toUpperCase());
   const recipe = findRecipe(draft.page, draft.stack)?.files['src/server.js'] ?? '';
   const [, imports, lines = ''] =
-    /^(import \{ jobs.*)\n\nconst app = .*\n([^]*)^await jobs\.start/m.exec(recipe) ?? [];
+    /^(import \{ jobs.*)\n\nconst app = .*\n([^]*)^const starting/m.exec(recipe) ?? [];
   return `// At the top:
 ${imports}
 

@@ -93,7 +93,8 @@ test.for(Object.entries(APPS))('%s: init needs no guess', async ([, template], c
   const end = lines.findIndex((text, at) => at + 1 >= Number(line) && text.endsWith(';'));
   app.write({ [path]: [top, ...lines.toSpliced(end + 1, 0, added)].join('\n') });
   const [, entry, imports, starts] =
-    /by hand: (\S+)\n.*other imports:\n(.*)\n\n.*end of the file:\n(.*)/.exec(printed) ?? [];
+    /by hand: (\S+)\n.*other imports:\n(.*)\n\n.*end of the file:\n((?: {4}.*\n)+)/.exec(printed) ??
+    [];
   if (entry !== undefined)
     app.write({
       [entry]: [readFileSync(join(app.folder, entry), 'utf8'), imports, starts].join('\n'),
