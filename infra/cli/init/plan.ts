@@ -365,8 +365,8 @@ If a "handle" redirects or asks for a login, begin that one with this line, whic
   // A function has nothing to start.
   if (!draft.files.some(({ text }) => text.includes('function init('))) return;
   if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
-  if (isOlder(draft, '@sveltejs/kit', '2.10'))
-    draft.notes.push('Update @sveltejs/kit to 2.10 or later. Yours never calls the hook "init".');
+  if (isOlder(draft, '@sveltejs/kit', '2.10.1'))
+    draft.notes.push('Update @sveltejs/kit to 2.10.1 or later. Yours never calls the hook "init".');
   if (/^import \{[^}]*\bbuilding\s*[,}]/m.test(own))
     replace(draft, /^import \{ building \}.*\n/gm, '');
   if (/^export (?:(?:const|let|(?:async )?function) init\b|\{[^}]*\binit\s*[,}])/m.test(own)) {

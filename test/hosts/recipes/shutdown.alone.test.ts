@@ -64,12 +64,12 @@ const CASES: readonly Case[] = [
   ['Bun', '1.2.6', { packages: ['bun@1.2.6'] }],
   [
     'SvelteKit',
-    '2.10',
+    '2.10.1',
     {
       packages: [
         'vite@5',
         'svelte@5.10.0',
-        '@sveltejs/kit@2.10.0',
+        '@sveltejs/kit@2.10.1',
         '@sveltejs/vite-plugin-svelte@4',
         '@sveltejs/adapter-node@5.2.9',
       ],
