@@ -10,7 +10,7 @@ const OTHER_WRITERS = {
   complete_batch: 'delete',
   save_steps: 'retry_until has_steps',
   // These columns are settings and notes, so the job stays in its state.
-  copy_settings_to_jobs: 'max_attempts max_crashes max_errors retry_until',
+  copy_settings_to_jobs: 'max_attempts max_errors max_crashes retry_until',
   decide_join: 'undone_by',
   expire_jobs: 'expires_at',
   note_dead_job: 'owner note',
