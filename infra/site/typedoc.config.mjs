@@ -16,9 +16,9 @@ const PARTS = [
   // Aliases that the compiler resolves, or writes out in an app's declarations because their file doesn't export them.
   `AlreadyOpen Answer AnyValue ApiErrorDetails Awaitable ChildReply ChildResult ClaimRequest DataArgs Definition Details
    EnqueueResult ErrorCodes Found HasOpaque IfFind Implementation Instead IsAny Isolation JobFor JobSetting LibraryTypes
-   ListOfJobsOrTypeWithPayload LoopResult Method NamesOne NoFind NotApplied NotStorable NullAsUndefined OnlyLists Opaque PayloadOf
+   ListOfJobsOrTypeWithPayload LoopResult Method NamesOne NoFind NotApplied NoTimeout NotStorable NullAsUndefined OnlyLists Opaque PayloadOf
    PayloadOutput Report RequestFor Resolvable ResultOf RunAs RunSql RunWith Send Status StepResult ToolInput
-   UndoneResult ValueKind Variables`,
+   UndoneResult Untyped ValueKind Variables`,
 ].flatMap((names) => names.split(/\s+/));
 
 /** The types of HTTP calls and error codes derive from these. They have references of their own, so this one leaves them out. */
