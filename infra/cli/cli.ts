@@ -1,10 +1,13 @@
 /** What every command works with: the `Cli`, the class of commands, paged lists, short ids and misspelt names. */
 import { Command } from 'commander';
 
+import type { CallName } from '../../shared/api/calls.ts';
+import { CALLS } from '../../shared/api/routes.ts';
 import { withoutStep } from '../../shared/jobs/states.ts';
 import { createClient } from '../../shared/client/client.ts';
 import type { Client } from '../../shared/client/client.ts';
-import { LeaseholdApiError } from '../../shared/client/connection.ts';
+import { connect, createApi, LeaseholdApiError } from '../../shared/client/connection.ts';
+import type { ApiClient, ClientOptions } from '../../shared/client/connection.ts';
 import { DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE } from '../../shared/lib/limits.ts';
 import { findConnection } from './connection.ts';
 import type { Connection, ConnectionOptions } from './connection.ts';
@@ -26,7 +29,7 @@ export interface Cli {
   readonly json: boolean;
   readonly paint: Paint;
   readonly connection: () => Connection;
-  readonly client: () => Client;
+  readonly client: () => CliClient;
   /** Prints the result: with `--json` as JSON, otherwise the result of `text`. */
   readonly print: (value: unknown, text: () => string) => void;
   /** Prints rows as a table, or with `--json` the value. `none` is the message if there are no rows. */
@@ -40,6 +43,15 @@ export interface Cli {
   readonly note: (text: string) => void;
   /** Sets the exit code of a command that throws no error. */
   readonly endWith: (code: number) => void;
+}
+
+/** A client that also has the internal calls of the API. */
+export interface CliClient extends Client {
+  readonly api: ApiClient<CallName>;
+}
+
+export function createCliClient(options: ClientOptions): CliClient {
+  return { ...createClient(options), api: createApi(connect(options), CALLS) };
 }
 
 export function openCli(
@@ -58,7 +70,7 @@ export function openCli(
     json,
     paint: painter(usesColour(terminal, options, 'out')),
     connection,
-    client: () => createClient(connection()),
+    client: () => createCliClient(connection()),
     print: (value, text) => {
       if (json) write(value);
       else terminal.out(text());

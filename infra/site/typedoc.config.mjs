@@ -25,6 +25,7 @@ const PARTS = [
 const DOCUMENTED_ELSEWHERE = [
   'CallInput',
   'CALLS',
+  'PUBLIC_CALLS',
   'Contract',
   'leasedJob',
   'logChanges',

@@ -2,6 +2,7 @@
  * The client. `createClient` here is that of `leasehold/client`, which has at most 5 KB and so knows only plain JSON.
  * full-client.ts passes other `Parts` to the same `buildClient`, for `leasehold/pull`.
  */
+import { PUBLIC_CALLS } from '../api/routes.ts';
 import type { Job } from '../handlers/define-job.ts';
 import type { Enqueued, JobInput, PayloadArgs } from '../jobs/enqueue.ts';
 import { isIdRef, toJobStatus } from '../jobs/job-status.ts';
@@ -24,7 +25,7 @@ import type { Duration } from '../lib/time.ts';
 import type { JsonForm, PayloadFields } from '../lib/values.ts';
 import { createNonce } from '../lib/web-ports.ts';
 import type { SignalOutcome } from '../steps/types.ts';
-import { connect, createApi, orOn } from './connection.ts';
+import { connectWith, createApi, orOn } from './connection.ts';
 import type {
   ApiClient,
   ApiInput,
@@ -95,7 +96,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   ): Promise<SingleResult<SignalOutcome>>;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
-  /** Every call of the HTTP API. */
+  /** Every call of the HTTP API, except those that are marked as internal. */
   readonly api: ApiClient;
 }
 
@@ -114,7 +115,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
  * await client.enqueue('email.welcome', { to: 'ada@example.com' });
  */
 export function createClient<App = AnyApp>(options: ClientOptions): Client<App> {
-  return buildClient(connect(options), {
+  return buildClient(connectWith(options, PUBLIC_CALLS), {
     encode: encodeJson,
     toStatus: (job) => toJobStatus(job, (value) => value),
     add: (jobs, store) => store(jobs),
@@ -194,7 +195,7 @@ export function buildClient<App, Values extends ValueKind>(
     wake: async () => {
       await send('wake', {}, { maxAttempts: 2 });
     },
-    api: createApi(connection),
+    api: createApi(connection, PUBLIC_CALLS),
     '~connection': connection,
   };
 }

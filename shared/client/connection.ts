@@ -11,10 +11,11 @@
  *
  * The client must stay small, so it has no schemas: it takes only its types from the API.
  */
-import { toCallRequest } from '../api/calls.ts';
+import { fillRoute } from '../api/calls.ts';
 import type { CallName, CallRequest } from '../api/calls.ts';
 import type { CallInput, ResponseBody } from '../api/operation.ts';
 import { CALLS } from '../api/routes.ts';
+import type { PUBLIC_CALLS } from '../api/routes.ts';
 import type { Contract } from '../api/subjects.ts';
 import type { Middleware } from '../handlers/context.ts';
 import { waitAtMost } from '../lib/async.ts';
@@ -71,6 +72,11 @@ export interface Connected {
 }
 
 export function connect(options: ClientOptions): Connection {
+  return connectWith(options, CALLS);
+}
+
+/** @internal A connection that can send only these calls. */
+export function connectWith(options: ClientOptions, calls: Record<string, string>): Connection {
   const { url, token, ports } = options;
   const clock = ports?.clock ?? webClock;
   const connection: Connection = {
@@ -85,7 +91,7 @@ export function connect(options: ClientOptions): Connection {
       return value === undefined ? {} : { authorization: `Bearer ${value}` };
     },
     fetch: options.fetch ?? ((request: Request) => fetch(request)),
-    send: (name, input, sendOptions) => send(connection, name, input, sendOptions),
+    send: (name, input, sendOptions) => send(connection, calls[name] as string, input, sendOptions),
   };
   return connection;
 }
@@ -116,31 +122,34 @@ type Instead<Name extends CallName> =
       : never);
 
 /**
- * Every call of the API as a method. All fields of path, query and body go into one object.
+ * Every public call of the API as a method. All fields of path, query and body go into one object.
  *
  * @example await client.api.pauseQueue({ queue: 'emails', reason: 'provider is down' });
  */
-export type ApiClient = {
-  readonly [Name in CallName]: (
+export type ApiClient<Names extends CallName = keyof typeof PUBLIC_CALLS> = {
+  readonly [Name in Names]: (
     input: ApiInput<Name>,
     options?: SendOptions,
   ) => Promise<ApiResult<Name> | Instead<Name>>;
 };
 
 /** @internal */
-export function createApi({ send }: Connection): ApiClient {
-  const call = async (name: CallName, input: never, options?: SendOptions): Promise<unknown> => {
+export function createApi<Names extends CallName>(
+  { send }: Connection,
+  calls: Record<Names, string>,
+): ApiClient<Names> {
+  const call = async (name: Names, input: never, options?: SendOptions): Promise<unknown> => {
     // JSON would drop the field, and the write would reach more jobs.
     if (Object.values(input?.['filter'] ?? {}).includes(undefined))
       throw new TypeError('A filter value is undefined.');
-    const response = send(name, input, options).then(({ value }) => value);
+    const response = send<CallName>(name, input, options).then(({ value }) => value);
     const known = orOn('lease_lost', { outcome: 'lease_lost' }, response);
-    const mayBeGone = /^(GET|DELETE) .*\/:\w+$/.test(CALLS[name]);
+    const mayBeGone = /^(GET|DELETE) .*\/:\w+$/.test(calls[name]);
     return await (mayBeGone ? orOn('not_found', undefined, known) : known);
   };
   return Object.fromEntries(
-    Object.keys(CALLS).map((name) => [name, call.bind(undefined, name as CallName)]),
-  ) as ApiClient;
+    Object.keys(calls).map((name) => [name, call.bind(undefined, name as Names)]),
+  ) as ApiClient<Names>;
 }
 
 /** Returns the result of a call, or `instead` when the API rejects the call with this error code. */
@@ -204,12 +213,12 @@ const KEY_HOLD_MS = 60_000;
  */
 async function send<Name extends CallName>(
   connection: Connection,
-  name: Name,
+  route: string,
   input: ApiInput<Name>,
   { signal, trace, keyed, idempotencyKey, maxAttempts }: KeyedOptions = {},
 ): Promise<Received<ApiResult<Name>>> {
   const { clock, timer, random, ids } = connection;
-  const request = toCallRequest(name, input);
+  const request = fillRoute(route, input);
   const needsKey = idempotencyKey !== undefined || (keyed ?? needsIdempotencyKey(request));
   const headers = {
     ...(needsKey && { 'idempotency-key': idempotencyKey ?? ids.uuidv7() }),

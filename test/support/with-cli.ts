@@ -3,8 +3,8 @@ import { afterAll, beforeEach } from 'vitest';
 import { createApp } from '../../functions/http/app.ts';
 import { runCommandLine } from '../../infra/cli/program.ts';
 import type { Terminal } from '../../infra/cli/terminal.ts';
-import { createClient } from '../../shared/client/client.ts';
-import type { Client } from '../../shared/client/client.ts';
+import { createCliClient } from '../../infra/cli/cli.ts';
+import type { CliClient } from '../../infra/cli/cli.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import { signToken } from './app.ts';
 import type { TestApp } from './app.ts';
@@ -35,7 +35,7 @@ export interface AppWithCli {
   readonly app: TestApp;
   readonly url: string;
   readonly token: string;
-  readonly client: Client;
+  readonly client: CliClient;
   /** Each request, such as `GET /v1/jobs`. */
   readonly requests: string[];
   /** Questions that the commands asked. */
@@ -106,7 +106,7 @@ export async function withCli(app: TestApp): Promise<AppWithCli> {
     app,
     url,
     token,
-    client: createClient({ url, token }),
+    client: createCliClient({ url, token }),
     requests,
     questions,
     run,

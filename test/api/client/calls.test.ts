@@ -153,9 +153,8 @@ describe('operators', () => {
     expect(await api.putQueue({ queue, weight: 3 })).toMatchObject({ name: 'q', weight: 3 });
     expect(await api.pauseQueue({ queue, reason: 'r' })).toMatchObject({ paused: { reason: 'r' } });
     expect(await api.resumeQueue({ queue })).toMatchObject({ paused: null, changed: true });
-    expect(await api.listBlockedKeys({ queue })).toEqual({ keys: [], next_cursor: null });
     expect((await api.listQueues({ limit: 200 })).queues.map(({ name }) => name)).toContain('q');
-    expect((await api.readOverview({})).queues.map(({ name }) => name)).toContain('q');
+    expect(api).not.toHaveProperty('readOverview');
     await api.deleteQueue({ queue });
     expect(await api.getQueue({ queue })).toBeUndefined();
   });
