@@ -1,5 +1,6 @@
 /** What every command works with: the `Cli`, the class of commands, paged lists, short ids and misspelt names. */
 import { Command } from 'commander';
+import type { Option } from 'commander';
 
 import type { CallName } from '../../shared/api/calls.ts';
 import { CALLS } from '../../shared/api/routes.ts';
@@ -107,6 +108,17 @@ export class CliCommand extends Command {
 
   override createCommand(name?: string): CliCommand {
     return new CliCommand(name, this.#open);
+  }
+
+  /** Commander keeps the last value of a repeated option, so `cancel --tag a --tag b` would ignore a condition. */
+  override addOption(option: Option): this {
+    let count = 0;
+    return super.addOption(option).on(`option:${option.name()}`, () => {
+      count += 1;
+      const collects = typeof this.getOptionValue(option.attributeName()) === 'object';
+      if (count > 1 && option.required && !collects)
+        throw usageError(`--${option.name()} takes one value, so give it only once.`);
+    });
   }
 
   /**

@@ -64,6 +64,15 @@ describe('every command', () => {
     expect(names.length).toBeLessThanOrEqual(25);
   });
 
+  test.each([
+    'cancel --tag a --tag b',
+    'retry --queue a --queue=b --dry-run',
+    'api put-queue q --weight 1 --weight 2',
+  ])('rejects an option whose first value it would ignore: %s', async (line) => {
+    const { code, err } = await cli.run(line.split(' '));
+    expect([code, err]).toEqual([EXIT.usage, expect.stringContaining('only once')]);
+  });
+
   test('has help', async () => {
     for (const name of names) {
       const { code, out } = await cli.run([name, '--help']);
