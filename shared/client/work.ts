@@ -258,6 +258,7 @@ function toClaimedJob(leased: LeasedJob): ClaimedJob {
     ...leased,
     job_id: leased.id,
     origin: leased.origin ?? null,
+    stops_at_crash: leased.stops_at_crash === true,
     lease_remaining_ms: String(leased.lease_remaining_ms),
     run_remaining_ms: String(leased.run_remaining_ms),
     run_deadline_at: new Date(leased.run_deadline_at),

@@ -145,6 +145,15 @@ describe('S3.7 a worker that uses the client', () => {
 /** The fields that name a hold. */
 const leaseOf = ({ id, fencing_token }: LeaseName): LeaseName => ({ id, fencing_token });
 
+test('a claim says when a crash would end the job, so that `work` does not let it wait', async () => {
+  const { api } = network.client;
+  const queue = 'crashes';
+  for (const max_crashes of [1, 2])
+    await api.enqueueJob({ queue, type: 'crash', payload: null, max_crashes });
+  const { jobs } = await api.claimFromQueue({ queue, limit: 2 });
+  expect(jobs.map((job) => job.stops_at_crash)).toEqual([true, undefined]);
+});
+
 describe('operators', () => {
   test('queues', { tags: 'slow' }, async () => {
     const { api } = network.client;
