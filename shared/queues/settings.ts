@@ -45,7 +45,7 @@ export interface QueueOptions {
   readonly lease?: Duration;
   /** Attempts before a job is dead, 1 to 100. A change applies to jobs that are added later. Default: 15. */
   readonly maxAttempts?: number;
-  /** A job is dead at this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. Default: no limit. */
+  /** A job is dead at this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. In a queue that escalates, `escalateAfter` takes its place. Default: no limit. */
   readonly maxErrors?: number | null;
   /** A job is dead at this many expired leases, 1 to 100, even with attempts left. With 1, it doesn't run again after a crash. A saga goes to a person instead. Default: no limit. */
   readonly maxCrashes?: number | null;
