@@ -1,4 +1,9 @@
-/** `leasehold`: what jobs are made of. It holds no platform, so any code can import it. */
+/**
+ * `leasehold`: what jobs are made of. It holds no platform, so any code can import it.
+ *
+ * Import the function `leasehold()` from the entry of your host: `leasehold/node`, `leasehold/next`, `leasehold/cloudflare`,
+ * `leasehold/lambda` or `leasehold/serverless`.
+ */
 export { defineJob } from '../../shared/handlers/define-job.ts';
 export type {
   Cron,

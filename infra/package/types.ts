@@ -36,7 +36,7 @@ export function buildTypes(entries: readonly { in: string; out: string }[]): voi
   for (const entry of entries) {
     // When an app emits declarations, its compiler can name a type only through an entry that it has loaded.
     const lines = [
-      entry.out === 'index' ? '' : "import './index.js';\n",
+      entry.out === 'index' ? readHeader(entry.in) : "import './index.js';\n",
       USES_CLIENT.has(entry.out) ? "import './client.js';\n" : '',
       `export * from '../types/${entry.in.replace(/\.ts$/, '.js')}';\n`,
     ];
@@ -75,4 +75,9 @@ function toSource(file: string): string {
   const [top = '', ...rest] = file.split('/');
   const library = LIBRARIES[top];
   return library === undefined ? join(EMITTED, file) : join(ROOT, library, ...rest);
+}
+
+/** The first comment of a source file. That of the index says where `leasehold()` is, so it belongs in the file that people open first. */
+function readHeader(file: string): string {
+  return `${readFileSync(join(ROOT, file), 'utf8').split('*/')[0]}*/\n`;
 }

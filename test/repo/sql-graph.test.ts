@@ -32,7 +32,7 @@ const CALLS_OF_CORE = {
     'leave_keys',
     'share_places_at_commit',
   ],
-  steps: ['end_links', 'note_unread_signals', 'retry_for', 'short_topics'],
+  steps: ['end_links', 'event_cancels', 'note_unread_signals', 'retry_for', 'short_topics'],
   undos: ['saga_details'],
 };
 /** Subjects that watch or manage jobs. They call the others, and a job runs without them. */

@@ -33,6 +33,7 @@ end
 $$;
 
 -- leasehold.pending_cancel: the entry of jobs_to_cancel for this job or one of its ancestors, or nulls. Internal.
+-- The entry of an event also counts for a successor with the same topic: see steps/keyed_events.sql.
 -- It reads the list by key, because under an old snapshot, even asking whether the list is empty reads all its deleted entries.
 --   p_is_linked  from the job's row. Only a linked job can have a parent
 create or replace function leasehold.pending_cancel(p_job_id uuid, p_is_linked boolean) returns leasehold.jobs_to_cancel
@@ -49,6 +50,14 @@ begin
     select x.* into c from leasehold.jobs_to_cancel x where x.job_id = v_id limit 1;
     exit when found or p_is_linked is not true;
     v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
+    -- A linked job without a parent may have cancel_on.
+    if v_id is null and v_depth = 0 then
+      select x.* into c
+      from leasehold.jobs j
+      cross join lateral (select l.* from leasehold.jobs_to_cancel l where l.job_id = j.added_by offset 0) x
+      where j.id = p_job_id and leasehold.event_cancels(x.cancel_id, j, p_may_be_internal => true)
+      limit 1;
+    end if;
     v_depth := v_depth + 1;
     -- A job that spawns its successor can have thousands of ancestors. For such a chain, that question is the cheaper way.
     if v_depth = v_long_chain and v_id is not null then

@@ -140,6 +140,13 @@ describe('leasehold.wait and leasehold.suspend', () => {
     expect(await scene.signal(job)).toBe('ended');
   });
 
+  test('a sleep of 4,000 days is refused in words that its author knows', async () => {
+    const sleep = { name: 'a', kind: 'sleep', timeout_ms: 4000 * 86_400_000 };
+    await expect(scene.call('wait', await scene.start(), [sleep])).rejects.toThrow(
+      'A sleep or a wait can last at most ten years.',
+    );
+  });
+
   test.each([
     ['sleep', {}, /timeout_ms:/],
     ['signal', { signals: [] }, /signals:/],
