@@ -211,6 +211,7 @@ export interface Schedules {
   /**
    * Creates the schedule with this name, or replaces it: options that you leave out get their default. A paused one stays paused.
    * It is safe to repeat, and loses no time that is due, even if `cron` or `timeZone` changes.
+   * Names hold for all job types, so it throws if a schedule of another type has this name. To change the type, `delete` it first.
    *
    * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
    * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });

@@ -74,7 +74,11 @@ export class LocalLease {
 
   /** Local milliseconds at which the work must stop: the end of the lease minus a margin. */
   get stopAt(): number {
-    return this.#grantedAt + this.#remainingMs - Math.min(LEASE_MARGIN_MS, this.#remainingMs / 10);
+    return this.#grantedAt + this.#remainingMs - this.marginMs;
+  }
+
+  get marginMs(): number {
+    return Math.min(LEASE_MARGIN_MS, this.#remainingMs / 10);
   }
 
   /** Local milliseconds at which the next heartbeat is due. */

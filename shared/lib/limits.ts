@@ -73,7 +73,7 @@ export const MAX_SCHEMA_VERSION = 1_000_000;
 export const LEASE_MARGIN_MS = 1000;
 /** Pause before a heartbeat or report is repeated because it got no response. */
 export const REPORT_RETRY_MS = 1000;
-/** Time that an aborted handler gets to clean up. Then its attempt is reported without waiting for it. */
+/** The most time that an aborted handler gets to clean up. Then its attempt is reported without waiting for it. */
 export const ABORT_GRACE_MS = 500;
 /** How long an attempt waits for middleware after `next`, and for `onError`. */
 export const MIDDLEWARE_GRACE_MS = 5000;

@@ -48,7 +48,7 @@ export type Upsert<Result, More = unknown> = <J extends AnyJob>(
 
 /** What a handler can do with schedules. `jobs.schedules` describes both calls. */
 export interface ScheduleWriter {
-  /** Creates the schedule with this name, or replaces it. */
+  /** Creates the schedule with this name, or replaces it. Throws `invalid_request` if it has another job type. */
   readonly upsert: Upsert<Promise<unknown>, TxOption>;
   /** Deletes the schedule with this name, if there is one. */
   readonly delete: (name: string, options?: TxOption) => Promise<unknown>;

@@ -235,12 +235,23 @@ test('a handler creates schedules, and a test without a database sees its calls'
   expect(await names()).toEqual(['finished', 'plain']);
 });
 
+test('an upsert does not replace the schedule of another job type', async () => {
+  const takeName = () =>
+    jobs.schedules.upsert('server-1', sync, { ...DAILY, payload: { customer: '1' } });
+  await jobs.schedules.upsert('server-1', unused, DAILY);
+  await expect(takeName()).rejects.toMatchObject({ code: 'invalid_request' });
+  await expect(takeName()).rejects.toThrow('Choose another name, or delete that schedule first');
+  expect(await jobs.schedules.get('server-1')).toMatchObject({ type: 'unused' });
+  await jobs.schedules.delete('server-1');
+  expect(await takeName()).toMatchObject({ type: sync.type });
+});
+
 test('a deployment deletes the schedules of its cron lines, and none that the app has stored', async () => {
   const lines = ['dropped', 'taken'].map((type) =>
     defineJob({ type, cron: '@yearly', run: () => undefined }),
   );
   await deploy(...lines).runDue();
-  await jobs.schedules.upsert('taken', unused, DAILY);
+  await jobs.schedules.upsert('taken', defineJob({ type: 'taken' }), DAILY);
   await jobs.schedules.upsert('own', unused, DAILY);
   expect(await names()).toEqual(['dropped', 'own', 'taken']);
   // By then, the old version no longer counts as running.

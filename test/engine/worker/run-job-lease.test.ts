@@ -123,6 +123,16 @@ describe('S1.5 a lease is renewed', () => {
     expect(run.calls.fail).toHaveLength(1);
   });
 
+  test.each([
+    ['run_deadline_exceeded', { job: { run_remaining_ms: '2000' } }],
+    ['no_progress', { job: { lease_remaining_ms: '4000' }, progressEverySeconds: 1 }],
+  ])('%s is reported before a short lease ends', async (code, options) => {
+    const run = scriptedRun();
+    void run.start(() => new Promise(() => undefined), options);
+    await run.time.advance(Number(Object.values(options.job)[0]) - 50);
+    expect(run.calls.fail).toMatchObject([{ error: { code } }]);
+  });
+
   test('a result that comes after the run deadline does not count', async () => {
     const run = scriptedRun();
     const ended = run.start(
