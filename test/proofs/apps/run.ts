@@ -385,7 +385,7 @@ async function disturb(
       return undefined;
     case 'retry': {
       const dead = (await readJobs(observer, plan)).filter((job) => getState(job) === 'dead');
-      return await jobs.retry(dead);
+      return await jobs.retry(dead.map(({ id }) => ({ id })));
     }
     case 'retryTag':
       return await jobs.retry({ where: { tag: disturbance.tag, state: ['dead'] } });
