@@ -7,13 +7,13 @@ groups:
         expr: leasehold_problem_age_seconds{severity="critical"}
         labels: { severity: critical }
         annotations:
-          summary: '{{ or $labels.queue "Outbox" }}: {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
+          summary: '{{ or $labels.queue "Leasehold" }}: {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
           description: Open the dashboard, or run leasehold doctor. Both say what to do.
       - alert: LeaseholdPersonNeeded
         expr: leasehold_problem_age_seconds{severity="warning"}
         labels: { severity: warning }
         annotations:
-          summary: '{{ or $labels.queue "Outbox" }}: {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
+          summary: '{{ or $labels.queue "Leasehold" }}: {{ $labels.kind }} for {{ $value | humanizeDuration }}.'
           description: Most work goes on. The dashboard says what to do.
       - alert: LeaseholdClaimsLate
         expr: leasehold_claim_latency_seconds{quantile="0.95"} > 60

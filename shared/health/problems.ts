@@ -20,6 +20,7 @@ export const PROBLEM_KINDS = [
   'dead',
   'late',
   'unanswered',
+  'check_failed',
 ] as const;
 
 /** What shows that a type is `failing`, that it is `late` although no job waits for a slot, or that an undo is stuck. Only alerts have `pool`. */
@@ -41,7 +42,7 @@ export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
   /** `critical`: most work of a type or queue fails or stands still, or an `sla` or an expected success is missed. */
   readonly severity: 'warning' | 'critical';
-  /** Null for the relay, and for a full pool. */
+  /** Null for the relay, for a failed check, and for a full pool. */
   readonly queue: string | null;
   /** ISO 8601. It can move while the problem lasts, as when the oldest job is cancelled. */
   readonly since: string;
@@ -60,7 +61,7 @@ export interface Problem {
   /** How many ordering keys or tenants have only failures, and one of them. */
   readonly keys?: number | undefined;
   readonly key?: string | undefined;
-  /** The name of a limit whose wait list does not move. `key` is then its key. */
+  /** The name of a limit whose wait list grows or does not move. `key` is then its key. */
   readonly limit?: string | undefined;
   /** The job type that it concerns most. */
   readonly type?: string | undefined;
@@ -121,7 +122,7 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'key':
       return `${queue} is ${age} behind: ${some('job waits', 'jobs wait')} for a key whose running job shows no progress`;
     case 'limit':
-      return `The wait list of ${describeLimit({ name: problem.limit ?? '', key })} has not moved for ${age}: ${some('job waits', 'jobs wait')} in ${queue}`;
+      return `${queue} is ${age} behind: ${some('job waits', 'jobs wait')} for ${describeLimit({ name: problem.limit ?? '', key })}`;
     case 'no_worker':
       return `No job has started for ${age} in ${queue}`;
     case 'missed_schedule': {
@@ -157,6 +158,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       return `${queue} is ${age} behind: ${jobsAre} due`;
     case 'unanswered':
       return `${some('job needs', 'jobs need')} a person in ${queue}, the oldest for ${age}`;
+    case 'check_failed':
+      return 'A health check fails, so other problems may go unnoticed';
     default:
       // The database may be newer than this code.
       return `${queue ?? 'Leasehold'} has the problem ${String(kind)}`;
@@ -180,12 +183,14 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   stalled:
     'Race waits with ctx.race, and put slow code into steps. End the wait, or cancel the jobs',
   dead: 'Retry or cancel the dead jobs',
-  late: 'See what its oldest job waits for. If that is a slot, add workers or raise the limits',
+  late: 'See what its oldest job waits for. If that is a slot or a limit, add workers or raise the limit',
   unanswered: 'Answer on the dashboard, under Needs a person',
+  check_failed: 'Run "select leasehold.problems()" in psql, which prints the error as a warning',
 };
 
 /** Returns the page on which a person can act, as a path after the dashboard's address, such as `/errors?queue=emails`. */
 export function toDashboardPath({ kind, queue, job_id }: Problem): string {
+  if (kind === 'check_failed') return '/';
   if (queue === null) return kind === 'stuck_relay' ? '/outbox' : '/workers';
   if (job_id !== undefined) return `/jobs/${job_id}`;
   const name = encodeURIComponent(queue);

@@ -195,7 +195,7 @@ const problem = cappedCount.extend({
     .optional()
     .meta({ description: 'is the number of outcomes, of which `count` were bad' }),
   step: z.string().optional(),
-  limit: z.string().optional().describe('names a limit whose wait list does not move'),
+  limit: z.string().optional().describe('names a limit whose wait list grows or does not move'),
   key: z.string().optional(),
   keys: count
     .optional()

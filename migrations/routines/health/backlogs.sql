@@ -1,7 +1,146 @@
--- Backlogs: whether jobs that have been due for 4 minutes are no problem, a warning or critical. For problems.sql.
+-- Backlogs: jobs that could run, but wait for a slot, a rate, a key or a shared limit. For problems.sql.
+--
+-- Whatever holds it, a backlog is a "late" finding, which leasehold.judge treats in the same way:
+--
+--   It grows          a warning, also if it is held on purpose (is_growing)
+--   It is overdue     from begins_at, 4 minutes after it should have moved. leasehold.critical_at gives the severity
+--   Its jobs fail     that is "failing", as for any other job (outcomes.sql)
+--
+-- Its fact "arrivals" has the number of jobs that are "waiting", how many of them "joined" lately, and when the last one did.
+
+-- leasehold.queue_backlogs: the jobs of each queue that are due, and those behind a key. A job with an sla has its own time, and
+-- leasehold.held_keys says when a key is overdue. Internal.
+create or replace function leasehold.queue_backlogs(p_read jsonb, p_slas jsonb, p_cap int) returns setof leasehold.finding
+language sql
+stable
+as $$
+  select 'late', q.name, b.since, b.moves_at + interval '4 minutes', b.jobs, jsonb_build_object('job_id', b.job_id, 'arrivals', (
+    select jsonb_build_object('waiting', b.jobs, 'last_at', max(n.run_at), 'joined', count(*) filter (where n.run_at > leasehold.growth_from(b.since)))
+    from unnest(b.lanes) l (lane)
+    cross join lateral (
+      select x.run_at from leasehold.job_state x
+      where x.queue = q.name and x.lane = l.lane and x.run_at between b.since and statement_timestamp()
+      order by x.run_at desc
+      limit p_cap
+    ) n
+    where b.since <= statement_timestamp() - interval '30 seconds'
+  ))
+  from jsonb_to_recordset(p_read) q (
+    name text, paused jsonb, due jsonb, expired jsonb, parked jsonb, wait_reason jsonb, oldest_due_at timestamptz, oldest_expired_at timestamptz
+  )
+  cross join lateral (
+    -- Waiting for a pause or a rate limit is intended, so the time counts from their end.
+    select d.since, greatest(d.since, (
+        select greatest(leasehold.last_event_at(x.name, '{resumed}'), leasehold.rate_start_at(x)) from leasehold.queues x where x.name = q.name
+      )),
+      leasehold.uncapped(q.due) + (q.expired -> 'count')::int, leasehold.lanes('urgent', 'high', 'normal', 'low'), null::uuid
+    from (
+      select case when p_slas -> q.name is null then least(q.oldest_due_at, q.oldest_expired_at) else (
+        select min(j.run_at) from leasehold.longest_waiting(q.name, p_cap) j
+        where leasehold.sla(p_slas -> q.name, j.type) is null and j.lane <= leasehold.lane('low')
+      ) end
+      where coalesce(q.oldest_due_at, q.oldest_expired_at) is not null
+      offset 0
+    ) d (since)
+    where d.since is not null
+    union all
+    select h.run_at, null, leasehold.uncapped(q.parked), leasehold.lanes('parked'), h.job_id
+    from (
+      select x.job_id, x.run_at from leasehold.job_state x
+      where leasehold.uncapped(q.parked) > 0 and x.queue = q.name and x.lane = leasehold.lane('parked')
+        and x.run_at >= coalesce((select t.watermarks[6] from leasehold.trusted_watermarks(q.name, statement_timestamp()) t), '-infinity')
+      order by x.run_at
+      limit 1
+    ) h
+    where leasehold.sla(p_slas -> q.name, (select j.type from leasehold.jobs j where j.id = h.job_id)) is null
+  ) b (since, moves_at, jobs, lanes, job_id)
+  where q.paused is null and q.wait_reason ->> 'cause' is distinct from 'no_worker'
+$$;
+
+-- leasehold.limit_backlogs: the jobs and steps of each type that are in wait lists, from a sample of 500 flows. It names a list that
+-- is overdue, or else the longest. A list may wait for its rate, for holders of permits that show progress, and for 15 minutes of
+-- a pause. A stalled flow waits for a due job, so it is overdue only with its queue. Internal.
+create or replace function leasehold.limit_backlogs(p_slas jsonb, p_cap int) returns setof leasehold.finding
+language sql
+stable
+as $$
+  with flows as materialized (select x.* from leasehold.limit_flows x order by x.id limit 500),
+  lists as materialized (
+    select f.queue, j.type, f.key_id, array_agg(f.id) as flow_ids, (array_agg(t.job_id order by t.since))[1] as job_id,
+      min(least(t.since, n.first_at)) as since,
+      min(case when f.stalled_by is null then greatest(t.since, f.joined_at) else 'infinity' end) as listed_at,
+      sum(n.waiting) as waiting, sum(n.joined) as joined, max(n.last_at) as last_at, leasehold.limit_of(f.key_id) as l
+    from flows f
+    cross join lateral (select x.job_id, x.since from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.place >= f.min_place order by x.place limit 1) t
+    cross join lateral (select x.type from leasehold.jobs x where x.id = t.job_id offset 0) j
+    cross join lateral (
+      select count(*), count(*) filter (where y.since > leasehold.growth_from(t.since)), max(y.since), min(y.since)
+      from (
+        select x.since from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.place >= f.min_place
+        order by x.place desc
+        limit (select greatest(5, 1000 / greatest(count(*), 1)) from flows)
+      ) y
+    ) n (waiting, joined, last_at, first_at)
+    where (select q.paused_at from leasehold.queues q where q.name = f.queue) is null and leasehold.sla(p_slas -> f.queue, j.type) is null
+    group by f.queue, j.type, f.key_id
+  ),
+  timed as materialized (
+    select w.*, interval '4 minutes' + greatest(
+      m.moved_at, leasehold.last_event_at(w.queue, '{resumed}'),
+      least(coalesce((l).paused_until, '-infinity'), m.moved_at + interval '15 minutes'),
+      least(
+        coalesce((l).used_at + interval '1 second' * least(316224000, coalesce((l).debt / (l).rate, 0)), '-infinity'),
+        (select k.check_at from leasehold.limit_keys k where k.id = w.key_id)
+      ),
+      (
+        select max(greatest(leasehold.progress_at(h.job_id), (select max(x.ended_at) from leasehold.steps x where x.job_id = h.job_id)))
+        from (select * from leasehold.held_permits(w.key_id, statement_timestamp()) limit 20) h
+      )
+    ) as begins_at
+    from lists w, greatest(
+      w.listed_at, (l).used_at, (select max(p.at) from leasehold.permits p where p.key_id = w.key_id and p.state = 'reserved')
+    ) m (moved_at)
+  )
+  select 'late', w.queue, w.since, w.first_begins_at,
+    (select count(*) from (select from leasehold.tickets t where t.flow_id = any (w.flow_ids) and t.due_at is null limit p_cap + 1) n),
+    jsonb_build_object('cause', 'limit', 'limit', split_part(w.key_id, ':', 1),
+      'key', nullif(substr(w.key_id, strpos(w.key_id, ':') + 1), ''), 'job_id', w.job_id, 'arrivals', w.arrivals)
+  from (
+    select distinct on (x.queue, x.type) x.*, min(x.begins_at) over kind as first_begins_at, jsonb_build_object(
+      'type', x.type, 'waiting', sum(x.waiting) over kind, 'joined', sum(x.joined) over kind, 'last_at', max(x.last_at) over kind
+    ) as arrivals
+    from timed x
+    window kind as (partition by x.queue, x.type)
+    order by x.queue, x.type, least(x.begins_at, statement_timestamp()), x.waiting desc, x.since
+  ) w
+$$;
+
+-- leasehold.growth_from: from when arrivals count as the growth of a backlog. Those of its first minute are the batch itself. Internal.
+create or replace function leasehold.growth_from(p_since timestamptz) returns timestamptz
+language sql
+stable
+return greatest(p_since + interval '1 minute', statement_timestamp() - interval '9 minutes');
+
+-- leasehold.is_growing: whether more jobs have kept joining a backlog than have left it, for up to 9 minutes without a pause. Internal.
+create or replace function leasehold.is_growing(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
+language sql
+stable
+as $$
+  select f.since <= statement_timestamp() - interval '30 seconds' and a.last_at > statement_timestamp() - interval '5 minutes' and (
+    -- The stats also count jobs that are delayed or asleep, so a good part of their surplus must be in this backlog.
+    a.waiting >= int8smaller(50, (leasehold.steady_growth(f.queue, p_stats, '9 minutes') + 3) / 2)
+    -- Jobs that come minutes apart show no steady growth, so count those that still wait.
+    or a.last_at >= f.since + interval '4 minutes' and a.joined > (
+      select greatest(1, sum(s.done + s.waited + s.dead + s.expired)) from unnest(p_stats) s
+      where s.type = coalesce(a.type, s.type) and s.step_kind = '' and s.at > leasehold.growth_from(f.since) - interval '1 minute'
+    )
+  ) and leasehold.last_event_at(f.queue, '{resumed}') > statement_timestamp() - interval '9 minutes' is not true
+  from jsonb_to_record(f.facts -> 'arrivals') a (type text, waiting bigint, joined bigint, last_at timestamptz)
+$$;
 
 -- leasehold.is_draining: whether a backlog is a batch that needs nobody: in the last 3 minutes, at least twice as many jobs have got
--- done as have joined it. That excuses 6 hours, so that a trickle does not hide it for ever. Internal.
+-- done as have joined it. That excuses 6 hours, so that a trickle does not hide it for ever. If none ended and none
+-- joined, a long job may be running, so ask this only before leasehold.critical_at, which says how long that may take. Internal.
 create or replace function leasehold.is_draining(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
@@ -20,19 +159,18 @@ as $$
   ) joined
 $$;
 
--- leasehold.keeps_growing: whether a queue is 30 minutes behind, and more jobs came than ended in each third of that time. Internal.
-create or replace function leasehold.keeps_growing(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
+-- leasehold.steady_growth: how many more jobs came than ended in the last p_period; null unless more came in each third of it. Internal.
+create or replace function leasehold.steady_growth(p_queue text, p_stats leasehold.stats[], p_period interval) returns bigint
 language sql
 stable
 as $$
-  select count(*) = 3
+  select sum(thirds.surplus)::bigint
   from (
-    select from unnest(p_stats) s
-    where f.since <= statement_timestamp() - interval '30 minutes'
-      and s.queue = f.queue and s.step_kind = '' and s.at > statement_timestamp() - interval '30 minutes'
-    group by date_bin('10 minutes', s.at, statement_timestamp())
-    having sum(s.added) > sum(s.done + s.dead + s.expired)
+    select sum(s.added - s.done - s.dead - s.expired) as surplus from unnest(p_stats) s
+    where s.queue = p_queue and s.step_kind = '' and s.at > statement_timestamp() - p_period
+    group by date_bin(p_period / 3, s.at, statement_timestamp())
   ) thirds
+  having count(*) filter (where thirds.surplus > 0) >= 3
 $$;
 
 -- leasehold.starves_type: whether a type that got work done in most minutes has had none done for 4, while its jobs keep coming

@@ -30,7 +30,7 @@ as $$
     cross join lateral (
       -- A step with retries of its own spends no attempt of its job.
       select greatest(t.attempt - (t.lane = leasehold.lane('leased'))::int, case
-        when t.fencing_token > t.attempt and (t.fingerprint is not null or t.lane = leasehold.lane('leased')) then (
+        when t.fencing_token > t.attempt and (t.fingerprint is not null or t.run_at = 'infinity' or t.lane = leasehold.lane('leased')) then (
           select max(x.count) from leasehold.steps x where x.job_id = t.job_id and x.state in ('begun', 'retrying')
         )
       end) as failures
@@ -144,8 +144,9 @@ as $$
         -- The retrying jobs are a sample of at least 50, so that many suffice where 90 % of the attempts fail.
         -- Jobs that have failed in one moment, as when a deploy ends their worker, are no outage yet.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
-        -- One tenant says nothing about the others, however quiet they are.
-        when c.cause = 'attempts' and n.subjects > (n.has_key and (select q.key_mode = 'fair' from leasehold.queues q where q.name = a.queue) is true)::int
+        -- One job or one tenant says nothing about the others, however quiet they are.
+        when c.cause = 'attempts' and n.jobs > 1
+          and n.subjects > (n.has_key and (select q.key_mode = 'fair' from leasehold.queues q where q.name = a.queue) is true)::int
           then greatest(c.since, a.last_success_at + interval '4 minutes')
       end)
   from attempts a
@@ -333,6 +334,19 @@ begin
   cross join lateral (select x.* from leasehold.job_state x where x.job_id = l.job_id offset 0) s
   where s.fencing_token > 1;
 end
+$$;
+
+-- leasehold.tried_in_lists: such jobs at the fronts of the wait lists, to which a retry returns. They have no due time there, so a
+-- long list would hide them from leasehold.tried_jobs. Internal.
+create or replace function leasehold.tried_in_lists(p_queues text[]) returns setof leasehold.job_state
+language sql
+stable
+as $$
+  select s.*
+  from (select x.* from leasehold.limit_flows x where p_queues <> '{}' order by x.id limit 100) f
+  cross join lateral (select x.job_id from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.place >= f.min_place order by x.place limit 10) t
+  cross join lateral (select x.* from leasehold.job_state x where x.job_id = t.job_id offset 0) s
+  where f.queue = any (p_queues) and s.fencing_token > 0 and s.run_at = 'infinity'
 $$;
 
 -- leasehold.longest_waiting: the unfinished jobs of a queue that may have waited longest. No index has that order, because each job

@@ -51,7 +51,7 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
         },
       });
       const jobs = await app.deploy([sync]);
-      await jobs.enqueue(sync);
+      await jobs.enqueue([sync.job(), sync.job()]);
       return () => jobs.enqueue(sync);
     },
   },
@@ -220,6 +220,21 @@ const INCIDENTS: Record<Alert['kind'], Incident> = {
       onTestFinished(finish);
       await started.promise;
       return finish;
+    },
+  },
+  check_failed: {
+    words: /A health check fails/,
+    toldBy: 'both',
+    begin: async (app) => {
+      await app.deploy([mail]);
+      await app.pool.query('alter function leasehold.stuck_undos rename to broken');
+      let repaired: Promise<unknown> | undefined;
+      const repair = async () =>
+        void (await (repaired ??= app.pool.query(
+          'alter function leasehold.broken rename to stuck_undos',
+        )));
+      onTestFinished(repair);
+      return repair;
     },
   },
   unanswered: {

@@ -173,8 +173,8 @@ const OUTAGES: [title: string, Scene][] = [
 ];
 
 const OVERLOADS: [title: string, warnsInMinutes: number, Scene][] = [
-  ['a lost index leaves a fifth of the throughput', 15, overload(4)],
-  ['autoscaling was left off', 30, overload(12)],
+  ['a lost index leaves a fifth of the throughput', 10, overload(4)],
+  ['autoscaling was left off', 10, overload(12)],
 ];
 
 const HEALTHY: [title: string, Scene, minutes?: number][] = [
@@ -187,7 +187,8 @@ const HEALTHY: [title: string, Scene, minutes?: number][] = [
       const limit = defineLimit({ name: 'api', rate: { units: 2, per: '1 min' } });
       const job = defineJob({ type: 'crawl', limit, run: () => undefined });
       const jobs = await app.deploy([job], { limits: [limit] });
-      return () => jobs.enqueue(Array.from({ length: 10 }, () => job.job()));
+      await jobs.enqueue(times(200, () => job.job()));
+      return async () => undefined;
     },
   ],
   [

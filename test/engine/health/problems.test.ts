@@ -147,7 +147,7 @@ test.each([
     await makeDue(db.pool, id);
   }
   const last = await claim();
-  expect(await kinds()).toEqual(['failing']);
+  expect((await read()).problems).toMatchObject([{ kind: 'failing', severity: 'warning' }]);
   await kill(last);
   expect(await read()).toMatchObject({ problems: [{ kind: 'dead' }], check_at: null });
 });
@@ -280,6 +280,36 @@ test('the relay is stuck after four minutes, which a caller with some queues doe
   await pass('2 s');
   expect(await ofRelay()).toMatchObject([{ kind: 'stuck_relay', count: 1 }]);
   expect(await kinds()).toEqual([]);
+});
+
+test.for([
+  'read_queues',
+  'tried_jobs',
+  'recent_stats',
+  'bad_streaks',
+  'stuck_undos',
+  'slas',
+  'limit_backlogs',
+  'held_keys',
+  'stalled_jobs',
+  'critical_at',
+  'common_error',
+])('an error in %s is a problem, and hides no other', async (routine) => {
+  await kill(await start());
+  await db.pool.query(`select leasehold.quarantine_job($1, $2, '22000', 'broken')`, [
+    await add(),
+    queue,
+  ]);
+  await db.pool.query(`alter function leasehold.${routine} rename to broken`);
+  try {
+    expect((await read()).problems).toMatchObject([
+      { kind: 'check_failed', severity: 'critical', error_code: '42883' },
+      { kind: 'quarantined' },
+      ...(routine === 'read_queues' ? [] : [{ kind: 'dead' }]),
+    ]);
+  } finally {
+    await db.pool.query(`alter function leasehold.broken rename to ${routine}`);
+  }
 });
 
 test('SQL and TypeScript rank the kinds alike', async () => {

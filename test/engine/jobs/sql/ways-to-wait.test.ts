@@ -397,10 +397,9 @@ test.for(['before', 'after'])(
 );
 
 describe.for(['', 'call'])('a backlog that keeps growing behind a limit (step: "%s")', (step) => {
-  // The set-up stands apart, so that only the missing problem can make the test fail.
   beforeEach(async () => {
     await pool.query(`update leasehold.limits set per_ms = 180000 where id = 'api'`);
-    for (let minute = 0; minute < 36; minute += 3) {
+    for (let minute = 0; minute < 12; minute += 3) {
       await advanceClock(pool, '3 min');
       await dispatch();
       for (let added = 0; added < 3; added += 1) await add();
@@ -412,10 +411,7 @@ describe.for(['', 'call'])('a backlog that keeps growing behind a limit (step: "
     }
   });
 
-  // Health only notices a wait list that stands still.
-  test.fails('is a problem', { tags: 'slow' }, async () =>
-    expect(await readProblems()).toBe('late'),
-  );
+  test('is a problem', { tags: 'slow' }, async () => expect(await readProblems()).toBe('late'));
 });
 
 async function add(job: object = {}): Promise<void> {

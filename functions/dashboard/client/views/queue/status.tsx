@@ -48,7 +48,7 @@ const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>>
   dead: ['Dead jobs', 'Open errors'],
   late: ['Late', 'Open queue'],
 } satisfies Record<
-  Exclude<Problem['kind'], 'stuck_relay' | 'unanswered'>,
+  Exclude<Problem['kind'], 'stuck_relay' | 'check_failed' | 'unanswered'>,
   readonly [string, string?]
 >;
 
