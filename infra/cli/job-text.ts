@@ -5,6 +5,7 @@ import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import {
   describeLimit,
+  describeLine,
   describeSetback,
   describeStandstill,
   describeWait,
@@ -43,6 +44,8 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['problem', setbackText(job, terminal.now())],
     ['not starting', whyNotStarting(job, terminal.now())],
     ['waits for', job.limit && describeLimit(job.limit)],
+    ['line', describeLine(job, terminal.now()).join('. ') || undefined],
+    ['held up by', job.line?.holders.join(', ') || undefined],
     ['earlier job', job.wait_reason?.job_id],
     ['parent', job.parent_id],
     ['onDead job', job.on_dead_job_id],

@@ -75,6 +75,10 @@ const stats = named(
     done_before: count.nullable().meta({
       description: 'counts the jobs that succeeded one range earlier; null if there were none',
     }),
+    backlog: z.object({ count, oldest_at: instantText.nullable(), series: z.array(count) }).meta({
+      description:
+        'counts the due jobs that do not run, and the jobs and steps that wait for a limit: now, and the most that was seen in each step. It covers all types, and stops at 10,000 per queue',
+    }),
     /** Per queue, or per type when the request names a queue. The busiest comes first. */
     parts: z.array(
       z.object({

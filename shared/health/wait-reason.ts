@@ -1,5 +1,5 @@
 /** Why jobs do not start, in the words that the dashboard and the command line share. `leasehold.wait_reasons` finds the cause. */
-import type { JobSummary, WaitReason } from '../jobs/schemas.ts';
+import type { Job, JobSummary, WaitReason } from '../jobs/schemas.ts';
 import type { CappedCount } from '../lib/fields.ts';
 
 /** What is in front of a job with an ordering key, by its state. */
@@ -47,6 +47,21 @@ export function describeWait(
     default:
       return 'Waiting for a worker';
   }
+}
+
+/** A job's place in line, and the pauses that hold the line up, as sentences without full stops. */
+export function describeLine({ line }: Pick<Job, 'line'>, nowMs: number): string[] {
+  if (!line) return [];
+  const { ahead, paused_until, queue_pause: pause } = line;
+  const pauseMs = Date.parse(paused_until ?? '') - nowMs;
+  const place = ahead.count === 0 ? 'next' : `number ${ahead.count + 1}`;
+  return [
+    pause && `Queue paused by ${pause.by}${pause.reason ? `: ${pause.reason}` : ''}`,
+    pauseMs > 0 && `A RetryAfter has paused the limit for another ${roughly(pauseMs)}`,
+    ahead.capped
+      ? `More than ${ahead.count} are ahead of this job`
+      : `This job is ${place} in line`,
+  ].filter((text) => typeof text === 'string');
 }
 
 /** Such as `the limit "plan" of "acme"`. */

@@ -331,6 +331,19 @@ export const job = named(
   z.object({
     ...summaryFields,
     wait_reason: waitReason.nullable(),
+    line: z
+      .object({
+        ahead: fields.cappedCount.describe(
+          'estimates how much waiting work goes first, up to 1,000',
+        ),
+        holders: z
+          .array(uuidText)
+          .describe('are up to three running jobs that hold what this one needs'),
+        paused_until: instantText.nullable().describe('is when the pause of its limit ends'),
+        queue_pause: z.object({ by: z.string(), reason: z.string().nullable() }).nullable(),
+      })
+      .nullable()
+      .describe('is where the job stands in the line of its limit, its key or its queue'),
     added_by: uuidText.nullable().describe('is the job whose handler has added this one'),
     on_dead_job_id: uuidText
       .nullable()

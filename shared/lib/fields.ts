@@ -339,6 +339,7 @@ export const JOB_SUMMARY: JsonObject = {
 export const JOB: JsonObject = {
   ...JOB_SUMMARY,
   wait_reason: { cause: 'backlog' },
+  line: { ahead: { count: 2, capped: false }, holders: [], paused_until: null, queue_pause: null },
   on_dead_job_id: null,
   dead_job_id: null,
   on_cancel_job_id: null,

@@ -68,6 +68,7 @@ const READ_STATS = `${WITH_PERIOD},
   select
     to_jsonb(p) as period,
     to_jsonb(leasehold.stats_gap()) as gap,
+    leasehold.read_backlog($1::int, p.start, $2::int, $3::jsonb) as backlog,
     (select jsonb_object_agg(step, sums) from summed where step is not null) as steps,
     (select sums from summed where step is null and name is null) as total,
     (select jsonb_agg(parts order by ended desc, name) from parts) as parts,
@@ -78,7 +79,7 @@ const READ_STATS = `${WITH_PERIOD},
   from period p`;
 
 /**
- * Reads throughput, waiting time and run time, per step and in total.
+ * Reads throughput, backlog, waiting time and run time, per step and in total.
  *
  * @param input.byType whether the parts are types or queues
  * @param input.fit if the first job ran less than 15 minutes ago, return a shorter range in steps of seconds
@@ -112,6 +113,7 @@ async function readScale(sql: Sql, input: StatsInput, scale: Scale) {
         | ({ name: string; sums: Sums } & Record<'done' | 'failed' | 'lost', ByStep<number>>)[]
         | null;
       done_before: number | null;
+      backlog: { count: number; oldest_at: string | null; series: number[] };
     }
   >(READ_STATS, [...filterValues(input, scale), input.byType, MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.read_stats returned no row');
@@ -126,6 +128,7 @@ async function readScale(sql: Sql, input: StatsInput, scale: Scale) {
     series: Object.fromEntries(series) as { [Name in keyof Totals]: Totals[Name][] },
     total,
     done_before: row.done_before,
+    backlog: row.backlog,
     parts: (row.parts ?? []).map(({ name, sums, done, failed, lost }) => ({
       name,
       total: toTotals(sums),

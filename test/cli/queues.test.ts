@@ -47,7 +47,8 @@ describe('status', () => {
     expect(code).toBe(0);
     expect(out).toMatch(/^QUEUE +STATE +OLDEST JOB +QUEUED /);
     const line = out.split('\n').find((one) => one.startsWith('fares'));
-    expect(line).toContain('\u001b[31mdead');
+    // A dead job is a warning, so it is yellow.
+    expect(line).toContain('\u001b[33mdead');
     expect(line).toContain(' 1 h');
     const plain = await cli.run(['status']);
     expect(plain.out).toMatch(/\nfares +dead +\d+ m?s +1 +0 +0 +0 +1 +1 +0 +0 +1\n/);

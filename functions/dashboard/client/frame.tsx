@@ -13,7 +13,7 @@ import {
   session,
   theme,
 } from './dashboard-state.ts';
-import { total } from './health.ts';
+import { getProblems, hasCritical, total } from './health.ts';
 import { counted } from './parts/format.ts';
 import { Icon, type IconName } from './parts/icon.tsx';
 import { Modal, Terms, usePins } from './parts/page.tsx';
@@ -128,12 +128,17 @@ function PageLink({ page, icon, count }: MenuEntry) {
   const here = currentPlace.value.page;
   const queues = overview.value?.queues ?? [];
   const jobs = count && total(queues.map((queue) => queue[count]));
+  const isCritical =
+    count === 'dead' &&
+    queues.some(
+      ({ name, dead }) => dead.count > 0 && hasCritical(getProblems(overview.value, name)),
+    );
   return (
     <Link to={pathTo(page)} current={(PARENTS[here] ?? here) === page}>
       <Icon name={icon} />
       {PAGE_NAMES[page]}
       {jobs?.count ? (
-        <span class={count === 'dead' ? 'count act' : 'count watch'}> {counted(jobs)}</span>
+        <span class={isCritical ? 'count act' : 'count watch'}> {counted(jobs)}</span>
       ) : null}
     </Link>
   );

@@ -14,6 +14,11 @@ export function getProblems(seen: Overview | undefined, name: string): readonly 
   return seen?.problems.filter(({ queue }) => queue === name) ?? [];
 }
 
+/** Whether what stands for these problems is red. Warnings are amber, so that red always means what would page a person. */
+export function hasCritical(problems: readonly Problem[]): boolean {
+  return problems.some(({ severity }) => severity === 'critical');
+}
+
 /** Jobs that keep failing have not ended, so a perfect rate would speak only of the others. It then counts as unknown. */
 export function getSuccessRate(ofEnded: number | null, isFailing = false): number | null {
   return isFailing && percent(ofEnded) === percent(1) ? null : ofEnded;

@@ -73,6 +73,10 @@ function columns(
   problems: readonly Problem[],
 ): readonly Column<QueueOverview>[] {
   const getWorst = ({ name }: QueueOverview) => problems.find(({ queue }) => queue === name)?.kind;
+  const getColor = ({ name }: QueueOverview) =>
+    problems.some(({ queue, severity }) => queue === name && severity === 'critical')
+      ? 'red'
+      : 'yellow';
   const getLastHour = ({ name }: QueueOverview, series: 'done' | 'failed') =>
     parts.find((part) => part.name === name)?.[series].reduce((sum, one) => sum + one) ?? 0;
   return [
@@ -81,7 +85,7 @@ function columns(
       title: 'STATE',
       value: (queue) => (queue.paused ? 'paused' : (getWorst(queue) ?? 'active')),
       paint: (cell, queue) =>
-        queue.paused ? paint(cell, 'yellow') : getWorst(queue) ? paint(cell, 'red') : cell,
+        queue.paused || getWorst(queue) ? paint(cell, getColor(queue)) : cell,
     },
     {
       title: 'OLDEST JOB',
@@ -96,7 +100,7 @@ function columns(
     {
       title: 'DEAD',
       value: ({ dead }) => countText(dead),
-      paint: (cell, { dead }) => (dead.count > 0 ? paint(cell, 'red') : cell),
+      paint: (cell, queue) => (queue.dead.count > 0 ? paint(cell, getColor(queue)) : cell),
     },
     {
       title: 'ESCALATED',

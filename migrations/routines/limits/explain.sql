@@ -37,6 +37,36 @@ begin
 end
 $$;
 
+-- leasehold.count_tickets_ahead: how many tickets in the list of a key go before t; above p_cap, there may be more. Flows of one
+-- priority take turns, so each of them gets about as many turns as the flow of t needs. Internal.
+create or replace function leasehold.count_tickets_ahead(t leasehold.tickets, p_key_id text, p_cap int) returns bigint
+language plpgsql
+stable
+as $$
+declare
+  v_own constant leasehold.limit_flows := (select f from leasehold.limit_flows f where f.id = t.flow_id and f.key_id = p_key_id);
+  v_turns bigint;
+begin
+  select count(*) into v_turns from (
+    select from leasehold.tickets x
+    where x.flow_id = t.flow_id and x.due_at is null and x.place >= coalesce(v_own.min_place, 0) and (x.place, x.since) < (t.place, t.since)
+    limit p_cap + 1
+  ) earlier;
+  return v_turns + count(*) from (
+    select from (
+      select x.* from leasehold.limit_flows x
+      where x.key_id = p_key_id and x.stalled_by is null and x.lane <= t.lane and x.id <> t.flow_id
+      order by x.lane, x.turn, x.joined_at
+      limit p_cap + 1
+    ) f, lateral (
+      select from leasehold.tickets x where x.flow_id = f.id and x.due_at is null and x.place >= f.min_place
+      limit case when f.lane = t.lane then v_turns + (((f.turn, f.joined_at) < (v_own.turn, v_own.joined_at)) is true)::int end
+    ) turns
+    limit p_cap + 1 - v_turns
+  ) others;
+end
+$$;
+
 -- leasehold.was_in_wait_list: whether a job that no worker had claimed yet waited for a limit at this time. A new job joins its
 -- list without an event, so only its ticket tells, until one of its first events does. Internal.
 create or replace function leasehold.was_in_wait_list(p_job_id uuid, p_at timestamptz) returns boolean

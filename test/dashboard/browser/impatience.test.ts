@@ -133,7 +133,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await addJobs(agent, 'hidden', 1);
     // Without a range, the page chooses another one when the overview arrives, and loads the charts again.
     await openLive(page, '/queues/hidden?range=1h');
-    await page.getByText('No jobs ran').waitFor();
+    await page.getByText('No job started').waitFor();
     await page.evaluate(
       'Object.defineProperty(document, "hidden", { value: true, configurable: true }), 0',
     );

@@ -36,6 +36,8 @@ withBrowser('limits', () => {
     const follow = (name: string) => page.getByRole('link', { name, exact: true }).first().click();
     const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
 
+    await see('3 jobs wait for a limit.');
+    await see('3 now');
     await follow('Throttled');
     await see('Work waits for 1 limit.');
     await see('61,000 of 90,000 per 1 h');
@@ -62,9 +64,19 @@ withBrowser('limits', () => {
     await press('Reset');
     await debt.waitFor({ state: 'detached' });
 
+    await follow('large');
+    await see('Reset clears');
+    await page.getByLabel('Units').fill('50000');
+    await press('Save');
+    await see('At its limit of 50,000 per 1 h');
+    await see('61,000 used.');
+
     await follow('Jobs');
     const row = page.getByRole('row', { name: 'Waiting for the limit' }).first();
     expect(await row.locator('.state').innerText()).toBe('Waiting');
+    await page.goto(`/dashboard/jobs/${added[2]?.id}`);
+    await see('A RetryAfter has paused the limit for another');
+    await see('This job is number 3 in line.');
   });
 
   test('it names the tenants that fairShare or the limit of a queue holds back', async () => {

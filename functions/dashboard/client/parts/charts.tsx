@@ -9,11 +9,14 @@ import type {
   StatsTotals,
   WorkerList,
 } from '../../../../shared/api/stats.ts';
+import { roughly } from '../../../../shared/health/wait-reason.ts';
 import { fitToData } from '../../../../shared/stats/fit.ts';
+import { clock } from '../dashboard-state.ts';
 import { getEvents, useLive, type Loaded } from '../hooks.ts';
 import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
 import {
   clockTime,
+  counted,
   dayText,
   millis,
   minuteText,
@@ -25,7 +28,7 @@ import { Empty, LoadStatus, Moment } from './parts.tsx';
 
 const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
 
-/** Jobs done and failed, waiting time and run time: of all queues, of one, or of one type. */
+/** Jobs done and failed, backlog, waiting time and run time: of all queues, of one, or of one type. */
 export function Charts(props: {
   readonly stats: Loaded<Stats>;
   readonly range: Range;
@@ -41,7 +44,8 @@ export function Charts(props: {
   const stats = whole && props.fit ? fitToData(whole) : whole;
   const since = stats && stats !== whole ? `, since ${minuteText(stats.from)}` : '';
   const [step, setStep] = useState<number | undefined>(undefined);
-  const isEmpty = stats !== undefined && !Object.values(stats.total).some(Boolean);
+  const isEmpty =
+    stats !== undefined && ![...Object.values(stats.total), ...stats.backlog.series].some(Boolean);
   return (
     <section class="section day-section" aria-labelledby="day-title">
       <div class="section-head">
@@ -78,6 +82,7 @@ function Figure(props: {
   const { stats, range, step, onStep } = props;
   const steps = stats.series.done.length;
   const shown = step === undefined ? stats.total : valuesAt(stats, step);
+  const backlog = getBacklog(stats, step);
   const ticks = useMemo(() => getTicks(stats), [stats.from, steps]);
   const rest = (): void => onStep(undefined);
   const point = ({ currentTarget, clientX }: PointerEvent): void => {
@@ -102,7 +107,7 @@ function Figure(props: {
       aria-valuemin={0}
       aria-valuemax={steps}
       aria-valuenow={step ?? steps}
-      aria-valuetext={`${step === undefined ? 'In total' : stepName(stats, step)}: ${inWords(shown)}`}
+      aria-valuetext={`${step === undefined ? 'In total' : stepName(stats, step)}: ${inWords(shown)} Backlog ${backlog.value}. ${backlog.note}.`}
       onPointerDown={point}
       onPointerMove={point}
       onMouseLeave={rest}
@@ -112,6 +117,7 @@ function Figure(props: {
       <Lanes
         series={stats.series}
         shown={shown}
+        backlog={backlog}
         note={step === undefined ? comparison(stats, range) : `in ${span(stats.step_seconds)}`}
       />
       <div class="over">
@@ -178,6 +184,27 @@ function valuesAt({ series }: Stats, step: number): StatsTotals {
   ) as StatsTotals;
 }
 
+/** `leasehold.count_backlog` stops here. */
+const BACKLOG_CAP = 10_000;
+
+/** The backlog now, or in one step. */
+function getBacklog({ backlog, series, total }: Stats, step: number | undefined) {
+  const values = backlog.series.slice(-series.done.length);
+  const count = step === undefined ? backlog.count : (values[step] ?? 0);
+  const value = counted({ count, capped: count >= BACKLOG_CAP });
+  if (step !== undefined) return { values, value, note: 'The most that was seen' };
+  if (backlog.oldest_at === null) return { values, value, note: 'Nothing waits now' };
+  const waitMs = clock.value - Date.parse(backlog.oldest_at);
+  // Percentiles know only the waits that are over, so they look best while nothing starts.
+  const isLonger = waitMs > Math.max(60_000, total.wait_p95_ms ?? Infinity);
+  return {
+    values,
+    value: `${value} now`,
+    note: `Longest wait ${roughly(waitMs)}`,
+    caveat: isLonger ? `Excludes ${value} still waiting` : undefined,
+  };
+}
+
 function inWords(shown: StatsTotals): string {
   const times = (name: string, median: number | null, most: number | null): string =>
     median === null ? '' : ` ${name} ${millis(median)}, 95% within ${millis(most)}.`;
@@ -205,13 +232,17 @@ interface Numbers {
   readonly shown: StatsTotals;
 }
 
-/** Four plots that share one time axis. */
-function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
+/** Five plots that share one time axis. */
+function Lanes(
+  props: Numbers & { readonly note: string; readonly backlog: ReturnType<typeof getBacklog> },
+) {
+  const { series, shown, note, backlog } = props;
   const { done, dead, retried, expired, caught } = series;
   const lost = dead.map((count, at) => count + (expired[at] ?? 0));
   const failed = lost.map((count, at) => count + (retried[at] ?? 0) + (caught[at] ?? 0));
   const doneTop = getTop(done);
   const failedTop = getTop(failed);
+  const backlogTop = getTop(backlog.values);
   return (
     <div>
       <Lane
@@ -232,14 +263,35 @@ function Lanes({ series, shown, note }: Numbers & { readonly note: string }) {
       >
         <b class={shown.dead > 0 ? 'act' : 'zero'}>{wholeNumber(shown.dead)} dead</b>
       </Lane>
-      <TimeLane name="Wait to start" kind="wait" series={series} shown={shown} />
+      <Lane
+        name="Backlog, all types"
+        note={backlog.note}
+        steps={done.length}
+        scale={wholeNumber(backlogTop)}
+        paths={{ 'bar-known': bars(backlog.values, backlogTop) }}
+      >
+        <b>{backlog.value}</b>
+      </Lane>
+      <TimeLane
+        name="Wait to start"
+        kind="wait"
+        caveat={backlog.caveat}
+        series={series}
+        shown={shown}
+      />
       <TimeLane name="Run time" kind="run" series={series} shown={shown} />
     </div>
   );
 }
 
 /** The median as a line, and the 95th percentile as a band. */
-function TimeLane(props: Numbers & { readonly name: string; readonly kind: 'wait' | 'run' }) {
+function TimeLane(
+  props: Numbers & {
+    readonly name: string;
+    readonly kind: 'wait' | 'run';
+    readonly caveat?: string | undefined;
+  },
+) {
   const { name, kind, series, shown } = props;
   const p50 = `${kind}_p50_ms` as const;
   const p95 = `${kind}_p95_ms` as const;
@@ -250,7 +302,7 @@ function TimeLane(props: Numbers & { readonly name: string; readonly kind: 'wait
       note={
         shown[p95] === null
           ? `No job ${kind === 'run' ? 'succeeded' : 'started'}`
-          : `95% within ${millis(shown[p95])}`
+          : (props.caveat ?? `95% within ${millis(shown[p95])}`)
       }
       steps={series.done.length}
       scale={series[p95].some(Boolean) ? millis(top) : ''}
@@ -446,7 +498,7 @@ export function useStats(
   return useLive(
     'readStats',
     { range, queue, type, steps: fit ? 'fit' : undefined },
-    getEvents(OUTCOMES, queue),
+    getEvents(['created', 'claimed', 'suspended', ...OUTCOMES], queue),
   );
 }
 

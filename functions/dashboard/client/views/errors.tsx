@@ -3,7 +3,8 @@ import { useEffect, useState } from 'preact/hooks';
 import { MAX_STATS_GROUPS } from '../../../../shared/lib/limits.ts';
 import { withoutStep } from '../../../../shared/jobs/states.ts';
 import type { ErrorGroup, ErrorGroups } from '../../../../shared/api/stats.ts';
-import { go, may } from '../dashboard-state.ts';
+import { go, may, overview } from '../dashboard-state.ts';
+import { getProblems, hasCritical } from '../health.ts';
 import { useLoaded } from '../hooks.ts';
 import { getTitle, OTHER, Spark, useErrors } from '../parts/charts.tsx';
 import { Choice, getRange, RANGE_WORDS, RANGES } from '../parts/filters.tsx';
@@ -194,6 +195,9 @@ export function Group(props: {
   const { dead, settled, retrying, retried, expired, caught } = group;
   const [open, setOpen] = useState(props.open === true);
   const state = dead > settled ? 'dead' : settled + expired + caught > 0 ? 'late' : 'retrying';
+  const isCritical =
+    dead - settled + retrying + expired + caught > 0 &&
+    hasCritical(getProblems(overview.value, group.queue).filter(({ type }) => type === group.type));
   // Its own code, or else a name that says more than "Error".
   const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
     ? group.sample.name?.replace(/^Error$/, '')
@@ -203,7 +207,7 @@ export function Group(props: {
   return (
     <li class={open ? 'group is-open' : 'group'}>
       <div class="group-row">
-        <span class={`state ${state}`}>
+        <span class={isCritical ? 'state dead' : 'state late'}>
           <Icon name={state} />
         </span>
         <div class="group-what">
@@ -227,7 +231,7 @@ export function Group(props: {
           <Spark
             failed={group.trend}
             top={props.top ?? 0}
-            bars={dead - settled + expired > 0 ? 'dead' : 'known'}
+            bars={isCritical ? 'dead' : dead - settled + expired > 0 ? 'retry' : 'known'}
           />
         </div>
         <p class="group-count">

@@ -122,7 +122,7 @@ function LimitSection(props: {
                 <td>
                   <Use of={one} />
                 </td>
-                <td class={one.waiting.count > 0 ? 'num watch' : 'num zero'} data-label="Waiting">
+                <td class={one.waiting.count > 0 ? 'num' : 'num zero'} data-label="Waiting">
                   {counted(one.waiting)}
                 </td>
                 <td class="num" data-label="Longest wait">
@@ -164,9 +164,17 @@ function Use({ of }: { readonly of: LimitDocument }) {
           used={(of.used * per_ms) / (of.window_seconds * 1000)}
           of={units}
           unit={`per ${describeValue(LIMIT_FIELDS.per_ms, per_ms)}, estimated`}
+          excess="A burst or a corrected cost can exceed the rate for a while."
         />
       )}
-      {concurrency !== null && <Budget used={of.running} of={concurrency} unit="running" />}
+      {concurrency !== null && (
+        <Budget
+          used={of.running}
+          of={concurrency}
+          unit="running"
+          excess="They started before the limit was lowered."
+        />
+      )}
       {debtSeconds > POLL_MS / 1000 && (
         <p class="small watch">
           A debt of {plural(Math.ceil(of.debt), 'unit')} takes {span(debtSeconds)} to repay.
@@ -191,18 +199,29 @@ function Budget({
   used,
   of,
   unit,
+  excess,
 }: {
   readonly used: number;
   readonly of: number;
   readonly unit: string;
+  /** Why the use can be above the limit. Without a reason, "7,519 of 6,000" would look like a limit that doesn't hold. */
+  readonly excess: string;
 }) {
+  const rounded = used < 10 ? Number(used.toFixed(1)) : Math.round(used);
   return (
-    <p class="budget">
-      <span aria-hidden="true">
-        <i style={{ width: `${Math.min(100, (100 * used) / of)}%` }} />
-      </span>
-      {amount(used < 10 ? Number(used.toFixed(1)) : Math.round(used))} of {amount(of)} {unit}
-    </p>
+    <>
+      <p class="budget">
+        <span aria-hidden="true">
+          <i style={{ width: `${Math.min(100, (100 * used) / of)}%` }} />
+        </span>
+        {rounded > of ? 'At its limit' : amount(rounded)} of {amount(of)} {unit}
+      </p>
+      {rounded > of && (
+        <p class="small quiet">
+          {amount(rounded)} used. {excess}
+        </p>
+      )}
+    </>
   );
 }
 
@@ -255,7 +274,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
   const form = useForm(LIMIT_FIELDS, {
     prefix: 'limit-',
     saved: value?.own ?? {},
-    send: (values) => save({ ...value?.own, ...values }),
+    send: (values) => save(value ? toOwnValues(value, values) : values),
   });
   const reset = useSubmit(() => save({}));
   const problem = form.problem || reset.problem;
@@ -309,6 +328,15 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
       )}
     </form>
   );
+}
+
+/** The API takes a rate as a whole. So if a person changes part of one, the empty fields get their declared values. */
+function toOwnValues({ own, declared }: LimitDocument, changes: Partial<StoredValues>) {
+  const values = { ...own, ...changes };
+  const rate = ['units', 'per_ms', 'burst'] as const;
+  if (rate.some((name) => name in changes) && rate.some((name) => values[name]))
+    for (const name of rate) values[name] ??= declared[name];
+  return values;
 }
 
 function WaitList({ of: { waiting, oldest } }: { readonly of: LimitDocument }) {

@@ -144,6 +144,7 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
   const paused = queues.filter((queue) => queue.paused !== null).length;
   const { count, capped } = total(queues.map((queue) => queue.escalated));
   const retrying = total(queues.map((queue) => queue.retrying));
+  const throttled = total(queues.flatMap((queue) => queue.delayed_by['limit'] ?? []));
   const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
   return (
     <Answer>
@@ -166,6 +167,9 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
       {problems.length === 0 &&
         retrying.count > 0 &&
         ` ${plural(retrying.count, 'job is', 'jobs are', retrying.capped)} retrying.`}
+      {problems.length === 0 &&
+        throttled.count > 0 &&
+        ` ${plural(throttled.count, 'job waits', 'jobs wait', throttled.capped)} for a limit.`}
       {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
     </Answer>
   );

@@ -77,5 +77,6 @@ delete from leasehold.job_events where job_id in (select id from originals);
 delete from leasehold.job_state where job_id in (select id from originals);
 delete from leasehold.jobs where id in (select id from originals);
 delete from leasehold.stats;
+delete from leasehold.backlog_stats;
 delete from leasehold.worker_stats;
 update leasehold.maintenance set xact_id = '0', event_id = 0 where kind = 'cursor' and name = 'stats';

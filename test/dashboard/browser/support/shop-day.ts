@@ -81,6 +81,7 @@ export async function letTimePass({ shop }: ShopHarness, time: string): Promise<
     update leasehold.job_state set ${ago('run_at', 'stopped_at')};
     update leasehold.job_events set ${ago('at', 'since', 'run_at')};
     delete from leasehold.stats;
+    delete from leasehold.backlog_stats;
     delete from leasehold.worker_stats;
     update leasehold.maintenance set xact_id = '0', event_id = 0 where kind = 'cursor' and name = 'stats';`);
   await shop.database.pool.query('select leasehold.roll_up_stats(50000)');

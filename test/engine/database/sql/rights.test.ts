@@ -30,7 +30,7 @@ const GRANTS: Record<string, string> = {
     list_dead_jobs list_errors list_escalations list_jobs list_limit_keys list_limits list_outbox_events
     list_queues list_schedules list_step_stats list_workers log_changes log_end matching_dead_jobs metrics
     next_wake outbox_metrics outbox_next_due overview problems quarantined_jobs queue_document read_logs
-    read_stats retention_backlog schema_version stats_gap suggest_name watch_job`,
+    read_backlog read_stats retention_backlog schema_version stats_gap suggest_name watch_job`,
   operator: `announce_commit answer cancel cancel_at_commit cancel_dead cancel_matching claim_as_person complete_as_person
     configure_queue continue_cancel delete_queue delete_schedule edit_job has_deferred_work heartbeat lock_job_key note_dead_job
     put_schedule release replay_events rerun resolve_step retry run_retries send_back set_limit set_queue_paused

@@ -34,7 +34,7 @@ const OTHER_TIMES = {
     limit_flows(min_due_at) claim_watermarks(watermarks lease_watermark)`,
   'records what has happened': `installation(rejected_at) migrations(run_on) queues(created_at paused_at) jobs(created_at)
     job_state(started_at cancel_requested_at stopped_at) job_events(at since run_at) queue_events(at) stats(at first_at last_at)
-    worker_stats(first_at last_at) tickets(since joined_at) limit_flows(joined_at served_at stalled_at passed_at) steps(started_at ended_at)
+    backlog_stats(at) worker_stats(first_at last_at) tickets(since joined_at) limit_flows(joined_at served_at stalled_at passed_at) steps(started_at ended_at)
     signals(at) keyed_events(at) children(ended_at) rollbacks(ended_at) outputs(at progress_at) output_chunks(at)
     idempotency_keys(created_at) schedules(paused_at decided_until created_at updated_at) schedule_slots(slot_at)
     code_versions(first_seen_at started_at seen_at) claim_watermarks(full_at) quarantine(since)

@@ -195,6 +195,15 @@ describe.for(TABLE)('a job that waits for %s', (row) => {
     expect(await remove()).toMatchObject({ deleted: 1 });
   });
 
+  const isInLine = state === 'queued' || waitingFor === 'limit';
+  test(`is ${isInLine ? 'in' : 'not in'} a line and in the chart of the backlog`, async () => {
+    const { id } = await wait();
+    await advanceClock(pool, 400);
+    expect((await read(id)).line?.ahead.count).toBe(isInLine ? 0 : undefined);
+    const range = { step_seconds: 60, from: await inMs(0), steps: 1, queues: [queue] };
+    expect(await callValue(sql, 'read_backlog', range)).toMatchObject({ count: Number(isInLine) });
+  });
+
   test('is cancelled in a transaction', async () => {
     const { id } = await wait();
     expect(await callValue(sql, 'cancel_at_commit', { job_id: id, ...BY_MARIA })).toBe(

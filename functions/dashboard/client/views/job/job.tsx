@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { useRef } from 'preact/hooks';
 
-import { NO_WORKER_ADVICE } from '../../../../../shared/health/wait-reason.ts';
+import { describeLine, NO_WORKER_ADVICE } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
@@ -298,6 +298,14 @@ function JobAnswer({ job }: { readonly job: Job }) {
         {job.waiting_for === 'ordering_key' && job.wait_reason?.job_id && (
           <Link to={jobPath(job.wait_reason.job_id)}>Open that job</Link>
         )}
+        {isPending(job.state) &&
+          job.line?.holders.map((id, at, { length }) => (
+            <span key={id}>
+              {at === 0 && 'Held up by '}
+              <Link to={jobPath(id)}>job {shortId(id)}</Link>
+              {at < length - 1 ? ', ' : '. '}
+            </span>
+          ))}
         {job.limit && (
           <Link to={pathTo('limits', { name: job.limit.name, key: job.limit.key })}>
             Open the limit
@@ -351,6 +359,7 @@ function toSentences(job: Job, now: number): Sentence[] {
       job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
       job.wait_reason?.cause === 'no_handler' && error,
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
+      ...describeLine(job, now),
     ];
   const when = relative(job.finished_at, now);
   if (job.state === 'succeeded') {

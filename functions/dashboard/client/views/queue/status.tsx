@@ -9,6 +9,7 @@ import { describeDelays, describeWait } from '../../../../../shared/health/wait-
 import type { QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import { ask, call, clock, may, notify, notifyError } from '../../dashboard-state.ts';
+import { hasCritical } from '../../health.ts';
 import { getTitle } from '../../parts/charts.tsx';
 import { counted, plural, quoted, secondsSince, span } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
@@ -61,9 +62,10 @@ export function getStatus(
 ): Status | undefined {
   const { name, paused, dead, escalated } = queue;
   const deadJobs = plural(dead.count, 'dead job', 'dead jobs', dead.capped);
+  const isCritical = hasCritical(problems);
   if (paused !== null) {
     return {
-      look: 'paused',
+      look: isCritical ? 'dead' : 'paused',
       title: `Paused ${span(secondsSince(paused.since, nowMs))} ago${dead.count > 0 ? `, ${deadJobs}` : ''}`,
       detail: `By ${paused.by}${paused.reason === null ? '' : `: “${paused.reason}”`}`,
     };
@@ -89,10 +91,7 @@ export function getStatus(
       late: why,
     };
     return {
-      look:
-        worst.severity === 'critical' || faults.some(({ kind }) => kind === 'dead')
-          ? 'dead'
-          : 'late',
+      look: isCritical ? 'dead' : 'late',
       isFailing: faults.some(({ kind }) => kind === 'failing'),
       title: faults
         .map(({ kind }) => (kind === 'dead' ? deadJobs : (WORDS[kind]?.[0] ?? kind)))
@@ -105,7 +104,7 @@ export function getStatus(
   }
   if (escalated.count > 0) {
     return {
-      look: 'person',
+      look: isCritical ? 'dead' : 'person',
       title: `${plural(escalated.count, 'job needs', 'jobs need', escalated.capped)} a person`,
       to: pathTo('needs-a-person', { queue: name }),
       action: 'Review',
@@ -128,7 +127,7 @@ export function ProblemLink({ problem }: { readonly problem: Problem }) {
   const now = clock.value;
   return (
     <>
-      <strong class={problem.severity === 'critical' ? 'act' : undefined}>
+      <strong class={problem.severity === 'critical' ? 'act' : 'watch'}>
         {problem.severity === 'critical' && 'Critical: '}
         <Link to={toDashboardPath(problem)}>{withStyledNames(problem, now)}</Link>.
       </strong>{' '}

@@ -1,0 +1,113 @@
+-- The chart of the backlog. No event says that a job has become due, so the roll-up samples what waits. Each waiting job also
+-- tells since when it has waited, which fills in the steps without a sample. So the numbers can be too low, but a backlog that
+-- has drained is never drawn on through the hour in which the database slept.
+
+-- leasehold.read_backlog: the backlog of a range. The parameters are those of leasehold.read_stats.
+-- Returns {"count", "oldest_at"} of the work that waits now, and "series": the most that was seen in each step, added up over
+-- the queues. Steps of less than a minute have the value of their minute.
+-- Example: select leasehold.read_backlog(60, date_trunc('hour', now()), 60, null);
+create or replace function leasehold.read_backlog(p_step_seconds int, p_from timestamptz, p_steps int, p_queues jsonb) returns jsonb
+language sql
+stable
+security definer
+as $$
+  with waiting as materialized (select * from leasehold.count_backlog(p_queues)),
+  seen as materialized (
+    select b.at, max(b.jobs) as jobs
+    from (
+      select s.* from leasehold.backlog_stats s
+      where s.step_seconds = greatest(p_step_seconds, 60) and s.at > p_from - interval '1 minute' and (p_queues is null or p_queues ? s.queue)
+      union all
+      select s.* from waiting w, leasehold.backlog_steps(w.queue, w.since, w.jobs, greatest(p_step_seconds, 60)) s
+    ) b
+    group by b.at, b.queue
+  ),
+  summed as materialized (select s.at, sum(s.jobs) as jobs from seen s group by 1)
+  select jsonb_build_object(
+    'count', (select coalesce(sum(n), 0) from waiting w, unnest(w.jobs) n),
+    'oldest_at', (select leasehold.iso(min(t)) from waiting w, unnest(w.since) t),
+    'series', array(
+      select coalesce(s.jobs, 0)
+      from generate_series(0, p_steps - 1) i
+      left join summed s on s.at = date_bin('1 minute', p_from + make_interval(secs => i * p_step_seconds), 'epoch')
+      order by i
+    )
+  )
+$$;
+comment on function leasehold.read_backlog is 'roles: reader';
+
+-- leasehold.sample_backlog: stores the backlog for steps of these lengths, unless this minute already has a sample. Without a
+-- backlog, it writes nothing. Internal: roll_up_stats calls it, with the cursor locked.
+create or replace function leasehold.sample_backlog(p_steps int[]) returns void
+language plpgsql
+as $$
+begin
+  if exists (select from leasehold.backlog_stats b where b.step_seconds = 60 and b.at > statement_timestamp() - interval '1 minute') then
+    return;
+  end if;
+  insert into leasehold.backlog_stats
+  select s.* from leasehold.count_backlog(null) w, unnest(p_steps) step, leasehold.backlog_steps(w.queue, w.since, w.jobs, step) s
+  where s.jobs > coalesce((select b.jobs from leasehold.backlog_stats b where (b.step_seconds, b.at, b.queue) = (step, s.at, s.queue)), 0)
+  on conflict (step_seconds, at, queue) do update set jobs = excluded.jobs;
+end
+$$;
+
+-- leasehold.count_backlog: the jobs that are due but don't run, and the jobs and steps in the wait lists of limits. For each minute
+-- in which some began to wait, "since" has the first such time, and "jobs" their number. It counts up to 10,000 per queue, and
+-- 100,000 in all. Internal.
+create or replace function leasehold.count_backlog(p_queues jsonb) returns table (queue text, since timestamptz[], jobs int[])
+language sql
+stable
+as $$
+  with flows as materialized (
+    select f.queue, array_agg(f.id) as ids, array_agg(f.min_place) as min_places
+    from (select distinct on (x.id) x.id, x.queue, x.min_place from leasehold.limit_flows x order by x.id limit 10000) f
+    group by 1
+  ),
+  waiting as (
+    select q.name, w.since
+    from leasehold.live_queues() q (name)
+    cross join lateral (
+      select s.run_at
+      from unnest(
+        leasehold.lanes('leased', 'urgent', 'high', 'normal', 'low', 'parked'),
+        (select t.watermarks from leasehold.trusted_watermarks(q.name, statement_timestamp()) t)
+      ) l (lane, watermark)
+      cross join lateral (
+        select x.run_at from leasehold.job_state x
+        where x.queue = q.name and x.lane = l.lane and x.run_at between coalesce(l.watermark, '-infinity') and statement_timestamp()
+        order by x.run_at
+        limit 10000
+      ) s
+      union all
+      select t.since
+      from flows f, unnest(f.ids, f.min_places) u (id, min_place), lateral (
+        select x.since from leasehold.tickets x where x.flow_id = u.id and x.due_at is null and x.place >= u.min_place order by x.place limit 10000
+      ) t
+      where f.queue = q.name
+      limit 10000
+    ) w (since)
+    where p_queues is null or p_queues ? q.name
+    limit 100000
+  )
+  select m.name, array_agg(m.since), array_agg(m.jobs)
+  from (select w.name, min(w.since) as since, count(*)::int as jobs from waiting w group by w.name, date_bin('1 minute', w.since, 'epoch')) m
+  group by 1
+$$;
+
+-- leasehold.backlog_steps: how much of a row of leasehold.count_backlog was already waiting in each of the last 84 steps. No chart
+-- has more steps. Internal.
+create or replace function leasehold.backlog_steps(p_queue text, p_since timestamptz[], p_jobs int[], p_step_seconds int)
+returns setof leasehold.backlog_stats
+language sql
+stable
+as $$
+  select p_step_seconds, s.at, p_queue, (sum(sum(s.jobs)) over (order by s.at))::int
+  from make_interval(secs => p_step_seconds) step, lateral (
+    with joined as (
+      select date_bin(step, greatest(w.since, statement_timestamp() - 83 * step), 'epoch') as at, w.jobs from unnest(p_since, p_jobs) w (since, jobs)
+    )
+    table joined union all select generate_series((select min(j.at) from joined j), statement_timestamp(), step), 0
+  ) s
+  group by s.at
+$$;
