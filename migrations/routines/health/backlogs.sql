@@ -21,7 +21,7 @@ as $$
       select x.run_at from leasehold.job_state x
       where x.queue = q.name and x.lane = l.lane and x.run_at between b.since and statement_timestamp()
       order by x.run_at desc
-      limit p_cap
+      limit 50
     ) n
     where b.since <= statement_timestamp() - interval '30 seconds'
   ))
