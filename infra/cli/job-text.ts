@@ -1,6 +1,6 @@
 /** Jobs as text: the page of one job, the columns of lists and logs, and the words for states. */
 import { OUTCOME_TEXTS } from '../../shared/actions/outcomes.ts';
-import { withoutStep } from '../../shared/jobs/states.ts';
+import { describeAttempts, describeStop, withoutStep } from '../../shared/jobs/states.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import {
@@ -55,7 +55,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['cancelled job', job.cancelled_job_id],
     ['undoes', job.undoes && `${job.undoes.step} of ${job.undoes.job_id}`],
     ['priority', job.priority],
-    ['attempt', `${job.attempt} of ${job.max_attempts}`],
+    ['attempt', describeAttempts(job)],
     ['due', DUE_AFTER[job.waiting_for ?? ''] ?? when(job.run_at)],
     ['created', `${when(job.created_at)} by ${job.created_by}`],
     ['ordering key', job.ordering_key],
@@ -72,7 +72,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['cancel requested', cancel === null ? undefined : `${when(cancel.at)} by ${cancel.by}`],
     ['ended', when(job.finished_at)],
     ['ended by', job.finished_by],
-    ['reason', job.reason ?? (stopped === null ? undefined : inWords(stopped.reason))],
+    ['reason', job.reason ?? (stopped === null ? undefined : describeStop(stopped.reason, job))],
     ['error', errorText(stopped?.error) ?? job.last_error?.message],
     ['error id', job.last_error?.fingerprint],
     [`${inWords(job.state)} since`, when(stopped?.since)],
@@ -255,7 +255,7 @@ export function jobColumns({ terminal, paint }: Cli): readonly Column<JobSummary
     },
     { title: 'QUEUE', value: ({ queue }) => queue, canShrink: true },
     { title: 'TYPE', value: ({ type }) => type, canShrink: true },
-    { title: 'ATTEMPT', value: ({ attempt, max_attempts }) => `${attempt}/${max_attempts}` },
+    { title: 'ATTEMPT', value: (job) => describeAttempts(job).replace(' of ', '/') },
     { title: 'WHEN', value: (job) => whenText(job, terminal.now()) },
     {
       title: 'LATEST',
@@ -290,7 +290,7 @@ function moreText(job: JobSummary): string | null {
   if (lease !== null) {
     return lease.progress === null ? lease.owner : `${lease.owner}: ${lease.progress}`;
   }
-  if (escalated !== null) return errorText(escalated.error) ?? inWords(escalated.reason);
+  if (escalated !== null) return errorText(escalated.error) ?? describeStop(escalated.reason, job);
   if (job.limit && job.state === 'waiting') return `waits for ${describeLimit(job.limit)}`;
   if (error !== null) {
     return error.code === withoutStep(error.fingerprint)
@@ -324,17 +324,9 @@ function fieldsText(fields: LogLine['fields']): string {
     .join(' ');
 }
 
-/** The dashboard's words for the values of the API. With `--json`, the values stay as they are. */
-const WORDS: Readonly<Record<string, string>> = {
-  join: 'children',
-  attempts_used_up: 'out of attempts',
-  failures_used_up: 'out of attempts',
-  unknown_failures_used_up: 'out of attempts (unclassified error)',
-};
-
-/** Words for a state, an outcome or a reason. */
+/** The dashboard's words for a state or an outcome. With `--json`, the values stay as they are. */
 function inWords(value: string): string {
-  return WORDS[value] ?? value.replaceAll('_', ' ');
+  return value === 'join' ? 'children' : value.replaceAll('_', ' ');
 }
 
 function stateText({ state, waiting_for: cause }: JobSummary): string {

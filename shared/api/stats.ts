@@ -26,7 +26,8 @@ import {
   rollUpStats,
 } from '../stats/roll-up.ts';
 import { listErrors, listWorkers, readStats } from '../stats/stats.ts';
-import { CHANGES, compareTypes, listSteps } from '../stats/type-stats.ts';
+import { CHANGES } from '../stats/changes.ts';
+import { compareTypes, listSteps } from '../stats/type-stats.ts';
 
 const range = oneOf(['1h', '24h', '7d']);
 const filter = { range: range.optional(), queue: queueName.optional(), type: typeName.optional() };
@@ -267,7 +268,7 @@ export const STATS_API = {
       internal: true,
       summary: 'Read what has changed per job type, or the figures of its steps',
       description:
-        'The view `changes` (the default) returns `comparisons`, each for up to 200 types: the last 5 minutes and the last hour against the 2 hours before, the last 24 hours against the day before, and the time since the newest version of the last 7 days against the time before it. The view `steps` returns up to 200 `steps` of the range (24 hours by default), those with the most failures first. If a queue has more than 100 kinds of steps at a time, the rest count as `(other)`.',
+        'The view `changes` (the default) returns `comparisons`, each for up to 200 types, the worst change first: the last 5 minutes and the last hour against the 2 hours before, the last 24 hours against the day before, and the time since the newest version of the last 7 days against the time before it. The view `steps` returns up to 200 `steps` of the range (24 hours by default), those with the most failures first. If a queue has more than 100 kinds of steps at a time, the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({ ...filter, view: oneOf(['changes', 'steps']).optional() }),

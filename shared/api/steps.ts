@@ -32,7 +32,7 @@ const jobChild = z.object({
   id: uuidText,
   queue: z.string().nullable(),
   type: z.string().nullable(),
-  state: openEnum(CHILD_STATES),
+  state: openEnum([...CHILD_STATES, 'escalated']),
   times: z.object({
     due_at: instantText.nullable(),
     started_at: instantText.nullable(),

@@ -51,3 +51,25 @@ export function getState(
 export function withoutStep(fingerprint: string): string {
   return fingerprint.replace(/@[0-9a-f]{8}$/, '');
 }
+
+interface Attempts {
+  readonly state: string;
+  readonly attempt: number;
+  readonly max_attempts: number;
+}
+
+/** "2 of 15". If another limit has stopped the job, the maximum is left out, because it would suggest that attempts remain. */
+export function describeAttempts({ state, attempt, max_attempts }: Attempts): string {
+  const isCutShort = (state === 'dead' || state === 'escalated') && attempt !== max_attempts;
+  return isCutShort ? String(attempt) : `${attempt} of ${max_attempts}`;
+}
+
+/** Says why a job is dead or escalated, and so which limit it has reached. */
+export function describeStop(reason: string, job: Attempts): string {
+  if (reason === 'attempts_used_up' && job.attempt < job.max_attempts)
+    return 'a step used up its own attempts';
+  if (reason === 'unknown_failures_used_up') return 'reached its limit of errors (maxErrors)';
+  // The reason is the same for maxCrashes, maxAttempts and retryFor.
+  if (reason === 'lease_expired') return 'crashed, with no retry left';
+  return reason === 'failures_used_up' ? 'failed too often' : reason.replaceAll('_', ' ');
+}

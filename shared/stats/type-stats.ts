@@ -5,11 +5,9 @@
  */
 import { MAX_STATS_GROUPS } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';
+import { getSeverity, type Change } from './changes.ts';
 import { filterValues, listWorkers, percentileMs, WITH_PERIOD } from './stats.ts';
 import type { StatsFilter } from './stats.ts';
-
-export const CHANGES = ['less_success', 'slower', 'faster', 'stopped', 'fewer', 'more'] as const;
-type Change = (typeof CHANGES)[number];
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 3_600_000;
@@ -22,7 +20,14 @@ const SCALES = [
   { stepMs: 2 * HOUR_MS, maxAgeMs: 7 * DAY_MS, beforeMs: 7 * DAY_MS },
 ];
 
-const NOTHING = { added: 0, done: 0, lost: 0, runs: '0', steps_with_arrivals: 0 };
+const NOTHING = {
+  added: 0,
+  done: 0,
+  lost: 0,
+  runs: '0',
+  steps_with_arrivals: 0,
+  steps_with_successes: 0,
+};
 type Sums = typeof NOTHING;
 /** One side of a comparison, and its length. */
 type Side = Sums & { readonly ms: number };
@@ -62,7 +67,7 @@ export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter,
           const changes =
             complete_until === null
               ? [
-                  compareSuccess(before, after),
+                  compareSuccess(before, after) ?? compareFinishing(before, after),
                   compareRunTime(before, after),
                   compareArrivals(before, after, step_seconds * 1000),
                 ].filter((change) => change !== undefined)
@@ -75,7 +80,7 @@ export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter,
             changes,
           };
         })
-        .toSorted((left, right) => right.changes.length - left.changes.length)
+        .toSorted((left, right) => getWorst(right) - getWorst(left))
         .slice(0, MAX_STATS_GROUPS);
       const version = period === 'deploy' && newest ? newest.version : null;
       return { period, version, before_from, after_from, types };
@@ -110,6 +115,10 @@ function toFigures({ added, done, lost, runs, ms }: Side) {
   };
 }
 
+function getWorst(row: Parameters<typeof getSeverity>[1] & { changes: Change[] }): number {
+  return Math.max(0, ...row.changes.map((change) => getSeverity(change, row)));
+}
+
 const FACTOR = 3;
 const MIN_JOBS = 5;
 
@@ -122,6 +131,18 @@ function compareSuccess(before: Side, after: Side): Change | undefined {
   return before.done / earlier - after.done / later >= Math.max(0.1, 3 * error)
     ? 'less_success'
     : undefined;
+}
+
+/**
+ * Jobs that hang, retry or find no worker don't end, so the success rate misses them. Successes must have been steady enough to
+ * expect them in three of the later steps, because a type whose jobs all wait for the full hour is healthy in between.
+ */
+function compareFinishing(before: Side, after: Side): Change | undefined {
+  const share = Math.min(after.steps_with_arrivals / before.steps_with_arrivals, 1);
+  const wasSteady = before.steps_with_successes * share >= 3;
+  // Jobs that all came in one step may have arrived only a moment ago.
+  const hasWork = after.added >= MIN_JOBS && after.steps_with_arrivals > 1;
+  return wasSteady && hasWork && after.done === 0 ? 'not_finishing' : undefined;
 }
 
 /** The median of a mix of short and long jobs jumps by chance, so three quarters of the jobs must be well past the old one. */

@@ -12,6 +12,7 @@ import {
   wholeNumber,
   words,
 } from '../../functions/dashboard/client/parts/format.ts';
+import { describeAttempts, describeStop } from '../../shared/jobs/states.ts';
 
 const NOW = Date.parse('2030-05-17T12:00:00Z');
 const ago = (seconds: number): string => new Date(NOW - seconds * 1000).toISOString();
@@ -84,4 +85,15 @@ test('a join gets a name for people, but a step that is called "joined" keeps it
     'Wait for late requests of quote',
     'pages/7/settled',
   ]);
+});
+
+test.each([
+  ['attempts_used_up', 15, '15 of 15: attempts used up'],
+  ['attempts_used_up', 1, '1: a step used up its own attempts'],
+  ['unknown_failures_used_up', 3, '3: reached its limit of errors (maxErrors)'],
+  ['lease_expired', 2, '2: crashed, with no retry left'],
+])('the count of attempts agrees with the reason %s after %i', (reason, attempt, text) => {
+  const job = { state: 'dead', attempt, max_attempts: 15 };
+  expect(`${describeAttempts(job)}: ${describeStop(reason, job)}`).toBe(text);
+  expect(describeAttempts({ ...job, state: 'running' })).toBe(`${attempt} of 15`);
 });

@@ -1,6 +1,6 @@
 /** What the dashboard says about jobs that neither die nor fail loudly. */
 import type { Page } from 'playwright-core';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { defineJob, PermanentError, TransientError } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
@@ -114,6 +114,25 @@ withBrowser('quiet outcomes on the dashboard', () => {
     expect(text).toMatch(/^acme\s+2 of 3\s/);
   });
 
+  test('the samples of an error and the errors by key say when their search gives up', async () => {
+    const json = { jobs: [], next_cursor: 'older', searched_back_to: '2020-03-12T12:00:00Z' };
+    await page.route('**/v1/jobs?*past_error*', (route) => route.fulfill({ json }));
+    await page.goto('/dashboard/queues/chat');
+    await page.locator('.group [aria-expanded=false]').click();
+    await page
+      .locator('.group-open')
+      .getByText(/Only searched back to .*2020/)
+      .waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+    await page.getByRole('button', { name: 'Group by key' }).click();
+    await page
+      .getByLabel('Errors by key')
+      .getByText(/Only searched back to .*2020/)
+      .waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+    await page.unrouteAll();
+  });
+
   test('the errors and the queue name the step that fails most', async () => {
     for (const [path, row] of [
       ['errors', /tool\s+chat\s+3\s+3/],
@@ -176,6 +195,35 @@ withBrowser('quiet outcomes on the dashboard', () => {
     // The app is younger than an hour.
     expect(await page.locator('.compared button').allInnerTexts()).toEqual(['Deploy', '5 min']);
     expect(await axeFaults(page)).toEqual([]);
+  });
+
+  test('the worst changes come first, and a button counts the rest', async () => {
+    const own = await createDashboardHarness({ role: 'web' });
+    onTestFinished(() => own.close());
+    const { pool, sql } = own.deployment.database;
+    const traffic = Object.entries({
+      fast: { runMs: 10 },
+      flood: { perMinute: 20 },
+      slow: { runMs: 500 },
+      slowest: { runMs: 5000 },
+      broken: { end: 'dead' },
+      hung: { end: 'heartbeat' },
+    });
+    const ids = await Promise.all(traffic.map(([type]) => addJob(sql, { queue: 'shop', type })));
+    await advanceClock(pool, '3 days');
+    for (const [at, id] of ids.entries()) {
+      await addTraffic(pool, id, { from: 60, to: 10, version: 'v1' });
+      await addTraffic(pool, id, { from: 10, to: 0, version: 'v2', ...traffic[at]?.[1] });
+    }
+    const { page: overview } = await own.person();
+    const changes = overview.getByRole('region', { name: 'Changes' });
+    await changes.getByText('has stopped finishing').waitFor();
+    expect(await axeFaults(overview)).toEqual([]);
+    await changes.getByRole('button', { name: 'Show 1 more change' }).click();
+    const names = await changes.getByRole('link').allInnerTexts();
+    expect(names.map((name) => name.split(' ').at(-1)).join()).toMatch(
+      /^(broken,hung|hung,broken),slowest,slow,flood,fast$/,
+    );
   });
 
   test('long labels of versions all over the chart share rows, and cover no other', async () => {

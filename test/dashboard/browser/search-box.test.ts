@@ -1,6 +1,6 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { MAX_REQUESTS } from '../../../functions/dashboard/client/views/jobs/search.ts';
+import { MAX_REQUESTS } from '../../../functions/dashboard/client/read-jobs.ts';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
@@ -70,7 +70,8 @@ withBrowser('the search box', () => {
     await search('rare');
     await page.getByText(/No jobs match. Searched back to \d+ Mar 2020/).waitFor();
     await page.getByRole('option', { name: 'Search older jobs' }).waitFor();
-    expect(cursors).toHaveLength(MAX_REQUESTS);
+    // Dead jobs have a search of their own.
+    expect(cursors).toHaveLength(2 * MAX_REQUESTS);
     expect(cursors.at(-1)).toBe('older');
     await search('nothing');
     await page.getByText('No jobs match. Searched all jobs.').waitFor();

@@ -95,14 +95,15 @@ withBrowser('steps on the dashboard', () => {
     await job.wait('reply', 'signal', signals);
     await job.complete();
     await row('reply').getByText('accepted', { exact: true }).waitFor();
-    await row('Continued').getByText('Done').waitFor();
-    expect(await page.locator('.entry-name').allTextContents()).toEqual([
-      'Attempt 1',
+    expect(await page.locator('.entry.main .entry-name').allTextContents()).toEqual([
       'charge',
       'reply',
-      'Signal',
-      'Continued',
     ]);
+    await press('All events');
+    await row('Continued').getByText('Done').waitFor();
+    expect(
+      await page.locator('button.entry-name, .entry-name:text-is("Signal")').allTextContents(),
+    ).toEqual(['Attempt 1', 'charge', 'reply', 'Signal', 'Continued']);
   });
 
   test('the list says what each job waits for', async () => {

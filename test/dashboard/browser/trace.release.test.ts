@@ -137,9 +137,13 @@ withBrowser('the trace of a job', () => {
     expect(await readTypes('Undo jobs')).toEqual(['card.refund']);
     expect(await readTypes('Added jobs')).toEqual(['mail.send', 'mail.send', 'stock.count']);
     expect(await page.getByRole('button', { name: 'Cancel children' }).count()).toBe(0);
-    for (const width of [390, 1280]) {
+    for (const width of [390, 820, 1180, 1280]) {
       await page.setViewportSize({ width, height: 900 });
       expect(await page.locator('.ruler b').first().isVisible()).toBe(true);
+      const share = await row('charge')
+        .locator('> .track')
+        .evaluate((track) => track.clientWidth / (track.parentElement?.clientWidth ?? Infinity));
+      expect(share).toBeGreaterThan(0.5);
       expect(await axeFaults(page)).toEqual([]);
     }
     await press(page, 'Show 7 more');

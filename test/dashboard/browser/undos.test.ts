@@ -104,6 +104,11 @@ withBrowser('undos on the dashboard', () => {
       .getByText('Has the step "hotel" happened?')
       .filter({ hasNotText: '/outcome' })
       .waitFor();
+    await page
+      .getByRole('region', { name: 'Undo jobs' })
+      .locator('li:has(.ask)')
+      .getByText('Needs a person')
+      .waitFor();
     expect(await axeFaults(page)).toEqual([]);
     expect(await readDialog('Retry')).toContain('The undo of “hotel” is stuck');
     await confirm(page, 'Open the undo');
@@ -175,6 +180,11 @@ withBrowser('undos on the dashboard', () => {
     await expectStates('Held', 'Held', 'Begun');
     await page.getByRole('link', { name: /^Needs a person/ }).click();
     await page.getByText('About this job').waitFor();
+    const tops = await page
+      .getByRole('button', { name: /^It was/ })
+      .evaluateAll((buttons) => buttons.map((one) => one.getBoundingClientRect().top));
+    expect(tops).toEqual([tops[0], tops[0]]);
+    expect(await axeFaults(page)).toEqual([]);
     expect(await readDialog('It was done')).toContain('This is final.');
     await confirm(page, 'It was done');
     await page.getByText('did not report its end').waitFor({ state: 'detached' });

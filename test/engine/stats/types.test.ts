@@ -230,13 +230,15 @@ test('the names of steps lose their ids, and keep their words', async () => {
 });
 
 test(
-  'large changes are named, and steady work, a batch and a rare job are not',
+  'large changes are named with the worst first, and steady work, a batch and a rare job are not',
   { tags: 'slow' },
   async () => {
     const traffic = {
       steady: [{}, { runMs: 150 }],
       slow: [{}, { runMs: 2000 }],
       broken: [{}, { end: 'dead' }],
+      hung: [{}, { end: 'heartbeat', perMinute: 1.5 }],
+      hourly: [{ end: 'heartbeat' }, { end: 'heartbeat' }],
       flood: [{}, { perMinute: 20 }],
       stopped: [{}, { perMinute: 0 }],
       batch: [{ from: 12, perMinute: 50 }, { perMinute: 0 }],
@@ -248,6 +250,8 @@ test(
       traffics.push(async () => {
         await addTraffic(pool, id, { from: 60, to: 10, version: 'v1', ...before });
         await addTraffic(pool, id, { from: 10, to: 0, version: 'v2', ...after });
+        // Its jobs arrive all the time, but succeed together.
+        if (type === 'hourly') await addTraffic(pool, id, { from: 30, to: 27, version: 'v1' });
       });
     }
     // The events of adding these jobs leave all windows.
@@ -258,10 +262,16 @@ test(
     expect([deploy?.version, recent?.period]).toEqual(['v2', '5m']);
     for (const comparison of [deploy, recent])
       expect(
-        comparison?.types
-          .flatMap(({ type, changes }) => changes.map((change) => `${type}: ${change}`))
-          .toSorted(),
-      ).toEqual(['broken: less_success', 'flood: more', 'slow: slower', 'stopped: stopped']);
+        comparison?.types.flatMap(({ type, changes }) =>
+          changes.map((change) => `${type}: ${change}`),
+        ),
+      ).toEqual([
+        'broken: less_success',
+        'hung: not_finishing',
+        'stopped: stopped',
+        'slow: slower',
+        'flood: more',
+      ]);
     expect(deploy?.types.find(({ type }) => type === 'slow')).toMatchObject({
       before: { added_per_hour: about(120), run_p50_ms: about(100), success_rate: 1 },
       after: { added_per_hour: about(120), run_p50_ms: about(2000) },

@@ -5,7 +5,6 @@ import { withoutStep } from '../../../../shared/jobs/states.ts';
 import type { ErrorGroup, ErrorGroups } from '../../../../shared/api/stats.ts';
 import { go, may, overview } from '../dashboard-state.ts';
 import { getProblems, hasCritical } from '../health.ts';
-import { useLoaded } from '../hooks.ts';
 import { getTitle, OTHER, Spark, useErrors } from '../parts/charts.tsx';
 import { Choice, getRange, RANGE_WORDS, RANGES } from '../parts/filters.tsx';
 import {
@@ -16,6 +15,7 @@ import {
   shortId,
   wholeNumber,
 } from '../parts/format.ts';
+import { SearchGap, useJobs } from '../parts/found-jobs.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Fresh, Head } from '../parts/page.tsx';
 import { Ago, Button, Failure, Link, LoadStatus, Moment } from '../parts/parts.tsx';
@@ -270,19 +270,25 @@ export function Group(props: {
   );
 }
 
+const SAMPLES = 3;
+
 function Details({ group }: { readonly group: ErrorGroup }) {
   const { queue, type, fingerprint, dead, retrying } = group;
   const filter = toJobFilter(group);
   const isPast = 'past_error' in filter;
-  const { value, error, reload } = useLoaded('listJobs', { ...filter, limit: 3 });
+  const { value, error, reload } = useJobs({ ...filter, limit: SAMPLES });
   useEffect(() => {
     if (value) reload();
   }, [group.last_at, dead, retrying, group.has_recovered]);
   return (
     <div class="group-open">
       <Failure error={error} retry={reload} />
-      <ul class="latest" aria-label="Latest jobs" style={{ '--rows': Math.min(3, dead || 3) }}>
-        {value?.jobs.map((job) => (
+      <ul
+        class="latest"
+        aria-label="Latest jobs"
+        style={{ '--rows': Math.min(SAMPLES, dead || SAMPLES) }}
+      >
+        {value?.jobs.slice(0, SAMPLES).map((job) => (
           <li key={job.id}>
             <Link to={jobPath(job.id)}>
               <code>{shortId(job.id)}</code>
@@ -295,6 +301,7 @@ function Details({ group }: { readonly group: ErrorGroup }) {
           </li>
         ))}
       </ul>
+      <SearchGap of={[value]} />
       <p class="group-more">
         {type !== OTHER && fingerprint !== OTHER && (dead > 0 || isPast || retrying === 0) && (
           <Link to={pathTo('jobs', filter)}>

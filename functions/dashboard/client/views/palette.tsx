@@ -121,7 +121,7 @@ function useSearch(text: string): Search {
     const gone = new AbortController();
     const run = async (): Promise<void> => {
       await webTimer.sleep(TYPING_PAUSE_MS, gone.signal);
-      for await (const found of findJobs(call, text, gone.signal)) setSearch({ text, ...found });
+      await findJobs(call, text, gone.signal, (found) => setSearch({ text, ...found }));
     };
     const failed = (error: unknown): void => {
       if (!gone.signal.aborted) setSearch({ ...nothing, done: true, error });

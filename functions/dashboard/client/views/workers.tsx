@@ -2,9 +2,10 @@ import type { ComponentChild } from 'preact';
 
 import type { WorkerList } from '../../../../shared/api/stats.ts';
 import { clock } from '../dashboard-state.ts';
-import { getEvents, useLive } from '../hooks.ts';
+import { getEvents, useReloads } from '../hooks.ts';
 import { useWorkers } from '../parts/charts.tsx';
 import { plural, secondsSince, shortId, wholeNumber } from '../parts/format.ts';
+import { SearchGap, useJobs } from '../parts/found-jobs.tsx';
 import { Answer, Columns, Head } from '../parts/page.tsx';
 import { Ago, Failure, Link, LoadStatus, Moment } from '../parts/parts.tsx';
 import { setbackText } from '../parts/state.tsx';
@@ -75,18 +76,18 @@ function Lists({ list, queue }: { readonly list: WorkerList; readonly queue: str
 /** What workers were doing when they stopped reporting. */
 function LostJobs({ queue }: { readonly queue: string | undefined }) {
   const now = clock.peek();
-  const { value, error, reload } = useLive(
-    'listJobs',
-    { queue, lease: 'expired', limit: MAX_LOST_JOBS },
-    getEvents(['lease_expired'], queue),
-  );
+  const loaded = useJobs({ queue, lease: 'expired', limit: MAX_LOST_JOBS });
+  useReloads(loaded, getEvents(['lease_expired'], queue));
+  const { value, error, reload } = loaded;
   if (error !== undefined) return <Failure error={error} retry={reload} />;
-  if (!value?.jobs.length) return null;
+  if (!value || (value.jobs.length === 0 && !value.gaveUp)) return null;
   return (
     <section class="section" aria-labelledby="lost-title">
       <div class="section-head">
         <h2 id="lost-title">Jobs that have lost their worker</h2>
-        {value.next_cursor && <span class="small quiet">The newest {value.jobs.length}</span>}
+        {value.next_cursor && !value.gaveUp && (
+          <span class="small quiet">The newest {value.jobs.length}</span>
+        )}
       </div>
       <ul class="list">
         {value.jobs.map((job) => (
@@ -101,6 +102,7 @@ function LostJobs({ queue }: { readonly queue: string | undefined }) {
           </li>
         ))}
       </ul>
+      <SearchGap of={[value]} />
     </section>
   );
 }

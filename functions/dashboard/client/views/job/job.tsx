@@ -3,7 +3,7 @@ import { useRef } from 'preact/hooks';
 
 import { describeLine, NO_WORKER_ADVICE } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import { isPending } from '../../../../../shared/jobs/states.ts';
+import { describeAttempts, describeStop, isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
 import { askAssign, askCancel, canRetry, warnOfCancel } from '../../actions.ts';
@@ -117,8 +117,8 @@ function Facts({ job }: { readonly job: Job }) {
     ),
     Expires: isPending(job.state) && job.expires_at && <Moment at={job.expires_at} />,
     Ended: ended && <Moment at={ended} />,
-    'Why it ended': job.dead && sentence(job.dead.reason),
-    Attempts: job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`,
+    'Why it ended': job.dead && sentence(describeStop(job.dead.reason, job)),
+    Attempts: job.attempt > 0 && describeAttempts(job),
     // A finished step starts the count of attempts again, which would hide these.
     'Failures of steps': job.steps.reduce((sum, { failures }) => sum + (failures ?? 0), 0),
     'Retried by a person': manual_retries && plural(manual_retries, 'time'),

@@ -135,6 +135,31 @@ export function toEntries(
     .flatMap((entry) => [entry, byKey.get(`${entry.key}/joined`) ?? []].flat());
 }
 
+/** A shorter time in the queue or between steps is usual, and only counts in the total. */
+export const NOTABLE_MS = 1000;
+
+/** Whether an attempt of a workflow says nothing that its steps don't: it started soon, spent its time in them, and ended well. */
+export function isRoutine({ steps }: Job, { attempt, byPerson, queued_ms = 0 }: Entry): boolean {
+  if (
+    steps.length === 0 ||
+    byPerson ||
+    (attempt?.outcome !== 'suspended' && attempt?.outcome !== 'succeeded')
+  )
+    return false;
+  const [from, to] = [Date.parse(attempt.started_at), Date.parse(attempt.ended_at)];
+  const inSteps = steps
+    .filter(
+      ({ kind, fencing_token }) =>
+        kind === 'loop' || (kind === 'step' && fencing_token === attempt.fencing_token),
+    )
+    .map(
+      ({ started_at, ended_at }) =>
+        Math.min(to, ended_at ? Date.parse(ended_at) : to) - Math.max(from, Date.parse(started_at)),
+    )
+    .reduce((sum, ms) => sum + Math.max(0, ms), 0);
+  return Math.max(queued_ms, attempt.run_ms - inSteps) < NOTABLE_MS;
+}
+
 /** Whether this is an open wait, or a step in its own backoff or in a wait list. */
 export function isWaiting({ kind, state, until }: JobStep): boolean {
   return state === 'open'
@@ -192,21 +217,24 @@ interface Period {
 export type Axis = ReturnType<typeof createAxis>;
 
 /**
- * The axis of the waterfall. Time is linear while work runs. A wait that is longer than all the work is shortened.
+ * The axis of the waterfall. Time is linear while work runs. If the waits together are longer than the work, the long ones are
+ * shortened, so that the work keeps most of the width.
  *
  * @param work the attempts, oldest first
  * @param others when other jobs work for this one. Such a wait keeps more room, because their bars lie in it
  */
 export function createAxis(whole: Period, work: readonly Period[], others: readonly Period[] = []) {
   const workMs = work.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
-  const shortMs = workMs / Math.max(3, work.length);
+  const shortMs = workMs / Math.max(3, 2 * work.length);
+  const mostlyWaits = workMs > 0 && whole.to - whole.from > 2 * workMs;
   let end = whole.from;
   let length = 0;
-  const parts = [...work.flatMap(({ from, to }) => [from, to]), whole.to].flatMap((to) => {
+  const parts = [...work.flatMap(({ from, to }) => [from, to]), whole.to].flatMap((to, at) => {
     if (to <= end) return [];
-    const shortened = workMs > 0 && to - end > workMs;
     const middle = (end + to) / 2;
     const room = others.some((one) => one.from < middle && middle < one.to) ? workMs : shortMs;
+    // Waits and work alternate.
+    const shortened = mostlyWaits && at % 2 === 0 && to - end > room;
     const part = { from: end, to, shortened, left: length, width: shortened ? room : to - end };
     end = to;
     length += part.width;

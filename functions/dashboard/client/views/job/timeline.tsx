@@ -27,7 +27,9 @@ import {
   createAxis,
   getAwaitedSignals,
   holdsUpJob,
+  isRoutine,
   isWaiting,
+  NOTABLE_MS,
   toEntries,
   type Axis,
   type Entry,
@@ -39,12 +41,10 @@ import { OutcomeButtons } from './undos.tsx';
 const MIN_LABEL_PERCENT = 11;
 /** The newest spawns show their first children without a click. Each costs a request. */
 const PREVIEWED_SPAWNS = 10;
-/** A shorter wait for a worker is usual, and only counts in the total. */
-const MIN_QUEUED_MS = 1000;
 
 type History = ApiResult<'getJobHistory'>;
 
-/** Attempts, steps, waits, signals, children and questions, oldest first. All other events show on demand. */
+/** Attempts, steps, waits, signals, children and questions, oldest first. Routine attempts and all other events show on demand. */
 export function Timeline({ job }: { readonly job: Job }) {
   const { id } = job;
   const now = new Date(clock.value).toISOString();
@@ -70,6 +70,9 @@ export function Timeline({ job }: { readonly job: Job }) {
   const previewed = job.steps.filter(({ kind }) => kind === 'spawn').slice(-PREVIEWED_SPAWNS);
   const logs = useLogs(job);
   const lines = groupLines(logs.value?.lines ?? [], entries);
+  const shown = entries.filter(
+    (entry) => allEvents || lines.has(entry.key) || !isRoutine(job, entry),
+  );
   const toPeriod = ({ started_at, ended_at }: Entry) => ({
     from: Date.parse(started_at),
     to: Date.parse(ended_at ?? now),
@@ -137,7 +140,7 @@ export function Timeline({ job }: { readonly job: Job }) {
             ))}
           </div>
           <ol>
-            {entries.map((entry) =>
+            {shown.map((entry) =>
               entry.state ? (
                 <BarRow
                   key={entry.key}
@@ -213,8 +216,10 @@ function BarRow(props: {
     { ...whole, to: Math.min(whole.to, whole.from + runMs) },
     ...parts,
   ];
+  // A workflow is about its steps. Only a job without any is about its attempts.
+  const isMain = step !== undefined || job.steps.length === 0;
   return (
-    <li class={step ? 'entry step' : 'entry main'}>
+    <li class={isMain ? 'entry main' : 'entry'}>
       <p title={entry.detail ?? entry.name}>
         <button
           type="button"
@@ -224,13 +229,13 @@ function BarRow(props: {
         >
           {entry.name}
         </button>{' '}
-        <small>{entry.detail}</small>
+        {(isMain || entry.byPerson) && <small>{entry.detail}</small>}
       </p>
       <Track axis={axis} bars={bars} />
       <span class="dur num">
         {attempt && !entry.byPerson ? millis(attempt.run_ms) : duration(started_at, ended_at)}
       </span>
-      <span class={`outcome clip ${tone === 'ok' && !outcome ? 'is-plain' : ''}`} title={outcome}>
+      <span class={`outcome ${tone === 'ok' && !outcome ? 'is-plain' : ''}`} title={outcome}>
         <span class={tone === 'dead' ? 'act' : ''}>{word}</span>
         {outcome && ' · '}
         <span class={step && tone === 'dead' ? 'act' : ''}>{outcome}</span>
@@ -269,7 +274,7 @@ function getWord({ state = '', step }: Entry, outcome: string): string {
 function attemptSummary({ attempt, queued_ms = 0 }: Entry, nowMs: number): string {
   if (attempt?.outcome === 'lease_expired') return clockTime(attempt.ended_at, nowMs);
   if (attempt?.outcome === 'failed') return errorText(attempt.error);
-  return queued_ms >= MIN_QUEUED_MS ? `queued ${millis(queued_ms)}` : '';
+  return queued_ms >= NOTABLE_MS ? `queued ${millis(queued_ms)}` : '';
 }
 
 function getTone({ state = '', attempt, step, byPerson }: Entry): string {
@@ -277,7 +282,7 @@ function getTone({ state = '', attempt, step, byPerson }: Entry): string {
   if (state === 'throttled') return 'held';
   if (state === 'withdrawn') return 'idle withdrawn';
   if (FAILED.has(state)) return 'failed';
-  if (byPerson || step?.kind === 'question') return 'ask';
+  if (byPerson || state === 'escalated' || step?.kind === 'question') return 'ask';
   const waits = step
     ? ['sleep', 'signal', 'join', 'race'].includes(step.kind) || step.state === 'waiting'
     : state === 'waiting';
@@ -347,13 +352,15 @@ export function StepNeeds({ job, step }: Props) {
         <Answers id={question_id} text={question} choices={choices} />
       )}
       {isUncertain && <p>The step “{name}” started, but did not report its end.</p>}
-      {isUncertain &&
-        mayDecide &&
-        [true, false].map((happened) => (
-          <Button class="little" onClick={() => askResolveStep(job, name, happened)}>
-            {happened ? 'It was done' : 'It was not done'}
-          </Button>
-        ))}
+      {isUncertain && mayDecide && (
+        <span class="actions">
+          {[true, false].map((happened) => (
+            <Button class="little" onClick={() => askResolveStep(job, name, happened)}>
+              {happened ? 'It was done' : 'It was not done'}
+            </Button>
+          ))}
+        </span>
+      )}
     </div>
   );
 }

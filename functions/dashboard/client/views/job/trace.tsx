@@ -14,6 +14,8 @@ import type { Axis } from './timeline-entries.ts';
 /** How many rows show at first, and how many each click adds. */
 const SHOWN = { first: 5, more: 50 };
 
+const TEXT_TONES: Readonly<Record<string, string>> = { dead: 'act', ask: 'watch' };
+
 interface Bar {
   readonly tone: string;
   readonly from: number;
@@ -61,7 +63,7 @@ export function Spans(props: {
             <Track axis={axis} bars={bars} />
             <span class="dur num">{millis(ms)}</span>
             <span
-              class={`span-outcome clip ${bars.at(-1)?.tone === 'dead' ? 'act' : 'quiet'}`}
+              class={`span-outcome ${TEXT_TONES[bars.at(-1)?.tone ?? ''] ?? 'quiet'}`}
               title={outcome}
             >
               {outcome}
@@ -117,6 +119,12 @@ function toSpan(
   return { name, bars: [bar] as const, ms: bar.to - bar.from, outcome };
 }
 
+const JOB_TONES: Readonly<Record<string, string>> = {
+  dead: 'dead',
+  escalated: 'ask',
+  cancelled: 'idle',
+};
+
 export function toJobSpan({ id, type, state, times }: JobChild): Span {
   const end = times.ended_at ? Date.parse(times.ended_at) : clock.value;
   const start = times.started_at ? Date.parse(times.started_at) : end;
@@ -133,11 +141,13 @@ export function toJobSpan({ id, type, state, times }: JobChild): Span {
     bars:
       ms === null
         ? queued
-        : [...queued, { tone: state === 'dead' ? 'dead' : 'ok', from: start, to: start + ms }],
+        : [...queued, { tone: JOB_TONES[state] ?? 'ok', from: start, to: start + ms }],
     ms,
     outcome:
-      (state === 'open' ? open : sentence(state)) +
-      (due < start ? ` · queued ${millis(start - due)}` : ''),
+      state === 'escalated'
+        ? 'Needs a person'
+        : (state === 'open' ? open : sentence(state)) +
+          (due < start ? ` · queued ${millis(start - due)}` : ''),
   };
 }
 

@@ -19,7 +19,7 @@ import { needsPerson } from './retry.ts';
 const MAX_SHOWN = 10;
 
 const STATES: Readonly<Record<JobUndo['state'], readonly [Look, word: string, meaning: string]>> = {
-  held: ['paused', 'Held', 'Runs if the job dies or is cancelled'],
+  held: ['scheduled', 'Held', 'Runs if the job dies or is cancelled'],
   dropped: ['cancelled', 'Dropped', 'The step stays, because of a later pivot'],
   owed: ['waiting', 'Owed', 'Waits for its turn'],
   running: ['running', 'Running', ''],

@@ -1,7 +1,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
-import { isPending, withoutStep } from '../../../../../shared/jobs/states.ts';
+import { describeAttempts, isPending, withoutStep } from '../../../../../shared/jobs/states.ts';
 import { stored } from '../../browser-ports.ts';
 import { clock, go, may, overview } from '../../dashboard-state.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
@@ -209,9 +209,7 @@ function JobCells({ job }: { readonly job: JobSummary }) {
         <span class={setback && 'watch'}>{text}</span>
       </td>
       <td class="j-who clip quiet">{job.queue}</td>
-      <td class="num j-tries quiet">
-        {job.attempt > 0 && `${job.attempt} of ${job.max_attempts}`}
-      </td>
+      <td class="num j-tries quiet">{job.attempt > 0 && describeAttempts(job)}</td>
       <td class="num j-took">{job.duration_ms !== null && millis(job.duration_ms)}</td>
       <td class="num j-age">
         <time datetime={job.created_at} title={clockTime(job.created_at, now)}>

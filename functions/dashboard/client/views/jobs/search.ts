@@ -1,9 +1,9 @@
 /** The filters of the Jobs page. They have the names of `listJobs`. */
-import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { getState, withoutStep } from '../../../../../shared/jobs/states.ts';
 import { midnight } from '../../parts/format.ts';
 import type { ApiCaller } from '../../problem.ts';
+import { readJobs } from '../../read-jobs.ts';
 import { omitEmpty, type Filters } from '../../router.ts';
 
 /** What people type before a colon, the filter that it sets, and a hint. */
@@ -89,28 +89,34 @@ export interface FoundJobs {
 }
 
 const SHOWN_JOBS = 6;
-/** Each request searches a part of the jobs. The Jobs page can search further. */
-export const MAX_REQUESTS = 20;
 
-/** Searches from the newest job backwards, and yields all that it has found after each request. */
-export async function* findJobs(
+/** Searches from the newest job backwards, and reports all that it has found after each request. */
+export async function findJobs(
   call: ApiCaller,
   search: string,
   signal: AbortSignal,
-): AsyncGenerator<FoundJobs> {
-  const read = (query: ApiInput<'listJobs'>): Promise<JobSearchPage> =>
-    call('listJobs', { search, limit: SHOWN_JOBS, ...query }, { signal });
+  onFound: (found: FoundJobs) => void,
+): Promise<void> {
+  const pages: { dead?: JobSearchPage; all?: JobSearchPage } = {};
+  const report = (done: boolean): void => {
+    const { dead, all } = pages;
+    if (!dead || !all) return;
+    const jobs = [
+      ...new Map([...dead.jobs, ...all.jobs].map((job) => [job.id, job])).values(),
+    ].toSorted((left, right) => Number(right.state === 'dead') - Number(left.state === 'dead'));
+    onFound({ jobs: jobs.slice(0, SHOWN_JOBS), backTo: all.searched_back_to, done });
+  };
+  const read = (state?: 'dead') => {
+    const onPage = (found: JobSearchPage): void => {
+      pages[state ?? 'all'] = found;
+      report(false);
+    };
+    return readJobs(call, { search, state, limit: SHOWN_JOBS }, { signal, onPage });
+  };
   // Ask for dead jobs separately, or newer jobs of the same customer would hide them.
-  const [dead, first] = await Promise.all([read({ state: 'dead' }), read({})]);
-  const found = new Map(dead.jobs.map((job) => [job.id, job]));
-  for (let page = first, requests = 2; ; requests += 1) {
-    for (const job of page.jobs) found.set(job.id, job);
-    const cursor = found.size < SHOWN_JOBS && requests < MAX_REQUESTS ? page.next_cursor : null;
-    const jobs = [...found.values()].toSorted(
-      (left, right) => Number(right.state === 'dead') - Number(left.state === 'dead'),
-    );
-    yield { jobs: jobs.slice(0, SHOWN_JOBS), backTo: page.searched_back_to, done: cursor === null };
-    if (cursor === null) return;
-    page = await read({ cursor });
-  }
+  const searches = [read('dead'), read()];
+  // If one search fails, the other must end first, or its next report would replace the error.
+  await Promise.allSettled(searches);
+  await Promise.all(searches);
+  report(true);
 }

@@ -6,6 +6,7 @@ import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
 import { newUuid } from '../../browser-ports.ts';
 import { call, clock, generation, memory, onChange } from '../../dashboard-state.ts';
 import { useTicks } from '../../hooks.ts';
+import { readJobs } from '../../read-jobs.ts';
 import type { Filters } from '../../router.ts';
 import { matches } from './search.ts';
 
@@ -51,11 +52,10 @@ function keepNewList(filter: Filters): StillList {
 // A list of jobs that holds still: rows change in place, and new jobs are only counted until the person asks for them.
 
 export const MAX_FRESH_JOBS = MAX_PAGE_SIZE;
-/** "Select all that match" reads at most this many pages per click. */
-const MAX_SELECTED_PAGES = 50;
+/** "Select all that match" reads at most this many jobs per click. */
+const MAX_SELECTED_JOBS = 10_000;
 /** The pages of a search can be empty. So it reads on until it has enough jobs to fill the window. */
 const ENOUGH_JOBS = 20;
-const MAX_SEARCH_PAGES = 10;
 
 export interface ListState {
   readonly rows: readonly JobSummary[];
@@ -85,12 +85,7 @@ function createStillList(filter: Filters) {
   let mustCheck = false;
   let comparisons = 0;
 
-  const read = (cursor?: string): Promise<JobSearchPage> =>
-    call(
-      'listJobs',
-      { ...filter, include: 'payload_preview', limit: MAX_PAGE_SIZE, cursor },
-      { signal: request.signal },
-    );
+  const query = { ...filter, include: 'payload_preview', limit: MAX_PAGE_SIZE } as const;
 
   /** @param searched whether the jobs are known to match the search */
   function apply(
@@ -119,20 +114,15 @@ function createStillList(filter: Filters) {
     set({ rows, fresh });
   }
 
-  async function load(cursor?: string, pages = 1): Promise<boolean> {
+  async function load(cursor?: string, wanted = ENOUGH_JOBS): Promise<boolean> {
     request.abort();
     request = new AbortController();
     const { signal } = request;
     const mark = memory.mark();
     set({ loading: true, error: undefined });
     try {
-      let page = await read(cursor);
-      const jobs = [...page.jobs];
-      for (let count = 1; page.next_cursor !== null; count += 1) {
-        if (count >= pages && (jobs.length >= ENOUGH_JOBS || count >= MAX_SEARCH_PAGES)) break;
-        page = await read(page.next_cursor);
-        jobs.push(...page.jobs);
-      }
+      const page = await readJobs(call, { ...query, cursor }, { signal, wanted });
+      const { jobs } = page;
       if (signal.aborted) return false;
       if (cursor) set({ page, loading: false, rows: [...state.peek().rows, ...jobs] });
       else set({ page, loading: false, rows: jobs, fresh: new Set(), stale: false });
@@ -149,7 +139,7 @@ function createStillList(filter: Filters) {
     const mark = memory.mark();
     const number = (comparisons += 1);
     const ours = request;
-    const page = await read().catch(() => undefined);
+    const page = await call('listJobs', query, { signal: ours.signal }).catch(() => undefined);
     // A later request has newer rows.
     if (ours !== request || number !== comparisons) return;
     if (page === undefined) return set({ stale: true });
@@ -178,14 +168,14 @@ function createStillList(filter: Filters) {
       // Read far enough to keep the selection.
       const { rows, selected, fresh } = state.peek();
       const last = rows.findLastIndex(({ id }) => selected.has(id));
-      void load(undefined, Math.ceil((last + 1 + fresh.size) / MAX_PAGE_SIZE));
+      void load(undefined, Math.max(ENOUGH_JOBS, last + 1 + fresh.size));
     },
     loadMore() {
       const { loading, page } = state.peek();
       if (!loading && page?.next_cursor) void load(page.next_cursor);
     },
     async selectAll() {
-      if (await load(undefined, MAX_SELECTED_PAGES)) select(state.peek().rows.map(({ id }) => id));
+      if (await load(undefined, MAX_SELECTED_JOBS)) select(state.peek().rows.map(({ id }) => id));
     },
     /** Asks the server for new jobs, but only if the stream has reported one that the search may match. */
     check() {

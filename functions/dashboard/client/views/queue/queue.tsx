@@ -18,11 +18,13 @@ import {
   span,
   wholeNumber,
 } from '../../parts/format.ts';
+import { SearchGap } from '../../parts/found-jobs.tsx';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Columns, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading, LoadStatus } from '../../parts/parts.tsx';
 import { getStateLook, Ring, State } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
+import { readJobs } from '../../read-jobs.ts';
 import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
 import { Group, toJobFilter } from '../errors.tsx';
 import { Settings } from './settings.tsx';
@@ -149,27 +151,22 @@ function Errors(props: { readonly queue: string; readonly groups: readonly Error
 }
 
 const COUNTED_JOBS = 200;
-const MAX_PAGES = 10;
 
 /** The ordering keys or tenants with the most errors. The stats have no keys, so this counts the newest jobs of each group. */
 function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
   const read = async (group: ErrorGroup, signal: AbortSignal) => {
     const filter = { ...toJobFilter(group), limit: COUNTED_JOBS };
-    let { jobs, next_cursor: cursor } = await call('listJobs', filter, { signal });
-    // The search stops after 100 ms, so on a slow database a short page need not be the last.
-    for (let pages = 1; cursor && jobs.length < COUNTED_JOBS && pages < MAX_PAGES; pages += 1) {
-      const page = await call('listJobs', { ...filter, cursor }, { signal });
-      jobs = [...jobs, ...page.jobs].slice(0, COUNTED_JOBS);
-      cursor = page.next_cursor;
-    }
-    return jobs.map(({ ordering_key: key }) => ({ key: key ?? '', title: getTitle(group) }));
+    return { ...(await readJobs(call, filter, { signal })), title: getTitle(group) };
   };
   const largest = groups.filter(({ type }) => type !== OTHER).slice(0, 5);
   const { value, error, reload } = useResource([queue], {
-    load: async (signal) => (await Promise.all(largest.map((one) => read(one, signal)))).flat(),
+    load: (signal) => Promise.all(largest.map((one) => read(one, signal))),
   });
   if (!value) return error === undefined ? <Loading /> : <Failure error={error} retry={reload} />;
-  const keys = [...Map.groupBy(value, ({ key }) => key)].toSorted(
+  const all = value.flatMap(({ jobs, title }) =>
+    jobs.slice(0, COUNTED_JOBS).map((job) => ({ key: job.ordering_key ?? '', title })),
+  );
+  const keys = [...Map.groupBy(all, ({ key }) => key)].toSorted(
     (a, b) => b[1].length - a[1].length,
   );
   return (
@@ -180,13 +177,16 @@ function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
             {key || 'No key'}
           </Link>
           <b>
-            {jobs.length} of {value.length}
+            {jobs.length} of {all.length}
           </b>
           <small class="clip">{[...new Set(jobs.map(({ title }) => title))].join(' · ')}</small>
         </li>
       ))}
       <li class="small quiet">
-        Counts up to {COUNTED_JOBS} recent jobs for each of the 5 largest errors.
+        <div>
+          Counts up to {COUNTED_JOBS} recent jobs for each of the 5 largest errors.
+          <SearchGap of={value} />
+        </div>
       </li>
     </ul>
   );

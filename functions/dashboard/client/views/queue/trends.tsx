@@ -2,6 +2,7 @@
 import { useMemo, useState } from 'preact/hooks';
 
 import type { Comparison } from '../../../../../shared/api/stats.ts';
+import { getSeverity, type Change } from '../../../../../shared/stats/changes.ts';
 import { nowMs } from '../../browser-ports.ts';
 import { getEvents, useLive, useTicks } from '../../hooks.ts';
 import { OTHER, OUTCOMES } from '../../parts/charts.tsx';
@@ -16,7 +17,6 @@ interface Scope {
   readonly type?: string | undefined;
 }
 type Compared = Comparison['types'][number];
-type Change = Compared['changes'][number];
 
 const SHOWN_LINES = 5;
 const PERIODS = { deploy: 'Deploy', '5m': '5 min', '1h': 'Hour', '24h': 'Day' };
@@ -27,6 +27,7 @@ const FIGURES = {
   'Median run': (side) => millis(side.run_p50_ms),
 } satisfies Record<string, (side: Compared['after']) => string>;
 const CHANGES: Record<Change, { words: string; figure: keyof typeof FIGURES }> = {
+  not_finishing: { words: 'has stopped finishing', figure: 'Success' },
   less_success: { words: 'fails more often', figure: 'Success' },
   slower: { words: 'is slower', figure: 'Median run' },
   faster: { words: 'is faster', figure: 'Median run' },
@@ -35,7 +36,7 @@ const CHANGES: Record<Change, { words: string; figure: keyof typeof FIGURES }> =
   more: { words: 'gets more jobs', figure: 'Added per hour' },
 };
 
-/** A line for each large change, and on request the figures of all types. */
+/** A line for each large change, the worst first, and on request the figures of all types. */
 export function Changes({ queue, type }: Scope) {
   const { value, error, reload, isBusy } = useLive(
     'readTypes',
@@ -43,6 +44,7 @@ export function Changes({ queue, type }: Scope) {
     getEvents(['created', ...OUTCOMES], queue),
   );
   const [isOpen, setOpen] = useState(false);
+  const [isWhole, setWhole] = useState(false);
   // A period that began before the first job has nothing to compare with, and would spread minutes of arrivals over a day.
   const comparisons = (value?.comparisons ?? []).filter(({ types }) =>
     types.some(({ before }) => before.added_per_hour > 0 || before.success_rate !== null),
@@ -61,15 +63,24 @@ export function Changes({ queue, type }: Scope) {
   if (comparisons.length === 0) return <Failure error={error} retry={reload} />;
   const all = comparisons.flatMap((comparison) =>
     comparison.types.flatMap((row) =>
-      row.changes.map((change) => ({ comparison, row, ...CHANGES[change] })),
+      row.changes.map((change) => ({
+        comparison,
+        row,
+        change,
+        severity: getSeverity(change, row),
+        ...CHANGES[change],
+      })),
     ),
   );
-  // Several periods may see one change. "No new jobs" says more than the "fewer" of a longer one.
+  // Several periods may see one change. The first of them, which may name a deploy, shows unless another is clearly worse.
   const lines = [
     ...Map.groupBy(all, ({ row, figure }) => `${row.queue} ${row.type} ${figure}`).values(),
-  ].flatMap(
-    (same) => same.find(({ words }) => words === CHANGES.stopped.words) ?? same.slice(0, 1),
-  );
+  ]
+    .flatMap(
+      (same) =>
+        same.find((one) => same.every(({ severity }) => severity < one.severity + 0.1)) ?? [],
+    )
+    .toSorted((left, right) => right.severity - left.severity);
   return (
     <section class="section figures" aria-labelledby="trends-title">
       <div class="section-head">
@@ -88,19 +99,25 @@ export function Changes({ queue, type }: Scope) {
       {lines.length > 0 && (
         <ul class="list">
           {lines
-            .slice(0, isOpen ? undefined : SHOWN_LINES)
-            .map(({ comparison, row, words, figure }) => (
+            .slice(0, isWhole ? undefined : SHOWN_LINES)
+            .map(({ comparison, row, change, words, figure }) => (
               <li key={`${row.queue} ${row.type} ${figure}`}>
                 <span>
                   <TypeLink of={row} /> {words}
                   <small>
-                    {figure}: {FIGURES[figure](row.after)} {describePeriod(comparison)},{' '}
-                    {FIGURES[figure](row.before)} before
+                    {change === 'not_finishing'
+                      ? `No job succeeded ${describePeriod(comparison)}, although new ones arrived`
+                      : `${figure}: ${FIGURES[figure](row.after)} ${describePeriod(comparison)}, ${FIGURES[figure](row.before)} before`}
                   </small>
                 </span>
               </li>
             ))}
         </ul>
+      )}
+      {lines.length > SHOWN_LINES && (
+        <Button class="little" onClick={() => setWhole(!isWhole)}>
+          Show {isWhole ? 'fewer' : plural(lines.length - SHOWN_LINES, 'more change')}
+        </Button>
       )}
       {isOpen && <ComparisonTable comparisons={comparisons} />}
     </section>
