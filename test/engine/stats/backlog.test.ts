@@ -71,12 +71,15 @@ test('in a full queue, a job stands behind higher priorities, and names the hold
   ]);
 });
 
-test.for([{}, { key_mode: 'fair' }])('a key has its own line, with %o', async (settings) => {
-  await scene.configure(settings);
-  await add(3, { ordering_key: 'other' });
-  const [, ...ids] = await add(4, { ordering_key: 'own' });
-  expect(await countAhead(ids)).toEqual([0, 1, 2]);
-});
+test.for([{}, { key_mode: 'fair' }] as const)(
+  'a key has its own line, with %o',
+  async (settings) => {
+    await scene.configure(settings);
+    await add(3, { ordering_key: 'other' });
+    const [, ...ids] = await add(4, { ordering_key: 'own' });
+    expect(await countAhead(ids)).toEqual([0, 1, 2]);
+  },
+);
 
 test('in the line of a limit, types take turns behind the holder of the permit', async () => {
   const holder = await acquire('');
