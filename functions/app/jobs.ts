@@ -562,6 +562,7 @@ function createHooks(ports: JobsPorts, deps: DispatchDeps, jobId?: string): Tran
     enqueueHooks: getChain(deps, jobId),
     jobs: deps.handlers.jobs,
     poolLimit: deps,
+    watch: deps,
     schema: deps.sql.schema,
   };
 }

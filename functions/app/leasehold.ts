@@ -11,6 +11,7 @@
  * `functions/platforms/<host>/leasehold.ts` calls `createCore`, creates the runtime on first use, and a platform for each
  * invocation. It passes the host's events on: requests to `serve`, tasks to `runTask`, and its timer to `wake` or `tick`.
  */
+import { watchWrites } from '../../shared/alerts/watch-writes.ts';
 import { Waits } from '../../shared/api/operation.ts';
 import type { SqlPorts } from '../../shared/database/driver.ts';
 import type { SchemaGate } from '../../shared/database/schema.ts';
@@ -188,6 +189,7 @@ export function createCore<List extends readonly Job[]>(
         apps: host.apps,
         log: ownLog,
         hooks,
+        getDeps: () => getDeps('read'),
       });
     },
     serve: async (given, path, mount) => {
@@ -248,12 +250,13 @@ interface CoreParts {
   readonly mount: Mount | undefined;
   readonly log: Logger;
   readonly hooks: Hooks;
+  readonly getDeps: () => Promise<DispatchDeps>;
 }
 
 function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CoreParts): Runtime {
-  const sql = withSchema(parts.sql, options.schema);
   const { log, declared, hooks, timeLimit, outbound = webOutbound } = parts;
   const { onAlert, limits, use = [] } = options;
+  const { sql, writes } = watchWrites(withSchema(parts.sql, options.schema), { ...parts, onAlert });
   const variables: Variables = parts.env;
 
   const jobs: Job[] = [...options.jobs, testJob];
@@ -314,6 +317,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
       devToken: getDevToken(variables),
     }),
     mount: parts.mount,
+    writes,
     ids: webIds,
     config,
     handlers,

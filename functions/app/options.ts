@@ -84,7 +84,7 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    * `leasehold dev` shows the error in your terminal.
    */
   readonly onError?: OnError;
-  /** Called when a problem begins, such as a failing queue, when it becomes critical, and when it is over. It runs as a job, so it is retried. */
+  /** Called when a problem begins, such as a failing queue, when it becomes critical, and when it is over. It is retried, and is also called if the database fails. */
   readonly onAlert?: OnAlert;
   /** Your own logger: pino, winston or `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
   readonly logger?: Logger;

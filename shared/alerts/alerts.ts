@@ -5,6 +5,8 @@
  * 2. `leasehold.record_alerts` compares them with what the app was told, and adds a job for each change.
  * 3. A worker runs that job like any other. `readAlert` turns its payload into what `onAlert` gets.
  *
+ * Each check also tries a write. If that keeps failing, `outage.ts` tells the app without a job.
+ *
  * The timer is set only if something has happened since the last check, or if time alone can change a problem. So an idle
  * database sleeps, also with a problem that lasts.
  */
@@ -19,6 +21,7 @@ import { roughly } from '../health/wait-reason.ts';
 import { errorFields } from '../lib/errors.ts';
 import { ALERT_CHECK_MS } from '../lib/limits.ts';
 import { ALERT_TYPE } from '../lib/names.ts';
+import { getDashboardUrl } from './outage.ts';
 import type { Alert } from './types.ts';
 
 /** The shortest pause between two checks of one process. */
@@ -71,7 +74,8 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
 
   const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
   const dueAt = Math.min(state.nextAt, state.checkedAt + ALERT_CHECK_MS);
-  if (now < dueAt) return Math.min(pushAt, activity === state.activity ? state.nextAt : dueAt);
+  const isQuiet = activity === state.activity && !deps.writes?.outage;
+  if (now < dueAt) return Math.min(pushAt, isQuiet ? state.nextAt : dueAt);
   Object.assign(state, { activity, checkedAt: now, nextAt: Infinity });
   platform.waitUntil(check(deps, state));
   return pushAt;
@@ -80,6 +84,8 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
 /** Records the problems, and sets the timer. Never rejects. */
 async function check(deps: DispatchDeps, state: { nextAt: number }, poolFullMs = 0): Promise<void> {
   const { sql, clock } = deps;
+  // Polls only read, so they would not show that the writes of producers fail.
+  await callRow(sql, 'check_writes', {}).catch((error: unknown) => logFailure(deps, error));
   try {
     const found = await readProblems(sql);
     const report = { ...found, problems: [...found.problems] };
@@ -104,6 +110,7 @@ async function check(deps: DispatchDeps, state: { nextAt: number }, poolFullMs =
     logFailure(deps, error);
     state.nextAt = clock.now() + ALERT_CHECK_MS;
   }
+  if (deps.writes?.outage) state.nextAt = Math.min(state.nextAt, clock.now() + ALERT_CHECK_MS);
   if (state.nextAt < Infinity) await setWakeTimer(deps, state.nextAt);
 }
 
@@ -144,7 +151,7 @@ export async function readAlert(
 
 /** Returns the alert as far as its job tells it. */
 export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
-  const { config, mount, handlers, declared } = deps;
+  const { config, handlers, declared } = deps;
   const { status, problems, is_repeat: isRepeat, seconds, outcomes } = payload as Payload;
   // A producer could put mentions or links into a name, and the message may go to a chat. So quote only names from the app's
   // code.
@@ -170,8 +177,7 @@ export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
     done === null
       ? ''
       : `${gap}Jobs since it began: ${done} succeeded, ${dead} died, ${expired} expired.`;
-  const dashboard =
-    (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/dashboard');
+  const dashboard = getDashboardUrl(deps);
   return {
     id,
     app: config.appName,

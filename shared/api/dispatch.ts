@@ -166,7 +166,7 @@ export const SERVICE_API = {
       query: z.strictObject({ check: z.enum(['work'], stating('must be "work"')).optional() }),
       errors: [...DATABASE_ERRORS, 'work_stalled'],
     },
-    async ({ check }, call) => {
+    async ({ check }, call: CallContext & DispatchDeps) => {
       const { log, timer, sql } = call;
       const checked = await waitAtMost(timer, READY_TIMEOUT_MS, async (signal) => {
         const { version } = await checkSchema(sql, { signal });
@@ -306,9 +306,12 @@ const READY_RETRY_SECONDS = 5;
 const DELIVERY_MS = 120_000;
 
 /** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
-async function checkWork(call: CallContext, signal: AbortSignal): Promise<void> {
+async function checkWork(call: CallContext & DispatchDeps, signal: AbortSignal): Promise<void> {
   // Only a write shows that the database is not read-only, full, or waiting for a standby.
-  await callValue(call.sql, 'begin_maintenance', { name: 'monitor', every_seconds: 1 }, { signal });
+  await callValue(call.sql, 'check_writes', {}, { signal });
+  const outage = call.writes?.outage;
+  if (outage?.isFailing)
+    throw new LeaseholdError('work_stalled', `Writes keep failing. ${outage.cause}`);
   const alerts: Overview = await callValue(call.sql, 'overview', { queues: [ALERT_TYPE] });
   if (Date.parse(alerts.at) - Date.parse(alerts.queues[0]?.oldest_job?.since ?? '') >= DELIVERY_MS)
     throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);

@@ -6,7 +6,14 @@ import { waitAtMost } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Clock, Logger, Random, Sql, SqlValue, WaitPorts } from '../lib/ports.ts';
 import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
-import { DatabaseFailure, getRemedy, isContention, READ_ONLY, toLeaseholdError } from './errors.ts';
+import {
+  DatabaseFailure,
+  DISK_FULL,
+  getRemedy,
+  isContention,
+  READ_ONLY,
+  toLeaseholdError,
+} from './errors.ts';
 import { RETRY_AFTER_SECONDS } from './pool.ts';
 
 /** What every driver needs to wait between its attempts, and to log an outage. */
@@ -133,7 +140,7 @@ function unavailable(failure: DatabaseFailure, address = failure.address): Lease
   const advice = address && !failure.sqlState ? ` Check that it runs at ${address}.` : '';
   return new LeaseholdError(
     'database_unavailable',
-    (failure.sqlState === READ_ONLY && getRemedy(failure)) ||
+    ([READ_ONLY, DISK_FULL].includes(failure.sqlState ?? '') && getRemedy(failure)) ||
       `The database is not available or did not respond in time${failure.systemCode ? ` (${failure.systemCode})` : ''}.${advice || ' Try again.'}`,
     { cause: failure, retryAfterSeconds: RETRY_AFTER_SECONDS, sqlState: failure.sqlState },
   );
@@ -152,7 +159,6 @@ function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
 const LOG_INTERVAL_MS = 10_000;
 /** A database that is read-only or full still answers reads. So once a write has failed, only a successful enqueue or completion ends the outage. */
 const WRITE = /\.(?:enqueue|complete)\w*\(/;
-const DISK_FULL = '53100';
 
 /**
  * Logs an outage of the database in a few lines: one at the start, one every ten seconds with the number of failed calls,

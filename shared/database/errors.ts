@@ -137,6 +137,8 @@ const RESPONSE_TOO_LARGE = 507;
 const CONTENTION: readonly string[] = ['40001', '40P01', '55P03', '42804'];
 /** The write reached a read-only standby: nothing changed, and it will work after the failover. */
 export const READ_ONLY = '25006';
+/** Neon also reports the size limit of a plan this way. */
+export const DISK_FULL = '53100';
 /** Too many connections, out of memory or disk full: not executed, and usually temporary. */
 const INSUFFICIENT_RESOURCES = '53';
 const QUERY_CANCELED = '57014';
@@ -202,6 +204,7 @@ const REMEDIES: ReadonlyMap<string, string> = new Map([
     READ_ONLY,
     'The database is read-only. If this lasts, point DATABASE_URL at the primary, and switch off default_transaction_read_only.',
   ],
+  [DISK_FULL, "The database's disk is full. Add storage, or free some."],
   ['57014', 'The database cancelled the statement, because of a time-out or on request.'],
 ]);
 

@@ -16,6 +16,7 @@ import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { forApp, isLookUp } from '../transaction/rights.ts';
 import type { Start } from '../transaction/transaction.ts';
+import { watchAppStatement } from '../transaction/watch.ts';
 import type { DispatchDeps } from './platform.ts';
 import { armBeforeClaim } from './wake-ups.ts';
 
@@ -46,7 +47,10 @@ export async function useAppTransaction(
 ): Promise<{ sql: Sql; start: Start }> {
   const { platform, timer } = deps;
   const { schema } = deps.sql;
-  const adapter = forApp(own ?? toAdapter(tx), schema);
+  const plain = forApp(own ?? toAdapter(tx), schema);
+  const adapter: Transaction = {
+    run: (statement) => watchAppStatement(deps, statement.text, plain.run(statement)),
+  };
   // This needs a second connection, and `tx` may hold the pool's last one. So limit the wait; it then runs after the commit.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
   if (own)

@@ -161,9 +161,34 @@ export interface DispatchDeps extends SqlStoreDeps, Pick<TokenDeps, 'devToken' |
     deps: DispatchDeps,
     poll: PollFacts | { error: unknown },
   ) => Promise<number>;
+  readonly writes?: WriteWatch;
   /** Where the relay publishes events of the outbox. Undefined: this deployment publishes none. */
   readonly publisher?: Publisher;
   readonly use: readonly { readonly relayPass?: typeof relayPass }[];
+}
+
+/** Notices that the writes of this process keep failing (`shared/alerts/outage.ts`). */
+export interface WriteWatch {
+  outage?: Outage;
+  /** Takes the outcome of a statement. A success matters only during an outage. Never rejects. */
+  record(text: string, failure?: { error: unknown }): Promise<void>;
+}
+
+/** The failures of the database that a process has seen lately. Times are local milliseconds. */
+export interface Outage {
+  readonly since: number;
+  /** The latest failure, and the sentences that explain it. */
+  failedAt: number;
+  cause: string;
+  /** How many rounds had a failure, and when the latest began. */
+  rounds: number;
+  roundAt: number;
+  /** What a success must prove to count against these failures. */
+  proof: number;
+  /** It is more than a blip, and no such success has followed the latest failure. */
+  isFailing?: boolean;
+  /** The latest call of `onAlert`. */
+  sent?: { id: string; status: string; at: number; isDelivered: boolean };
 }
 
 /** What the dispatcher remembers between the invocations of a process. All of it may be lost. Times are local milliseconds. */

@@ -49,6 +49,8 @@ import type { ScheduleQuery } from '../schedules/queries.ts';
 import { publishQuery, readPublished } from './publish-events.ts';
 import type { Listener, Publication } from './publish.ts';
 import { explainDenial, forApp } from './rights.ts';
+import { watchAppStatement } from './watch.ts';
+import type { WatchDeps } from './watch.ts';
 
 /** The callback of `jobs.transaction`. */
 export type InTransaction<Db, Value> = (tx: TransactionClient<Db>) => Promise<Value>;
@@ -68,6 +70,7 @@ export interface TransactionHooks {
   readonly jobs?: readonly Listener[];
   /** Undefined: the transaction waits for a connection as long as its library does. */
   readonly poolLimit?: PoolLimit | undefined;
+  readonly watch?: WatchDeps;
   /** For the library that opens the transaction: see `TransactionOptions`. */
   readonly options?: unknown;
   /** See `OwnTransaction`. */
@@ -82,15 +85,17 @@ export interface TransactionHooks {
 export async function runTransaction<Db, Value>(
   db: Db,
   run: (tx: TransactionClient<Db>, adapter: Transaction) => Promise<Value>,
-  { poolLimit, options, isFenced, schema }: Omit<TransactionHooks, 'start'>,
+  { poolLimit, options, isFenced, schema, watch }: Omit<TransactionHooks, 'start'>,
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
   // Apps with other schemas can join with `{ tx }`, and each starts its own jobs.
   const apps = new Map<object, { start: Start; changes: Changed[] }>();
+  let hasBegun = false;
   let mayHaveCommitted = false;
   try {
     const open = createOpener(db, poolLimit, options);
     return await open(async (tx, plain) => {
+      hasBegun = true;
       const adapter = forApp(plain, schema);
       const calls: Promise<unknown>[] = [];
       let isOpen = true;
@@ -124,6 +129,10 @@ export async function runTransaction<Db, Value>(
         if ((tx as unknown) === db) OWN_TRANSACTIONS.delete(tx as object);
       }
     });
+  } catch (error) {
+    // The callback may call other services, so its error counts against the database only if it has a SQLSTATE.
+    if (!hasBegun || errorWithState(error)) await watch?.writes?.record('begin', { error });
+    throw error;
   } finally {
     // If the commit itself fails, its response may only be lost. So start the jobs anyway. After a rollback there are none.
     if (mayHaveCommitted)
@@ -181,7 +190,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   queries: Queries,
   jobs: readonly NewJob[],
   events: readonly (Publication | undefined)[],
-  { start, options, schema }: TransactionHooks,
+  { start, options, schema, watch }: TransactionHooks,
   last: readonly Statement[],
 ): Promise<ListResults<Queries>> {
   const left = [...jobs];
@@ -205,13 +214,13 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   const relay = events.some((event) => event?.outbox !== undefined);
   const dispatch = events.some((event) => event?.keyed);
   const hasWork = relay || dispatch || runAt.length > 0 || jobs.length > 0;
-  const results = await explainMissingTables(sendList(sql, list, options), { schema }).catch(
-    async (error: unknown) => {
-      // Without a response of the database, the list may have committed. So run the dispatcher.
-      if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
-      throw explainDenial(error, [...statements, ...last], schema);
-    },
-  );
+  const text = statements.find(Boolean)?.text ?? '';
+  const sending = watchAppStatement(watch, text, sendList(sql, list, options));
+  const results = await explainMissingTables(sending, { schema }).catch(async (error: unknown) => {
+    // Without a response of the database, the list may have committed. So run the dispatcher.
+    if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
+    throw explainDenial(error, [...statements, ...last], schema);
+  });
   const added: EnqueuedJob[] = [];
   const values = queries.map((query, index) => {
     const result = results[index];

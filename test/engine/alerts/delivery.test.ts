@@ -3,8 +3,8 @@ import { beforeEach, expect, test, vi } from 'vitest';
 
 import { createCore } from '../../../functions/app/leasehold.ts';
 import type { Runtime } from '../../../functions/app/leasehold.ts';
-import { defineJob, PermanentError } from '../../../functions/package/index.ts';
-import type { Alert } from '../../../functions/package/index.ts';
+import { defineJob, LeaseholdError, PermanentError } from '../../../functions/package/index.ts';
+import type { Alert, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { createIdlePlatform } from '../../../functions/app/resident.ts';
 import { wake } from '../../../shared/dispatch/dispatcher.ts';
@@ -229,7 +229,10 @@ test(
   { tags: 'slow' },
   async () => {
     const options = getOptions();
-    const jobs = leasehold({ ...options, onAlert: (_, ctx) => ctx.sleep('quiet hours', '10 min') });
+    const jobs = leasehold({
+      ...options,
+      onAlert: (_, ctx) => (ctx as JobContext).sleep('quiet hours', '10 min'),
+    });
     const getStatus = async () => (await monitor(jobs, await signToken('read'))).status;
     await jobs.enqueue(dying);
     await work(1, jobs);
@@ -241,6 +244,25 @@ test(
     expect(await getStatus()).toBe(200);
   },
 );
+
+test('one failed enqueue wakes a sleeping host, which reports the outage and then sleeps again', async () => {
+  const { jobs, fireAll } = createSleeper(false);
+  await fireAll();
+  const query = db.sql.query.bind(db.sql);
+  const full = new LeaseholdError('database_unavailable', 'Full.', { sqlState: '53100' });
+  const failing = vi
+    .spyOn(db.sql, 'query')
+    .mockImplementation((text, ...rest) =>
+      told.length === 0 && /enqueue|check_writes/.test(text)
+        ? Promise.reject(full)
+        : query(text, ...rest),
+    );
+  await expect(jobs.enqueue(plain)).rejects.toBe(full);
+  const minutes = await fireAll();
+  failing.mockRestore();
+  expect(minutes).toBeLessThan(6);
+  expect(told).toEqual(['firing database', 'resolved database']);
+});
 
 test('commits share only an alarm that the timer has confirmed', async () => {
   const { jobs, fireAll, platform } = createSleeper(false);

@@ -162,7 +162,7 @@ export function createShop(
       ...(maxConcurrency === undefined ? {} : { maxConcurrency }),
       ...(jobsPerInvocation === undefined ? {} : { jobsPerInvocation }),
       ...(settings.alerts && {
-        onAlert: ({ status, kind }: Alert, ctx: JobContext) =>
+        onAlert: ({ status, kind }: Alert, ctx: Parameters<typeof work>[2]) =>
           work({ name: `${status}/${kind}`, ms: 0 }, 1, ctx),
       }),
       ...settings.options,

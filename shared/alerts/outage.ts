@@ -1,0 +1,170 @@
+/**
+ * The alert `database`. Other alerts are jobs, which a failing database cannot store. So each process judges the outcomes of its
+ * own statements, in memory, and calls `onAlert` directly (docs/internals/health.md).
+ *
+ * 1. A failure opens an `Outage`, and sets the timer, so that the dispatcher tries a write too (`alerts.ts`).
+ * 2. If such a statement succeeds again, it was a blip, and is forgotten.
+ * 3. If failures go on for a minute, the alert fires, and this process's monitor fails.
+ * 4. A write that succeeds two minutes after the last failure resolves it.
+ *
+ * The statement that causes an alert waits for `onAlert`, because a host may freeze the process as soon as its caller returns.
+ */
+import { errorWithState } from '../database/adapters.ts';
+import { DISK_FULL, getRemedy, READ_ONLY } from '../database/errors.ts';
+import { POOL_EXHAUSTED } from '../database/pool.ts';
+import type { DispatchDeps, Outage, WriteWatch } from '../dispatch/platform.ts';
+import { setWakeTimer } from '../dispatch/wake-timer.ts';
+import type { Env } from '../handlers/context.ts';
+import { roughly } from '../health/wait-reason.ts';
+import { waitAtMost, waitFields } from '../lib/async.ts';
+import { LeaseholdError } from '../lib/errors.ts';
+import { ALERT_CHECK_MS } from '../lib/limits.ts';
+import type { Alert, OnAlert } from './types.ts';
+
+/** Failures within `ROUND_MS` count once. So an alert takes at least a minute, and two blips raise none. */
+const ROUNDS = 3;
+const ROUND_MS = 30_000;
+const QUIET_MS = 120_000;
+/** An alert repeats, because another process may have resolved its key. Failures further apart than this are unrelated. */
+const REPEAT_MS = 15 * 60_000;
+const SEND_MS = 10_000;
+/** After an outage, a failing `onAlert` keeps the database awake no longer than this. */
+const GIVE_UP_MS = 60 * 60_000;
+
+/** What a success proves. A read-only database still answers, and the probe passes while the table of jobs is locked. */
+const PROOF = { answers: 0, writes: 1, storesJobs: 2 };
+
+/** Connection, login, missing database, resources, locks, shutdown or time-out, I/O; and Prisma's codes for a connection. */
+const OUTAGE_STATE = /^(?:08|28|3D|53|55|57|58|P10)/;
+const NO_CONNECTION = /connect|ECONN|ENOTFOUND|EAI_AGAIN|EPIPE|timed? ?out/i;
+
+interface App {
+  getDeps(): Promise<DispatchDeps>;
+  readonly env: Env;
+  readonly onAlert: OnAlert | undefined;
+}
+
+/** Takes the outcome of a statement, and sends the alert that is due. */
+export async function record(
+  watch: WriteWatch,
+  app: App,
+  text: string,
+  failure?: { error: unknown },
+): Promise<void> {
+  const cause = failure && describeCause(failure.error);
+  if (failure && !cause) return;
+  const deps = await app.getDeps();
+  const proof = getProof(text);
+  // A dispatcher reports its own full pool, through a spare connection.
+  if (cause === POOL_EXHAUSTED && (deps.platform.worker || proof < PROOF.storesJobs)) return;
+  await (cause ? onFailure(watch, app, deps, proof, cause) : onSuccess(watch, app, deps, proof));
+}
+
+/** Returns our own words, because those of the app's driver may quote values. Undefined: the statement itself is to blame. */
+function describeCause(error: unknown): string | undefined {
+  const own = error instanceof LeaseholdError ? error : undefined;
+  const sqlState =
+    own?.sqlState ??
+    [DISK_FULL, READ_ONLY].find((state) => errorWithState(error, state)) ??
+    (errorWithState(error) as { code?: string } | undefined)?.code;
+  if (sqlState === DISK_FULL || sqlState === READ_ONLY) return getRemedy({ sqlState });
+  const { code, message, cause } = Object(error) as Record<string, unknown>;
+  const isOutage = sqlState
+    ? OUTAGE_STATE.test(sqlState)
+    : (own?.code.startsWith('database_') ?? NO_CONNECTION.test([code, message, cause].join()));
+  if (!isOutage) return undefined;
+  return own?.message ?? 'The database is not available or did not respond in time.';
+}
+
+function getProof(text: string): number {
+  if (/\.(?:enqueue|complete|publish|append_event)\w*\(/.test(text)) return PROOF.storesJobs;
+  return text.includes('.check_writes(') ? PROOF.writes : PROOF.answers;
+}
+
+async function onFailure(
+  watch: WriteWatch,
+  app: App,
+  deps: DispatchDeps,
+  proof: number,
+  cause: string,
+): Promise<void> {
+  const now = deps.clock.now();
+  const last = watch.outage;
+  const outage = (watch.outage =
+    last && now - last.failedAt < REPEAT_MS
+      ? last
+      : { ...last, since: now, failedAt: now, rounds: 0, roundAt: -Infinity, proof, cause });
+  const stillAnswers = [DISK_FULL, READ_ONLY].some((sqlState) => cause === getRemedy({ sqlState }));
+  outage.proof = Math.max(outage.proof, proof, stillAnswers ? PROOF.writes : PROOF.answers);
+  Object.assign(outage, { failedAt: now, cause });
+  const isNewRound = now - outage.roundAt >= ROUND_MS;
+  if (isNewRound) Object.assign(outage, { rounds: outage.rounds + 1, roundAt: now });
+  outage.isFailing = outage.rounds >= ROUNDS;
+  if (outage.isFailing) await send(app, deps, outage, 'firing');
+  if (!isNewRound || !app.onAlert) return;
+  // This process may get no further request, so the dispatcher takes over.
+  const time = now + ALERT_CHECK_MS;
+  await (deps.platform.forward?.({ queues: [], time, relay: false }) ??
+    setWakeTimer(deps, time, true));
+}
+
+async function onSuccess(watch: WriteWatch, app: App, deps: DispatchDeps, proof: number) {
+  const { outage } = watch;
+  if (!outage) return;
+  const { failedAt } = outage;
+  const quietMs = deps.clock.now() - failedAt;
+  const isOver = proof >= PROOF.writes && quietMs >= QUIET_MS;
+  if (!isOver && proof < outage.proof) return;
+  outage.isFailing = false;
+  // On a full disk, some rows still fit into old pages, so one success proves nothing.
+  const isDone = !outage.sent
+    ? isOver || outage.cause !== getRemedy({ sqlState: DISK_FULL })
+    : isOver && ((await send(app, deps, outage, 'resolved')) || quietMs >= GIVE_UP_MS);
+  if (isDone && watch.outage?.failedAt === failedAt) delete watch.outage;
+}
+
+/** Calls `onAlert`, unless it is too early to say the same again. Returns whether the app has got the alert. */
+async function send(
+  { onAlert, env }: App,
+  deps: DispatchDeps,
+  outage: Outage,
+  status: Alert['status'],
+): Promise<boolean> {
+  if (!onAlert) return true;
+  const { clock, timer, ids, log, config } = deps;
+  const at = clock.now();
+  const last = outage.sent?.status === status ? outage.sent : undefined;
+  if (last && at - last.at < (last.isDelivered ? REPEAT_MS : ALERT_CHECK_MS)) return false;
+  const id = last && !last.isDelivered ? last.id : ids.uuidv7();
+  const sent = (outage.sent = { id, status, at, isDelivered: false as boolean });
+  const app = config.appName;
+  const age = roughly(outage.failedAt - outage.since);
+  const summary =
+    status === 'firing'
+      ? `Writes to the database have been failing for ${age}.`
+      : `Resolved after ${age}: the database takes writes again. The last error was:`;
+  const since = new Date(outage.since).toISOString();
+  const alert: Alert = {
+    id,
+    key: [app ?? 'leasehold', deps.environment, 'database'].join('/'),
+    app,
+    status,
+    severity: 'critical',
+    kind: 'database',
+    queues: [],
+    problems: [{ queue: null, since, count: 1, capped: false }],
+    message: `${app ? `[${app}] ` : ''}${summary} ${outage.cause}`,
+    url: getDashboardUrl(deps),
+  };
+  const timeLeftMs = () => Math.max(0, at + SEND_MS - clock.now());
+  const waited = await waitAtMost(timer, SEND_MS, async (signal) => {
+    await onAlert(alert, { env, signal, idempotencyKey: id, timeLeftMs });
+    sent.isDelivered = true;
+  });
+  if (!sent.isDelivered) log.error('maintenance_failed', { part: 'alerts', ...waitFields(waited) });
+  return sent.isDelivered;
+}
+
+export function getDashboardUrl({ config, mount }: Pick<DispatchDeps, 'config' | 'mount'>): string {
+  return (config.url ?? mount?.api ?? '').replace(/\/+$/, '') + (mount ? '' : '/dashboard');
+}

@@ -1,0 +1,110 @@
+/** When failed statements become an alert. `outage.slow.test.ts` has the real faults. */
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+
+import { defineJob } from '../../../functions/package/index.ts';
+import type { OnAlert } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { webRandom, webTimer } from '../../../shared/lib/web-ports.ts';
+import { advanceClock } from '../../support/clock.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+const db = await useDatabase({ clock: 'shared' });
+const mail = defineJob({ type: 'mail' });
+beforeEach(() => void vi.spyOn(webRandom, 'next').mockReturnValue(0));
+
+function createProducer(onAlert?: OnAlert) {
+  const jobs = leasehold({
+    jobs: [mail],
+    database: db.pool,
+    logger: new RecordingLog(),
+    access: () => ({ name: 'ada', scopes: 'everything' }),
+    ...(onAlert && { onAlert }),
+  });
+  /** One enqueue per character: `.` succeeds, and `x` fails with the SQLSTATE. */
+  const play = async (outcomes: string, seconds: number, code = '57P03') => {
+    for (const outcome of outcomes) {
+      await advanceClock(db.pool, seconds * 1000);
+      const error = Object.assign(new Error('No.'), { code, severity: 'FATAL' });
+      const failing = outcome === 'x' && vi.spyOn(db.pool, 'connect').mockRejectedValue(error);
+      const added = await jobs.enqueue(mail).catch(() => undefined);
+      if (failing) failing.mockRestore();
+      expect(added ? '.' : 'x').toBe(outcome);
+    }
+  };
+  return { jobs, play };
+}
+
+/** Returns a function that fires the oldest timer of this length, once there is one. */
+function holdTimers(heldMs: number) {
+  const after = webTimer.after.bind(webTimer);
+  const held = new Set<() => void>();
+  const spy = vi.spyOn(webTimer, 'after').mockImplementation((ms, fire) => {
+    if (ms !== heldMs) return after(ms, fire);
+    held.add(fire);
+    return () => void held.delete(fire);
+  });
+  onTestFinished(() => spy.mockRestore());
+  return async () => {
+    const fire = await vi.waitUntil(() => [...held][0]);
+    held.delete(fire);
+    fire();
+  };
+}
+
+test.for([
+  ['a blip', 'xxxxxxxx.', 5, '57P03', ''],
+  ['blips between successes', 'xx.xx.xx.', 31, '57P03', ''],
+  ['blips that are hours apart', 'xxxx', 7200, '57P03', ''],
+  ['a wrong statement', 'xxxx', 31, '22023', ''],
+  ['a wrong password', 'xxx', 31, '28P01', 'firing'],
+  ['a full disk on which some rows fit', 'x.x.x.', 31, '53100', 'firing'],
+  ['an outage that flaps', 'xxx..x..x.....', 31, '57P03', 'firing,resolved'],
+  ['an outage of half an hour', 'xxxxxxx', 301, '57P03', 'firing,firing'],
+] as const)('the alerts for %s', async ([, outcomes, seconds, code, expected]) => {
+  const told: string[] = [];
+  await createProducer(({ status }) => told.push(status)).play(outcomes, seconds, code);
+  expect(told.join()).toBe(expected);
+});
+
+test.for(['throws', 'hangs'])(
+  'an onAlert that %s gets the same alert a minute later',
+  async (how) => {
+    const timeOut = holdTimers(10_000);
+    const ids: string[] = [];
+    const { play } = createProducer(({ id }) => {
+      if (ids.push(id) > 1) return undefined;
+      if (how === 'throws') throw new Error('The pager is down.');
+      return new Promise(() => void timeOut());
+    });
+    await play('xxxx', 31);
+    expect(ids).toHaveLength(1);
+    await play('xxx', 31);
+    expect(ids).toEqual([ids[0], ids[0]]);
+  },
+);
+
+test("a statement that hangs in the app's transaction raises the alert", async () => {
+  const timeOut = holdTimers(31_000);
+  const told: string[] = [];
+  const { jobs } = createProducer(({ message }) => told.push(message));
+  void jobs.enqueue(mail, undefined, {
+    tx: { query: () => new Promise(() => undefined) } as never,
+  });
+  for (let hangs = 0; hangs < 3; hangs += 1) {
+    await advanceClock(db.pool, '31 s');
+    await timeOut();
+    await vi.dynamicImportSettled();
+  }
+  await expect.poll(() => told).toEqual([expect.stringContaining('did not respond')]);
+});
+
+test('the monitor of a process fails while only its enqueues do, also without onAlert', async () => {
+  const { jobs, play } = createProducer();
+  const getStatus = async () =>
+    (await jobs.fetch(new Request('https://app.test/leasehold/v1/ready?check=work'))).status;
+  await play('xxx', 31);
+  expect(await getStatus()).toBe(503);
+  await play('.', 1);
+  expect(await getStatus()).toBe(200);
+});
