@@ -39,7 +39,7 @@ const charge = defineJob({
   },
 });
 
-const INCIDENTS: Record<Alert['kind'], Incident> = {
+const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
   failing: {
     words: /sync has been failing/,
     toldBy: 'both',
