@@ -93,7 +93,7 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
   },
   app_conflict: {
     words: /Two apps define mail/,
-    toldBy: 'onAlert',
+    toldBy: 'both',
     begin: async (app) => {
       await app.pool.query(
         `select leasehold.resolve_declarations('office', '{}', '{}', '', 180, null, '{"mail": "mail", "fax": "fax"}')`,
@@ -458,7 +458,9 @@ test.for(PROBLEM_KINDS)('amid noise, %s has its severity within 5 minutes', asyn
   await INCIDENTS[kind].begin(app);
   await (toldBy === 'monitor' ? advanceClock(app.pool, '5 min') : app.work());
   expect(await app.readMonitor()).toBe(toldBy === 'onAlert' ? 200 : 503);
-  expect(app.getPages()).toMatchObject(toldBy === 'both' ? [{ kind }] : []);
+  // A refused app runs none of its jobs, so its other queues stand still too.
+  const pages = kind === 'app_conflict' ? [{ kind }, { kind: 'no_worker' }] : [{ kind }];
+  expect(app.getPages()).toMatchObject(toldBy === 'both' ? pages : []);
   expect(app.alerts.some(({ message }) => alertWords.test(message))).toBe(toldBy !== 'monitor');
 });
 

@@ -58,7 +58,9 @@ test.each(
     { where: {} },
     { tag: 'user:bob' },
   ])
-    await expect(call(ref as never), Object.keys(ref).join()).rejects.toMatchObject(INVALID);
+    await expect(call(ref as never), `with ${Object.keys(ref).join()}`).rejects.toMatchObject(
+      INVALID,
+    );
 });
 
 test('whatever a call has returned names its job, also after it was stored as JSON', async () => {
@@ -94,7 +96,7 @@ test('a filter or an option that would select too much is an error', async () =>
     () => jobs.cancel(id, { state: 'dead', unlessStarted: true }),
     () => client.sendSignal(id, 'go', null, { tag } as never),
   ])
-    await expect(call(), String(call)).rejects.toMatchObject(INVALID);
+    await expect(call(), `in ${String(call)}`).rejects.toMatchObject(INVALID);
   const filter = { queue: 'mail', tag: undefined };
   await expect(client.api.cancelJobs({ filter })).rejects.toThrow('is undefined');
   expect((await jobs.cancel({ where: { ...key, tag } })).count).toBe(0);

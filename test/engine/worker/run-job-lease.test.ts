@@ -124,8 +124,8 @@ describe('S1.5 a lease is renewed', () => {
   });
 
   test.each([
-    ['run_deadline_exceeded', { job: { run_remaining_ms: '2000' } }],
-    ['no_progress', { job: { lease_remaining_ms: '4000' }, progressEverySeconds: 1 }],
+    ['run_deadline_exceeded', { job: { runRemainingMs: 2000 } }],
+    ['no_progress', { job: { leaseRemainingMs: 4000 }, progressEverySeconds: 1 }],
   ])('%s is reported before a short lease ends', async (code, options) => {
     const run = scriptedRun();
     void run.start(() => new Promise(() => undefined), options);
