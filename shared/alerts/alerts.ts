@@ -74,18 +74,26 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
 
   const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
   const dueAt = Math.min(state.nextAt, state.checkedAt + ALERT_CHECK_MS);
-  const isQuiet = activity === state.activity && !deps.writes?.outage;
+  const outage = deps.writes?.outage;
+  const isQuiet = activity === state.activity && !outage;
   if (now < dueAt) return Math.min(pushAt, isQuiet ? state.nextAt : dueAt);
-  Object.assign(state, { activity, checkedAt: now, nextAt: Infinity });
-  platform.waitUntil(check(deps, state));
-  return pushAt;
+  // No job can start during an outage. Workers get a minute to catch up, or they would be blamed for it.
+  const onlyWrites = outage?.sent && outage.failedAt >= state.checkedAt;
+  const nextAt = onlyWrites ? now + ALERT_CHECK_MS : Infinity;
+  Object.assign(state, { activity, checkedAt: now, nextAt });
+  platform.waitUntil(onlyWrites ? checkWrites(deps) : check(deps, state));
+  return Math.min(pushAt, nextAt);
+}
+
+/** Polls only read, so they would not show that the writes of producers fail. Never rejects. */
+async function checkWrites(deps: DispatchDeps): Promise<void> {
+  await callRow(deps.sql, 'check_writes', {}).catch((error: unknown) => logFailure(deps, error));
 }
 
 /** Records the problems, and sets the timer. Never rejects. */
 async function check(deps: DispatchDeps, state: { nextAt: number }, poolFullMs = 0): Promise<void> {
   const { sql, clock } = deps;
-  // Polls only read, so they would not show that the writes of producers fail.
-  await callRow(sql, 'check_writes', {}).catch((error: unknown) => logFailure(deps, error));
+  await checkWrites(deps);
   try {
     const found = await readProblems(sql);
     const report = { ...found, problems: [...found.problems] };

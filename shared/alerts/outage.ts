@@ -3,7 +3,7 @@
  * own statements, in memory, and calls `onAlert` directly (docs/internals/health.md).
  *
  * 1. A failure opens an `Outage`, and sets the timer, so that the dispatcher tries a write too (`alerts.ts`).
- * 2. If such a statement succeeds again, it was a blip, and is forgotten.
+ * 2. If such a statement succeeds again, and the failures don't return soon, it was a blip, and is forgotten.
  * 3. If failures go on for a minute, the alert fires, and this process's monitor fails.
  * 4. A write that succeeds two minutes after the last failure resolves it.
  *
@@ -91,12 +91,12 @@ async function onFailure(
   const now = deps.clock.now();
   const last = watch.outage;
   const outage = (watch.outage =
-    last && now - last.failedAt < REPEAT_MS
+    last && now - last.failedAt < REPEAT_MS && !wasBlip(last, now)
       ? last
       : { ...last, since: now, failedAt: now, rounds: 0, roundAt: -Infinity, proof, cause });
   const stillAnswers = [DISK_FULL, READ_ONLY].some((sqlState) => cause === getRemedy({ sqlState }));
   outage.proof = Math.max(outage.proof, proof, stillAnswers ? PROOF.writes : PROOF.answers);
-  Object.assign(outage, { failedAt: now, cause });
+  Object.assign(outage, { failedAt: now, cause, hasSucceeded: false });
   const isNewRound = now - outage.roundAt >= ROUND_MS;
   if (isNewRound) Object.assign(outage, { rounds: outage.rounds + 1, roundAt: now });
   outage.isFailing = outage.rounds >= ROUNDS;
@@ -115,12 +115,18 @@ async function onSuccess(watch: WriteWatch, app: App, deps: DispatchDeps, proof:
   const quietMs = deps.clock.now() - failedAt;
   const isOver = proof >= PROOF.writes && quietMs >= QUIET_MS;
   if (!isOver && proof < outage.proof) return;
-  outage.isFailing = false;
-  // On a full disk, some rows still fit into old pages, so one success proves nothing.
+  Object.assign(outage, { isFailing: false, hasSucceeded: true });
   const isDone = !outage.sent
-    ? isOver || outage.cause !== getRemedy({ sqlState: DISK_FULL })
+    ? isOver || wasBlip(outage, deps.clock.now())
     : isOver && ((await send(app, deps, outage, 'resolved')) || quietMs >= GIVE_UP_MS);
   if (isDone && watch.outage?.failedAt === failedAt) delete watch.outage;
+}
+
+/** A database that flaps has successes too. So the failures must stay away for as long as they lasted, or for a round. */
+function wasBlip({ since, failedAt, cause, hasSucceeded, sent }: Outage, now: number): boolean {
+  // On a full disk, some rows still fit into old pages, so one success proves nothing.
+  if (!hasSucceeded || sent || cause === getRemedy({ sqlState: DISK_FULL })) return false;
+  return now - failedAt >= Math.min(failedAt - since, ROUND_MS);
 }
 
 /** Calls `onAlert`, unless it is too early to say the same again. Returns whether the app has got the alert. */

@@ -185,6 +185,8 @@ export interface Outage {
   roundAt: number;
   /** What a success must prove to count against these failures. */
   proof: number;
+  /** Such a success has followed the latest failure. */
+  hasSucceeded?: boolean;
   /** It is more than a blip, and no such success has followed the latest failure. */
   isFailing?: boolean;
   /** The latest call of `onAlert`. */

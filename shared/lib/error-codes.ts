@@ -170,7 +170,7 @@ export const PROBLEMS = {
   },
   database_unavailable: {
     status: 503,
-    title: 'The database cannot be reached',
+    title: 'The database is not available',
     remedy:
       'Repeat the same request after the time in Retry-After. With the same id or Idempotency-Key, this is safe.',
   },

@@ -90,7 +90,7 @@ test.for([
     begin: () => restart({ default_transaction_read_only: 'on' }),
     end: restart,
   },
-  { cause: 'not available', begin: () => postgres.stop(), end: restart },
+  { cause: 'did not respond', begin: () => postgres.stop(), end: restart },
 ])(
   'each kind of process reports $cause, and then the end',
   async ({ cause, begin, end }, { skip }) => {

@@ -55,6 +55,8 @@ function holdTimers(heldMs: number) {
 test.for([
   ['a blip', 'xxxxxxxx.', 5, '57P03', ''],
   ['blips between successes', 'xx.xx.xx.', 31, '57P03', ''],
+  ['a blip every half minute', 'xx...xx...xx...xx.', 6, '57P03', ''],
+  ['a database that is mostly down', 'xxxxxxx..xxxxxxx', 6, '57P03', 'firing'],
   ['blips that are hours apart', 'xxxx', 7200, '57P03', ''],
   ['a wrong statement', 'xxxx', 31, '22023', ''],
   ['a wrong password', 'xxx', 31, '28P01', 'firing'],
@@ -65,6 +67,29 @@ test.for([
   const told: string[] = [];
   await createProducer(({ status }) => told.push(status)).play(outcomes, seconds, code);
   expect(told.join()).toBe(expected);
+});
+
+test('blips do not add up in a process that is idle between them', async () => {
+  const told: string[] = [];
+  const { play } = createProducer(({ status }) => told.push(status));
+  for (let blips = 0; blips < 3; blips += 1) {
+    await play('xxx.', 2);
+    await advanceClock(db.pool, '45 s');
+  }
+  expect(told).toEqual([]);
+});
+
+test('after an outage, workers have a minute before they count as missing', async () => {
+  const told: string[] = [];
+  const { jobs, play } = createProducer(({ status, kind }) => told.push(`${status} ${kind}`));
+  await play('.xxxxxx', 31);
+  await advanceClock(db.pool, '1 s');
+  await jobs.runDue();
+  expect(await db.select('select kind from leasehold.alerts')).toEqual([]);
+  await advanceClock(db.pool, '61 s');
+  await jobs.runDue();
+  await jobs.runDue();
+  expect(told).toEqual(['firing database', 'firing no_worker']);
 });
 
 test.for(['throws', 'hangs'])(
