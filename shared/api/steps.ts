@@ -166,6 +166,8 @@ export async function getVisibleJob(call: CallContext, jobId: string): Promise<J
   const job = (await readTogether(call, 'get_job', { job_id: jobId, explain: true })) as Job | null;
   if (job === null || call.onlyQueues === undefined) return job ?? undefined;
   if (!allowsQueue(call, job.queue)) return undefined;
+  // Queues share limits, so a holder may be in any of them.
+  if (job.line) job.line.holders = [...(await allowedJobs(call, job.line.holders))];
   for (const step of job.steps) {
     if (step.kind !== 'join' || step.result_json === null) continue;
     const ids =

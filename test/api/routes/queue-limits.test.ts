@@ -1,7 +1,9 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 
+import { callRow } from '../../../shared/database/call-sql.ts';
 import { useApp } from '../../support/app.ts';
 import type { Answer } from '../../support/app.ts';
+import { claimJob as claimInSql, newJob } from '../../support/sql/lease-core.ts';
 import { addDeadJob, addJob, claimJob, readJob, report } from '../support/pull.ts';
 
 const app = await useApp();
@@ -163,3 +165,22 @@ function mine(body: unknown): unknown {
     JSON.stringify(body).replace('["mine","theirs"]', '["mine"]').replaceAll('theirs', 'mine'),
   );
 }
+
+test('a token sees only the holders of a shared limit that are in its queues', async () => {
+  const { sql, pool } = app.database;
+  const limits = [{ key_id: 'plan:', cost: 1 }];
+  await pool.query(`insert into leasehold.limits (id, concurrency) values ('plan', 1)`);
+  const holder = await addJob(app, 'holding');
+  const lease = await claimInSql(sql, 'holding');
+  const requests = [{ ...lease, step: '', limits }];
+  await callRow(sql, 'acquire_limits', { requests, owner: lease.owner });
+  const job = { ...newJob({ queue: 'in line' }), limits };
+  await pool.query(`select leasehold.enqueue_batch($1, 'test')`, [JSON.stringify([job])]);
+
+  const read = async (...queues: string[]) =>
+    (await app.call('GET', `/v1/jobs/${job.id}`, { queues })).body;
+  expect(await read('in line', 'holding')).toMatchObject({ line: { holders: [holder] } });
+  const limited = await read('in line');
+  expect(limited).toMatchObject({ line: { holders: [] } });
+  expect(JSON.stringify(limited)).not.toContain(holder);
+});
