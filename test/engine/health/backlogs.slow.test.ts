@@ -25,8 +25,9 @@ function deploy(
   holder: (typeof HOLDERS)[number],
   per: 'permit' | '1 min' | '30 min',
   run = succeed,
+  units = 1,
 ) {
-  const rate = { units: 1, per: per === 'permit' ? '1 min' : per };
+  const rate = { units, per: per === 'permit' ? '1 min' : per };
   const limit = defineLimit({ name: 'api', ...(per === 'permit' ? { concurrency: 1 } : { rate }) });
   const job = {
     queue: defineJob({ type, rateLimit: rate, run }),
@@ -122,6 +123,31 @@ test.for([
 ] as const)('endless 429s page (%s, limit: %s, Retry-After: %s)', async ([holder, per, after]) => {
   await deploy(holder, per, () => Promise.reject(new RetryAfter(after, 'Busy.'))).play(10, 3);
   expect(await read()).toContainEqual(OUTAGE);
+});
+
+describe('a provider that answers 429 after two successes, with a job every 8 seconds', () => {
+  function start(after: '30 s' | '5 min') {
+    let calls = 0;
+    const run = () => {
+      calls += 1;
+      if (calls > 2) throw new RetryAfter(after, 'Busy.');
+    };
+    return deploy('job', '1 min', run, 30);
+  }
+
+  test('pages within 10 minutes if it asks for 30 seconds', async () => {
+    await start('30 s').play(75, 1, 8 / 60);
+    expect(await read()).toContainEqual(OUTAGE);
+  });
+
+  // Each 429 pauses the whole limit, so only two attempts fail in the first 10 minutes.
+  test('warns within 10 minutes if it asks for 5, and pages once several have failed', async () => {
+    const { play } = start('5 min');
+    await play(75, 1, 8 / 60);
+    expect(await read()).toMatchObject([{ ...WARNING, limit: 'api' }]);
+    await play(20, 7);
+    expect(await read()).toContainEqual(OUTAGE);
+  });
 });
 
 describe.for([
