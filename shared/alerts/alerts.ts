@@ -8,7 +8,7 @@
  * Each check also tries a write. If that keeps failing, `outage.ts` tells the app without a job.
  *
  * The timer is set only if something has happened since the last check, or if time alone can change a problem. So an idle
- * database sleeps, also with a problem that lasts.
+ * database can sleep, even while a problem lasts.
  */
 import { callRow, underLease } from '../database/call-sql.ts';
 import { POOL_EXHAUSTED } from '../database/pool.ts';
@@ -28,9 +28,9 @@ import type { Alert } from './types.ts';
 const MIN_CHECK_MS = 15_000;
 /** An alert that has waited this long for a slot gets a worker of its own. */
 const SLOT_WAIT_MS = 10_000;
-/** A message has a line for this many queues. */
+/** A message lists at most this many queues, one per line. */
 const MAX_LINES = 20;
-/** A pool that is full for this long is an outage, as a queue without a worker is. */
+/** A pool that is full for this long counts as an outage, like a queue without a worker. */
 const FULL_POOL_MS = 120_000;
 const DELIVERY = { task: 'work', queue: ALERT_TYPE } as const;
 
@@ -128,7 +128,7 @@ function logFailure({ log }: DispatchDeps, error: unknown): void {
 
 type Stored = Problem & { readonly at: string };
 
-/** What `leasehold.record_alerts` stores. `problems` has that of each queue, at its worst. */
+/** What `leasehold.record_alerts` stores. `problems` has each queue's problem, at its worst. */
 interface Payload extends Pick<Alert, 'status'> {
   readonly problems: readonly [Stored, ...Stored[]];
   readonly is_repeat: boolean;
@@ -140,7 +140,7 @@ interface Payload extends Pick<Alert, 'status'> {
 type AlertJob = { readonly id: string; readonly payload: unknown };
 type AlertDeps = Pick<DispatchDeps, 'config' | 'mount' | 'handlers' | 'declared'>;
 
-/** Returns what `onAlert` gets for a job. Steps and error codes are not stored, so it reads them now, or goes without. */
+/** Returns what `onAlert` gets for a job. Steps and error codes are not stored, so it reads them now, and leaves them out if it can't. */
 export async function readAlert(
   job: AlertJob,
   deps: AlertDeps & Pick<DispatchDeps, 'sql'>,
@@ -157,7 +157,7 @@ export async function readAlert(
   return { ...alert, problems };
 }
 
-/** Returns the alert as far as its job tells it. */
+/** Builds the alert from what its job has stored. */
 export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
   const { config, handlers, declared } = deps;
   const { status, problems, is_repeat: isRepeat, seconds, outcomes } = payload as Payload;

@@ -60,7 +60,10 @@ export async function record(
   await (cause ? onFailure(watch, app, deps, proof, cause) : onSuccess(watch, app, deps, proof));
 }
 
-/** Returns our own words, because those of the app's driver may quote values. Undefined: the statement itself is to blame. */
+/**
+ * Describes the cause in our own words, because the driver's message may quote values. Returns undefined if the statement itself
+ * is at fault.
+ */
 function describeCause(error: unknown): string | undefined {
   const own = error instanceof LeaseholdError ? error : undefined;
   const sqlState =
@@ -129,7 +132,7 @@ function wasBlip({ since, failedAt, cause, hasSucceeded, sent }: Outage, now: nu
   return now - failedAt >= Math.min(failedAt - since, ROUND_MS);
 }
 
-/** Calls `onAlert`, unless it is too early to say the same again. Returns whether the app has got the alert. */
+/** Calls `onAlert`, unless it is too early to repeat the alert. Returns whether the app received the alert. */
 async function send(
   { onAlert, env }: App,
   deps: DispatchDeps,

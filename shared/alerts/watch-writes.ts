@@ -1,4 +1,4 @@
-/** The part of `outage.ts` that every statement passes. The rest loads with the first error, so a cold start doesn't pay for it. */
+/** The part of `outage.ts` that runs for every statement. The rest loads with the first error, so a cold start doesn't pay for it. */
 import type { DispatchDeps, WriteWatch } from '../dispatch/platform.ts';
 import type { Env } from '../handlers/context.ts';
 import type { Sql } from '../lib/ports.ts';

@@ -1,7 +1,7 @@
 /**
  * `{ tx }`: writes in an open transaction, and starts the work when that commits (docs/internals/jobs.md).
  *
- * If the app has opened it, its library doesn't tell us of the commit, so there are two ways to learn of it:
+ * If the app opened the transaction, its library doesn't tell us about the commit. We find out in two ways:
  * - The producer asks Postgres how the transaction has ended, on another connection and for about a second. That is the quick way.
  * - Each statement announces the commit (`announce_commit.sql`), and the timer is set before the call returns. So the dispatcher
  *   finds the jobs if the transaction takes longer, or if the producer is dead or frozen by then.

@@ -72,7 +72,7 @@ export function createDeclared(app: App): Declared {
     getApp: ({ type = '', queue, unique_key }) => {
       if (!unique_key) return undefined;
       if (types[type] === queue) return app.name ?? '';
-      // With neither a handler nor a name, this code may feed the workers of another service, whose keys are their own.
+      // An app with neither a handler nor a name may be adding jobs for another service, which has its own keys.
       return details.only_added[type] === queue ? app.name : undefined;
     },
     forJobs: new Map(

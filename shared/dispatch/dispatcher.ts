@@ -3,7 +3,7 @@
  * when the next pass is needed. It never waits for a job. The wake-up timer calls `wake`, and the host's cron calls `tick`.
  * Either call may be lost or duplicated, because only the database says what is due.
  *
- * **While anything has a due time, a wake-up is set for it.** Each run ends by setting the timer, also if it fails. The host's
+ * **While anything has a due time, a wake-up is set for it.** Each run ends by setting the timer, even if it fails. The host's
  * sweep is only for jobs that were added without a poke, and for a timer that the host has lost.
  *
  * What a pass finds is its `Load`:
@@ -54,7 +54,7 @@ const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_RETRY_MS };
  */
 const LEADER_SECONDS = 5;
 const LEADER_PAUSE_MS = 500;
-/** A coarse timer gets the retries of failed runs at multiples of this, so that all of them share one successor. */
+/** With a coarse timer, retries of failed runs are rounded to multiples of this, so that they all share one wake-up. */
 const RETRY_GRID_MS = 20_000;
 /** A run that has not polled after this time may hang until the host ends it. */
 const SLOW_MS = 5000;
@@ -131,7 +131,7 @@ async function runAndSetTimer(
   const wakeAt = Math.min(nextAt, getNextTickAt(deps));
   const successor = wakeAt < Infinity ? await handOver(deps, wakeAt, signal) : undefined;
   if (failure === undefined) return;
-  // A host repeats an invocation that throws. Successors on the timer merge, but those that we invoke would multiply.
+  // A host repeats an invocation that throws. Wake-ups on the timer merge into one, but dispatchers that we invoke directly would multiply.
   if (successor !== 'dispatcher') throw failure.error;
   log.error('poll_failed', errorFields(failure.error));
 }
@@ -165,7 +165,7 @@ async function runTick(
   if (deps.dispatcher.tick.state === 'failed') deps.dispatcher.tick = { state: 'due' };
   await ensureSchema(deps.sql, deps.schema);
   await checkEnvironment(deps);
-  // The pass and the maintenance run also if the declarations fail. The error is thrown at the end.
+  // The pass and the maintenance run even if storing the declarations fails. The error is thrown at the end.
   const failure = await declare(deps).then(
     () => undefined,
     (error: unknown) => ({ error }),
@@ -295,8 +295,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const isActive =
     hasChanged || logEnd !== before.logEnd || (load !== 'idle' && before.load === 'idle');
   const changedAt = isActive ? readAt : before.changedAt;
-  // Time on the network is no load, but a wait for a connection is. Both lie outside the database, so the estimate of the network
-  // falls at once, and rises only by a millisecond per poll.
+  // Time on the network isn't a sign of load, but waiting for a connection is. We can only measure their sum, so the estimate of
+  // the network time falls immediately, but rises by only a millisecond per poll.
   const outsideMs = Math.max(0, readAt - sentAt - (Number(poll.ended_at) - Number(poll.now)));
   const networkMs = Math.min(outsideMs, (before.networkMs ?? Infinity) + 1);
   const minPauseMs = (readAt - sentAt - networkMs) * slots.pauseFactor;

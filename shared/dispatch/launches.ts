@@ -23,7 +23,10 @@ const POKE_MS = 1000;
 const LAUNCH_MS = 10_000;
 /** The dispatcher polls this long for the claim of a probe. */
 const PROBE_MS = 3000;
-/** A new leader costs an invocation. So one waits this long after its last launch for a slot, the longer the more workers run. */
+/**
+ * A new leader costs an invocation. So after its last launch, a leader waits this long for a free slot, and longer if more workers
+ * are running.
+ */
 const LINGER_MS = { perWorker: 1000, max: 5000 };
 /** The shortest pause between two launches of the relay. */
 const RELAY_MS = 1000;
@@ -137,7 +140,7 @@ function getDemand(
     retryAt: Infinity,
   };
 
-  // The database knows of launches that have not arrived. Only this process knows of those that have arrived in vain.
+  // The database knows of launches that have not arrived. Only this process knows about launches that arrived but got no job.
   const inVain = last?.seen === seen ? last : undefined;
   const stalledMs = Math.max(
     queue.overdue_since ? Number(poll.now) - Number(queue.overdue_since) + LAUNCH_MS : 0,
@@ -162,7 +165,7 @@ function noteLaunch(last: Launched | undefined, launch: Omit<Launched, 'since'>)
   return { ...launch, since: last?.seen === launch.seen ? last.since : launch.at };
 }
 
-/** The relay gets one launch a second while events are due, and fewer while those don't become claims. */
+/** The relay is launched once a second while events are due, and less often if its launches claim nothing. */
 export function planRelay({ clock, dispatcher }: DispatchDeps, poll: PollFacts): LaunchPlan {
   const now = clock.now();
   const { relay: last } = dispatcher;

@@ -13,7 +13,7 @@ interface LoopOptions extends SqlWorkerOptions {
   readonly poll: (deps: DispatchDeps, stopping: AbortSignal) => Promise<number>;
   /** While it returns false, only the dispatcher wakes the worker. */
   readonly takesPokes?: () => boolean;
-  /** Gets each time for which the dispatcher or a job sets the timer. */
+  /** Called with each time for which the dispatcher or a job sets the timer. */
   readonly onWakeAt?: (time: number) => void;
 }
 
@@ -53,7 +53,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     setTimer(Math.min(next, latest));
   };
 
-  /** The relay and the maintenance run once at a time. True: it was launched again meanwhile. */
+  /** Only one relay and one maintenance task run at a time. True means that the task was launched again meanwhile. */
   const again = new Map<Task['task'], boolean>();
   const runAlone = async (task: Task): Promise<void> => {
     if (again.has(task.task)) return void again.set(task.task, true);

@@ -63,9 +63,12 @@ export interface Platform {
   readonly leaderWaitMs?: number;
   /** The host's cron ticks at least this often, whatever happens to the timer. Undefined: there is no such cron. */
   readonly sweepMs?: number | undefined;
-  /** Only for an exact timer, after `wakeAt` has failed: has something else call it until that succeeds. */
+  /** Only for an exact timer. After `wakeAt` has failed, this asks a backup to keep calling it until it succeeds. */
   readonly wakeByBackup?: () => Promise<unknown>;
-  /** How many workers may each start a dispatcher when they end. With more, this one polls for their slots. Default: any number. */
+  /**
+   * How many workers may each start a dispatcher when they end. With more workers, the current dispatcher stays and polls for their
+   * slots. Default: any number.
+   */
   readonly maxWakingWorkers?: number;
   /** This process only adds jobs, so `launch` and `wakeAt` do nothing. Unless it has `forward`, it has nobody to wake. */
   readonly isProducerOnly?: boolean;
@@ -81,9 +84,12 @@ export interface Platform {
   readonly enqueueTogether?: EnqueueTogether;
   /** Hands all wake-ups after a commit to another deployment, which runs the jobs. Never rejects. */
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
-  /** Shared by the workers of a process. Not for a host that can cancel one invocation, whose jobs would never be subtracted. */
+  /**
+   * Shared by the workers of a process. Leave it out if the host can cancel a single invocation, because that invocation's jobs would
+   * stay counted forever.
+   */
   readonly recovered?: RecoveredJobs;
-  /** Shared in the same way. Not for a host that ends the code of an invocation together with it. */
+  /** Shared in the same way. Leave it out if the host kills an invocation's code when the invocation ends. */
   readonly liveJobs?: LiveJobs;
   /** Runs a function outside of the request's asynchronous context, where a job can start in the process of a request. */
   readonly detach?: <Value>(run: () => Value) => Value;
@@ -226,7 +232,7 @@ export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'>
 export interface Launched {
   readonly at: number;
   readonly count: number;
-  /** What the poll before them has seen, and since when launches have not changed that. */
+  /** What the poll before these launches saw, and since when launches have failed to change that. */
   readonly seen: string;
   readonly since: number;
 }

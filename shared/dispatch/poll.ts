@@ -22,7 +22,7 @@ type Failures = { readonly failed: { task: string; sql_state: string | undefined
 export interface Poll extends PollFacts, Failures {
   /** When the next job or schedule falls due, apart from what is due now. */
   readonly next_at: Date | null;
-  /** The database has worked on the poll from `now` until then. */
+  /** When the database finished the poll that it began at `now`. */
   readonly ended_at: Date;
   readonly has_deferred_work?: boolean;
 }
@@ -64,7 +64,7 @@ type Deferred = {
   readonly cancelled?: number;
   /** The same for jobs and leases that have expired. */
   readonly expired?: number;
-  /** How many wait lists of limits it has moved on. */
+  /** How many wait lists of limits it advanced. */
   readonly promoted?: number;
   /** The queues for which `leasehold.free_keys` must be called. That takes locks, so each needs a transaction of its own. */
   readonly keys_to_free?: readonly string[] | null;

@@ -1,7 +1,8 @@
 /**
  * The end of a job may let others start, such as its parent. The worker that has reported it starts them, so that they need not
  * wait for a poll. This is only a hint: if it is lost, the wake-up that was set for the job's lease finds them.
- * `migrations/routines/dispatch/wake_successors.sql` has the rule. This file asks it, unless the answer is known, and acts on it.
+ * `migrations/routines/dispatch/wake_successors.sql` has the rule. This file calls that function, unless the answer is already
+ * known, and acts on the result.
  *
  * It is a statement of its own, so that no report fails, or holds its locks for longer, because of another job.
  */
@@ -34,7 +35,7 @@ export function createSuccessorWaker(
       ended.splice(0, batch.length);
     }
   };
-  /** Whether other jobs may wait for the slot of this function. A launch says that only to its first claim. */
+  /** Whether other jobs may wait for the slot of this function. Only the first claim of a launch tells us that. */
   let isLimited = false;
   return (job, end) => {
     isLimited ||= !platform.worker && job.is_limited === true;

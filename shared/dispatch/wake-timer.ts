@@ -1,5 +1,5 @@
 /**
- * Sets the wake-up timer, also while the host refuses.
+ * Sets the wake-up timer, with a fallback for when the host refuses.
  *
  * A coarse timer has two ways to wake, and each backs up the other. For a near time it starts a dispatcher at once, and for a
  * later one it stores the time. If starting fails, we store the earliest time that we can. If storing fails, we start a
@@ -19,7 +19,7 @@ type TimerDeps = Pick<DispatchDeps, 'clock' | 'log' | 'timer'> & {
   readonly platform: Pick<Platform, 'wakeAt' | 'wakeByBackup' | 'leaderWaitMs'>;
 };
 
-/** Asks for a wake-up, if necessary in the other way. Returns whether the timer has taken this very time. Never rejects. */
+/** Asks for a wake-up, and uses the fallback if necessary. Returns whether the timer accepted exactly this time. Never rejects. */
 export async function setWakeTimer(
   deps: TimerDeps,
   time: number,
@@ -56,8 +56,8 @@ export async function handOver(
 }
 
 /**
- * Waits in place of the timer until `earlyMs` before the time, or until this invocation must end. Returns a successor if it finds
- * one meanwhile. Of the dispatchers that wait for about the same time, only one stays, or they would fill the host's quota.
+ * Waits in place of the timer until `earlyMs` before the time, or until this invocation must end. Returns a successor if it finds one
+ * meanwhile. If several dispatchers wait for about the same time, only one stays, because otherwise they would fill the host's quota.
  */
 async function standIn(
   deps: DispatchDeps,
@@ -67,7 +67,7 @@ async function standIn(
 ): Promise<'timer' | 'dispatcher' | undefined> {
   const { sql, clock, timer, handlers, ids, platform } = deps;
   const lease = { served: [...handlers.queues, Math.floor(time / earlyMs)], holder: ids.uuidv7() };
-  // Without the database, nobody can tell whether another one waits.
+  // Without the database, we can't tell whether another dispatcher is waiting.
   const hasRival = async (seconds: number): Promise<boolean> => {
     const elected = await waitAtMost(timer, REPORT_MARGIN_MS, (stop) =>
       callValue(sql, 'elect_leader', { ...lease, seconds }, { signal: stop }),

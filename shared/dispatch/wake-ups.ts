@@ -56,7 +56,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
-  // If one of our own jobs cannot start, a poll follows and finds its expiry. For the jobs of other workers, none does.
+  // If one of our own jobs cannot start, a poll follows and finds its expiry. No poll follows for jobs that other workers run.
   const expiries = (changed.added ?? []).flatMap((job) =>
     job.expires_at && !handlers.serves(job.queue) ? [job.expires_at] : [],
   );
@@ -158,14 +158,17 @@ export async function armBeforeClaim(
   await waitForTimer(deps, setting);
 }
 
-/** Sets a watchdog unless one fires within `ms`. A claim may have outlasted its own, or got a shorter lease than expected. */
+/**
+ * Sets a watchdog unless one fires within `ms`. A claim may have taken so long that its watchdog already fired, or may have
+ * got a shorter lease than expected.
+ */
 export function armWithin(deps: WakeDeps, ms: number): void {
   const time = toWatchdogTime(deps, ms);
   if (!findWatchdog(deps, deps.clock.now() + EARLY_MS, time + EARLY_MS + WAIT_MS))
     deps.platform.waitUntil(setWatchdog(deps, time));
 }
 
-/** Returns the time for a claim's new watchdog, and that of an existing one that it can share instead. */
+/** Returns the time for a claim's new watchdog, and the time of an existing watchdog that it can share instead. */
 function planWatchdog(deps: WakeDeps, queue: string) {
   const leaseSeconds = deps.handlers.getQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
   const time = toWatchdogTime(deps, leaseSeconds * 1000 + EARLY_MS);

@@ -1,5 +1,5 @@
 /**
- * The ways in which an attempt can end. Three words follow each other:
+ * The ways in which an attempt can end. Three types describe that, in this order:
  *
  * - A `StopReason` says why the worker tells a running handler to stop. Most attempts have none.
  * - A `HandlerResult` is what the worker has seen: the handler returned, threw, or had to stop. `worker/attempt.ts` decides it.

@@ -38,12 +38,12 @@ export class HeldLease implements Lease, LeaseArgs {
     return this.#claim.claim_id;
   }
 
-  /** After `giveUp`, it names a step that cannot exist, so the database rejects each write under a lease that it still has. */
+  /** After `giveUp`, this names a step that cannot exist, so the database rejects every write even if the lease is still valid there. */
   get seen(): Seen | undefined {
     return this.#state === 'given_up' ? { ...this.#seen, position: 0, name: '' } : this.#seen;
   }
 
-  /** What has added the job. */
+  /** What added the job. */
   get origin(): Claim['origin'] {
     return this.#claim.origin;
   }

@@ -316,7 +316,7 @@ export class Progress {
     this.#movedAt = clock.now();
   }
 
-  /** Takes the arguments of `ctx.progress`. Returns undefined if they are the same as last time, which is no progress. */
+  /** Takes the arguments of `ctx.progress`. Returns undefined if they are the same as last time, which doesn't count as progress. */
   report(...args: unknown[]): (JobProgress & JsonObject) | undefined {
     const object = args.find((one) => typeof one === 'object');
     const [value, label] = args.filter((one) => typeof one !== 'object');

@@ -62,7 +62,7 @@ export type ClaimedJob = {
   readonly is_first_lease?: boolean;
   /** If this lease expires, the job has reached its `max_crashes`. */
   readonly stops_at_crash?: boolean;
-  /** The worker adds it. */
+  /** Set by the worker, not by the database. */
   claim_id?: string | undefined;
 };
 
@@ -74,7 +74,7 @@ export interface Claimed {
   readonly metLastChance?: boolean;
 }
 
-/** The routines that end an attempt in another way than with a success. */
+/** The routines that end an attempt without a success. */
 export type ReportName = 'fail' | 'decline' | 'escalate' | 'snooze' | 'release' | 'pause';
 
 /** The arguments of a routine, without the owner: the store knows it. */
@@ -191,9 +191,9 @@ export interface StepStore {
     routine: 'acquire_limits' | 'release_limits',
     requests: readonly LimitRequest[],
   ): Promise<readonly (Acquired | Locked)[]>;
-  /** Records that the handler builds on the errors of these steps. Returns false if the lease is lost. */
+  /** Records that the handler has acted on the errors of these steps. Returns false if the lease is lost. */
   keepErrors?(lease: LeaseArgs, names: readonly string[]): Promise<boolean>;
-  /** Lets the undos start that a write has made owed, and the wait lists move that the losers of a race have left. */
+  /** Wakes the dispatcher to start undos that are now owed, and to advance wait lists that the losers of a race have left. */
   wakeDispatcher?(): void;
   /** For `shared/steps/late-code.ts`. */
   readonly lateCode?: {
@@ -248,7 +248,9 @@ export type StepWrite = { readonly name: string } & (
       readonly is_last: boolean;
       readonly keep_undos?: boolean | undefined;
     })
-  /** Stores the undo of a step before it runs, or without a job that it is a pivot. The result is its idempotency key. */
+  /**
+   * Stores a step's undo before the step runs or, if no job is given, marks the step as a pivot. The result is the step's idempotency key.
+   */
   | {
       readonly routine: 'begin_undo';
       readonly key: string;
@@ -317,12 +319,12 @@ export type LoadedStep = StepRecord & {
   readonly backs_off?: boolean | null;
   /** Whether a step has no attempt left. If it is `begun`, only its check is missing. */
   readonly is_used_up?: boolean | null;
-  /** A retry has kept it only for its check, so the handler has new work to do before it reaches it. */
+  /** A retry kept this step only for its check, so the handler has new work to do before it reaches the step. */
   readonly is_redone?: boolean | null;
   readonly is_built_on?: boolean | null;
   /** The type of an undo that it holds. */
   readonly undo_type?: string | null;
-  /** The type of its undo if a pivot has dropped that, or '' if it is a pivot that has happened. */
+  /** The type of the step's undo if a pivot dropped that undo, or '' if the step is a pivot that has happened. */
   readonly kept_type?: string | null;
 };
 

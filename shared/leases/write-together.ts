@@ -2,8 +2,8 @@
  * The heartbeats of a worker's jobs share statements, and so does their output. With a statement each, 1,000 jobs would need
  * more round trips than a pool can make.
  *
- * A batch skips a locked job, whose write joins a later batch. Only a write with no other beside it waits for the lock. So
- * locked jobs take one connection at most, however many they are.
+ * A batch skips a locked job, whose write joins a later batch. Only a write that is sent alone waits for the lock. So locked
+ * jobs take one connection at most, however many there are.
  */
 import { callSql } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';

@@ -1,8 +1,8 @@
 /**
- * Detects a non-deterministic replay. An error outside of steps is not checkpointed, so a replay may not get it again. If
- * `catch` has refunded an order, the replay would then pass the `try`, and ship. So after such an error, and after a manual
- * retry, the handler must reach its checkpointed steps before it begins new work or ends the job. It may skip a step if it
- * reaches a later one, as when a list has shrunk.
+ * Detects a non-deterministic replay. An error outside of steps is not checkpointed, so a replay may not get it again. If a
+ * `catch` has refunded an order, the replay would then get through the `try`, and ship that order. So after such an error,
+ * and after a manual retry, the handler must reach its checkpointed steps before it begins new work or ends the job. It may
+ * skip a step if it reaches a later one, as when a list has shrunk.
  *
  * Other attempts have no guard, because a divergence there usually means that a deploy has added or renamed a step.
  */
@@ -32,7 +32,7 @@ export class BranchGuard {
     return this.#ahead.size > 0 ? new Promise((resolve) => this.#held.push(resolve)) : undefined;
   }
 
-  /** The handler has reached these steps, or has come past them. */
+  /** Records that the handler has reached these steps, or has gone past them. */
   pass(isPassed: (name: string, position: number) => boolean): void {
     for (const [name, position] of this.#ahead)
       if (isPassed(name, position)) this.#ahead.delete(name);

@@ -15,7 +15,10 @@ export interface Task {
   readonly work?: (running: Running) => Promise<PendingRetry | 'throttled' | void>;
   /** A step with a `limit`. */
   readonly isLimited?: boolean;
-  /** The work only checkpoints the end of an iteration or a race. So it runs even in a pause, and is no reaction to an error. */
+  /**
+   * The work only checkpoints the end of an iteration or a race. So it runs even while the job is pausing, and doesn't count as
+   * reacting to an error.
+   */
   readonly isInternal?: true;
   /** The join of a `ctx.call`. The handler asked for it with the spawn, so it is not a reaction to any error since then. */
   readonly isContinuation?: boolean;
@@ -42,7 +45,7 @@ export interface PendingRetry {
 export interface Running {
   /** Once it is no longer `running`, it must store nothing. */
   readonly state: CallState;
-  /** The position of the last result that the handler had got before this call. */
+  /** The position of the last result that the handler received before this call. */
   readonly calledAtPosition: number;
   /** The work sets this, to learn that it should stop. */
   onAbort?: (reason?: unknown) => void;
@@ -74,7 +77,7 @@ export interface StepCall extends Running, StepKey {
 
 export class Calls {
   readonly byName = new Map<string, StepCall>();
-  /** In the order in which they have entered the state. */
+  /** The calls of each state, in the order in which they entered it. */
   readonly byState: Readonly<Record<CallState, Set<StepCall>>> = {
     recorded: new Set(),
     waiting: new Set(),
@@ -120,12 +123,12 @@ export class Calls {
   }
 }
 
-/** Whether this branch is one of these, or runs in one. */
+/** Whether the branch is one of `outers`, or is nested in one of them. */
 function isWithin(branch: Branch | undefined, outers: readonly Branch[]): boolean {
   return branch !== undefined && (outers.includes(branch) || isWithin(branch.outer, outers));
 }
 
-/** Whether this branch has lost its race, or one that it runs in has. */
+/** Whether this branch, or a branch that contains it, has lost its race. */
 export function hasLost(branch: Branch | undefined): boolean {
   return branch !== undefined && (branch.hasLost || hasLost(branch.outer));
 }

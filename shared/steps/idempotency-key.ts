@@ -1,6 +1,6 @@
 /**
  * Returns the first idempotency key of a step. Apps put it into URLs, where a slash or a percent sign would make a `check` miss
- * its effect. So each byte of the name but letters, digits and `-` becomes `_` and two hex digits.
+ * its effect. So each byte of the name, except for letters, digits and `-`, becomes `_` and two hex digits.
  * After an undo, the database appends `__` and a count.
  */
 export function getStepKey(jobKey: string, name: string): string {

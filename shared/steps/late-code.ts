@@ -29,7 +29,7 @@ export type Activity = { readonly call: string } | { readonly handler: string };
 
 type TimedActivity = Activity & { readonly after_ms: number };
 
-/** Watches a handler from the moment at which the scheduler takes it for idle. */
+/** Watches a handler from the moment the scheduler considers it idle. */
 export class LateCode {
   readonly #input: LateCodeInput;
   readonly #journal: StepJournal;
@@ -59,7 +59,7 @@ export class LateCode {
     const { timer, store } = this.#input;
     const resumed = this.#activity.then((activity) => this.#resume(activity));
     const graceMs = Math.min(store.lateCode?.graceMs ?? 0, leftMs);
-    // One more turn, so that the invocation is still there to record a handler that ends on its signal.
+    // Wait one more turn, so that the invocation is still alive to record a handler that ends when its signal fires.
     const watching = waitAtMost(timer, graceMs, () => resumed)
       .then(fireSignal)
       .then(() => timer.turn?.());
@@ -81,7 +81,7 @@ export class LateCode {
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
     if (mayBeDueToAbort || fitsNoAttempt) {
       log.error('branch_stalled', fields);
-      // If this fails, the log still has it.
+      // If this write fails, the stall is still in the log.
       return store.lateCode?.keepAlive(store.lateCode.recordStall(lease).catch(() => undefined));
     }
     log.warn('handler_late', fields);

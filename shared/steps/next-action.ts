@@ -26,7 +26,7 @@ export type Phase =
   | 'pausing'
   /** The handler's abort signal has fired, as for a cancel, a shutdown or the time limit. */
   | 'aborted'
-  /** How the attempt ends is decided. Running steps may finish, so that their work is checkpointed. */
+  /** The attempt's outcome is decided. Running steps may finish, so that their work is checkpointed. */
   | 'draining';
 
 export interface Situation {

@@ -21,7 +21,7 @@ export class Replay {
   readonly #write: (output: Output) => void;
   /** The records of earlier attempts that the handler has not reached. */
   readonly #ahead = new Set<string>();
-  /** Their concurrent output that this attempt has not repeated yet. */
+  /** The concurrent output of earlier attempts that this attempt has not repeated yet. */
   readonly #concurrent: (ConcurrentOutput & { text: string })[];
   /** Warnings and errors under rule 1. They may explain why the replay fails, so they are kept until it reaches its next step. */
   #held: Output[] = [];
@@ -34,7 +34,7 @@ export class Replay {
     concurrent: readonly ConcurrentOutput[],
     write: (output: Output) => void,
   ) {
-    // A backoff is checkpointed like any other wait, also when it is over.
+    // A backoff is checkpointed like any other wait, even when it is over.
     for (const { name, state, position, backs_off } of steps)
       if (position !== null || state === 'open' || typeof backs_off === 'boolean')
         this.#ahead.add(name);
@@ -71,7 +71,7 @@ export class Replay {
     for (const output of this.#held.splice(0)) this.#write(output);
   }
 
-  /** Writes output from outside of steps, unless an earlier attempt has. */
+  /** Writes output from outside of steps, unless an earlier attempt already wrote it. */
   write(output: Output, prefix: string, isConcurrent: boolean): void {
     const lastCall = this.#lastCalls.get(prefix) ?? prefix;
     const rest = this.#skipStored(output, lastCall);

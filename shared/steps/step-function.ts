@@ -22,10 +22,10 @@ const LOSER_GRACE_MS = 5000;
 export interface StepFunctionInput extends SchedulerInput {
   /** For how long after the time limit the result of a step still counts. There must be time to store it. */
   readonly overtimeMs: number;
-  /** Only if middleware has such a hook. Returns the error that counts. */
+  /** Set only if middleware has this hook. Returns the error to use instead. */
   readonly mapError?: ((error: unknown, step?: string) => Promise<unknown>) | undefined;
   readonly write: (output: Output) => void;
-  /** Gets `ended` of each function that is called. */
+  /** Called with the `ended` promise of each function that starts. */
   readonly onCall?: (ended: Promise<void>) => void;
 }
 
@@ -45,7 +45,7 @@ interface TimedStep extends Pick<StepOptions<unknown, unknown>, 'timeout'> {
 export type Settled =
   { readonly value: unknown } | { readonly thrown: unknown; readonly isRunaway?: true };
 
-/** How far the function is. It only moves forward, and skips `stopping` if nothing stops it. */
+/** The phase that the function is in. It only moves forward, and skips `stopping` if nothing stops it. */
 type Phase =
   | { readonly is: 'running' }
   /** Its signal has fired. At the time limit, `error` replaces what it throws, which is usually just an abort error. */
@@ -95,7 +95,7 @@ export class StepFunction {
     let result = currentStep.run({ name, journal, write }, () =>
       currentHandler.run({ jobId: lease.job_id }, () => run(context)),
     );
-    // Here, so that the step's time limits also bound a slow hook.
+    // Map the error here, so that the step's time limits also apply to a slow hook.
     if (mapError)
       result = result.catch(async (thrown: unknown) => {
         throw this.#phase.is === 'running' ? await mapError(thrown, name) : thrown;
@@ -127,7 +127,7 @@ export class StepFunction {
     return ['running', 'stopping', 'abandoned'].includes(this.#phase.is);
   }
 
-  /** Whether the function ends within the grace for the loser of a race. Only the first call waits. */
+  /** Whether the function ends within the grace period that the loser of a race gets. Only the first call waits. */
   endsSoon(): Promise<boolean> {
     const wait = () => waitAtMost(this.#input.timer, LOSER_GRACE_MS, () => this.ended);
     return (this.#endsSoon ??= wait().then(({ kind }) => kind !== 'timeout'));

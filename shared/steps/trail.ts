@@ -14,16 +14,16 @@ const MAX_CAUSES = 5;
 export class Trail {
   /** The highest position among the results that the handler has received. */
   position = 0;
-  /** The provisional steps whose results the handler has got since its last call. */
+  /** The provisional steps whose results the handler has received since its last call. */
   provisional: StepCall[] = [];
   /** Whether the handler has called no step or wait since its last result or side effect. */
   hasNoNewCall = false;
   /** The steps whose errors the handler has acted on, until `keep_errors` has recorded that. */
   readonly handledErrors: string[] = [];
   readonly #journal: StepJournal;
-  /** The steps whose errors the handler has got since its last call. */
+  /** The steps whose errors the handler has received since its last call. */
   #newErrors: string[] = [];
-  /** The stored errors that the handler has got, with the names of their steps. */
+  /** The stored errors that the handler has received, with the names of their steps. */
   #errors: WeakMap<object, string> | undefined;
 
   constructor(journal: StepJournal) {
@@ -61,7 +61,7 @@ export class Trail {
     (this.#errors ??= new WeakMap()).set(error, name);
   }
 
-  /** Returns the step whose stored error this is, or is a cause of it. `Promise.any` throws such errors as a list. */
+  /** Returns the step whose stored error is `thrown` or one of its causes. `Promise.any` throws such errors as a list. */
   findStep(thrown: unknown): string | undefined {
     const errors = this.#errors;
     try {

@@ -8,7 +8,7 @@ import type { Situation } from './next-action.ts';
 /** Open waits are polled while steps run. The interval doubles up to `max`, or `maxWithBudget` under a step budget. */
 const POLL_MS = { first: 500, max: 2000, maxWithBudget: 10_000 };
 
-/** Gets the milliseconds that the earliest wait had left at the last poll. */
+/** Called with the milliseconds that the earliest wait had left at the last poll. */
 type OnDue = (dueMs: number) => void;
 
 export class WaitPoller {

@@ -18,7 +18,7 @@ type Call = (...args: unknown[]) => Promise<never>;
 
 const loadAddStep = () => import('../transaction/add-step.ts');
 
-/** The rule for one attempt. */
+/** Enforces this rule for one attempt. */
 export class Adders {
   readonly #hooks: Pick<Hooks, 'enqueueHooks' | 'listeners'> | undefined;
   readonly #isInStep: () => boolean;
@@ -67,7 +67,7 @@ export class Adders {
     );
   }
 
-  /** Changes a context in place, whose `enqueue` and `publish` know only the unnamed forms. */
+  /** Adds the named forms of `enqueue` and `publish` to a context, in place. */
   extend(context: JobContext): JobContext {
     const { enqueue, publish, finish } = context as unknown as Record<Verb | 'finish', Call>;
     return Object.assign(context, {
@@ -87,7 +87,7 @@ export class Adders {
     [first, ...args]: unknown[],
   ): Promise<unknown> {
     if (typeof first === 'string') {
-      // This one rejects, because the transaction must end.
+      // Reject instead of staying pending, because the transaction must end.
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
           invalid(`Step "${first}": Inside a transaction, leave out the name, and pass { tx }.`),

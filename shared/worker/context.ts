@@ -42,7 +42,7 @@ interface ContextParts
   readonly write: (output: Output) => void;
 }
 
-/** This runs for every job, so it names each field: V8 adds those after a spread in a slow way. */
+/** This runs for every job, so it names each field: V8 is slow at adding fields after a spread. */
 export function createContext(parts: ContextParts): WorkerContext {
   const { lease, signal, progress, endsAt, steps, write, hold } = parts;
   const { clock, fetch } = parts.ports;
@@ -86,8 +86,8 @@ export function createContext(parts: ContextParts): WorkerContext {
 /** The signal that tells a handler to stop. */
 export class HandlerSignal {
   /**
-   * Who can react to it. A handler that cannot know of its signal has done all its work if it returns. Steps stop at the signal
-   * whether the handler has read it or not.
+   * Who can react to the signal. If a handler that couldn't see its signal returns, it has done all its work. Steps stop at the
+   * signal whether the handler has read it or not.
    */
   listener: 'nobody' | 'steps' | 'handler' = 'nobody';
   #controller: AbortController | undefined;

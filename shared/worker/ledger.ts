@@ -20,13 +20,13 @@ export interface LedgerOptions {
   readonly queueSlots?: ReadonlyMap<string, number> | undefined;
   /** Default: `own`. */
   readonly mode?: Mode;
-  /** Whether a claim waits for jobs. Its time is then no round trip, and no slot is kept free for it. */
+  /** Whether a claim waits for jobs. If so, its duration doesn't measure the round trip, and no slot is kept free for it. */
   readonly longPolls?: boolean;
   /** Undefined: the worker has no handler for the queue, and never claims from it. */
   readonly getQueue: (queue: string) => QueueJobs | undefined;
   /** Local milliseconds at which the platform ends this invocation. Default: never. */
   readonly deadline?: number;
-  /** The worker claims for at most this many calls, and nothing from this time on. Default: no limits. */
+  /** The worker claims jobs for at most this many calls, and stops claiming at this time. Default: no limits. */
   readonly maxCalls?: number;
   readonly claimsUntil?: number;
   /** Shared by all workers of a process, because a crash hits them all. Default: this worker counts alone. */
@@ -41,7 +41,9 @@ export interface Queue extends QueueState {
   readonly jobs: QueueJobs;
   /** Undefined until the dispatcher sees jobs that could start. */
   polled?: { readonly at: number; readonly isLimited: boolean };
-  /** Counts wake-ups. A claim that is not filled shows that the queue is empty only if no wake-up came while it was in flight. */
+  /**
+   * Counts wake-ups. A claim that returns fewer jobs than requested proves the queue empty only if no wake-up came while it was in flight.
+   */
   wakes: number;
   /** How many calls `callMs` is the average of. */
   samples: number;

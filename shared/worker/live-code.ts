@@ -49,7 +49,7 @@ interface HoldInput extends WaitPorts {
 }
 
 /**
- * Renews a lease until `code` has ended or had its time, the job is cancelled, or the lease cannot be kept.
+ * Renews a lease until `code` ends or runs out of time, the job is cancelled, or the lease cannot be kept.
  *
  * @param ends the worker calls these functions when it stops
  */

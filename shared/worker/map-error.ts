@@ -5,7 +5,7 @@ import { ERROR_KIND, errorFields, isKind } from '../lib/errors.ts';
 import type { Logger } from '../lib/ports.ts';
 import { StepNotDone } from '../steps/errors.ts';
 
-/** Returns the error that counts. An error travels outwards, so the innermost hook that returns one decides. */
+/** Returns the error to record. An error travels outwards, so the innermost hook that returns one decides. */
 export async function mapError(
   chain: readonly Middleware[],
   thrown: unknown,
@@ -21,7 +21,8 @@ export async function mapError(
       const mapped = await middleware.mapError?.(thrown, where);
       if (mapped instanceof Error && mapped !== thrown) return mapped;
     } catch (error) {
-      // `throw new RetryAfter(…)` can only be meant as the answer. Any other error is a bug, which must not hide the first.
+      // A hook that throws `new RetryAfter(…)` clearly means that as its result. Any other error is a bug in the hook, and
+      // must not hide the original error.
       const kind: unknown = Reflect.get(Object(error) as object, ERROR_KIND);
       if (kind === 'classed' || kind === 'snooze' || kind === 'escalate') return error;
       if (error !== thrown) log.warn('middleware_failed', errorFields(error));

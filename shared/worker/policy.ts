@@ -4,7 +4,7 @@
  * *slot*, which is one unit of concurrency.
  *
  * - Fairness. The next claim is for the queue that has the fewest calls for its weight, so no backlog starves another queue.
- * - Slots per queue. A queue that has its own never has more calls than those, so it takes no slot of another queue.
+ * - Slots per queue. A queue with its own slots never has more calls than slots, so it takes none from another queue.
  * - Prefetch. Fast jobs would mostly wait for claims, so the worker also claims what will get a slot within about 25 ms
  *   and three round trips. Such a claim gets no job that a crash would end: see `migrations/routines/leases/prefetch.sql`.
  * - Crash isolation. A *recovered* job, whose lease has expired before, may be one that kills its process, and a crash costs each
@@ -38,7 +38,7 @@ export type RecoveredJobs = Record<'last' | 'others', number>;
 
 export interface QueueState {
   readonly jobs: Pick<QueueJobs, 'batchSize' | 'jobsPerCall' | 'timeoutSeconds'>;
-  /** The slots that `start({ queues })` gives it. Infinity: it shares all. */
+  /** The slots that `start({ queues })` gives it. Infinity means that it shares all slots. */
   readonly slots: number;
   weight: number;
   /** Its calls that run, wait for a slot, or are being claimed. */
@@ -49,7 +49,7 @@ export interface QueueState {
   callMs: number | undefined;
   /** The kind of jobs in its latest claim. Prefetch assumes that the next ones are alike. */
   lastJobs: 'plain' | 'children' | 'last_attempts';
-  /** Whether its latest claim was not filled, and had excluded recovered jobs, so that some may still be due. */
+  /** Whether its latest claim came back short and excluded recovered jobs, in which case some of those may still be due. */
   mayHaveRecovered: boolean;
 }
 
@@ -66,7 +66,7 @@ export interface WorkerState<Queue> {
   /** The queues that may have due jobs. */
   readonly due: readonly Queue[];
   readonly inFlight: readonly Claim<Queue>[];
-  /** The calls of all queues. With prefetch, they are more than the slots. */
+  /** The calls of all queues. With prefetch, there are more calls than slots. */
   readonly calls: number;
   /** Jobs whose handler has ended, and whose report is not stored yet. */
   readonly unreported: number;
@@ -126,8 +126,8 @@ function mayClaimFrom(
 ): boolean {
   if (calls >= slots) return false;
   if (timeLeftMs <= (jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS) return false;
-  // Only one claim at a time may take any recovered job. A queue that needs such a claim waits for that one to end, because
-  // otherwise a busy queue could keep it from its recovered jobs for ever.
+  // Only one claim at a time may take any recovered job. A queue that needs such a claim waits for the current one to end, because
+  // otherwise a busy queue could block its recovered jobs forever.
   return !(mayHaveRecovered && inFlight.some(({ recovered }) => recovered === 'any'));
 }
 

@@ -24,7 +24,7 @@ import type { JobLog } from '../output/writer.ts';
 export interface Ended {
   readonly result: HandlerResult;
   readonly thrown?: unknown;
-  /** The step whose error this is. That is stored with its class and its backoff, so it is too late to replace it. */
+  /** The step whose error this is. A step's error is already stored with its class and its backoff, so it is too late to replace it. */
   readonly step?: string | null | undefined;
 }
 
@@ -41,7 +41,7 @@ interface HooksInput {
   readonly begin: () => void;
   /** Called instead of `begin`, if a hook has thrown or has not called `next`. */
   readonly onSkip: (result: HandlerResult) => void;
-  /** Gets each error of a hook that keeps the handler from running. */
+  /** Called with each error of a hook that keeps the handler from running. */
   readonly onError: (thrown: unknown) => void;
   /** Resolves after the report: whether the job will run again. */
   readonly willRetry: () => Promise<boolean>;

@@ -62,7 +62,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   let { launchId } = options;
   let forSuccess = sql;
   const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
-  // A function has few jobs, and the repeats for a locked one would use up its subrequests.
+  // A serverless function has few jobs to batch, and retrying a locked job would use up its subrequests.
   const writes = { sql, timer: deps.timer, owner, isBatched: invocationId === undefined };
   const heartbeat = writeTogether<Heartbeat>('heartbeat', writes);
   const append = writeTogether<OutputStored>('append_output', {
@@ -81,8 +81,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         request.queue !== ALERT_TYPE && {
           max_concurrency: maxConcurrency,
           served: deps.handlers.queues,
-          // A poked worker takes only a slot that no other queue needs. Otherwise a busy queue would take each before the next
-          // poll.
+          // A poked worker takes only a slot that no other queue needs. Otherwise a busy queue would take every free slot
+          // before the next poll.
           spare_only: invocationId !== undefined && launchId === undefined,
         };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
@@ -132,13 +132,13 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       },
       callLimits: async (routine, requests) => {
         const rows = (await callSql(sql, routine, { owner, requests }).catch((error: unknown) => {
-          // The call may have made jobs due, which its repeat will not say.
+          // The call may have made jobs due, and a retry of it won't tell us so.
           wake({ dispatch: true });
           throw error;
         })) as unknown as (Acquired & { wake: { at?: string; queues?: string[] } | null })[];
         const { at, queues } = rows.at(-1)?.wake ?? {};
         changed();
-        // A function leaves a backlog to the dispatcher. With a poke too, each job would get two workers.
+        // A serverless function leaves a backlog to the dispatcher. If it also sent pokes, each job would get two workers.
         if (at ?? queues)
           wake({ runAt: at ? [new Date(at)] : [], queues: (!invocationId && queues) || [] });
         return rows;

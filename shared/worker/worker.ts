@@ -39,7 +39,7 @@ import type { Completer, ReportResult } from './report.ts';
 const MAX_WAIT_MS = 1000;
 /** Workers on Cloudflare have six connections, and running jobs need some of them. */
 const RELEASES_AT_ONCE = 3;
-/** The signals of running jobs fire this long before the time of `stop` is over. */
+/** The signals of running jobs fire this long before `stop` times out. */
 const STOP_NOTICE_MS = 1000;
 /** Shown in the history of a released job. */
 const NOT_STARTED = 'It was prefetched, and got no slot in time.';
@@ -56,7 +56,7 @@ export interface WorkerOptions extends LedgerOptions {
   readonly liveJobs?: LiveJobs | undefined;
   /** How many steps its jobs may run together. Default: no limit. */
   readonly maxSteps?: number | undefined;
-  /** Called after the report of each claimed job, also of one that never started. Must not throw. */
+  /** Called after the report of each claimed job, even a job that never started. Must not throw. */
   readonly onEnd: (job: ClaimedJob, outcome: ReportResult) => void;
   /** The worker leaves the queue alone until the next `wake`. Must not throw. */
   readonly onClaimError: (error: unknown, queue: string) => void;
@@ -201,7 +201,7 @@ export class Worker {
       // minimum.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
-      // With false, we learn whether the queue still has such jobs. Other claims save that check.
+      // With `prefetch: false`, we learn whether the queue still has jobs on their last attempt. Other claims skip that check.
       prefetch: isPrefetch || (queue.lastJobs === 'last_attempts' ? false : undefined),
     };
     const claimed = await store.claim(request, stopping).catch((error: unknown): undefined => {
@@ -235,10 +235,10 @@ export class Worker {
     return true;
   }
 
-  /** Starts claimed calls, and lets those wait that have no slot. */
+  /** Starts the claimed calls, and queues those that have no slot yet. */
   #accept(calls: HandlerCall[], isPrefetch: boolean): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
-    // A crash costs each claimed job an attempt, and could kill a prefetched one that is on its last. So such a job never
+    // A crash costs each claimed job an attempt, and could kill a prefetched job that is on its last attempt. So such a job never
     // waits. It can lack a slot only after a long poll, or if a claim for `runBatch` needs several calls.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
@@ -319,7 +319,7 @@ export class Worker {
     this.#running += 1;
     return (stillRunning, hasLease) => {
       this.#ledger.beginReport();
-      // The dispatcher counts invocations by their leases, so it may have given the slot of one without a lease to another.
+      // The dispatcher counts invocations by their leases, so once we have no lease, it may have given our slot to another invocation.
       if (!hasLease) this.#ledger.stopClaiming();
       runaway ??= stillRunning;
       unhandled -= 1;
@@ -395,7 +395,7 @@ function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number)
   const calls = new Map<object, HandlerCall>();
   for (const job of jobs) {
     const definition = queue.jobs.find(job.type);
-    // A last retry runs alone, because its earlier attempts may have failed through another job of its batch.
+    // A last retry runs alone, because another job in its batch may have caused its earlier failures.
     const isLastRetry =
       job.attempt > 1 && (job.recovered ? isLastAttempt(job) : job.attempt >= job.max_attempts);
     const key = definition?.runBatch === undefined || isLastRetry ? job : definition;

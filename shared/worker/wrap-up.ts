@@ -36,7 +36,7 @@ interface Handled extends Ended, Pick<ReportInput, 'steps' | 'minDelayMs'> {
   readonly runMs: number;
   /** Only if the attempt has failed because the worker stopped it. */
   readonly stopError: Error | undefined;
-  /** How long the report still waits when time is short. */
+  /** How much longer the report may be delayed once time is short. */
   readonly graceMs: number;
   readonly deferred: (() => unknown)[] | undefined;
   readonly hooks: OpenHooks | undefined;
@@ -109,7 +109,7 @@ export class WrapUp {
     return outcome;
   }
 
-  /** Calls the functions of `ctx.defer`, the last one first. One that hangs or throws keeps no other from running. */
+  /** Calls the functions of `ctx.defer`, the last one first. If one hangs or throws, the others still run. */
   async cleanUp(deferred: readonly (() => unknown)[]): Promise<void> {
     const { clock, timer, log } = this.#input;
     const endsAt = this.#getGraceEnd();
@@ -197,7 +197,7 @@ function runsAgain({ outcome }: ReportResult, hasAttempts: boolean): boolean {
 
 const ENDS = new Set<ReportResult['outcome']>(['succeeded', 'cancelled', 'dead', 'escalated']);
 
-/** These only control the flow: a job that waits, asks a person or never began has not failed. */
+/** Some errors are only control flow: a job that waits, asks a person or never began has not failed. */
 function isFailure(error: unknown): boolean {
   return !(
     isKind(error, Snooze) ||

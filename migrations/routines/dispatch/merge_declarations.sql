@@ -48,7 +48,7 @@ begin
   )
   where v.app = p_app and v.is_merged;
 
-  -- A cron line belongs to its type, so whoever runs the type has removed it, also without a name.
+  -- A cron line belongs to its type, so if it is missing, the app that runs the type has removed it, even if that app has no name.
   perform leasehold.delete_schedule(s.name, 'code') from leasehold.undeclared_schedules() s where v_types ? (s.declared ->> 'type');
   perform leasehold.share_keys(true);
   delete from leasehold.code_versions v where v.app = p_app and not v.is_merged and v.seen_at < clock_timestamp() - interval '90 days';
@@ -59,9 +59,9 @@ $$;
 -- leasehold.merge_settings: the queue settings of an app, as leasehold.apply_declarations takes them. Internal.
 --
 -- A version declares all settings of its queues and types: what it leaves out has the default. Only the settings that some version
--- has named are listed, so that no default overwrites what a person has set. An unnamed app may really be several, so it declares
--- only what it names, and that the keys of its handlers are no longer fair. If the app drops a setting that another app
--- declares too, that app's value comes back.
+-- has named are listed, so that no default overwrites what a person has set. An unnamed app may really be several apps, so it
+-- declares only the settings that it names. The exception is that it can turn off fair share for its own handlers. If the app drops
+-- a setting that another app declares too, that app's value comes back.
 create or replace function leasehold.merge_settings(p_app text, p_moves jsonb) returns jsonb
 language sql
 as $$

@@ -1,14 +1,14 @@
 -- Backlogs: jobs that could run, but wait for a slot, a rate, a key or a shared limit. For problems.sql.
 --
--- Whatever holds it, a backlog is a "late" finding, which leasehold.judge treats in the same way:
+-- Whatever causes it, a backlog is a "late" finding, and leasehold.judge treats all of them alike:
 --
---   It grows          a warning, also if it is held on purpose (is_growing)
+--   It grows          a warning, even if it is held on purpose (is_growing)
 --   It is overdue     from begins_at, 4 minutes after it should have moved. leasehold.critical_at gives the severity
 --   Its jobs fail     that is "failing", as for any other job (outcomes.sql)
 --
 -- Its fact "arrivals" has the number of jobs that are "waiting", how many of them "joined" lately, and when the last one did.
 
--- leasehold.queue_backlogs: the jobs of each queue that are due, and those behind a key. A job with an sla has its own time, and
+-- leasehold.queue_backlogs: the jobs of each queue that are due, and those behind a key. A job with an sla has its own deadline, and
 -- leasehold.held_keys says when a key is overdue. Internal.
 create or replace function leasehold.queue_backlogs(p_read jsonb, p_slas jsonb, p_cap int) returns setof leasehold.finding
 language sql
@@ -57,9 +57,9 @@ as $$
   where q.paused is null and q.wait_reason ->> 'cause' is distinct from 'no_worker'
 $$;
 
--- leasehold.limit_backlogs: the jobs and steps of each type that are in wait lists, from a sample of 500 flows. It names a list that
--- is overdue, or else the longest. A list may wait for its rate, for holders of permits that show progress, and for 15 minutes of
--- a pause. A stalled flow waits for a due job, so it is overdue only with its queue. Internal.
+-- leasehold.limit_backlogs: the jobs and steps of each type that are in wait lists, from a sample of 500 flows. It names a list that is
+-- overdue, or else the longest. A list isn't overdue while it waits for its rate, for permit holders that show progress, or for up to 15
+-- minutes of a pause. A stalled flow waits for a due job, so it is overdue only when its queue is. Internal.
 create or replace function leasehold.limit_backlogs(p_slas jsonb, p_cap int) returns setof leasehold.finding
 language sql
 stable
@@ -115,7 +115,8 @@ as $$
   ) w
 $$;
 
--- leasehold.growth_from: from when arrivals count as the growth of a backlog. Those of its first minute are the batch itself. Internal.
+-- leasehold.growth_from: the time from which new jobs count as growth of a backlog. Jobs that arrive in its first minute are the
+-- original batch. Internal.
 create or replace function leasehold.growth_from(p_since timestamptz) returns timestamptz
 language sql
 stable
@@ -127,7 +128,7 @@ language sql
 stable
 as $$
   select f.since <= statement_timestamp() - interval '30 seconds' and a.last_at > statement_timestamp() - interval '5 minutes' and (
-    -- The stats also count jobs that are delayed or asleep, so a good part of their surplus must be in this backlog.
+    -- The stats also count jobs that are delayed or asleep, so require that a good part of the growth they show is in this backlog.
     a.waiting >= int8smaller(50, (leasehold.steady_growth(f.queue, p_stats, '9 minutes') + 3) / 2)
     -- Jobs that come minutes apart show no steady growth, so count those that still wait.
     or a.last_at >= f.since + interval '4 minutes' and a.joined > (
@@ -138,9 +139,9 @@ as $$
   from jsonb_to_record(f.facts -> 'arrivals') a (type text, waiting bigint, joined bigint, last_at timestamptz)
 $$;
 
--- leasehold.is_draining: whether a backlog is a batch that needs nobody: in the last 3 minutes, at least twice as many jobs have got
--- done as have joined it. That excuses 6 hours, so that a trickle does not hide it for ever. If none ended and none
--- joined, a long job may be running, so ask this only before leasehold.critical_at, which says how long that may take. Internal.
+-- leasehold.is_draining: whether a backlog is a batch that needs no attention: in the last 3 minutes, at least twice as many jobs finished
+-- as joined it. This excuses a backlog for at most 6 hours, so that a trickle of finished jobs can't hide it forever. If none ended and
+-- none joined, a long job may be running, so ask this only before leasehold.critical_at, which says how long that may take. Internal.
 create or replace function leasehold.is_draining(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
@@ -149,7 +150,7 @@ as $$
     select coalesce(sum(s.done + s.waited), 0) from unnest(p_stats) s
     where s.queue = f.queue and s.step_kind = '' and s.at > statement_timestamp() - interval '3 minutes'
   )
-  -- Not from the stats, which count a delayed job when it is added.
+  -- Don't use the stats here, because they count a delayed job when it is added.
   from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
   cross join lateral (
     select from leasehold.job_state x
@@ -159,7 +160,8 @@ as $$
   ) joined
 $$;
 
--- leasehold.steady_growth: how many more jobs came than ended in the last p_period; null unless more came in each third of it. Internal.
+-- leasehold.steady_growth: how many more jobs arrived than ended in the last p_period, or null unless there was a surplus in each third
+-- of the period. Internal.
 create or replace function leasehold.steady_growth(p_queue text, p_stats leasehold.stats[], p_period interval) returns bigint
 language sql
 stable
@@ -173,8 +175,8 @@ as $$
   having count(*) filter (where thirds.surplus > 0) >= 3
 $$;
 
--- leasehold.starves_type: whether a type that got work done in most minutes has had none done for 4, while its jobs keep coming
--- and are due. A low priority or an sla says that they may wait. Internal.
+-- leasehold.starves_type: whether a type that used to finish jobs in most minutes has finished none for 4 minutes, although its jobs
+-- keep coming and are due. A low priority or an sla says that they may wait. Internal.
 create or replace function leasehold.starves_type(p_queue text, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
@@ -198,8 +200,8 @@ as $$
   )
 $$;
 
--- leasehold.hangs_at: from when all of up to 20 running jobs of a queue count as hanging; null: none runs. After its last sign of
--- progress, a job has 4 minutes, or twice what its type usually takes. Internal.
+-- leasehold.hangs_at: the time from which a queue's running jobs (up to 20) all count as hanging, or null if none is running. After its
+-- last sign of progress, a job has 4 minutes, or twice what its type usually takes. Internal.
 create or replace function leasehold.hangs_at(p_queue text, p_stats leasehold.stats[]) returns timestamptz
 language sql
 stable
@@ -216,8 +218,8 @@ as $$
     select s.* from leasehold.stats s where s.step_seconds = 1800 and s.queue = p_queue and s.fingerprint = ''
   ),
   half_hours as materialized (
-    -- The length of a histogram gives its longest run. That of a job is the sum of its attempts, so it is divided among them. At
-    -- most one retry per success counts, because the others may be of jobs that never succeed.
+    -- The length of a histogram gives its longest run. A job's run time is the sum of its attempts, so we divide it by their number. At
+    -- most one retry per success counts, because other retries may belong to jobs that never succeed.
     select s.type, max(2 ^ ((length(s.runs::text) - 1) / 12 / 4.0) / case s.step_kind when '' then s.attempts else 1 end) as ms
     from (
       select x.*, 1 + (sum(x.waited) over kind + least(sum(x.retried) over kind, sum(x.done) over kind)) / nullif(sum(x.done) over kind, 0) as attempts
@@ -235,7 +237,7 @@ as $$
   select max(r.progress_at + greatest(interval '4 minutes', case when r.progress_at <= statement_timestamp() - interval '4 minutes' then coalesce(
     -- The median ignores an earlier hang.
     (select interval '2 ms' * percentile_disc(0.5) within group (order by h.ms) from half_hours h where h.type = r.type),
-    -- Before the first success, only a timeout above the default tells that the jobs are long.
+    -- Before the first success, a timeout above the default is the only sign that the jobs are long.
     (select make_interval(secs => q.timeout_seconds / 2) from leasehold.queues q where q.name = p_queue and q.timeout_seconds > 900)
   ) end))
   from running r

@@ -14,7 +14,7 @@ as $$
     select greatest(m.at, max(s.at)) from unnest(p_stats) s
     where (s.queue, s.type, s.step_kind, s.step_seconds) = (e.queue, e.type, '', 60) and s.done > 0
   ) l (since)
-  -- What an app without a name has declared outlives its code, and would page for ever.
+  -- The declarations of an unnamed app outlive its code, and would otherwise raise alerts forever.
   where (select bool_or(v.queues -> e.queue ? ('success:' || e.type) is true) from leasehold.code_versions v where v.processes <> '{}') is not false
 $$;
 

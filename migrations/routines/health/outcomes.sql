@@ -11,10 +11,10 @@
 --   attempts   failed attempts                  less than 90 %        while a job retries, if chance does not explain it
 --   some_jobs  those of one key or one job      no success of a key   the same, while other jobs succeed
 --
--- Chance: if retries have mended a share p of n attempts, a streak of k failures occurs with a probability of about n * p^k. That
--- must be below 0.001. So three failures are a problem for a type that never fails, but not for one with 30 % of failed attempts.
--- Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or after 15 minutes; after 3 if
--- the dead jobs were retried or cancelled.
+-- To rule out chance: if a share p of n attempts failed and were fixed by retries, a streak of k failures has a probability of about
+-- n * p^k. A streak is a problem only if that is below 0.001. So three failures are a problem for a type that never fails, but not
+-- for one with 30 % of failed attempts. Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or
+-- after 15 minutes; after 3 if the dead jobs were retried or cancelled.
 --
 -- A streak is critical when most jobs of the type fail. That counts jobs and keys, not attempts, because the retries of one
 -- customer can outnumber all other work. For jobs that have ended, it counts the outage: the minutes since at least half went well.
@@ -45,7 +45,7 @@ as $$
     group by 1, 2
   ),
   failures as materialized (
-    -- The stats may be far behind, or have forgotten. Then the jobs themselves still tell of their failures.
+    -- The stats may be far behind, or have forgotten. In that case we can still read the failures from the jobs themselves.
     select r.queue, r.type, r.job_id, r.key, e.at
     from (select x.*, row_number() over (partition by x.queue, x.type order by x.failures desc, x.job_id) as rank from retrying x) r
     cross join lateral (
@@ -65,7 +65,7 @@ as $$
     from unnest(p_stats) s
     left join types t on (t.queue, t.type) = (s.queue, s.type)
     left join lately l on (l.queue, l.type) = (s.queue, s.type)
-    -- Not "values", whose expressions Postgres compiles anew for each row.
+    -- Avoid "values" here, because Postgres compiles its expressions again for each row.
     cross join lateral (
       select 'ends', '', 0.05, s.done, s.dead where l.has_dead
       union all select 'expiry', '', 1e-9, s.done, s.expired where l.has_expired
@@ -100,7 +100,7 @@ as $$
       min(m.at) filter (where m.is_in) as first_at, min(m.own_at) filter (where m.is_in) as own_at,
       max(m.job_id::text) filter (where m.is_in)::uuid as job_id
     from (
-      -- A lost job counts, whatever good minutes lie between it and the next one.
+      -- A lost job counts even if there are good minutes between it and the next one.
       select x.*, x.at <= x.last_bad_at and case when x.cause in ('ends', 'expiry', 'sla')
         then x.at >= min(x.at) filter (where not x.is_good and x.at > x.last_bad_at - interval '15 minutes') over subject
         else x.at > coalesce(max(x.at) filter (where x.is_good and x.at < x.last_bad_at) over subject, '-infinity') end as is_in
@@ -115,14 +115,14 @@ as $$
     select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
     from streaks s
     join types t on (t.queue, t.type) = (s.queue, s.type)
-    -- Failures of jobs that no longer retry count as mended, but at most 4 per success, which is again a share of 0.8.
+    -- Failures of jobs that no longer retry count as fixed, but at most 4 per success, which is again a share of 0.8.
     cross join lateral (select least(greatest(s.all_bad - t.failures, 0), 4 * s.all_good)) n (mended)
     where s.cause = 'attempts'
   ),
   repeat_failures as materialized (
-    -- Ordering keys, and single jobs without a key, whose own failures are too many for chance.
+    -- Ordering keys, and single jobs without a key, that have too many failures for chance to explain.
     select a.queue, a.type, f.key, f.job_id, f.jobs, f.first_at,
-      -- Others must have succeeded between its failures. Otherwise each job that still backs off after an outage would count.
+      -- Other jobs must have succeeded between these failures. Otherwise each job that still backs off after an outage would count.
       exists (
         select from minutes m
         where (m.queue, m.type, m.cause) = (a.queue, a.type, a.cause) and m.good > 0 and m.at > f.first_at and m.at + interval '1 minute' <= f.last_at
@@ -141,8 +141,8 @@ as $$
   select 'failing', a.queue, c.since, c.since + interval '1 minute', c.jobs,
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
       'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
-        -- The retrying jobs are a sample of at least 50, so that many suffice where 90 % of the attempts fail.
-        -- Jobs that have failed in one moment, as when a deploy ends their worker, are no outage yet.
+        -- The sample holds at least 50 retrying jobs, so 50 are enough if 90 % of the attempts fail. Jobs that all failed at the
+        -- same moment, as when a deploy ends their worker, aren't an outage yet.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
         -- One job or one tenant says nothing about the others, however quiet they are.
         when c.cause = 'attempts' and n.jobs > 1
@@ -255,7 +255,7 @@ as $$
 $$;
 
 -- leasehold.recent_stats: the stats of p_queues, and of the queues with a bad end in the last 16 minutes. Of the events that are not
--- counted yet, it reads the newest 5,000. The stats keep minutes for three hours. Before those, only successes count. Internal.
+-- counted yet, it reads the newest 5,000. The stats keep minutes for three hours. For earlier times, only successes count. Internal.
 create or replace function leasehold.recent_stats(p_queues text[]) returns setof leasehold.stats
 language sql
 stable
@@ -275,7 +275,7 @@ as $$
   )
   select m.* from minutes m where (table queues) <> '{}' and m.fingerprint = '' and m.queue = any ((table queues)::text[])
   union all
-  -- An older step of two hours that went mostly well becomes one success in its last minute, 119 minutes after its start.
+  -- An older two-hour bucket that went mostly well becomes one success in its last minute, 119 minutes after its start.
   select s.step_seconds, least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), s.queue, s.type, s.fingerprint,
     1 as done, 0 as retried, 0 as dead, 0 as waits, 0 as runs, s.first_at, s.last_at, s.last_job_id, s.waited, 0 as expired, s.caught, 0 as late,
     s.step_kind, s.step_sample, s.added
@@ -295,9 +295,9 @@ as $$
   where e.type = 'completed' and j.key is not null
 $$;
 
--- leasehold.tried_jobs: live jobs of a queue that have an attempt behind them. The index job_state_stopped_by_age lists those
--- that back off, but not by queue, and not the others, such as parents that wait. A retry is due soon or was due lately, so
--- this reads p_cap + 1 jobs per lane on either side of now. Internal.
+-- leasehold.tried_jobs: the live jobs of a queue that have already had an attempt. The index job_state_stopped_by_age lists those
+-- that back off, but not by queue, and not the others, such as parents that wait. A retry is due soon or was due lately, so this
+-- reads p_cap + 1 jobs per lane on either side of now. Internal.
 create or replace function leasehold.tried_jobs(p_queue text, p_cap int)
 returns setof leasehold.job_state
 language plpgsql
@@ -336,8 +336,8 @@ begin
 end
 $$;
 
--- leasehold.tried_in_lists: such jobs at the fronts of the wait lists, to which a retry returns. They have no due time there, so a
--- long list would hide them from leasehold.tried_jobs. Internal.
+-- leasehold.tried_in_lists: the jobs at the front of wait lists that have already had an attempt, since a retry returns there. They
+-- have no due time there, so a long list would hide them from leasehold.tried_jobs. Internal.
 create or replace function leasehold.tried_in_lists(p_queues text[]) returns setof leasehold.job_state
 language sql
 stable
@@ -457,7 +457,7 @@ as $$
   where q.sla_seconds is not null or exists (select from jsonb_each(q.declared) d where starts_with(d.key, 'sla:') and d.value <> 'null')
 $$;
 
--- leasehold.sla: the SLA of a type, or else that of its queue, or null. p_slas is the queue's entry in leasehold.slas. Internal.
+-- leasehold.sla: the SLA of a type, or else its queue's SLA, or null. p_slas is the queue's entry in leasehold.slas. Internal.
 create or replace function leasehold.sla(p_slas jsonb, p_type text) returns interval
 language sql
 immutable

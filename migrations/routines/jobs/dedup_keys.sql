@@ -1,7 +1,7 @@
 -- Dedup, unique and debounce keys: whether a new job is added at all, and what becomes of the job that has its key.
 --
--- Only those who add or revive a job lock these keys (lock_keys). Nobody locks the row of a running job for them. So an open
--- transaction delays no heartbeat and no report.
+-- Only transactions that add or revive a job lock these keys (lock_keys). Nobody locks the row of a running job for them. So an
+-- open transaction delays no heartbeat and no report.
 --
 -- With "replace", the new job takes the place of the job that has the dedup key:
 --   that job has not begun          it ends at once as cancelled
@@ -72,7 +72,7 @@ begin
     v_after_job_id := r.after_job_id;
     r.replaced_by := n.id;
     if r.waits_for is not null or r.has_steps then
-      -- An inherited ticket ends here if an attempt has not asked for its step.
+      -- An inherited ticket isn't passed on again if an attempt ran without reaching its step.
       select array_agg(t) into v_tickets from leasehold.tickets t
       where t.job_id = r.job_id and case t.step when '' then r.waits_for = leasehold.limit_wait()
         else r.fencing_token = 0 or exists (select from leasehold.steps x where x.job_id = r.job_id and x.name = t.step) end;
@@ -81,7 +81,8 @@ begin
     if r.ordering_key = n.ordering_key then
       p_key_seq := r.key_seq;
     end if;
-    -- Inherit the deadline of max_wait_seconds, unless the replaced job has already had an attempt. A wait for a limit is none.
+    -- Inherit the deadline of max_wait_seconds, unless the replaced job has already had an attempt. Waiting for a limit doesn't
+    -- count as an attempt.
     if n.debounce_key is not null and (r.fencing_token = 0 or r.attempt = 0 and (r.waits_for = leasehold.limit_wait() or v_tickets is not null)) then
       v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
       v_is_overdue := v_debounce_until <= p_now and r.run_at <= p_now;
@@ -111,8 +112,8 @@ begin
 end
 $$;
 
--- leasehold.shares_unique_keys: whether the unique keys of a stored job also count in another queue. They do if a deploy has
--- changed the queue of its type, which shows in that both queues have the type from the same app. Internal.
+-- leasehold.shares_unique_keys: whether the unique keys of a stored job also count in another queue. They do if a deploy moved
+-- its type to another queue, which we can tell because the same app has run the type in both queues. Internal.
 --   p_app  the app whose code gives the type p_queue, or null
 create or replace function leasehold.shares_unique_keys(p_job_id uuid, p_queue text, p_app text) returns boolean
 language plpgsql
@@ -126,8 +127,8 @@ begin
 end
 $$;
 
--- leasehold.app_of_type: the app that has run a type in a queue, or null if several have. If none has, it is p_app, which the
--- producer has named, because a new version may add jobs before its first worker has declared anything. Internal.
+-- leasehold.app_of_type: the app that has run a type in a queue, or null if several have. If no app has, it returns p_app, as
+-- named by the producer, because a new version may add jobs before its first worker has declared anything. Internal.
 create or replace function leasehold.app_of_type(p_type text, p_queue text, p_app text) returns text
 language sql
 stable
@@ -270,7 +271,7 @@ begin
     perform leasehold.store_replacement(v_first);
     return 0;
   elsif v_first.job_id is not null then
-    -- Its attempt has ended while the transaction that added the second job was open.
+    -- The first job's attempt ended while the transaction that added the second job was still open.
     v_first.replaced_by := v_second.job_id;
     perform leasehold.end_cancelled(v_first, p_actor, 'replaced');
   end if;
@@ -289,8 +290,8 @@ $$;
 
 -- leasehold.lock_keys: locks dedup and unique keys by their ids (leasehold.key_lock_id) until the end of the transaction. Call it
 -- before locking any row. Internal.
--- An insert into a unique index waits for the open transaction that has inserted the same value, even if that has deleted it
--- again. Unlike advisory locks, such locks take no room in the server's memory, so a transaction can have any number of them.
+-- An insert into a unique index waits for an open transaction that inserted the same value, even if that transaction deleted the
+-- row again. Unlike advisory locks, such locks take no room in the server's memory, so a transaction can have any number of them.
 create or replace function leasehold.lock_keys(p_ids bigint[]) returns void
 language plpgsql
 as $$

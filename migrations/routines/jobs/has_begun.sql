@@ -1,5 +1,5 @@
--- When a job has begun. Until then, dropping it leaves nothing half done. So it may expire, a newer job may replace it, and a
--- cancel with unless_started ends it.
+-- Defines when a job counts as having begun. Until then, dropping it leaves nothing half done. So it may expire, a newer job
+-- may replace it, and a cancel with unless_started ends it.
 
 -- leasehold.has_begun: whether a job is running, or an attempt has left progress. Internal.
 create or replace function leasehold.has_begun(r leasehold.job_state) returns boolean

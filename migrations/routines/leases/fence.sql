@@ -6,8 +6,8 @@
 --                 {"position", "name"}  the newest step result that it knows
 --                 {"stream", "log"}     "seq" of its last chunk of each kind: see leasehold.append_output
 --
--- If the lease is of another claim, or the outcome is missing, the answer is lease_lost. The lease then expires, and the next
--- attempt runs the missing steps again. Missing output fails no job: it is marked as truncated.
+-- If the lease belongs to another claim, or that step result is missing, the answer is lease_lost. The lease then expires, and the
+-- next attempt runs the missing steps again. Missing output doesn't fail the job, but is marked as truncated.
 
 -- leasehold.fence: returns the fencing token, or 0 if a failover has lost the claim or a step. No lease has the token 0, so
 -- the caller then returns lease_lost. It raises LH001 if the job is internal and the caller is not the service. Each write under a
@@ -42,7 +42,8 @@ begin
       from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
       where p_seen ? k.kind;
     exception
-      -- Above read committed: the output is not lost, but newer than the snapshot. Its own write has passed this check.
+      -- At isolation levels above read committed, this means that the output isn't lost, only newer than the snapshot. Its own
+      -- write has passed this check.
       when unique_violation or serialization_failure then null;
     end;
   end if;

@@ -1,10 +1,10 @@
 -- Prefetch: a worker claims jobs for which it has no slot yet (shared/worker/policy.ts). If it crashes, nobody knows which of them
--- had started, so each loses an attempt. That must not be the end of a job that never ran. So a claim for prefetch stops before
--- the first job on its last chance, which keeps its position until a claim comes with a free slot.
+-- had started, so each loses an attempt. That must not kill a job that never ran. So a claim for prefetch stops before the first
+-- job on its last chance, which keeps its position until a claim comes with a free slot.
 
 -- leasehold.first_last_chance: the position in p_ctids of the first job that would be dead or escalated if its next lease expired,
--- or null. The conditions are those of leasehold.reap_expired_lease, which we expect within the time of a second lease.
--- The caller has locked the rows. Internal: claim_as_app calls it.
+-- or null. It uses the same conditions as leasehold.reap_expired_lease, which we expect to run within one more lease length. The
+-- caller has locked the rows. Internal: claim_as_app calls it.
 create or replace function leasehold.first_last_chance(q leasehold.queues, p_ctids tid[], p_lease_seconds int) returns int
 language plpgsql
 as $$

@@ -3,7 +3,7 @@
 
 -- leasehold.take_lease: locks and returns the row of a lease that the worker is about to end, or returns null if the
 -- lease is lost. Internal: complete, fail, snooze, release and escalate call it.
---   p_lanes  leased for the lease of a worker, with_person for that of a person
+--   p_lanes  leased for a worker's lease, with_person for a person's lease
 -- "lane + 0" keeps Postgres from reading every lease in the claim index.
 create or replace function leasehold.take_lease(p_job_id uuid, p_owner text, p_fencing_token bigint, p_lanes smallint[])
 returns leasehold.job_state
@@ -44,8 +44,8 @@ as $$
   end
 $$;
 
--- leasehold.late_report: the response to a report whose lease is gone. A repeat gets the first response, and any other lease_lost.
--- p_outcome is for leasehold.ended_attempt, and p_kind for leasehold.note_lost_report. Internal.
+-- leasehold.late_report: the response to a report whose lease is gone. A repeated report gets the original response, and any other
+-- report gets lease_lost. p_outcome is for leasehold.ended_attempt, and p_kind for leasehold.note_lost_report. Internal.
 create or replace function leasehold.late_report(p_job_id uuid, p_owner text, p_fencing_token bigint, p_outcome text, p_kind text)
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql

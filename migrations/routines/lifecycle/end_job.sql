@@ -28,8 +28,8 @@ returns void
 language plpgsql
 as $$
 declare
-  -- A cancel that has yet to reach the job goes before an expiry, and before a replacement, after which its id would stand for
-  -- the next job of its key.
+  -- A pending cancel takes precedence over an expiry or a replacement. After a replacement, the cancelled id would refer to the next
+  -- job of its key.
   c constant leasehold.jobs_to_cancel := case when p_reason in ('replaced', 'expired') then leasehold.pending_cancel(r.job_id, r.is_linked) end;
   v_details jsonb;
 begin
@@ -45,7 +45,7 @@ begin
   if p_reason = 'replaced' and r.replaced_by is not null then
     v_details := v_details || jsonb_build_object('by', r.replaced_by);
   end if;
-  -- Two ends add no onCancel job: a rerun goes on with the work, and a dead job has had its onDead.
+  -- Two cases add no onCancel job: a rerun, which continues the work, and a dead job, which already had its onDead.
   v_details := v_details || jsonb_strip_nulls(case
     when r.stopped_at is not null and r.replaced_by is not null then jsonb_build_object('note', r.note)
     when r.lane = leasehold.lane('dead') then jsonb_build_object('state', 'dead', 'request_id', p_request_id)
@@ -175,7 +175,7 @@ $$;
 --   p_why      what the handler learns about the end
 --
 -- The new job has the type "<type>.<handler>", and the queue, priority, payload and headers of the ended one. In its origin, dead_job
--- or cancelled_job says who ended, and why. It has no keys, no tags and no parent, and the attempts of a new job of its queue.
+-- or cancelled_job says which job ended, and why. It has no keys, no tags and no parent, and the attempts of a new job of its queue.
 -- It does not go through enqueue_batch: an end must not fail on the checks for producers.
 create or replace function leasehold.add_on_end_job(r leasehold.job_state, p_handler text, p_actor text, p_why jsonb)
 returns uuid

@@ -8,10 +8,10 @@
 --   end_job.sql       it has succeeded, was cancelled, is dead or needs a person. A person can reopen the last two
 --   marks.sql         what it must remember until its end, such as a cancel
 --
--- The other subjects decide, and these functions carry it out. Follow a failure: leasehold.fail checks its arguments, locks the
--- row, and chooses between a retry and death. It passes the row to end_lease, which applies the rules that hold for every attempt:
--- a cancel wins, the history gets one event, and the lease is gone. For a death, bury then adds the onDead job, and tells the
--- parents and keys. A crash takes the same way from end_lease on, so a rule that is added here holds for both.
+-- The other subjects decide what should happen, and these functions carry it out. Take a failure as an example: leasehold.fail checks
+-- its arguments, locks the row, and chooses between a retry and death. It passes the row to end_lease, which applies the rules that
+-- hold for every attempt: a cancel wins, the history gets one event, and the lease is gone. For a death, bury then adds the onDead job,
+-- and tells the parents and keys. A crash takes the same path from end_lease on, so a rule that is added here applies to both.
 --
 -- No role can call these functions. They check no arguments and no rights, and the caller has locked the row, except for try_move.
 -- test/repo/sql-graph.test.ts lists what they may call, and the few other functions that write job_state, such as the fast paths.
@@ -45,7 +45,7 @@ as $$
 declare
   v_is_person constant boolean := r.lane = leasehold.lane('with_person');
   v_actor constant text := coalesce(p_actor, r.owner);
-  -- A holder has looked for a listed cancel when it locked its lease.
+  -- The lease's holder already checked jobs_to_cancel when it locked the lease.
   c constant leasehold.job_state := case when p_actor is null then r else leasehold.take_cancel(r) end;
   e leasehold.job_events;
 begin

@@ -1,6 +1,6 @@
--- Marks leave a job in its state, and change how it ends: as cancelled, as replaced, or with more to do than a plain job.
+-- A mark doesn't change a job's state, but how it will end: as cancelled, as replaced, or with more clean-up than a plain job.
 
--- leasehold.request_cancel: asks the holder of a locked job to stop, unless that has happened. Returns its row. Internal.
+-- leasehold.request_cancel: asks the holder of a locked job to stop, unless it was already asked. Returns its row. Internal.
 create or replace function leasehold.request_cancel(r leasehold.job_state, p_actor text, p_reason text) returns leasehold.job_state
 language plpgsql
 as $$
@@ -17,8 +17,8 @@ begin
 end
 $$;
 
--- leasehold.take_cancel: marks a held job that a listed cancel has yet to reach, and returns its row. The caller has locked it.
--- Internal.
+-- leasehold.take_cancel: applies a pending cancel from jobs_to_cancel to a leased job, and returns its row. The caller has locked
+-- it. Internal.
 create or replace function leasehold.take_cancel(r leasehold.job_state) returns leasehold.job_state
 language plpgsql
 as $$
@@ -59,7 +59,7 @@ begin
       limit 1;
     end if;
     v_depth := v_depth + 1;
-    -- A job that spawns its successor can have thousands of ancestors. For such a chain, that question is the cheaper way.
+    -- A job that spawns its successor can have thousands of ancestors. For such a chain, it is cheaper to ask whether the list is empty.
     if v_depth = v_long_chain and v_id is not null then
       exit when (select true from leasehold.jobs_to_cancel x order by x.cancel_id limit 1) is null;
     end if;

@@ -1,22 +1,22 @@
--- The moves of a job between two attempts: to another due time, lane or queue. With fair share, a tenant's places follow the due
--- times of its jobs, so a new due time has the commit share them again (queues/fair_share.sql).
+-- The moves of a job between two attempts: to another due time, lane or queue. With fair share, a tenant's slots depend on the due
+-- times of its jobs, so the commit reassigns them after a due time changes (queues/fair_share.sql).
 
--- leasehold.bring_forward: a wait has ended early, so the job is due at p_run_at, unless it is due before. It also stores the
--- retry_until of r. Internal.
+-- leasehold.bring_forward: makes a job due at p_run_at because its wait ended early, unless it is already due sooner. It also stores
+-- the retry_until of r. Internal.
 create or replace function leasehold.bring_forward(r leasehold.job_state, p_run_at timestamptz) returns void
 language plpgsql
 as $$
 begin
   update leasehold.job_state s set run_at = least(s.run_at, p_run_at), retry_until = r.retry_until where s.job_id = r.job_id;
-  -- Any other job has its place already.
+  -- A job that isn't parked already has its place.
   if r.lane = leasehold.lane('parked') then
     perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
   end if;
 end
 $$;
 
--- leasehold.reschedule: gives a job the due time or the priority lane that a person has chosen; null leaves either as it is. A later
--- time moves its expiry and its retry time by as much. Returns the row. Internal: edit_pending calls it.
+-- leasehold.reschedule: gives a job the due time or the priority lane that a person has chosen; null leaves either as it is.
+-- Postponing a job moves its expiry and its retry time by the same amount. Returns the row. Internal: edit_pending calls it.
 create or replace function leasehold.reschedule(r leasehold.job_state, p_run_at timestamptz, p_lane smallint) returns leasehold.job_state
 language plpgsql
 as $$

@@ -21,7 +21,7 @@ returns setof leasehold.enqueued_job
 language plpgsql
 as $$
 declare
-  -- This call's events get higher ids, by which repeated_jobs tells new jobs from existing ones.
+  -- This call's events get higher ids than this one, which lets repeated_jobs tell new jobs from existing ones.
   v_event_id constant bigint := nextval('leasehold.job_event_id');
   -- The settings of the queues. Arrays are cheaper than a join per job.
   q record;

@@ -1,6 +1,6 @@
 -- Wait lists as people see them.
 
--- leasehold.describe_ticket: {"name", "key", "step", "since"} of the list in which a ticket stands now. Internal.
+-- leasehold.describe_ticket: {"name", "key", "step", "since"} of the wait list that a ticket is in now. Internal.
 create or replace function leasehold.describe_ticket(t leasehold.tickets) returns jsonb
 language plpgsql
 stable
@@ -16,7 +16,8 @@ begin
 end
 $$;
 
--- leasehold.awaited_limit: that description for a job that is not due, if it or one of its steps is in a list. Else null. Internal.
+-- leasehold.awaited_limit: describes the wait list that a job or one of its steps is in, if the job is not due. Otherwise returns
+-- null. Internal.
 create or replace function leasehold.awaited_limit(s leasehold.job_state) returns jsonb
 language plpgsql
 stable
@@ -68,7 +69,7 @@ end
 $$;
 
 -- leasehold.was_in_wait_list: whether a job that no worker had claimed yet waited for a limit at this time. A new job joins its
--- list without an event, so only its ticket tells, until one of its first events does. Internal.
+-- list without an event, so its ticket is the only record until one of its first events logs the wait. Internal.
 create or replace function leasehold.was_in_wait_list(p_job_id uuid, p_at timestamptz) returns boolean
 language plpgsql
 stable

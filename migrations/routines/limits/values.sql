@@ -1,4 +1,4 @@
--- What a limit allows. The code declares the values of all its keys, and one key can have its own.
+-- What a limit allows. The code declares values for all keys of a limit, and a single key can override them.
 
 -- leasehold.limit_of: the values and the bucket of a key. Until a limit is declared, its list lets one job through at a time, so
 -- that a backlog from before the first deploy stays in it. Internal.
@@ -24,7 +24,7 @@ begin
 end
 $$;
 
--- leasehold.declare_limits: stores the limits of the versions that run, of all apps. Where they disagree, the one that the
+-- leasehold.declare_limits: stores the limits that the running versions of all apps declare. If they disagree, the version that the
 -- database saw later wins. Internal.
 create or replace function leasehold.declare_limits() returns void
 language sql
@@ -39,8 +39,8 @@ as $$
   where (x.units, x.per_ms, x.burst, x.concurrency) is distinct from (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency);
 $$;
 
--- leasehold.review_wait_lists: lets the wait lists follow what is declared. Returns whether one needs the dispatcher. Internal:
--- resolve_declarations calls it at each tick.
+-- leasehold.review_wait_lists: updates the wait lists to match the declared limits. Returns whether a list needs the dispatcher.
+-- Internal: resolve_declarations calls it at each tick.
 create or replace function leasehold.review_wait_lists() returns boolean
 language plpgsql
 as $$
@@ -56,7 +56,7 @@ begin
     update leasehold.limits x set has_stale_lists = false where x.id = any (v_changed) and v_is_settled;
   end if;
 
-  -- A deploy has taken the limit from a type, or has removed the limit. Its backlog need not wait any longer.
+  -- A deploy has removed the limit, either from one type or altogether. Its backlog need not wait any longer.
   with unlimited as (
     update leasehold.limit_flows f set is_unlimited = true, stalled_by = null
     where f.ctid = any (array(
@@ -85,8 +85,8 @@ begin
 end
 $$;
 
--- leasehold.wait_for_promotions: waits until those in progress have ended, and keeps new ones out until the commit. Returns false
--- if that takes more than a moment, because no list moves meanwhile, and no process can start. Internal.
+-- leasehold.wait_for_promotions: waits for running promotions to end, and blocks new ones until the commit. Returns false if that
+-- takes more than a moment, because no list moves meanwhile, and no process can start. Internal.
 create or replace function leasehold.wait_for_promotions() returns boolean
 language plpgsql
 set lock_timeout = '250ms'

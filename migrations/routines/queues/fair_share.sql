@@ -72,7 +72,7 @@ begin
 end
 $$;
 
--- leasehold.last_borrower: of the jobs that have a place of this tenant and are due after p_start, the one that is due last; or
+-- leasehold.last_borrower: the job that is due last, among those that hold one of this tenant's places and are due after p_start, or
 -- null. It skips the jobs in p_skipped. Internal.
 -- "offset 0" keeps Postgres from reading all delayed jobs of the queue in the claim index.
 create or replace function leasehold.last_borrower(p_queue text, p_key text, p_start timestamptz, p_skipped uuid[])
@@ -119,7 +119,7 @@ declare
   v_ids bigint[];
   v_keys text[];
 begin
-  -- Also those that another claim is checking. It may give places to more jobs than it takes, and this claim must see them.
+  -- Include the keys that another claim is checking. It may give places to more jobs than it takes, and this claim must see them.
   select array_agg(l.id), array_agg(l.key) into v_ids, v_keys
   from (
     select c.id, c.key from leasehold.keys_to_check c where c.xact_id = '0' and c.claim_follows and c.queue = p_queue
@@ -138,8 +138,8 @@ begin
 end
 $$;
 
--- leasehold.claims_check_tenants: whether producers may leave a key of this queue to the next claim. Not with limits: there, a
--- claim would hold the key while it waits for further locks. Internal.
+-- leasehold.claims_check_tenants: whether producers may leave a key of this queue to the next claim. They may not if the queue has
+-- limits, because a claim would then hold the key while it waits for further locks. Internal.
 create or replace function leasehold.claims_check_tenants(p_queue text) returns boolean
 language plpgsql
 stable
