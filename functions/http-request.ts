@@ -35,8 +35,8 @@ import type { PartOptions } from './app/extension.ts';
 
 export interface HttpRequestOptions {
   /**
-   * One or two `whsec_…` keys. With two, both sign, so that the receiver can change its key without downtime. Sign nothing else
-   * with them, because whoever can add this job chooses what they sign.
+   * One or two `whsec_…` keys. With two, requests carry both signatures, so the receiver can rotate keys without downtime. Sign nothing
+   * else with them, because whoever can add this job chooses what they sign.
    */
   readonly secrets: readonly (string | undefined)[];
   /**
@@ -44,7 +44,7 @@ export interface HttpRequestOptions {
    * host of the public internet instead.
    */
   readonly allowedHosts: readonly string[] | 'public';
-  /** Allows URLs with `http://`. A listed host on this machine doesn't need it. Default: `false`. */
+  /** Allows URLs with `http://`. You don't need this for a host in `allowedHosts` that is on the same machine. Default: `false`. */
   readonly allowHttp?: boolean | undefined;
 }
 
@@ -53,7 +53,7 @@ export interface HttpRequest {
   readonly url: string;
   /** Default: `POST`. */
   readonly method?: (typeof METHODS)[number] | undefined;
-  /** They cannot replace the signature, the idempotency key or the fencing token. */
+  /** Extra request headers. They cannot replace the signature, the idempotency key or the fencing token. */
   readonly headers?: Readonly<Record<string, string>> | undefined;
   /** Any JSON value. It is sent as JSON, except with `GET`. */
   readonly body?: unknown;
@@ -92,11 +92,11 @@ type Send = (
  * Defines a job that sends its payload's `body` to its `url`, signed by Standard Webhooks (https://www.standardwebhooks.com).
  * `webhook-id` and `Idempotency-Key` are the same in every attempt, and `Leasehold-Fencing-Token` grows.
  *
- * A 2xx status is a success, and the result is `{ status, body }` with the first 4,000 bytes of the response. A 408, 425, 429, 5xx
- * or a failed connection is retried, and `Retry-After` is respected. Any other status is final, also a redirect.
+ * A 2xx status is a success, and the result is `{ status, body }` with the first 4,000 bytes of the response. A 408, 425, 429, 5xx or
+ * a failed connection is retried, and `Retry-After` is respected. Any other status fails the job without a retry, even a redirect.
  *
  * @param definition options of `defineJob`. Defaults: the type `http.request`, and a `timeout` of 25 s
- * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object. With a function, the attempt fails
+ * @throws {LeaseholdError} `config_invalid` for an invalid option. If the options are a function, the attempt fails instead
  * @example
  * const sendWebhook = httpRequest((env) => ({ secrets: [env.WEBHOOK_KEY], allowedHosts: ['hooks.example.com'] }));
  * await jobs.enqueue(sendWebhook, { url: 'https://hooks.example.com/in', body: { order: 7 } });

@@ -31,7 +31,7 @@ import { readAtMost } from './http/body.ts';
 import type { Jobs } from './app/jobs.ts';
 
 export interface WithJobs {
-  /** The result of `leasehold()`. With it, the jobs of a list start by themselves, and it may have events. */
+  /** The result of `leasehold()`. If you pass it, jobs in the query list start automatically, and the list may include events. */
   readonly jobs?: Jobs;
   /** Only without `jobs`: the schema that was given to `leasehold migrate --schema`. Default: `leasehold`. */
   readonly schema?: string | undefined;
@@ -48,7 +48,7 @@ async function getHooks({ jobs, schema }: WithJobs): Promise<TransactionHooks> {
 /**
  * Applies an event once, with Neon over HTTP. If the event is not new, your queries are rolled back.
  *
- * @param sql the function that `neon()` returns, or Drizzle on it
+ * @param sql the function that `neon()` returns, or a Drizzle client built on it
  * @param queries as for `jobs.transaction`
  * @example await processOnce(sql, { consumer: 'stock', event }, [sql`update stock set …`, sendMail.job({ to })]);
  */
@@ -106,11 +106,11 @@ export async function processOnce(
 }
 
 /**
- * Applies the events about one thing in the order of their versions, each once and in its own transaction. An event that comes
- * too early is stored, and `run` is called for it after the earlier ones. Acknowledge the event in any case.
+ * Applies the events of one aggregate, such as an order, in version order. Each is applied once, in its own transaction. An event that
+ * arrives too early is stored, and `run` is called for it after the earlier events. Acknowledge the event either way.
  *
- * @param run also gets the events that were stored, so use its `event`
- * @throws {LeaseholdError} `invalid_request` when the event has no aggregate and version; events of Leasehold have both
+ * @param run is also called for stored events, so use the event that it receives
+ * @throws {LeaseholdError} `invalid_request` when the event has no aggregate and version; Leasehold's events have both
  * @example
  * await processInOrder(db, { consumer: 'stock', event }, async (tx, { payload }) => {
  *   await tx.insert(changes).values(payload);
@@ -150,7 +150,7 @@ export type ReceivedOutcome =
   | { readonly outcome: 'rejected'; readonly status: 413; readonly reason: 'too_large' };
 
 /**
- * Reads an event from a signed request, as Leasehold and others that follow Standard Webhooks send it.
+ * Reads an event from a signed request sent by Leasehold or by any service that follows Standard Webhooks.
  *
  * @param keys the `whsec_…` key of the sender, or several while you change it. Give each sender its own address and key
  * @example

@@ -7,9 +7,9 @@ import type { JobResult } from '../shared/jobs/job-status.ts';
 import type { WatchToken } from '../shared/output/tokens.ts';
 
 export interface UsedJob<Result = unknown> extends Omit<WatchedJob<Result>, 'state'> {
-  /** Undefined without a token, and until the first response. */
+  /** The job's state. Undefined until there is a token and the first response has arrived. */
   readonly state: WatchedJob['state'] | undefined;
-  /** Why the job cannot be watched any more. A lost connection is no error, and a failed job has the state `dead`. */
+  /** Why the job cannot be watched any more. A lost connection doesn't set this. Neither does a failed job, which has the state `dead`. */
   readonly error: WatchError | undefined;
 }
 
@@ -23,9 +23,10 @@ const NOTHING: UsedJob<never> = {
 };
 
 /**
- * Follows a job, and renders again with each change. It reconnects by itself, and after a reload it gets all that the job has said.
+ * Follows a job, and re-renders on each change. It reconnects automatically, and after a page reload it gets all of the job's earlier
+ * output.
  *
- * @param token what `jobs.watchToken` has returned. Without one, it waits
+ * @param token the result of `jobs.watchToken`. The hook waits until you pass one
  * @example
  * const { state, progress, text, result } = useJob<typeof assistant>(token, {
  *   refresh: () => fetch(`/api/token?job=${token.jobId}`).then((response) => response.json()),

@@ -55,8 +55,9 @@ type JobSetting =
  */
 export interface ChatWriter<Message extends UIMessage = UIMessage> {
   /**
-   * A part replaces the one with its `type` and `id`. A `transient` one only reaches `onData`, and is not saved. If a tool runs again,
-   * the page drops its parts. Outside of tools, write the same parts in each attempt. After the answer's end, this does nothing.
+   * Writes a part, replacing any earlier part with the same `type` and `id`. A `transient` part only reaches `onData`, and isn't saved.
+   * If a tool runs again, the page drops the parts from its earlier run. Outside tools, write the same parts in each attempt. Once the
+   * answer has ended, this does nothing.
    *
    * @throws {PermanentError} `invalid_step` in your own `ctx.step`, unless the part is transient; `tool_result_too_large` if the
    *   parts of a tool exceed 1 MiB
@@ -69,7 +70,7 @@ export interface ChatWriter<Message extends UIMessage = UIMessage> {
 
 export interface TurnInfo<Context> {
   readonly chatId: string;
-  /** What `access` has returned for the request that began this turn. */
+  /** The `context` that `access` returned for the request that started this turn. */
   readonly context: Context;
 }
 
@@ -84,7 +85,7 @@ export interface ChatOptions<
   Message extends UIMessage = UIMessage,
 >
   extends ChatStore<Context, Body, Message>, Pick<JobDefinition, JobSetting> {
-  /** Returns the result of `streamText`, with the model and the tools of `ai`. Like a handler, it runs again in each attempt. */
+  /** Produces the answer: call `streamText` with `ai.model(…)` and `ai.tools(…)`, and return its result. Like a handler, it runs again in each attempt. */
   readonly answer: (
     turn: TurnInfo<Context> & {
       readonly messages: ModelMessage[];
@@ -95,14 +96,14 @@ export interface ChatOptions<
   ) => Answer | PromiseLike<Answer>;
   /**
    * Returns options of the SDK's `toUIMessageStream`, such as `messageMetadata`, `sendReasoning` and `onError`. `sendSources` is true by
-   * default. Metadata must be an object, and its keys `turn` and `ended` are taken.
+   * default. Metadata must be an object, and its keys `turn` and `ended` are reserved.
    */
   readonly ui?: (turn: TurnInfo<Context>) => UiOptions<NoInfer<Message>>;
   /** Returns the user for fair scheduling, 1 to 200 characters. Each gets up to 10 answers at once (docs/guides/fair-scheduling.md). */
   readonly fairShare?: (turn: TurnInfo<Context>) => string;
-  /** Gets each finished answer. If it throws, the last call of the model is repeated. The user has seen its words, and they vanish. */
+  /** Validates each finished answer. If it throws, the last model call is repeated, and the text that the user saw from that call disappears. */
   readonly check?: (message: Message) => unknown;
-  /** Only for tools with a `toModelOutput`: it then also converts their results of earlier turns. */
+  /** Needed only for tools that have a `toModelOutput`, so that their results from earlier turns are converted too. */
   readonly tools?: ToolSet;
 }
 
@@ -111,12 +112,13 @@ export interface Chat {
   /** Add it to the `jobs` of `leasehold()`. */
   readonly job: Job<string, TurnPayload, TurnPayload>;
   /**
-   * Responds to the GET, POST and DELETE of `openChat`. The status is 403 if `access` says no, 400 for what is no text, allowed file
-   * or approval, or misses the `body` schema, 413 beyond a limit of size, and 409 if the page is out of date.
+   * Handles the GET, POST and DELETE requests from `openChat`. It responds with 403 if `access` refuses, 413 if a size limit is
+   * exceeded, and 409 if the page is out of date. It responds with 400 if the input isn't text, an allowed file or an approval, or
+   * doesn't match the `body` schema.
    *
    * @param chatId 1 to 200 characters
    * @param env passed to `access`, `load` and `save`. Default: `process.env`
-   * @throws what these three throw, and the errors of `jobs`
+   * @throws any error from `access`, `load`, `save` or `jobs`
    * @example app.all('/chat/:id', (c) => chat.serve(jobs, c.req.param('id'), c.req.raw));
    */
   serve(jobs: ChatJobs, chatId: string, request: Request, env?: Env): Promise<Response>;

@@ -30,31 +30,31 @@ import { checkSdkVersion } from './version.ts';
 /** @experimental */
 export interface Durable {
   /**
-   * Returns a model whose calls are steps. Calls count in their order, so give each conversation that runs in parallel its own,
-   * with a `name`. Inside a tool, its calls are part of that tool's step.
+   * Wraps a model so that each call is a step. Calls are numbered in order, so conversations that run in parallel each need their own
+   * wrapped model with a `name`. Calls made inside a tool are part of that tool's step.
    *
-   * Before the first word, an error such as a 429 gets two more tries within the attempt. After those, or if the answer breaks off,
-   * the job's retry repeats only that call. It also does so if your handler throws right after an answer. An error that no retry
-   * mends, such as a wrong key, makes the job dead with `model_rejected`. So do other messages than in an earlier attempt, with
-   * `request_changed`. Only `generateText` lets you catch these two.
+   * If a call fails before its first word, for example with a 429, it is tried twice more within the attempt. If it still fails, the
+   * answer is cut off, or your handler throws right after the answer, the job is retried and repeats only that call. The job dies with
+   * `model_rejected` after an error that a retry can't fix, such as a wrong API key, and with `request_changed` if the messages differ
+   * from an earlier attempt. You can catch these two errors only with `generateText`.
    *
    * @throws {LeaseholdError} `invalid_request` if another model has this name
    */
   model(model: LanguageModel, options?: DurableModelOptions): Model;
   /**
-   * Returns tools whose calls are steps. Their results must be JSON, or have the types of `Stored`. Of a result beyond 1 MiB, or
-   * beyond 24 MiB in all, the model gets only the start. A crash during a call runs it again, so pass
-   * `getStep(call).idempotencyKey` on. A tool must not use steps itself, so give a sub-agent plain tools. Preliminary results
-   * pass if `execute` itself is an `async function*`.
+   * Wraps tools so that each call is a step. Results must be JSON or use the types in `Stored`. If one result exceeds 1 MiB, or all
+   * together exceed 24 MiB, the model gets a truncated result. A call runs again after a crash, so pass `getStep(call).idempotencyKey`
+   * to the service that you call. A tool must not use steps itself, so give a sub-agent unwrapped tools. Preliminary results are passed
+   * on if `execute` itself is an `async function*`.
    *
-   * @throws {LeaseholdError} `invalid_request` if `ask` names no tool
+   * @throws {LeaseholdError} `invalid_request` if `ask` names an unknown tool
    */
   tools<Tools extends ToolSet>(tools: Tools, options?: DurableToolOptions<NoInfer<Tools>>): Tools;
   /**
-   * Reads a result of `streamText` to its end, and returns it. Those who watch the job see its words as your transforms have left
-   * them, and not as the model has sent them. Meanwhile, results that you don't pass here show nothing.
+   * Reads a `streamText` result to the end, and returns it. Watchers of the job see the text after your transforms, instead of the
+   * model's raw text. While it runs, they see nothing from results that you haven't passed here.
    *
-   * @throws the first error in the stream. An abort is none
+   * @throws the first error in the stream. An abort doesn't count as an error
    * @example const answer = await ai.stream(streamText({ model: ai.model(model), prompt, experimental_transform: redact }));
    */
   stream<Result extends StreamResult>(result: Result): Promise<Result>;

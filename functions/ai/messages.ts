@@ -16,17 +16,17 @@ export interface Approval {
   readonly reason?: string | undefined;
 }
 
-/** All that is taken from the browser: its own message, or its yes and no to the approvals of the message with this id. */
+/** The only input accepted from the browser: the user's message, or the user's replies to the approval requests in the message with this id. */
 export type TurnInput =
   UIMessage | { readonly id: string; readonly approvals: readonly Approval[] };
 
 /** The payload of a turn. */
 export interface TurnPayload {
   readonly chatId: string;
-  /** That of the chat before this turn. */
+  /** The chat's version before this turn. */
   readonly version: number;
   readonly input: TurnInput;
-  /** What `access` has returned. */
+  /** The `context` that `access` returned. */
   readonly context?: unknown;
 }
 

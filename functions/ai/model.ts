@@ -21,16 +21,16 @@ const CALL = Symbol('call');
 
 /** @experimental */
 export interface DurableModelOptions {
-  /** Begins the names of its steps, such as `model 1`. Default: `model`. Each model of a job needs another name. */
+  /** The prefix of this model's step names, as in `model 1`. Each model in a job needs a different name. Default: `model`. */
   readonly name?: string;
-  /** Whether those who watch the job see the words of `streamText`. To show them after your transforms, use `ai.stream`. Default: true. */
+  /** Whether watchers of the job see the text from `streamText`. To show it after your transforms, use `ai.stream`. Default: true. */
   readonly stream?: boolean;
-  /** Gets a call at once if the model fails before its first word. Pass a plain model. */
+  /** A second model that is called immediately if the first fails before its first word. Don't wrap it in `ai.model`. */
   readonly fallback?: LanguageModel;
   /**
-   * Each call waits for these limits, except inside a tool. One without a `cost` counts calls. A `cost` is an estimate of tokens,
-   * and is corrected to those of input and output, or to what `actual` returns. A 429 with `Retry-After` pauses the first key, unless
-   * the `fallback` answers. A call that fails is repeated only by the job's retry.
+   * Each call waits for these limits, except inside a tool. A limit without a `cost` counts calls. A `cost` is an estimate in tokens,
+   * which is later corrected to the real input and output tokens, or to what `actual` returns. A 429 with `Retry-After` pauses the first
+   * limit's key, unless the `fallback` answers. With a limit, a failed call is repeated only when the job is retried.
    *
    * @example ai.model(model, { limit: llm.for('large-model', { cost: 2000 }) })
    */

@@ -54,8 +54,8 @@ export interface ChatStore<
   Message extends UIMessage = UIMessage,
 > extends InputOptions<Body> {
   /**
-   * Decides whether this request may read, continue, stop and approve this chat, which may be new. It is asked again each minute
-   * while a page reads an answer. `body` is defined only if the request would begin a turn, so count a user's messages then.
+   * Decides whether this request may read, continue, stop and approve this chat, which may be new. It is called again each minute while
+   * a page reads an answer. `body` is defined only if the request would begin a turn, so count a user's messages then.
    *
    * @returns `true`, or `{ context }` to store a value with the turn, for `answer`, `ui`, `tags` and `fairShare`. The dashboard shows it, so
    *   leave secrets out. A `Response`, such as a 429, is sent as it is. Anything else means 403
@@ -68,13 +68,13 @@ export interface ChatStore<
     readonly chatId: string;
     readonly context: Context;
   }) => readonly string[];
-  /** A message that takes the JSON of the history beyond this gets a 413. Default: 16,000,000. */
+  /** The maximum size of the history as JSON. A message that would exceed it gets a 413. Default: 16,000,000. */
   readonly maxHistoryBytes?: number;
   /** Returns what was saved last, or nothing for a new chat. Do not read from a cache or a replica. */
   readonly load: (chat: ChatKey) => Awaitable<StoredChat<Message> | null | undefined>;
   /**
-   * Stores the whole history, but only if `version` is higher than the stored one. Otherwise it must do nothing. The first turn of
-   * each chat tests this, and dies with `config_invalid` if it does not hold.
+   * Stores the whole history, but only if `version` is higher than the stored one. Otherwise it must do nothing. The first turn of each
+   * chat tests this, and dies with `config_invalid` if `save` breaks the rule.
    *
    * @example
    * insert into chats (id, messages, version) values ($1, $2, $3)

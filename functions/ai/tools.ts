@@ -25,8 +25,8 @@ type OnResult = (result: unknown) => void;
 /** @experimental */
 export interface DurableToolOptions<Tools> {
   /**
-   * The tools that run only after a person has said yes on the dashboard. If the answer is no, the model is told so. With a
-   * function, you word the question, or return undefined for a call that needs none. It must return the same in each attempt.
+   * The tools that run only after a person has said yes on the dashboard. If the answer is no, the model is told so. Pass a function to
+   * write the question yourself, and return undefined for a call that needs no approval. It must return the same value in each attempt.
    *
    * @example ask: { refund: ({ cents }) => (cents > 500 ? `Refund ${cents / 100} euros?` : undefined) }
    */
@@ -35,7 +35,7 @@ export interface DurableToolOptions<Tools> {
     | { readonly [Name in keyof Tools]?: (input: ToolInput<Tools[Name]>) => string | undefined };
   /** How long a question stays open. No answer means no. Default: no limit. */
   readonly askTimeout?: Duration;
-  /** How often a tool that throws is tried before the model is told of its error. Each try is an attempt of the job. Default: 1. */
+  /** How many times a tool that throws is tried before the model is told of its error. Each try is an attempt of the job. Default: 1. */
   readonly maxAttempts?: number;
 }
 

@@ -6,7 +6,7 @@ import { webTimer } from '../../shared/lib/web-ports.ts';
 import { interrupt, readTurn, toChunks, toStartChunk, toStream } from './turn.ts';
 import type { ChatMetadata, Turn } from './turn.ts';
 
-/** A function is called for each request. */
+/** A value, or a function that is called for each request to get the value. */
 type Resolvable<Value> = Value | (() => Value | PromiseLike<Value>);
 
 /** @experimental */
@@ -26,7 +26,7 @@ export interface OpenedChat<Message extends UIMessage = UIMessage> {
   /** The history when the chat was opened, without the running answer. */
   readonly messages: Message[];
   readonly transport: ChatTransport<Message>;
-  /** Ends the running answer, and saves what it has said. The `stop` of `useChat` only stops reading, as it also runs on unmount. */
+  /** Ends the running answer, and saves the text so far. `useChat`'s own `stop` only stops reading, because it also runs on unmount. */
   readonly stop: () => Promise<void>;
   /**
    * Loads the history again. `resumeStream` alone brings the last answer, but not the messages that another tab has sent.

@@ -29,7 +29,7 @@ export interface Turn {
  * @experimental
  */
 export interface ChatMetadata {
-  /** The id of the last job that has written to it. */
+  /** The id of the last job that wrote to this message. */
   readonly turn: string;
   /** Only if the answer is incomplete: it was stopped, or has failed. */
   readonly ended?: 'cancelled' | 'dead';

@@ -17,7 +17,7 @@ import type { ScheduleTimes, Upsert } from '../../shared/schedules/write.ts';
 export interface PageOptions {
   /** The most items of one page, 1 to 200. Default: 50. */
   readonly limit?: number;
-  /** The `nextCursor` of the page before. Default: the first page. */
+  /** The `nextCursor` of the previous page. Default: the first page. */
   readonly cursor?: string | undefined;
 }
 
@@ -35,7 +35,7 @@ export interface JobFilter {
   readonly orderingKey?: string;
   /** The job's `dedupKey`. */
   readonly dedupKey?: string;
-  /** Only for `list`. As the search of the dashboard: up to five words, such as `'customerId:cus_4711'`. */
+  /** Only for `list`. Works like the dashboard's search box, with up to five words, such as `'customerId:cus_4711'`. */
   readonly search?: string;
   /** Jobs that were added at this time or later. */
   readonly from?: Date;
@@ -43,7 +43,7 @@ export interface JobFilter {
   readonly until?: Date;
 }
 
-/** A job in a list. `jobs.get` also has its result. */
+/** A job in a list. To read its result, use `jobs.get`. */
 export interface ListedJob<Type extends string = string> extends Omit<
   JobStatus,
   'result' | 'progress'
@@ -59,13 +59,13 @@ export interface ListedJob<Type extends string = string> extends Omit<
 
 export interface JobList<Item = ListedJob> {
   readonly jobs: readonly Item[];
-  /** Undefined: this is the last page. A page can be short or empty although more follow. */
+  /** The cursor for the next page, or undefined on the last page. A page can be short or empty even if more pages follow. */
   readonly nextCursor: string | undefined;
 }
 
-/** A job in the list of one definition. */
+/** A job that `jobs.list` returns when you pass a definition. */
 export type ListedWithPayload<J extends Job> = ListedJob<J['type']> & {
-  /** What the handler gets. Undefined: the stored payload does not fit the schema. */
+  /** The payload as the handler receives it, or undefined if the stored payload doesn't match the schema. */
   readonly payload: PayloadOutput<J> | undefined;
 };
 
@@ -86,12 +86,12 @@ export interface ListJobs {
 
 /** For a write that cannot join a transaction. */
 export interface NoTxOption {
-  /** In the callback of a transaction, the call throws unless this is `null`, because a rollback would not undo it. */
+  /** Inside a transaction's callback, pass `null` to confirm that a rollback won't undo this call. Otherwise the call throws. */
   readonly tx?: null;
 }
 
 export interface ReasonOption extends NoTxOption {
-  /** Why you do it, for the history. Up to 1,000 characters. */
+  /** The reason to record in the history. Up to 1,000 characters. */
   readonly reason?: string;
 }
 
@@ -99,7 +99,7 @@ export interface ReasonOption extends NoTxOption {
 export type JobSelection =
   JobRef | readonly JobRef[] | { readonly where: Omit<JobFilter, 'search'>; readonly id?: never };
 
-/** Safeguards for a write by a filter. */
+/** Safeguards for changing jobs by a filter. */
 export interface FilterOptions {
   /** Changes nothing, and counts up to 100,000 matches. */
   readonly dryRun?: boolean;
@@ -107,7 +107,7 @@ export interface FilterOptions {
   readonly expectedCount?: number;
 }
 
-/** A write that takes one job, a list or a filter. */
+/** A call that changes one job, a list of jobs, or all jobs that match a filter. */
 export interface ChangeJobs<Options, Outcome> {
   (job: JobRef, options?: Options): Promise<SingleResult<Outcome>>;
   (jobs: JobSelection, options?: Options & FilterOptions): Promise<ActionResult<Outcome>>;
@@ -117,8 +117,8 @@ export interface RetryOptions extends ReasonOption {
   /** Forgets this step and all later ones, so that they run again. Their effects may happen twice. Default: finished steps stay. */
   readonly fromStep?: string;
   /**
-   * Runs the step whose error has ended the job again, even if the handler has built on that error. If that step is unknown, as
-   * after a crash, it is the one that failed last. Later steps stay done, so a refunded order may ship: prefer `jobs.rerun`.
+   * Reruns the step whose error ended the job, even if the handler already acted on that error. If that step is unknown, as after a
+   * crash, the last step that failed is rerun. Later steps stay done, so a refunded order could ship. Prefer `jobs.rerun`.
    */
   readonly anyway?: boolean;
   /** How many of the jobs become due per second. Default: all at once. */
@@ -127,7 +127,7 @@ export interface RetryOptions extends ReasonOption {
 
 /** Give at least one field, and not both `delay` and `runAt`. */
 export interface RescheduleOptions {
-  /** Start after this time, counted from now. */
+  /** Start after this delay, counted from now. */
   readonly delay?: Duration;
   /** Start at this time. A time in the past means now. */
   readonly runAt?: Date;
@@ -136,24 +136,24 @@ export interface RescheduleOptions {
 
 /** The unfinished jobs of a queue. Each count stops at 1,000. */
 export interface JobCounts extends Readonly<Record<CountedState, number>> {
-  /** Whether there are more jobs than a count says. */
+  /** True if a count reached its cap, so the real number is higher. */
   readonly capped: boolean;
 }
 
 /** A queue as it is stored. */
 export interface QueueStatus {
   readonly name: string;
-  /** Undefined: it is not paused. */
+  /** The details of the pause, or undefined if the queue isn't paused. */
   readonly paused:
     { readonly since: Date; readonly by: string; readonly reason: string | undefined } | undefined;
-  /** All settings, as `configure` takes them. A duration has its stored unit, such as `'30 seconds'`. */
+  /** All settings, in the form that `configure` accepts. Durations use the unit they are stored in, such as `'30 seconds'`. */
   readonly settings: Required<QueueOptions>;
 }
 
 /** A page of queues. */
 export interface QueueList {
   readonly queues: readonly QueueStatus[];
-  /** Undefined: this is the last page. */
+  /** The cursor for the next page, or undefined on the last page. */
   readonly nextCursor: string | undefined;
 }
 
@@ -162,18 +162,18 @@ export type QueueRef = string | Pick<Job, 'queue'>;
 
 /** The queues of the app. */
 export interface Queues {
-  /** Reads the settings of a queue, and whether it is paused. Undefined: it does not exist yet. */
+  /** Reads the settings of a queue, and whether it is paused. Returns undefined if the queue doesn't exist yet. */
   get(queue: QueueRef): Promise<QueueStatus | undefined>;
   /** Lists all queues in pages, sorted by name. */
   list(options?: PageOptions): Promise<QueueList>;
   /**
-   * Creates a queue or changes its settings. What you leave out keeps its value, and `null` removes a limit.
+   * Creates a queue or changes its settings. Omitted settings keep their current value, and `null` removes a limit.
    *
    * @throws {LeaseholdError} `invalid_request` naming the setting
    * @example await jobs.queues.configure(sendMail, { concurrency: 5, rateLimit: { units: 100, per: '1 min' } });
    */
   configure(queue: QueueRef, settings: QueueOptions & NoTxOption): Promise<QueueStatus>;
-  /** No more jobs of this queue start. Running jobs continue, and you can still add jobs. An unknown name throws `not_found`. */
+  /** Pauses a queue, so that no more of its jobs start. Running jobs continue, and you can still add jobs. An unknown name throws `not_found`. */
   pause(queue: QueueRef, options?: ReasonOption): Promise<QueueStatus>;
   /** Ends the pause. An unknown name throws `not_found`. */
   resume(queue: QueueRef, options?: ReasonOption): Promise<QueueStatus>;
@@ -190,9 +190,9 @@ export interface ListedSchedule extends Required<ScheduleTimes> {
   /** When it adds its next job. Undefined while it is paused. */
   readonly nextRunAt: Date | undefined;
   readonly lastJobId: string | undefined;
-  /** Why it could not add its last job. */
+  /** Why the schedule failed to add its last job, if it did fail. */
   readonly failure: string | undefined;
-  /** Whether the `cron` of a definition has created it. */
+  /** Whether the schedule comes from the `cron` option of a job definition. */
   readonly fromCode: boolean;
 }
 
@@ -202,73 +202,74 @@ export interface ScheduleStatus<Payload = unknown> extends ListedSchedule {
 
 export interface ScheduleList {
   readonly schedules: readonly ListedSchedule[];
-  /** Undefined: this is the last page. */
+  /** The cursor for the next page, or undefined on the last page. */
   readonly nextCursor: string | undefined;
 }
 
-/** Schedules that the app creates while it runs. No deployment removes them. */
+/** Manages schedules at run time. Schedules that you create here are never removed by a deploy. */
 export interface Schedules {
   /**
-   * Creates the schedule with this name, or replaces it: options that you leave out get their default. A paused one stays paused.
-   * It is safe to repeat, and loses no time that is due, even if `cron` or `timeZone` changes.
-   * Names hold for all job types, so it throws if a schedule of another type has this name. To change the type, `delete` it first.
+   * Creates or replaces the schedule with this name. Omitted options get their defaults, and a paused schedule stays paused. It is safe
+   * to repeat, and never loses a run that is already due, even if `cron` or `timeZone` changes. Names are shared by all job types, so it
+   * throws if another type's schedule has this name. To change the type, `delete` the schedule first.
    *
    * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
    * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });
    */
   readonly upsert: Upsert<Promise<ScheduleStatus>, TxOption>;
-  /** Reads a schedule with its payload. Undefined: there is none with this name. */
+  /** Reads a schedule with its payload. Returns undefined if no schedule has this name. */
   get(name: string): Promise<ScheduleStatus | undefined>;
   /** Lists all schedules in pages, sorted by name, without payloads. */
   list(options?: PageOptions): Promise<ScheduleList>;
-  /** The schedule adds no jobs until you resume it. Times during the pause are skipped. An unknown name throws `not_found`. */
+  /** The schedule adds no jobs until you resume it. Runs that fall within the pause are skipped. An unknown name throws `not_found`. */
   pause(name: string, options?: TxOption): Promise<ScheduleStatus>;
   /** Ends the pause. An unknown name throws `not_found`. */
   resume(name: string, options?: TxOption): Promise<ScheduleStatus>;
-  /** Deletes a schedule. Jobs that it has added stay. False: there was none with this name. */
+  /** Deletes a schedule, but not the jobs that it already added. Returns false if no schedule has this name. */
   readonly delete: (name: string, options?: TxOption) => Promise<boolean>;
-  /** `upsert` as a query for the list of a `transaction`. Alone, it does nothing. */
+  /** Builds an `upsert` for the query list of `jobs.transaction`. It does nothing until that transaction runs. */
   readonly upsertQuery: Upsert<ScheduleQuery>;
-  /** `delete` as a query for the list of a `transaction`. Alone, it does nothing. */
+  /** Builds a `delete` for the query list of `jobs.transaction`. It does nothing until that transaction runs. */
   deleteQuery(name: string): ScheduleQuery;
 }
 
-/** One key of a limit. `rate` and `concurrency` are what applies to it now, with `per` in milliseconds, such as `'60000 ms'`. */
+/** The status of one key of a limit. `rate` and `concurrency` are the values in effect, with `per` in milliseconds, such as `'60000 ms'`. */
 export interface LimitStatus extends LimitValues {
   readonly name: string;
   readonly key: string;
-  /** What `set` has stored. Undefined: all is as declared. */
+  /** The overrides from `set`, or undefined if the key uses the values from `defineLimit`. */
   readonly own: LimitValues | undefined;
   /** The units spent beyond the burst. Nothing starts until the rate has repaid them, or `reset` clears them. */
   readonly debt: number;
-  /** The permits in use. Always 0 without a concurrency. */
+  /** How many jobs and steps are running under this key. Always 0 if the limit has no `concurrency`. */
   readonly running: number;
-  /** The jobs and steps in its wait list. With `capped`, there are more. */
+  /** How many jobs and steps are waiting for this key. If `capped` is true, the real number is higher. */
   readonly waiting: { readonly count: number; readonly capped: boolean };
-  /** The end of the pause that a `RetryAfter` has asked for. */
+  /** If a `RetryAfter` paused this key, when the pause ends. */
   readonly pausedUntil: Date | undefined;
 }
 
 /** A page of the keys that have their own values. */
 export interface LimitKeyList {
   readonly keys: readonly { readonly key: string; readonly own: LimitValues }[];
-  /** Undefined: this is the last page. */
+  /** The cursor for the next page, or undefined on the last page. */
   readonly nextCursor: string | undefined;
 }
 
-/** The values of single keys, such as a customer's plan. Each call throws `not_found` for a limit that no app lists. */
+/** Overrides a limit for individual keys, such as one customer. Each call throws `not_found` if no app lists the limit in `leasehold({ limits })`. */
 export interface Limits {
   /**
-   * Replaces the own values of a key, also for jobs that wait already. What you leave out is as declared. No deployment changes them.
+   * Replaces a key's overrides, even for jobs that are already waiting. Omitted values come from `defineLimit`. Deploys keep the
+   * overrides.
    *
-   * @throws {LeaseholdError} `invalid_request` for a wrong value, or a concurrency for a limit that declares none
+   * @throws {LeaseholdError} `invalid_request` for an invalid value, or if you set `concurrency` on a limit defined without it
    * @example await jobs.limits.set(plan.for('acme'), { concurrency: 10 }, { tx });
    */
   set(key: LimitUse, values: LimitValues, options?: TxOption): Promise<LimitStatus>;
-  /** Gives a key the declared values again, and clears its debt. It gets no new burst, and a pause stays. */
+  /** Removes a key's overrides and clears its debt. It doesn't refill the burst or end a pause. */
   reset(key: LimitUse, options?: TxOption): Promise<LimitStatus>;
-  /** Reads the values of a key, and how much runs and waits. */
+  /** Reads a key's values, and how many jobs and steps are running and waiting. */
   get(key: LimitUse): Promise<LimitStatus>;
-  /** Lists the keys that have their own values in pages, sorted by key. */
+  /** Lists the keys that have overrides, one page at a time, sorted by key. */
   list(limit: Limit, options?: PageOptions): Promise<LimitKeyList>;
 }

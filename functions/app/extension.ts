@@ -6,8 +6,7 @@ import type { relayPass } from '../../shared/outbox/relay.ts';
 import type { Route } from '../http/route.ts';
 
 /**
- * An optional part of Leasehold, such as the server for agents. It has an entry point of its own, so that apps which do not
- * use it do not carry its code.
+ * An optional part of Leasehold, such as the MCP server. Each has its own entry point, so that apps bundle only the parts they use.
  *
  * @example leasehold({ jobs, use: [mcp] });
  */
@@ -52,7 +51,7 @@ export interface PublisherPorts {
 }
 
 /**
- * The options of a part, or a function that makes them from the app's variables. Leasehold calls the function on first use, so
+ * The options of a part, or a function that builds them from the environment variables. Leasehold calls the function on first use, so
  * a build needs no variables. If it returns undefined, the part is off in this deployment.
  */
 export type PartOptions<Options> = Options | ((env: Env) => Options | undefined);

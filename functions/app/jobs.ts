@@ -94,18 +94,20 @@ export interface Jobs<List extends readonly Job[] = readonly Job[]> extends Jobs
 /** It has no type parameter, because an editor would print all jobs of the app in the hover of each call. */
 export interface JobsApi {
   /**
-   * Adds one job, or a list of up to 100,000: all of them or none. With `{ tx }`, they commit with your open transaction.
+   * Adds one job, or a list of up to 100,000. A list is added atomically. With `{ tx }`, the jobs commit with your open transaction.
    *
-   * @throws {LeaseholdError} `invalid_request` when a payload does not fit its schema, or a list has more than 32 MiB of JSON
-   *   (10 MiB with Neon over HTTP); then nothing was added
+   * @throws {LeaseholdError} `invalid_request` when a payload does not match its schema, or a list has more than 32 MiB of JSON (10 MiB
+   *   with Neon over HTTP). In that case, nothing is added
    * @example await jobs.enqueue(sendWelcome, { to }, { delay: '10 min' });
    * @example await jobs.enqueue(users.map(({ email }) => sendWelcome.job({ to: email })), { tx });
    */
   readonly enqueue: Enqueue;
   /**
-   * Publishes an event, or a list: adds a job for each listener, all or none (docs/guides/events.md). The limits of `enqueue` hold.
+   * Publishes an event or a list of events, and atomically adds a job for each listener (docs/guides/events.md). The size limits of
+   * `enqueue` apply.
    *
-   * @throws {LeaseholdError} `invalid_request` when the data does not fit the event or a listener; then nothing was added
+   * @throws {LeaseholdError} `invalid_request` when the data does not match the schema of the event or of a listener. In that case,
+   *   nothing is added
    * @example await jobs.publish(userSignedUp, { email });
    * @example await jobs.publish(users.map(({ email }) => userSignedUp.event({ email })), { tx });
    */
@@ -115,8 +117,8 @@ export interface JobsApi {
   /**
    * Runs your queries and adds jobs in one transaction, for Neon over HTTP. You get one result per entry.
    *
-   * @param sql the function that `neon()` returns, or Drizzle on it
-   * @param options those of Neon's `transaction`, such as `isolationLevel`
+   * @param sql the function that `neon()` returns, or a Drizzle client built on it
+   * @param options passed to Neon's `transaction`, such as `isolationLevel`
    * @example
    * const [rows, job] = await jobs.transaction(sql, [sql`insert into …`, sendWelcome.job({ to })]);
    */
@@ -126,12 +128,12 @@ export interface JobsApi {
     options?: object,
   ): Promise<ListResults<Queries>>;
   /**
-   * Runs your transaction. What you write with `{ tx }` counts only if it commits, and its jobs then start by themselves. A write
-   * that lacks `tx` throws. With Neon over HTTP, pass a list of queries and jobs in place of the callback.
+   * Runs your callback in a transaction. Jobs that you add with `{ tx }` exist only if it commits, and then start automatically. Inside
+   * the callback, a Leasehold write without `tx` throws. With Neon over HTTP, pass a list of queries and jobs instead of a callback.
    *
    * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM
-   * @param options go to your library, such as its isolation level or time-out
-   * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction has failed or ended while `run` went on;
+   * @param options passed to your database library, such as an isolation level or a timeout
+   * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction failed or ended before `run` returned;
    *   `database_unavailable` if the pool has no free connection for 15 seconds
    * @example
    * await jobs.transaction(db, async (tx) => {
@@ -144,33 +146,33 @@ export interface JobsApi {
     run: InTransaction<Db, Value>,
     options?: TransactionOptions<Db>,
   ): Promise<Value>;
-  /** Reads a job by its id or key, with its state, payload and results. Undefined: there is none. */
+  /** Reads a job by its id or key, with its state, payload and results. Returns undefined if there is no such job. */
   get<J = unknown>(job: JobRef<J>): Promise<JobDetails<JobResult<J>, StoredPayload<J>> | undefined>;
   get<J extends Job>(
     definition: J,
     id: string,
   ): Promise<JobDetails<JobResult<J>, StoredPayload<J>> | undefined>;
   /**
-   * Waits for a job, and returns what its `run` has returned (docs/guides/results.md). If a newer job replaces it, you
-   * get the result of that one.
+   * Waits for a job to finish, and returns its result (docs/guides/results.md). If a newer job replaces it, you get the newer job's
+   * result.
    *
-   * @param job what `enqueue` has returned, an id or a key. With a definition before it, an id has a typed result too.
-   *   A `dedupKey` names a job only until it ends, so use a `uniqueKey` here
+   * @param job the return value of `enqueue`, an id or a key. To get a typed result for an id, pass the definition first. A `dedupKey`
+   *   identifies a job only until it ends, so use a `uniqueKey` here
    * @throws {JobFailedError} if the job is dead, was cancelled, has expired or needs a person
-   * @throws {ResultTimeoutError} when `timeout` is over. The job goes on
+   * @throws {ResultTimeoutError} if `timeout` passes first. The job itself continues
    * @throws {LeaseholdError} `not_found` if there is no such job
    * @example const { url } = await jobs.result(await jobs.enqueue(buildReport, { month }), { timeout: '20 s' });
    */
   result<J = unknown>(job: JobRef<J>, options?: ResultOptions): Promise<JobResult<J>>;
   result<J extends Job>(definition: J, id: string, options?: ResultOptions): Promise<JobResult<J>>;
   /**
-   * Lets a browser follow this job with `useJob` or `watch`: its state, progress, streams and result. Check first that the user
-   * may see it (docs/guides/progress-and-streaming.md).
+   * Creates a token that lets a browser follow this job's state, progress, streams and result with `useJob` or `watch`. Check first that
+   * the user may see the job (docs/guides/progress-and-streaming.md).
    *
-   * @param job what `enqueue` has returned, an id or a key
+   * @param job the return value of `enqueue`, an id or a key
    * @param options.expiresIn up to 1 day. Default: `'15 min'`
-   * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`; `not_found` if there is no such job. What
-   *   `enqueue` has returned is not looked up, so that works before its commit
+   * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`; `not_found` if there is no such job. If you pass the
+   *   return value of `enqueue`, the job isn't looked up, so you can create the token before the transaction commits
    * @example return Response.json(await jobs.watchToken(await jobs.enqueue(assistant, { question })));
    */
   watchToken<J = unknown>(
@@ -178,11 +180,11 @@ export interface JobsApi {
     options?: { readonly expiresIn?: Duration },
   ): Promise<WatchToken<J>>;
   /**
-   * Follows a job on your server, until it has succeeded, was cancelled or is dead. It yields what `watch` yields in a browser, and
-   * reads the database up to ten times per second. After the first read, it waits out an outage.
+   * Follows a job on your server until it succeeds, is cancelled or dies. It yields the same updates as `watch` in a browser, and reads
+   * the database up to ten times per second. Once the first read has succeeded, it keeps retrying through a database outage.
    *
    * @param options.signal ends the iteration, but not the job
-   * @throws {LeaseholdError} `not_found` if there is no such job, or an error of the database
+   * @throws {LeaseholdError} `not_found` if there is no such job, or a database error
    * @example for await (const { text } of jobs.watch(id)) await updateMessage(text);
    */
   watch<J = unknown>(
@@ -190,11 +192,12 @@ export interface JobsApi {
     options?: { readonly signal?: AbortSignal | undefined },
   ): AsyncGenerator<WatchedJob<JobResult<J>>, void>;
   /**
-   * Cancels one job, a list, or the matches of a filter, with their descendants. Running ones are asked to stop
-   * (docs/guides/cancel-jobs.md). It reaches dead jobs only with `state: 'dead'`.
+   * Cancels one job, a list, or all jobs that match a filter, along with their descendants (docs/guides/cancel-jobs.md). A running job's
+   * `ctx.signal` fires by its next heartbeat: within a third of its `lease`, so 10 seconds by default. A handler that ignores the signal
+   * keeps running. To cancel dead jobs, pass `state: 'dead'`.
    *
-   * If a newer job has replaced the one that you name, that one is cancelled. With `{ tx }`, a job that has begun goes on until
-   * the commit, and may finish before it.
+   * If the job was replaced, its replacement is cancelled. With `{ tx }`, a job that has already started keeps running until you commit,
+   * and may finish first.
    *
    * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field; `not_found` for an unknown queue
    * @example const { outcome } = await jobs.cancel({ job: sendReminder, dedupKey: booking.id }, { unlessStarted: true });
@@ -202,10 +205,10 @@ export interface JobsApi {
    */
   readonly cancel: ChangeJobs<CancelOptions & TxOption, CancelOutcome>;
   /**
-   * Sends a signal for `waitFor`. `woken`: the job continues now. `buffered`: a later wait will find the signal. `ended` and
-   * `not_found`: nothing was stored.
+   * Sends a signal to a job's `ctx.waitFor`. The outcome is `woken` if the job continues now, or `buffered` if the signal is kept for a
+   * later wait. With `ended` or `not_found`, nothing was stored.
    *
-   * @param payload up to 1 MiB as JSON. Dates and the other types of `Stored` survive
+   * @param payload up to 1 MiB as JSON. Dates and the other types of `Stored` are preserved
    * @param options.id a UUID. If you send a signal again with the same id, nothing changes
    * @example await jobs.sendSignal({ job: fulfilOrder, dedupKey: order.id }, 'accepted', { by: 'ada' });
    */
@@ -216,12 +219,13 @@ export interface JobsApi {
     options?: { readonly id?: string } & TxOption,
   ): Promise<SingleResult<SignalOutcome>>;
   /**
-   * Answers the `askPerson` of a job, as a person does on the dashboard (docs/guides/human-in-the-loop.md). It is safe to repeat.
+   * Answers a job's `ctx.askPerson` question, as a person would on the dashboard (docs/guides/human-in-the-loop.md). It is safe to
+   * repeat.
    *
-   * @param job the job that asks, as `jobs.list(definition, { state: 'escalated' })` finds it, or its question
-   * @param name that of the question. Inside a loop, `<loop>/<iteration>/<name>`
+   * @param job the job that asked, or the question's own job. `jobs.list(definition, { state: 'escalated' })` finds jobs that asked
+   * @param name the name that was passed to `askPerson`. Inside a loop, `<loop>/<iteration>/<name>`
    * @param options.by who answers, for the handler and the history. Default: `'app'`
-   * @throws {LeaseholdError} `invalid_request` if the answer is none of the `choices`, or has more than 64 KiB
+   * @throws {LeaseholdError} `invalid_request` if the answer isn't one of the `choices`, or is larger than 64 KiB
    * @example await jobs.answer(id, 'approve', 'yes', { by: user.email });
    */
   answer(
@@ -231,9 +235,10 @@ export interface JobsApi {
     options?: { readonly by?: string } & NoTxOption,
   ): Promise<SingleResult<AnswerOutcome>>;
   /**
-   * Finds jobs, the newest first, in pages. With a definition, they have typed payloads.
+   * Lists jobs one page at a time, newest first. Pass a definition to get typed payloads.
    *
-   * With a definition or a type, `state: 'escalated'` finds all its jobs that need a person, also those that are `waiting` in `askPerson`.
+   * If you pass a definition or a type, `state: 'escalated'` finds every job that needs a person, including those `waiting` in
+   * `askPerson`.
    *
    * @throws {LeaseholdError} `invalid_request` for an unknown or undefined field of the filter
    * @example const { jobs: failed, nextCursor } = await jobs.list(sendMail, { state: 'dead', tag: mailing.id });
@@ -242,29 +247,29 @@ export interface JobsApi {
   /**
    * Retries a dead or escalated job, a list, or the dead jobs that match a filter. Each gets all its attempts again.
    *
-   * A failed step runs again only if the handler has called nothing since its error, so the job stays on the branch that it has taken.
+   * A failed step runs again only if the handler called no other step or wait after the error. This keeps the job on the branch it took.
    */
   readonly retry: ChangeJobs<RetryOptions, RetryOutcome>;
   /**
-   * Runs a dead or escalated job again as a new job, whose `id` it returns.
+   * Starts a dead or escalated job over as a new job, and returns the new `id`.
    *
-   * That starts from the first step, with its own id and idempotency keys. It has the same payload and options, and takes over the
-   * dedup, unique and ordering keys. The old job ends as replaced, without `onCancel`. A repeat returns the same new job.
+   * The new job starts from the first step, with new idempotency keys. It has the same payload and options, and takes over the dedup,
+   * unique and ordering keys. The old job ends as replaced, without running `onCancel`. Calling this again returns the same new job.
    *
    * @example if ((await jobs.retry(id)).outcome === 'error_handled') await jobs.rerun(id);
    */
   rerun(job: JobRef, options?: ReasonOption): Promise<SingleResult<RerunOutcome>>;
   /**
-   * Erases ended and dead jobs with their history: one, a list, or the matches of a filter (docs/guides/personal-data.md).
+   * Deletes finished or dead jobs and their history. Pass one job, a list or a filter (docs/guides/personal-data.md).
    *
-   * Their descendants and their `onDead` and `onCancel` jobs go too. `count` has only the matches, and `results` also lists the
-   * descendants that stay. Their unique keys become free.
+   * Their descendants and their `onDead` and `onCancel` jobs are deleted too, and their unique keys can be used again. `count` includes
+   * only the jobs that you selected. `results` also lists any descendants that were kept.
    *
    * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field
    * @example const { count, results: kept } = await jobs.delete({ where: { tag: `user:${id}` } }, { reason: 'Erasure request 17.' });
    */
   readonly delete: ChangeJobs<ReasonOption, DeleteOutcome>;
-  /** Changes the time or the priority of a pending job. */
+  /** Changes the start time or the priority of a pending job. */
   reschedule(
     job: JobRef,
     options: RescheduleOptions & TxOption,
@@ -273,13 +278,13 @@ export interface JobsApi {
   readonly queues: Queues;
   /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
   readonly schedules: Schedules;
-  /** Reads and sets the values of a limit's keys, such as one customer's plan (docs/guides/manage-jobs-in-code.md). */
+  /** Reads and overrides a limit for individual keys, for example to match a customer's plan (docs/guides/manage-jobs-in-code.md). */
   readonly limits: Limits;
   /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
   wake(): Promise<void>;
   /**
-   * Runs all jobs that are due in this process, also those that fall due meanwhile, and then returns. For scripts, tests and
-   * schedulers of your own. A failed job does not make it throw.
+   * Runs all due jobs in this process, including those that become due in the meantime, and then returns. Use it in scripts, in tests or
+   * with your own scheduler. It doesn't throw when a job fails.
    *
    * @throws {LeaseholdError} if the database fails, is not migrated, or belongs to another environment
    * @example const { succeeded, failed, nextRunAt } = await jobs.runDue({ stopAfter: '50 s' });

@@ -16,60 +16,62 @@ import type { Visitor } from '../http/route.ts';
 export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> {
   /** All jobs that this app adds or runs. */
   readonly jobs: List;
-  /** The limits that these jobs and their steps take, from `defineLimit`. */
+  /** The limits from `defineLimit` that these jobs and their steps use. */
   readonly limits?: readonly Limit[];
-  /** The settings of the queues of these jobs, by name. What you leave out keeps its value. */
+  /** The settings of the queues of these jobs, by name. Omitted settings keep their current value. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
   /**
-   * Settings for all of this app's own queues: those whose jobs it runs, and those in `queues`. A definition and `queues` win over
-   * them. They don't apply to built-in queues, such as the one for alerts.
+   * Default settings for the queues whose jobs this app runs, and for the queues listed in `queues`. Job definitions and `queues`
+   * override them. They don't apply to built-in queues, such as the alert queue.
    */
   readonly defaults?: QueueOptions;
   /**
-   * How many handlers run at the same time in all processes together, per database, 1 to 10,000. Claims enforce it, and run one
-   * after another for that. Default: no exact limit. The dispatcher then launches up to 100 workers, and producers add their own.
+   * How many handlers may run at once across all processes that share the database, 1 to 10,000. To enforce it, workers have to take
+   * turns claiming jobs. Default: no exact limit. If you don't set it, the dispatcher launches up to 100 workers, and code that adds
+   * jobs may start more.
    */
   readonly maxConcurrency?: number;
   /**
-   * How many jobs one invocation runs one after another, 1 to 100. It takes none after its first second, so that other queues
-   * get a slot too. Default: 1 on Cloudflare and Lambda.
+   * How many jobs one invocation runs one after another, 1 to 100. It takes no new jobs after its first second, so that other queues get
+   * a slot too. Default: 1 on Cloudflare and Lambda.
    */
   readonly jobsPerInvocation?: number;
   /**
-   * How long an invocation stays after a job has stopped for a wait or a failed step, without a slot, up to 25 s. If code outside of
-   * steps goes on within this time, the job resumes. Default: 3 s; 1 s on Lambda and other function hosts that bill this time.
+   * How long an invocation stays alive after a job stops at a wait or a failed step, up to 25 s. It holds no slot during that time. If
+   * handler code outside a step continues by then, the job resumes. Default: 3 s; 1 s on Lambda and other hosts that bill for this time.
    */
   readonly suspendGrace?: Duration;
   /**
-   * How many days the outbox keeps the payload of a published event and the event itself, and the inbox its id. Give all apps
-   * of one database the same numbers. Default: `{ payloadDays: 30, eventDays: 90, inboxDays: 90 }`.
+   * How many days the outbox keeps published events and their payloads, and how many days the inbox remembers event ids. Use the same
+   * values in all apps that share a database. Default: `{ payloadDays: 30, eventDays: 90, inboxDays: 90 }`.
    */
   readonly eventRetention?: EventRetention;
   /**
-   * Names this app in the database, and among the apps of one deployment. Without a name, deleted limits and the schedules of
-   * deleted jobs stay, and are logged. If apps with different names implement the same job type, the second one runs no jobs.
+   * Identifies this app in the database and within a deployment. Without a name, Leasehold only logs leftover limits and schedules
+   * instead of deleting them when you remove a limit or a job from your code. If two apps with different names implement the same job
+   * type, the second app runs no jobs.
    */
   readonly name?: string;
   /**
-   * The Postgres schema of this app, as given to `leasehold migrate --schema`. Apps with different schemas share no jobs, queues
-   * or limits. 2 to 50 of a-z, 0-9 and _, and no reserved word. Default: `leasehold`.
+   * The Postgres schema of this app, as given to `leasehold migrate --schema`. Apps with different schemas share no jobs, queues or
+   * limits. Use 2 to 50 characters from a-z, 0-9 and _, and avoid reserved words. Default: `leasehold`.
    */
   readonly schema?: string | undefined;
   /**
-   * The version of your app. It stands in the name of each worker, so the history shows which code ran a job. Default: the
-   * commit that Vercel, Render, Railway or Heroku name, the revision on Cloud Run, or under `npm start` that of package.json.
+   * Your app's version. It is part of each worker's name, so the history shows which code ran a job. Default: the commit on Vercel,
+   * Render, Railway or Heroku, the revision on Cloud Run, or the version in package.json under `npm start`.
    */
   readonly version?: string | undefined;
   /**
-   * Names this deployment, such as `production` or `staging`. In a database of another environment, such as a copy, the app
-   * runs no jobs and publishes no events. Default: `LEASEHOLD_ENVIRONMENT`, or what the host's variables say.
+   * Names this deployment, such as `production` or `staging`. If the database belongs to another environment, as a copy of production
+   * does, the app runs no jobs and publishes no events. Default: `LEASEHOLD_ENVIRONMENT`, or what the host's variables say.
    */
   readonly environment?: string | undefined;
   /** The path of the dashboard and of the HTTP API. Default: `/leasehold`. */
   readonly path?: `/${string}`;
   /**
-   * Lets people and services use the dashboard and the HTTP API: return who it is and what they may do, or nothing. Without it,
-   * only bearer tokens count, and only if `LEASEHOLD_AUTH_SECRET` is set.
+   * Decides who may use the dashboard and the HTTP API. Return the caller's name and scopes, or nothing to grant no access. Without this
+   * function, only bearer tokens are accepted, and only if `LEASEHOLD_AUTH_SECRET` is set.
    *
    * @example access: async (request) => ((await isAdmin(request)) ? { name: 'ada', scopes: 'everything' } : undefined)
    */
@@ -80,17 +82,17 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
   /** Other origins whose pages may use a watch token, such as `https://app.example.com`. Default: only the app's own. */
   readonly watchOrigins?: readonly string[];
   /**
-   * Called with everything that a job throws, also when it will be tried again: see `job.willRetry`. For your error tracker. Without it,
-   * `leasehold dev` shows the error in your terminal.
+   * Reports errors to your error tracker. It is called for everything that a job throws, even if the job will be retried (see
+   * `job.willRetry`). Without it, `leasehold dev` shows the error in your terminal.
    */
   readonly onError?: OnError;
-  /** Called when a problem begins, such as a failing queue, when it becomes critical, and when it is over. It is retried, and is also called if the database fails. */
+  /** Called when a problem such as a failing queue begins, becomes critical or is resolved. It is also called if the database fails. If it throws, it is retried. */
   readonly onAlert?: OnAlert;
   /** Your own logger: pino, winston or `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
   readonly logger?: Logger;
   /**
-   * Your middleware, outermost first, and optional parts, each from a sub-path of its own: `apiDocs` from `leasehold/api-docs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`.
-   * On Lambda also the parts from `leasehold/aws-…`.
+   * Your middleware, outermost first, and optional parts: `apiDocs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`. Import each part
+   * from its own entry point, such as `leasehold/api-docs`. On Lambda, you can also use the parts from `leasehold/aws-…`.
    *
    * @example use: [mcp, metrics]
    */

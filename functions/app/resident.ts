@@ -27,27 +27,27 @@ import type { LeaseholdOptions } from './options.ts';
 
 export interface StartOptions {
   /**
-   * How many handlers run at the same time in this process, 1 to 10,000. One that ignores its `signal` keeps its slot for 30 s
-   * more. Default: the sum of `queues`, or `maxConcurrency`, or 10.
+   * How many handlers run at the same time in this process, 1 to 10,000. A handler that ignores its `signal` keeps its slot for another
+   * 30 s. Default: the sum of `queues`, or `maxConcurrency`, or 10.
    */
   readonly concurrency?: number;
   /**
-   * The queues that this process runs, each with its own slots, 1 to 10,000: `{ mail: 10, export: 2 }`. With `{}`, no worker starts.
-   * Default: all queues share all slots.
+   * The queues that this process runs, and how many jobs from each may run at once, 1 to 10,000: `{ mail: 10, export: 2 }`. With `{}`,
+   * no worker starts. Default: all queues share all slots.
    */
   readonly queues?: Readonly<Record<string, number>>;
   /**
-   * The longest pause between two polls for jobs of other processes. After work, the process polls every 100 ms, and then
-   * slows down. With `false` it polls once an hour, so that an idle database can sleep. Default: `'2 s'`.
+   * The longest interval between polls for jobs that other processes added. After running a job, the process polls every 100 ms, and
+   * then slows down. With `false` it polls once an hour, so that an idle database can sleep. Default: `'2 s'`.
    */
   readonly pollInterval?: Duration | false;
 }
 
 export interface Running {
   /**
-   * Graceful shutdown: starts no further job or step, and waits for running handlers. Their `signal` fires 1 s before `timeout`
-   * (default: `'10 s'`). A job whose handler then ends is released without spending an attempt. One that still runs keeps its
-   * lease.
+   * Shuts down gracefully: starts no more jobs or steps, and waits for running handlers. Their `signal` fires 1 s before `timeout`
+   * (default: `'10 s'`). If a handler stops in time, its job returns to the queue without spending an attempt. Otherwise the job keeps
+   * its lease.
    */
   stop(options?: { readonly timeout?: Duration }): Promise<void>;
 }

@@ -38,7 +38,7 @@ const messages: Route = {
 };
 
 /**
- * Lets AI agents take and finish jobs with the tools of MCP, at the path `/mcp` beside the API.
+ * Lets AI agents take and finish jobs through MCP tools, served at `/mcp` next to the API.
  *
  * @example leasehold({ jobs, use: [mcp] });
  */

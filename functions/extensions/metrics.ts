@@ -3,7 +3,7 @@ import type { Extension } from '../app/extension.ts';
 import { toRoutes } from '../http/operations.ts';
 
 /**
- * Shows the numbers of your queues to Prometheus and compatible systems, at `/metrics` beside the API.
+ * Serves queue metrics for Prometheus and compatible systems, at `/metrics` next to the API.
  *
  * @example leasehold({ jobs, use: [metrics] });
  */

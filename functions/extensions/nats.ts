@@ -28,7 +28,7 @@ export interface NatsOptions extends TargetOptions {
   readonly url: string | undefined;
   /** The first part of each subject. Your stream must accept `<prefix>.>`. Default: `events`. */
   readonly prefix?: string | undefined;
-  /** Signs in to the server. */
+  /** The token for signing in to the server. */
   readonly token?: string | undefined;
   /** The text of a `.creds` file, instead of `token`. */
   readonly credentials?: string | undefined;
@@ -37,9 +37,9 @@ export interface NatsOptions extends TargetOptions {
 }
 
 /**
- * Publishes events of the outbox to NATS JetStream. Install `@nats-io/jetstream` and `@nats-io/nats-core`.
+ * Publishes outbox events to NATS JetStream. Install `@nats-io/jetstream` and `@nats-io/nats-core`.
  *
- * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
  * @example leasehold({ jobs, use: [nats((env) => ({ url: 'wss://nats.example.com', token: env.NATS_TOKEN }))] });
  */
 export function nats(options: PartOptions<NatsOptions>): Extension {

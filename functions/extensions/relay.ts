@@ -14,11 +14,11 @@ import { defineTarget, SOURCE } from './event-target.ts';
 import type { TargetOptions } from './event-target.ts';
 
 export interface RelayOptions extends TargetOptions {
-  /** Gets each event as a POST request. You choose it, so it may be a private address. */
+  /** The URL that receives each event as a POST request. You choose it, so it may be a private address. */
   readonly url: string | undefined;
   /**
-   * One or two `whsec_…` keys. With two, both sign, so that the receiver can change its key without downtime. Sign nothing else
-   * with them, or whoever gets those requests could pass them on as events.
+   * One or two `whsec_…` keys. With two, requests carry both signatures, so the receiver can rotate keys without downtime. Sign nothing
+   * else with them, or whoever gets those requests could pass them on as events.
    */
   readonly secrets: readonly (string | undefined)[];
   /** With `binary`, the body is only the payload, and the rest is in headers, which are not signed. Default: `structured`. */
@@ -28,10 +28,10 @@ export interface RelayOptions extends TargetOptions {
 }
 
 /**
- * Publishes events of the outbox to a URL, as CloudEvents that are signed by Standard Webhooks. The parts for brokers, such as
- * `nats`, need no `relay` beside them.
+ * Publishes outbox events to a URL, as CloudEvents that are signed by Standard Webhooks. You don't need `relay` if you publish to a
+ * broker, such as with `nats`.
  *
- * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
  * @example leasehold({ jobs, use: [relay((env) => ({ url: env.EVENTS_URL, secrets: [env.EVENTS_KEY] }))] });
  */
 export function relay(options: PartOptions<RelayOptions>): Extension {
@@ -60,8 +60,8 @@ function parseOptions(options: RelayOptions) {
 }
 
 /**
- * The target for an app whose events another program reads from the database's log. It sends nothing, and only marks events as
- * published, so that old ones are deleted.
+ * Use this if another program reads your events from the database's log. It sends nothing, and only marks events as published, so that
+ * old ones are deleted.
  *
  * @example leasehold({ jobs, use: [changeDataCapture] });
  */

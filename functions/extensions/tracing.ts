@@ -20,8 +20,8 @@ import type { AddingJob } from '../../shared/jobs/middleware.ts';
 const MAX_HEADER_CHARS = 1024;
 
 /**
- * Records a span for each added job, and one for each attempt as its child. The attempt's span is active in the handler, and
- * stands in `job.headers.traceparent`. Without a registered provider, it records nothing.
+ * Records a span for each added job, and a child span for each attempt. The attempt's span is active in the handler, and is available
+ * in `job.headers.traceparent`. Without a registered provider, it records nothing.
  *
  * @example leasehold({ jobs, use: [tracing] });
  */

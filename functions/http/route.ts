@@ -36,15 +36,15 @@ export interface HttpDeps extends DispatchDeps, Pick<CallContext, 'keepPlan' | '
 export type Identify = (request: Request) => Promise<Visitor | undefined | null>;
 
 /**
- * A person or a service, as the app knows them. Leasehold checks this at run time: with any other field or value, the caller
- * gets 403, and the log has `access_invalid`.
+ * The person or service that `access` has identified. Leasehold validates this object at run time. If it has an unknown field or an
+ * invalid value, the caller gets a 403 and `access_invalid` is logged.
  */
 export interface Visitor {
-  /** Stands in the log of everything that they do. */
+  /** The name under which their actions are recorded. */
   readonly name: string;
   /** What they may do. With `['read']`, they can change nothing. There is no default. */
   readonly scopes: readonly Scope[] | 'everything';
-  /** The only queues that they may use. A list with `enqueue` or `work` needs this field; otherwise the default is all. `undefined` is rejected, so that a failed lookup opens nothing. */
+  /** The queues that they may use. Required if `scopes` lists `enqueue` or `work`; otherwise the default is all queues. An explicit `undefined` is rejected, so that a failed lookup can't grant access. */
   readonly queues?: readonly string[] | 'all';
 }
 

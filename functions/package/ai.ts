@@ -1,4 +1,4 @@
-/** `leasehold/ai`: makes the model calls and tool calls of the AI SDK steps of a job, and serves a chat. */
+/** `leasehold/ai`: runs the AI SDK's model calls and tool calls as steps of a job, and serves a chat. */
 export { defineChat } from '../ai/chat.ts';
 export type { Chat, ChatOptions, ChatWriter, TurnInfo } from '../ai/chat.ts';
 export { durable } from '../ai/durable.ts';

@@ -1,3 +1,3 @@
-/** `leasehold/aws-eventbridge`: events of the outbox to an EventBridge bus. */
+/** `leasehold/aws-eventbridge`: publishes outbox events to an EventBridge bus. */
 export { eventBridge } from '../platforms/aws/extensions/eventbridge.ts';
 export type { EventBridgeOptions } from '../platforms/aws/extensions/eventbridge.ts';

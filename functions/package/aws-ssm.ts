@@ -1,3 +1,3 @@
-/** `leasehold/aws-ssm`: secrets of a Lambda function from Systems Manager. */
+/** `leasehold/aws-ssm`: loads a Lambda function's secrets from Systems Manager. */
 export { ssm } from '../platforms/aws/extensions/ssm.ts';
 export type { LambdaExtension } from '../platforms/aws/settings.ts';

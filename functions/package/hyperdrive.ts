@@ -1,2 +1,2 @@
-/** `leasehold/hyperdrive`: any Postgres from a Cloudflare Worker. */
+/** `leasehold/hyperdrive`: connects a Cloudflare Worker to any Postgres. */
 export { hyperdrive } from '../platforms/cloudflare/hyperdrive.ts';

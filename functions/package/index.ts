@@ -1,7 +1,7 @@
 /**
- * `leasehold`: what jobs are made of. It holds no platform, so any code can import it.
+ * `leasehold`: job definitions, errors and types. It doesn't depend on a platform, so any code can import it.
  *
- * Import the function `leasehold()` from the entry of your host: `leasehold/node`, `leasehold/next`, `leasehold/cloudflare`,
+ * Import the function `leasehold()` from the entry point for your host: `leasehold/node`, `leasehold/next`, `leasehold/cloudflare`,
  * `leasehold/lambda` or `leasehold/serverless`.
  */
 export { defineJob } from '../../shared/handlers/define-job.ts';

@@ -1,2 +1,2 @@
-/** `leasehold/metrics`: the numbers of your queues, for Prometheus. */
+/** `leasehold/metrics`: queue metrics for Prometheus. */
 export { metrics } from '../extensions/metrics.ts';

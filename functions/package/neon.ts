@@ -1,2 +1,2 @@
-/** `leasehold/neon`: a database of Neon over HTTP, for Lambda, Vercel and other hosts of functions. On Cloudflare, this is the default. */
+/** `leasehold/neon`: connects to Neon over HTTP from Lambda, Vercel and other serverless hosts. On Cloudflare, this is the default. */
 export { neonOverHttp } from '../../shared/database/neon.ts';

@@ -1,4 +1,4 @@
-/** `leasehold/pull`: takes jobs over HTTP and runs them anywhere. Its client also has dates, `result` and middleware. */
+/** `leasehold/pull`: takes jobs over HTTP and runs them anywhere. Its client also supports dates, `result` and middleware. */
 export { followLog } from '../../shared/client/follow-log.ts';
 export type { Followed, FollowOptions } from '../../shared/client/follow-log.ts';
 export { createFullClient } from '../../shared/client/full-client.ts';

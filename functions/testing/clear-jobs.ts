@@ -24,8 +24,8 @@ end
 $$`;
 
 /**
- * Deletes all jobs and events of a test database, with their keys and history. Queues, schedules and your own tables stay.
- * Call it while no job runs.
+ * Deletes all jobs and events of a test database, with their keys and history. Queues, schedules and your own tables stay. Call it
+ * only when no job is running.
  *
  * @param database a `pg` pool, PGlite or `neon(url)`, as the owner of the tables
  * @param options `schema`, if the app has that option

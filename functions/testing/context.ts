@@ -32,7 +32,7 @@ import type { Replies } from './memory-steps.ts';
 import type { MemoryUndos } from './memory-undos.ts';
 import type { AppSettings } from './unknowns.ts';
 
-/** Parts of what the job gets. A test names only the bindings that the job uses. */
+/** Overrides for the handler's context. `env` needs only the bindings that the job uses. */
 export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
   Replies &
   AppSettings &
@@ -40,11 +40,11 @@ export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
     /** The `attempt` of the job, and of each of its steps. Default: 1. */
     readonly attempt?: number;
     readonly env?: Partial<Env>;
-    /** The app's middleware. It sees how the job is added, its attempt, and the jobs that it adds. */
+    /** The app's middleware. It runs when the job is added, around the attempt, and for any jobs that the handler adds. */
     readonly use?: readonly Middleware[];
     /** The headers with which the job is added. */
     readonly headers?: Readonly<Record<string, string>>;
-    /** The implementations of undos whose steps name only a definition without `run`. */
+    /** The implemented undo jobs, if a step's `undo` refers to a definition without `run`. */
     readonly undos?: readonly Job[];
   };
 

@@ -10,16 +10,16 @@ const KEY_ADVICE =
   '\nCheck that each step with an undo sends its own `idempotencyKey`. With any other key, the service answers a retry with what was undone.';
 export const REFUSAL = { code: 'rehearsed', message: 'The rehearsal lets this fail.' };
 
-/** How one run of a saga has ended, after its undos. */
+/** How one run of a saga ended, after its undos. */
 export interface Ending {
-  /** Such as `"charge" fails after its effect`. */
+  /** Describes the scenario, such as `"charge" fails after its effect`. */
   readonly name: string;
   readonly state: EndState;
-  /** What the job has returned, if it has succeeded. */
+  /** The job's result, if it succeeded. */
   readonly result: unknown;
-  /** The last pivot that it has passed. */
+  /** The last pivot step that the job completed. */
   readonly pivot: string | undefined;
-  /** Set if the job or an undo waits for a person, so that the saga may be half done. */
+  /** Set if the job or an undo is waiting for a person, in which case the saga may be half done. */
   readonly question: string | undefined;
 }
 

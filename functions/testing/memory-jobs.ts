@@ -26,15 +26,15 @@ import type { World } from './world.ts';
 export interface AddedJob {
   readonly type: string;
   readonly payload: unknown;
-  /** Those of the call and of the definition, with durations in milliseconds. Only if it has any. */
+  /** The options from the call and the definition, if there are any. Durations are in milliseconds. */
   readonly options?: Omit<EnqueueOptions, 'id' | 'headers' | 'delay' | 'expiresIn' | 'debounce'> & {
     readonly delayMs?: number;
     readonly expiresInMs?: number;
     readonly debounce?: { key: string; waitMs?: number; maxWaitMs?: number };
   };
-  /** Only if it has any. */
+  /** The job's headers, if it has any. */
   readonly headers?: Readonly<Record<string, string>>;
-  /** Only for an event that the job has published. Its listeners are not added. */
+  /** True if this entry is an event that the job published. No jobs are added for its listeners. */
   readonly isEvent?: true;
 }
 

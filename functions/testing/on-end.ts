@@ -16,7 +16,7 @@ const NO_LIMIT: object = { limit: undefined };
  * Runs the `onDead` of a job once, without a database, as `runOnce` does with `run`.
  *
  * @param thrown what the last attempt threw
- * @throws {LeaseholdError} `invalid_request` if the job has no `onDead`, or the payload does not fit its schema
+ * @throws {LeaseholdError} `invalid_request` if the job has no `onDead`, or the payload does not match its schema
  * @example const { enqueued } = await runOnDeadOnce(importFile, { fileId: 'f1' }, new Error('The file is gone.'));
  */
 export async function runOnDeadOnce<J extends Job>(
@@ -40,7 +40,7 @@ export async function runOnDeadOnce<J extends Job>(
  * Runs the `onCancel` of a job once, without a database, as `runOnce` does with `run`.
  *
  * @param cancellation what the handler gets. Default: `{ reason: 'cancelled', by: 'test' }`
- * @throws {LeaseholdError} `invalid_request` if the job has no `onCancel`, or the payload does not fit its schema
+ * @throws {LeaseholdError} `invalid_request` if the job has no `onCancel`, or the payload does not match its schema
  * @example const { enqueued } = await runOnCancelOnce(importFile, { fileId: 'f1' }, { reason: 'expired' });
  */
 export async function runOnCancelOnce<J extends Job>(

@@ -39,14 +39,14 @@ export interface TestQueue {
   skip(time: Duration): void;
   /** Returns all jobs, the oldest first, with their state, payload, result and error. */
   list(): Promise<TestJob[]>;
-  /** Closes PGlite, sets `Date` back, and gives `jobs` their host again. */
+  /** Closes PGlite, restores `Date`, and reconnects `jobs` to its original host. */
   close(this: void): Promise<void>;
 }
 
 /**
  * Installs the schema in PGlite, and lets `jobs` use it until `close`. A job then runs only in `runDue`.
  *
- * @param jobs what `leasehold()` has returned, from any entry. Don't call its `start`
+ * @param jobs the result of `leasehold()`, for any host. Don't call its `start`
  * @throws {LeaseholdError} `config_invalid` for an invalid job or setting
  * @example
  * const queue = await createTestQueue(jobs, new PGlite());

@@ -8,13 +8,13 @@ import { toQueueSettings } from '../../shared/queues/settings.ts';
 import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { World } from './world.ts';
 
-/** A test needs these only if its outcome depends on them, and then says so. */
+/** Your app's settings. You need them only if a test's outcome depends on them, in which case the test tells you. */
 export interface AppSettings {
   /** The `queues` of your `leasehold()`, or `{}` if it has none. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
   /** The `defaults` of your `leasehold()`. */
   readonly defaults?: QueueOptions;
-  /** The longest attempt on your host (docs/reference/hosts.md), such as `'55 s'`. */
+  /** How long an attempt may run on your host (docs/reference/hosts.md), such as `'55 s'`. */
   readonly timeLimit?: Duration;
 }
 

@@ -22,9 +22,9 @@ import {
 import type { Outcome, Result, Selection } from './select.ts';
 
 /**
- * - `error_handled`: the handler has built on the error that ended the job, as with a refund. Or the parent
- *   may have undone its work. Use `jobs.rerun`, or `anyway`.
- * - `undo_pending`: its undos are not over. Wait for them, or retry the one that is dead.
+ * - `error_handled`: the handler already acted on the error that ended the job, for example with a refund. Or the parent may have
+ *   undone its work. Use `jobs.rerun`, or `anyway`.
+ * - `undo_pending`: its undos haven't finished. Wait for them, or retry the one that is dead.
  * - `not_undone`: it would repeat a pivot, or a step whose undo has not run. Leave out `fromStep`, or cancel it and add a new job.
  * - `dedup_key_taken`: another job with its `dedupKey` waits or runs.
  * - `not_dead`: the job is neither dead nor escalated, or it is a question, or a person holds it.
@@ -39,22 +39,22 @@ export type RetryOutcome =
   | 'not_dead'
   | 'not_found';
 
-/** `added`: a new job has replaced it, and `id` is that one. The other outcomes are those of a retry. */
+/** `added`: a new job replaced the old one, and `id` is the new job's id. The other outcomes are the same as for `retry`. */
 export type RerunOutcome = 'added' | Exclude<RetryOutcome, 'retried' | 'no_such_step'>;
 
 /**
- * - `not_ended`: the job waits, runs or needs a person.
+ * - `not_ended`: the job is waiting, is running or needs a person.
  * - `in_use`: an unfinished job depends on it, such as its parent or `onDead`.
- * - `undo_pending`: an undo that is held or owed needs it. Wait for that, or retry or cancel the undo that is stuck.
- * - `shared`: a descendant that another parent has got as a duplicate. Delete it by its id if it must go.
+ * - `undo_pending`: an undo that may still have to run needs this job. Wait for it, or retry or cancel the undo that is stuck.
+ * - `shared`: a descendant that also belongs to another parent, which added it as a duplicate. To delete it anyway, pass its id.
  */
 export type DeleteOutcome =
   'deleted' | 'not_ended' | 'in_use' | 'undo_pending' | 'shared' | 'not_found';
 
-/** `not_pending`: the job runs or has ended. */
+/** `not_pending`: the job is running or has ended. */
 export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
 
-/** `taken`: another person holds the question, or it has another answer. `not_found`: the job does not wait for it. */
+/** `taken`: another person has claimed the question, or it already has a different answer. `not_found`: the job isn't waiting for this question. */
 export type AnswerOutcome = 'answered' | 'taken' | 'not_found';
 
 interface RetryInput extends Selection {

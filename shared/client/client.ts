@@ -43,7 +43,7 @@ import type {
  */
 export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends Connected {
   /**
-   * Adds up to 10,000 jobs, or 4 MiB, in one request: all of them or none. The result has the same order.
+   * Adds up to 10,000 jobs, or 4 MiB, atomically in one request. The results are in the same order.
    *
    * @example await client.enqueue([{ type: 'email.welcome', payload: { to }, delay: '10 min' }]);
    */
@@ -59,7 +59,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     ...args: EnqueueArgs<App, Type, Values, Payload>
   ): Promise<Enqueued<JobOfType<AppJob<App>, Type>>>;
   /**
-   * Reads a job with its state, attempts, progress and result. Undefined: there is no such job.
+   * Reads a job with its state, attempts, progress and result. Returns undefined if there is no such job.
    *
    * @param options.wait waits for the job to end, but at most this long, up to `'20 s'`
    */
@@ -83,7 +83,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     options?: CancelOptions,
   ): Promise<ActionResult<CancelOutcome>>;
   /**
-   * Sends a signal to a job. `buffered`: the job does not wait for it yet.
+   * Sends a signal to a job. The outcome is `buffered` if the job isn't waiting for it yet.
    *
    * @param options.id a UUID. If your code repeats the call with the same id, the job gets the signal only once
    * @example await client.sendSignal({ queue: 'orders', dedupKey: 'order-17' }, 'accepted', { by: 'ada' });
@@ -101,7 +101,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
 }
 
 /**
- * Creates a client of an app that runs Leasehold. It knows the types of the app's jobs, and holds none of their code.
+ * Creates a client for an app that runs Leasehold. It uses the types of the app's jobs without importing their code.
  *
  * Payloads and results are plain JSON. For a `Date`, `BigInt`, `Map`, `Set` or bytes, and for `result` and middleware, import
  * `createFullClient` from `leasehold/pull`.
@@ -222,7 +222,7 @@ export async function readJob(
   return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
 }
 
-/** As `JobRef`, but a key names the type of its job, because a client holds no definitions. */
+/** Like `JobRef`, but a key gives the job's type as a string, because a client has no job definitions. */
 export type ClientJobRef<App, J = unknown> =
   | string
   | Pick<Enqueued<J>, 'id' | '~job'>
@@ -275,12 +275,12 @@ function toEnqueued<J>({ id, outcome, run_at: runAt }: ApiResult<'enqueueJob'>):
   return { id, outcome, runAt: new Date(runAt) };
 }
 
-/** What `createClient` needs of an app: `typeof jobs`. */
+/** The type argument of `createClient`: `typeof jobs`. */
 export interface AnyApp {
   readonly '~jobs'?: readonly Job[];
 }
 
-/** For jobs that no definition describes. */
+/** The options for adding a job without a typed definition. */
 export interface UntypedOptions extends EnqueueOptions {
   /** Default: the queue of the job's definition in the deployment, otherwise a queue with the name of the type. */
   readonly queue?: string;
@@ -303,13 +303,13 @@ export type JobOfType<J extends Job, Type> = J extends Job
 type IsAny<Value> = 0 extends 1 & Value ? true : false;
 
 type ValueKind = 'json' | 'stored';
-/** The small client has no room for the details. Its `api.getJob` has them. */
+/** To stay small, `leasehold/client` leaves out a job's details. Use `api.getJob` to read them. */
 type Status<Result, Values> = Values extends 'json'
   ? JobStatus<JsonForm<Result>>
   : JobDetails<Result>;
 export type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : Value;
 
-/** Nothing fits where JSON has no form, and the compiler's message names the remedy. */
+/** Rejects values that JSON can't represent, with a compiler error that says what to do. */
 export type JsonOnly<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
@@ -322,7 +322,7 @@ export type JsonOnly<Value> = Value extends JsonValue
         ? { [Key in keyof Value]: JsonOnly<Value[Key]> }
         : Value;
 
-/** Payload and options of one job. Without definitions, any payload fits that the client can send. */
+/** Payload and options of one job. Without definitions, it accepts any payload that the client can send. */
 export type EnqueueArgs<App, Type, Values = 'json', Payload = unknown> =
   IsAny<JobInput<JobOfType<AppJob<App>, Type>>> extends true
     ? [payload?: Payload & Sendable<Payload, Values>, options?: UntypedOptions]

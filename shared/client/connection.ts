@@ -45,7 +45,7 @@ export interface ClientOptions {
 
 /** What the functions around a client share, such as `work` and `followLog`. */
 export interface Connection {
-  /** Without a slash at the end. */
+  /** The base URL, without a trailing slash. */
   readonly url: string;
   /** @internal The header with the token. */
   readonly authorization: () => Promise<Readonly<Record<string, string>>>;
@@ -167,14 +167,14 @@ export async function orOn<Value, Instead>(
 }
 
 export interface CallOptions {
-  /** Aborts the call. A write may have been carried out nevertheless. */
+  /** Aborts the call. A write may still have taken effect. */
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface SendOptions extends CallOptions {
-  /** How often the request is sent at most. Use 1 when your code repeats the call by itself. Default: 5, and more while an earlier attempt holds the key. */
+  /** The maximum number of times to send the request. Use 1 if your code does its own retries. Default: 5, or more while an earlier request with the same idempotency key is still running. */
   readonly maxAttempts?: number;
-  /** For a POST that you may repeat yourself after it has thrown. Default: a new key, which covers the client's own repeats. */
+  /** Set this if your code may repeat a POST after an error. Default: a new key, which covers only the client's own retries. */
   readonly idempotencyKey?: string | undefined;
   /** The trace to which the request belongs. */
   readonly trace?: TraceContext | undefined;

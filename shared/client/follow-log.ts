@@ -14,14 +14,14 @@ export interface FollowOptions {
   readonly cursor?: string | undefined;
   readonly signal?: AbortSignal | undefined;
   /**
-   * Called after each part of the stream that you have handled, also after a heartbeat. A later call of `followLog` can continue
-   * at `cursor`. `polls`: the open stream queries the database even while nothing changes.
+   * Called after you have handled each part of the stream, including heartbeats. Pass `cursor` to a later `followLog` call to continue
+   * from here. `polls` is true if the open stream queries the database even when nothing changes.
    */
   readonly onProgress?: (progress: { readonly cursor: string; readonly polls: boolean }) => unknown;
 }
 
 export type Followed =
-  /** The stream is connected. Read the current state now: together with the next messages, it is complete. */
+  /** The stream is connected. Read the current state now: the messages that follow cover every later change. */
   | { readonly kind: 'connected'; readonly cursor: string | undefined }
   | ({ readonly kind: 'change' } & LogChanges)
   | { readonly kind: 'overview'; readonly overview: Overview }
@@ -36,7 +36,7 @@ export const SILENCE_MS = 45_000;
 const MAX_EARLY_IDS = 10_000;
 
 /**
- * Follows the event log until the signal fires. It yields each event once, also those from a time without connection.
+ * Follows the event log until the signal fires. It yields each event once, including events that happened while it was disconnected.
  *
  * @throws {LeaseholdApiError} when connecting again cannot help: the token has expired, or may not read the log
  * @example for await (const message of followLog(client, { queue: 'emails', signal })) …

@@ -24,16 +24,16 @@ import type { ClientOptions } from './connection.ts';
 export interface FullClientOptions extends ClientOptions {
   /** Middleware, outermost first. `enqueue` hooks see each new job, and `run` hooks the jobs of `work`. */
   readonly use?: readonly Middleware[];
-  /** Gets what an `enqueue` hook throws after its job is written, such as `console`. Default: no log. */
+  /** A logger, such as `console`, for errors that an `enqueue` hook throws after its job was written. Default: no log. */
   readonly logger?: Logger;
 }
 
 /** A client that also waits for results. Its payloads and results may hold a `Date`, `BigInt`, `Map`, `Set` or `Uint8Array`. */
 export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
   /**
-   * Waits for a job, and returns what its `run` has returned. The token needs the scope `read`.
+   * Waits for a job to finish, and returns its result. The token needs the scope `read`.
    *
-   * @param job what `enqueue` has returned, a key, or an id. With a type before it, an id has a typed result too
+   * @param job the return value of `enqueue`, a key or an id. To get a typed result for an id, pass the job's type first
    * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} as `jobs.result` does. Import them from `leasehold`
    * @example const { url } = await client.result(await client.enqueue('report.build', { month }), { timeout: '20 s' });
    */
@@ -50,8 +50,8 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
 }
 
 /**
- * Creates a client that does all that the one of `leasehold/client` does. It also keeps dates and other types, waits for results,
- * and runs middleware.
+ * Creates a client that does everything `createClient` from `leasehold/client` does. It also preserves dates and other types, waits
+ * for results, and runs middleware.
  *
  * @example
  * const client = createFullClient<typeof jobs>({ url: 'https://shop.example.com/leasehold', token, use: [tenants] });

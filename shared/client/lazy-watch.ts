@@ -4,10 +4,10 @@ import type { WatchToken } from '../output/tokens.ts';
 import type { WatchedJob, WatchOptions } from './watch.ts';
 
 /**
- * Follows one job until it has succeeded, was cancelled or is dead. It yields all that is known so far, at first and after each
- * change. It reconnects by itself. Its code loads on first use, so a service that only adds jobs does not pay for it.
+ * Follows one job until it succeeds, is cancelled or dies. It yields a full snapshot at the start and after each change, and
+ * reconnects automatically. Its code loads on first use, so a service that only adds jobs does not pay for it.
  *
- * @param token what `jobs.watchToken` has returned
+ * @param token the result of `jobs.watchToken`
  * @throws {WatchError} if the token has expired and there is no `refresh`, or the job does not exist
  * @example for await (const { progress, text } of watch(token)) show(progress, text);
  */

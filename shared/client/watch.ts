@@ -5,23 +5,23 @@ import { webRandom, webTimer } from '../lib/web-ports.ts';
 import type { WatchUpdate } from '../output/reader.ts';
 import type { WatchToken } from '../output/tokens.ts';
 
-/** All that is known of a job so far. Each one replaces the last, so show it as it is. */
+/** A full snapshot of a job. Each snapshot replaces the previous one, so you can render it without merging. */
 export interface WatchedJob<Result = unknown> {
-  /** `succeeded`, `cancelled` and `dead` are the last states that you get. */
+  /** The job's state. No updates follow `succeeded`, `cancelled` or `dead`. */
   readonly state: WatchUpdate['state'];
   /** What a pending job waits for, such as `question`, `signal`, `sleep`, or `time` before a retry. */
   readonly waitingFor: WatchUpdate['waiting_for'];
   /** The last value of `ctx.progress`. */
   readonly progress: JobProgress | null;
-  /** The texts of `ctx.stream(text)`, joined. It gets shorter if a step runs again. */
+  /** All strings from `ctx.stream(text)`, joined. If a step runs again, its earlier text is removed. */
   readonly text: string;
-  /** The same for `ctx.stream(text, name)`, by name. */
+  /** The joined strings from `ctx.stream(text, name)`, by name. */
   readonly texts: Readonly<Partial<Record<string, string>>>;
-  /** The values of `ctx.stream(value, name)` that are no strings, by name, as JSON. */
+  /** The values of `ctx.stream(value, name)` that aren't strings, by name, as JSON. */
   readonly streams: Readonly<Partial<Record<string, readonly unknown[]>>>;
   /** Whether something was dropped: the job has streamed more than 4 MiB, or a value that cannot be stored. */
   readonly truncated: boolean;
-  /** What `run` has returned. Undefined until the job has succeeded. */
+  /** What `run` returned. Undefined until the job has succeeded. */
   readonly result: Result | undefined;
 }
 
@@ -31,7 +31,7 @@ export interface WatchOptions {
    * app must name any other origin in `watchOrigins`.
    */
   readonly url?: string | undefined;
-  /** Asks your app for a new token of this job when this one has expired. Without it, that is an error. */
+  /** Fetches a new token for this job from your app when the current token expires. Without this function, an expired token is an error. */
   readonly refresh?: (() => Promise<WatchToken>) | undefined;
   /** Ends the iteration, but not the job. */
   readonly signal?: AbortSignal | undefined;

@@ -45,21 +45,21 @@ export interface WorkOptions {
   readonly concurrency?: number;
   /** The most jobs that one request takes, 1 to 100. With 1, the worker prefetches no job. Default: 100. */
   readonly batchSize?: number;
-  /** The longest time of one attempt. Default and maximum: the setting of the queue. */
+  /** How long one attempt may run. Default and maximum: the setting of the queue. */
   readonly timeout?: Duration;
-  /** If an attempt has not called `progress` with a new value for this long, its lease is no longer renewed. It is stopped when that ends. Default: no such limit. */
+  /** Stops stuck attempts. If the handler doesn't call `progress` with a new value for this long, its lease is no longer renewed, and the attempt is stopped when the lease expires. Default: no such limit. */
   readonly progressEvery?: Duration;
-  /** How long a job stays taken when this worker dies. Default: the setting of the queue, 30 s. */
+  /** How long a job stays reserved if this worker crashes. Default: the setting of the queue, 30 s. */
   readonly lease?: Duration;
   /** How long one request waits for a job. Default and maximum: `'20 s'`. */
   readonly wait?: Duration;
   /**
-   * How long jobs may continue after `signal`. Their own signals fire a second before that, and a job whose handler then ends is
-   * released. Default: `'10 s'`.
+   * How long running jobs may continue after `signal` fires. Each job's own signal fires one second before the end. If its handler stops
+   * in time, the job returns to the queue. Default: `'10 s'`.
    */
   readonly stopTimeout?: Duration;
   readonly logger?: Logger;
-  /** Called after each job, also one that was released. If it throws or rejects, the worker stops as with `signal`, and `work` throws the error. */
+  /** Called after each job, even one that was released. If it throws or rejects, the worker stops as with `signal`, and `work` throws the error. */
   readonly onEnd?: (job: HandlerJob<unknown>, outcome: ReportResult) => unknown;
 }
 

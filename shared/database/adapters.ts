@@ -40,10 +40,11 @@ export interface Transaction {
 /** Makes a write part of an open transaction (docs/guides/transactions.md). */
 export interface TxOption {
   /**
-   * The open transaction of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.
-   * For another library, a function that runs SQL with `$1`, `$2`, … in it, and returns the rows. The write counts only if it commits.
-   * If it is not open, or undefined, the call throws and writes nothing. `null`: no transaction. That is the default, except inside
-   * the callback of `transaction`, `finish` or `processOnce`, where you must choose.
+   * An open transaction from postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.
+   * For another library, pass a function that runs SQL with `$1`, `$2`, … in the transaction and returns the rows. The write takes
+   * effect only if the transaction commits. If you pass undefined or a transaction that isn't open, the call throws and writes nothing.
+   * `null` means no transaction. That is the default, except in the callback of `transaction`, `finish` or `processOnce`, where `tx` is
+   * required.
    */
   readonly tx?: RunSql | object | null;
 }
@@ -52,7 +53,7 @@ type RunSql = (text: string, values: (string | null)[]) => PromiseLike<unknown>;
 
 /* oxlint-disable typescript/no-explicit-any -- the types match clients of any schema, and infer the transaction from them */
 
-/** The function that `neon()` returns, or Drizzle on it. */
+/** The function that `neon()` returns, or a Drizzle client built on it. */
 export type NeonHttp =
   | {
       query(text: string, values: any[]): any;
@@ -95,7 +96,7 @@ type AlreadyOpen =
   | { rollback: () => never }
   | { $queryRawUnsafe: any; $connect?: never };
 
-/** Lets only clients with transactions through. For others, the error of the compiler says what to do. */
+/** Accepts only clients that can start a transaction. For any other client, the compiler's error says what to do. */
 export type Transactional<Db> = Db extends AlreadyOpen
   ? 'This is an open transaction: pass the client itself, or call jobs.enqueue(job, payload, { tx })'
   : Db extends OnlyLists

@@ -35,8 +35,8 @@ export function openNeon(connectionString: unknown, log: Logger): Sql {
 }
 
 /**
- * Calls a database of Neon over HTTP, so that many functions use up no connections. For other databases it returns the URL,
- * and they are called over TCP.
+ * Connects to Neon over HTTP, so that many functions can run without using up connections. For any other database it returns the URL,
+ * and Leasehold connects over TCP.
  *
  * @example leasehold({ jobs, database: neonOverHttp });
  */

@@ -11,18 +11,18 @@ import type { DispatchDeps, DispatchState } from './platform.ts';
 export interface RunDueOptions {
   /** How many handlers run at the same time, 1 to 10,000. Default: `maxConcurrency` if you set it, or 10. */
   readonly concurrency?: number;
-  /** Begins no job after this time. Those that run may finish. Default: half of the time that a function has left, or no limit. */
+  /** Starts no new jobs after this much time. Running jobs may finish. Default: half of a serverless function's remaining time, otherwise no limit. */
   readonly stopAfter?: Duration;
 }
 
-/** How the attempts of one `runDue` have ended. */
+/** The outcomes of the attempts in one `runDue` call. */
 export interface RunDueResult {
   readonly succeeded: number;
   /** Attempts that failed. Their jobs are tried again later, are dead, or need a person. */
   readonly failed: number;
   /** Attempts that ended in another way, for example at a `sleep`. */
   readonly other: number;
-  /** When to call again. Undefined: no job and no schedule waits for a time. */
+  /** When to call `runDue` again, or undefined if nothing is scheduled. */
   readonly nextRunAt: Date | undefined;
 }
 

@@ -21,7 +21,7 @@ import type { Listener } from '../transaction/publish.ts';
 import type { InTransaction } from '../transaction/transaction.ts';
 import type { GuardedFetch } from './guarded-fetch.ts';
 
-/** The job, as its handler gets it. */
+/** The job that is passed to a handler. */
 export interface HandlerJob<Payload> {
   readonly id: string;
   readonly queue: string;
@@ -31,51 +31,53 @@ export interface HandlerJob<Payload> {
   readonly headers: JsonObject;
   /** Version of the payload's schema, as set when the job was added. */
   readonly schemaVersion: number;
-  /** Number of this attempt, from 1. */
+  /** The number of this attempt, starting at 1. */
   readonly attempt: number;
   readonly maxAttempts: number;
   readonly createdAt: Date;
-  /** Only if a schedule has added the job: the time that it stands for, however late it runs. */
+  /** The time that this run was scheduled for, even if it started late. Only set if a schedule added the job. */
   readonly scheduledAt?: Date;
-  /** Only if the job is the `undo` of a step. With a `find` or `.undoes<Result>()`, it is always there, and has a typed result. */
+  /** The step to undo. Only set if the job runs as a step's `undo`. With `find` or `.undoes<Result>()`, it is always set and its result is typed. */
   readonly undoes?: Undoes<Untyped<UndoCure>>;
-  /** Only if an event has started the job. */
+  /** The event that started the job, if any. */
   readonly event?: { readonly type: string; readonly id: string };
 }
 
-/** A value that needs a cast, as `unknown` does. The compiler prints the cure when code uses it without one. */
+/** Like `unknown`, this value needs a cast. If you use it without one, the compiler's error shows the fix. */
 interface Untyped<_Cure> {}
 type UndoCure = 'Write `find` before `run`, or defineJob({ type }).undoes<Result>().implement(run)';
 
-/** An undo, as its handler gets it. */
+/** The job that is passed to an undo's handler. */
 export interface UndoJob<Result, Payload = unknown> extends Omit<HandlerJob<Payload>, 'undoes'> {
   readonly undoes: Undoes<unknown extends Result ? Result & Untyped<UndoCure> : Result>;
 }
 
-/** Looks up the effect of a step. Returns its result, true if it has none, or null or undefined if it has not happened. */
+/** Finds out whether a step took effect. If it did, return the step's result, or true for a step without a result. If it didn't, return null or undefined. */
 export type Find<Payload = unknown, Result = unknown> = (
   job: { readonly payload: Payload; readonly undoes: Omit<Undoes, 'result'> },
   context: FindContext,
 ) => Result | null | undefined | PromiseLike<Result | null | undefined>;
 
-/** What a `find` may use. It runs inside a step, so it has no steps of its own. */
+/** The context that is passed to `find`. Because `find` runs inside a step, it can't call steps itself. */
 export type FindContext = Pick<JobContext, 'env' | 'fetch' | 'signal' | 'log'>;
 
-/** The part of the context that every worker has, also a pull worker. */
+/** The part of the context that every worker has, including pull workers. */
 export interface AttemptContext {
   /**
-   * Fires when the lease is lost, the time is up, the process stops, the job was cancelled, or `suspendGrace` after the
-   * attempt has ended for a wait. Its reason is a `JobStopped` that says which.
-   * Pass it to every call that you wait for: if you go on after it fires, another worker may do the same work.
+   * Fires when the handler should stop: the job was cancelled, the attempt timed out, the lease was lost, or the process is shutting
+   * down. A cancel arrives within a third of the `lease`, so 10 seconds by default. The signal also fires once the job has been
+   * suspended at a wait for `suspendGrace`. `signal.reason` is a `JobStopped` that tells you why.
+   *
+   * Pass it to every call that you await. If you keep going after it fires, another worker may do the same work.
    */
   readonly signal: AbortSignal;
   /**
-   * Says how far the job is: a fraction from 0 to 1, a text of up to 200 characters, or both. Any other number counts as a text.
-   * The last argument may be an object of up to 4 KiB as plain JSON, which watchers get as `progress.data`.
-   * The dashboard shows it, and so can the user who waits (docs/guides/progress-and-streaming.md). Call it as often as you like.
-   * A job with `progressEvery` must call it with a new value that often, or the attempt ends.
+   * Reports progress as a fraction from 0 to 1, a message of up to 200 characters, or both. Any other number is treated as a message.
+   * The last argument may be a plain JSON object of up to 4 KiB, which watchers receive as `progress.data`. Progress appears on the
+   * dashboard, and you can show it to your users (docs/guides/progress-and-streaming.md). Call it as often as you like. If the job sets
+   * `progressEvery`, report a new value at least that often, or the attempt is stopped.
    *
-   * @throws {LeaseholdError} `invalid_request` if the object is too large, or no JSON
+   * @throws {LeaseholdError} `invalid_request` if the object is too large or isn't JSON
    * @example ctx.progress(done / total, `${done} of ${total} rows`);
    * @example ctx.progress(done / total, { imported, skipped });
    */
@@ -84,39 +86,40 @@ export interface AttemptContext {
     textOrData?: string | object,
     data?: object,
   ) => void;
-  /** Sends something to those who watch the job, such as the next word of an answer. */
+  /** Sends output to anyone watching the job, such as the next word of an answer. */
   readonly stream: Stream;
-  /** The id of the job, so it is the same in every attempt. Pass it to services that accept an idempotency key. */
+  /** The job's id, which is the same in every attempt. Pass it to services that accept an idempotency key. */
   readonly idempotencyKey: string;
-  /** Grows each time a worker takes the job. Pass it to your own storage, and let that reject a smaller number. */
+  /** A number that increases each time a worker takes the job. Have your own storage reject a lower number than it has seen, so that an old attempt can't overwrite newer data. */
   readonly fencingToken: string;
   /** The note of the person who sent the job back to its queue (docs/guides/human-in-the-loop.md); null if there is none. */
   readonly note: string | null;
-  /** The lease, for your own SQL. To save changes and the end of the job together, use `finish`. */
+  /** The job's lease, for use in your own SQL. To commit your changes and complete the job in one transaction, use `finish`. */
   readonly lease: Lease;
   /**
-   * Like the global `fetch`, but safe for URLs from outside, such as one in the payload. It never reaches private networks,
-   * follows no redirects, and stops when `signal` fires. A third argument allows other hosts than public ones, or `http://`.
+   * Like the global `fetch`, but safe for untrusted URLs, such as one in the payload. It never reaches private networks, follows no
+   * redirects, and stops when `signal` fires. To allow private hosts or `http://`, pass a third argument.
    *
    * @example await ctx.fetch(job.payload.url, { method: 'POST' }, { allowedHosts: ['hooks.example.com'] });
    */
   readonly fetch: GuardedFetch;
   /**
-   * Calls a function at the end of this attempt, however it ends; the last one first. Use it instead of `finally`, which does not run
-   * when the handler stops at a wait or a failed step. They get 5 seconds together. An error is only logged, as `defer_failed`.
+   * Registers a cleanup function that runs when this attempt ends, whatever the outcome. Use it instead of `finally`, which doesn't run
+   * when the handler stops at a wait or a failed step. Cleanups run in reverse order and get 5 seconds in total. If one throws, the
+   * error is only logged, as `defer_failed`.
    *
    * @example
    * const client = await pool.connect();
    * ctx.defer(() => client.release());
    */
   readonly defer: (cleanUp: () => unknown) => void;
-  /** Milliseconds until `signal` fires because the time of the attempt is up. */
+  /** Returns the milliseconds left until the attempt times out and `signal` fires. */
   readonly timeLeftMs: () => number;
   /** @internal The worker's clock, for the handlers that Leasehold itself provides. */
   readonly '~clock': Clock;
   /**
-   * Each line goes to the job's page on the dashboard, up to 1 MiB per job, and to your app's logger with the job's id, queue, type
-   * and attempt. Those who watch the job never see it. Do not log secrets.
+   * Each line goes to the job's page on the dashboard, up to 1 MiB per job, and to your app's logger with the job's id, queue, type and
+   * attempt. Watchers, such as `useJob`, never see the log. Do not log secrets.
    *
    * @example ctx.log.info('Imported the file', { rows: 120 });
    */
@@ -130,24 +133,25 @@ declare global {
   }
 }
 
-/** Bindings and variables of the app. On Workers the type comes from `wrangler types`; elsewhere it is a record of text. */
+/** Bindings and variables of the app. On Workers the type comes from `wrangler types`; elsewhere it is a record of strings. */
 export type Env = [keyof Cloudflare.Env] extends [never]
   ? Readonly<Record<string, string | undefined>>
   : Cloudflare.Env;
 
-/** What a job may use while it runs. */
+/** The context (`ctx`) that a handler receives as its second argument. */
 export interface JobContext extends AttemptContext, Steps<JobContext> {
   /** The bindings and variables of your app. */
   readonly env: Env;
   /**
-   * Adds another job, or a list. With a name before it, the call is a step, which adds up to 10,000 jobs exactly once. A job with steps
-   * needs that name, except inside a step or with the `tx` of `finish`. Without it, each retry adds the job again. A cancelled job adds none.
+   * Adds another job, or a list. If you pass a name first, the call is a step and adds up to 10,000 jobs exactly once. Without a name,
+   * each retry adds the jobs again. A handler that uses steps must pass a name, except inside a step or with the `tx` of `finish`. Once
+   * this job is cancelled, the call adds nothing.
    *
    * @example await ctx.enqueue('welcome', sendMail, { to });
    */
   readonly enqueue: EnqueueAsStep & Enqueue;
   /**
-   * Publishes an event, or a list: adds a job for each listener. With a name before it, the call is a step, as for `enqueue`.
+   * Publishes an event or a list of events, and adds a job for each listener. As with `enqueue`, pass a name first to make it a step.
    *
    * @example await ctx.publish('paid', orderPaid, { orderId });
    */
@@ -182,7 +186,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     },
   ): Promise<NoInfer<Output>>;
   /**
-   * Saves your queries and the end of the job together, for Neon over HTTP. Do it last.
+   * Commits your queries and completes the job in one transaction, for Neon over HTTP. Call it last.
    *
    * @param result the result of the job
    * @example await finish(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
@@ -194,13 +198,14 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     options?: object,
   ): Promise<Result>;
   /**
-   * Saves your changes and the end of the job together, so no change is ever saved twice. Do it last: afterwards the job is done,
-   * and its result is what your callback returned. Return that from `run`, so that the result has its type. If the job belongs to another worker by now, your changes are rolled back.
-   * With Neon over HTTP, pass a list of queries in place of the callback, and then the result.
+   * Commits your changes and completes the job in one transaction, so the changes are never saved twice. Call it last, because the job
+   * is done afterwards. Your callback's return value becomes the job's result; return it from `run` too, so that the result is typed. If
+   * another worker has taken over the job, your changes are rolled back. With Neon over HTTP, pass a list of queries instead of the
+   * callback, followed by the result.
    *
    * @param db a `pg` Pool, or the client of any library that `jobs.transaction` takes
-   * @param options go to your library, such as its isolation level or time-out. Above `read committed`, the callback runs again
-   * after a serialization failure, and must end within 80% of the job's `lease`
+   * @param options passed to your database library, such as an isolation level or a timeout. Above `read committed`, the callback runs
+   *   again after a serialization failure, and must end within 80% of the job's `lease`
    * @example return await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }).returning());
    */
   finish<Db, Result>(
@@ -210,7 +215,7 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   ): Promise<Result>;
 }
 
-/** The forms that need no steps. */
+/** The forms of `enqueue` and `publish` that don't run as steps. */
 export interface EnqueueAndPublish {
   /** Adds another job, or a list. */
   readonly enqueue: Enqueue;
@@ -218,9 +223,9 @@ export interface EnqueueAndPublish {
   readonly publish: Publish;
 }
 
-/** One job, as `runBatch` gets it. Its first outcome counts, and is saved at once. */
+/** One of the jobs passed to `runBatch`. The first outcome that you give it is final, and is saved immediately. */
 export interface BatchJob<Payload> extends HandlerJob<Payload> {
-  /** What `run` would get for this job, such as its own `signal`, `log` and `finish`. It has no steps, because one job would stop all others. */
+  /** This job's own context, with its `signal`, `log` and `finish`. It has no steps, because suspending one job would stop the whole batch. */
   readonly context: Omit<
     JobContext,
     keyof Steps<unknown> | keyof EnqueueAndPublish | 'transaction'
@@ -232,11 +237,11 @@ export interface BatchJob<Payload> extends HandlerJob<Payload> {
   fail(error: unknown): void;
 }
 
-/** What the whole batch may use. `signal` fires when all of its jobs without an outcome must stop, and `progress` counts for all of them. */
+/** The context of the whole batch. `signal` fires when every unfinished job in the batch must stop, and `progress` applies to all of them. */
 export type BatchContext = EnqueueAndPublish &
   Pick<JobContext, 'env' | 'signal' | 'progress' | 'timeLeftMs'>;
 
-/** Does the work of many jobs. Jobs without an outcome of their own succeed when it returns, and fail when it throws. */
+/** Handles many jobs in one call. Any job that you haven't given an outcome succeeds if this function returns, and fails if it throws. */
 export type RunBatch<Output> = (
   jobs: readonly BatchJob<Output>[],
   context: BatchContext,
@@ -258,7 +263,7 @@ export type OnError = (
 ) => void;
 
 /**
- * An entry of `use`. The first entry is the outermost: it begins first, and ends last.
+ * Middleware for the `use` option. The first entry in the list is the outermost, so it starts first and finishes last.
  *
  * @example
  * const tenants: Middleware = {
@@ -271,16 +276,16 @@ export type OnError = (
  */
 export interface Middleware extends EnqueueMiddleware {
   /**
-   * Runs around each attempt. `next` checks the payload and calls the handler. It rejects only if the attempt has failed, and
-   * catching that error does not save the job. What you throw before `next`, or after a failure outside of steps, counts as the handler's
-   * error. Any other error is only logged. If you never call `next`, the attempt fails. After `next`, you have up to 5 seconds.
+   * Wraps each attempt. `next` validates the payload and calls the handler; if you never call it, the attempt fails. It rejects only if
+   * the attempt failed, and catching that error doesn't undo the failure. If you throw before `next`, or after the handler failed
+   * outside a step, your error is treated as the handler's. Otherwise it is only logged. After `next`, you have up to 5 seconds.
    *
-   * @param job its payload is as it was stored, and not checked yet
+   * @param job has the stored payload, which isn't validated yet
    */
   run?(job: HandlerJob<unknown>, ctx: MiddlewareContext, next: () => Promise<AttemptEnd>): unknown;
   /**
-   * Classifies what a step or a handler has thrown, before anything is stored. Return the error that counts instead, or nothing
-   * to keep it. It never gets Leasehold's own errors, such as a `PermanentError`. If it has a bug, the first error stays.
+   * Translates an error from a step or a handler before it is stored. Return a replacement, or nothing to keep the original. It isn't
+   * called for Leasehold's own errors, such as `PermanentError`. If the hook itself fails, the original error is kept.
    *
    * @param where `step` is undefined outside of steps. The job's payload is as it was stored
    * @example mapError: (error) => (isRateLimit(error) ? new RetryAfter('5 min') : undefined)
@@ -291,11 +296,12 @@ export interface Middleware extends EnqueueMiddleware {
   ): Error | void | Promise<Error | void>;
 }
 
-/** What a `run` hook may use. A pull worker has no `env`. */
+/** The context that is passed to a `run` hook. A pull worker has no `env`. */
 export type MiddlewareContext = Pick<AttemptContext, 'signal' | 'log' | 'timeLeftMs'> & {
   readonly env: Env | undefined;
   /**
-   * Stores how the attempt has ended, and says whether the job will run again. What a hook throws after this call is only logged.
+   * Stores the attempt's outcome, and returns whether the job will run again. If a hook throws after this call, its error is only
+   * logged.
    *
    * @throws {LeaseholdError} `config_invalid` if `next` has not ended yet
    * @example await next().catch(async (error) => { if (!(await ctx.willRetry())) alert(error); });
@@ -303,12 +309,12 @@ export type MiddlewareContext = Pick<AttemptContext, 'signal' | 'log' | 'timeLef
   readonly willRetry: () => Promise<boolean>;
 };
 
-/** How an attempt ended, if it has not failed. */
+/** How an attempt ended, if it didn't fail. */
 export type AttemptEnd =
   | { readonly outcome: 'returned'; readonly result: unknown }
   /** The job continues later: it sleeps, snoozes, pauses, or waits for a signal, its children or a person. */
   | { readonly outcome: 'waiting' }
-  /** The job was cancelled, its lease was lost, or the process stops. */
+  /** The job was cancelled, its lease was lost, or the process is shutting down. */
   | { readonly outcome: 'stopped' };
 
 /** What the app adds to the context of a job. */

@@ -36,7 +36,7 @@ type RunAs<Seen> = Run<unknown, AnyValue, Seen>;
 
 type JobFor<Output, Undone> = unknown extends Undone ? HandlerJob<Output> : UndoJob<Undone, Output>;
 
-/** The result of a `find` that the compiler has not seen. It reads the options in their order, so its error names this cure. */
+/** The result type when the compiler has not seen a `find`. It reads options in order, so this text puts the fix into its error message. */
 type NoFind = 'Write `find` before `run`';
 
 /** `any` and `never` would pass a plain `extends`. */
@@ -46,7 +46,7 @@ type IfFind<Found, Then, Else> = 0 extends 1 & Found
     ? Else
     : Then;
 
-/** What a step has stored, if its `find` returns this. */
+/** The stored result of a step, derived from the return type of its `find`. */
 type StepResult<Found> = unknown extends Found
   ? Found
   : [NonNullable<Found>] extends [never]
@@ -67,61 +67,68 @@ export interface JobOptions<
   On extends EventDefinition = EventDefinition,
   Found = unknown,
 > extends DefinedOptions<Output> {
-  /** Names this kind of job in the whole app, for ever: `'email.welcome'`. 1 to 128 characters. */
+  /** A name for this kind of job, such as `'email.welcome'`, 1 to 128 characters. It must be unique in the app and must not change, because stored jobs refer to it. */
   readonly type: Type;
-  /** Jobs of one queue share its limits and can be paused together. If types share a queue, set its `concurrency`, `rateLimit`, `backoff`, `keyConcurrency` and `keyAfterDeath` in `queues`, and not here. Default: a queue of its own, with the name of the type. */
+  /**
+   * Jobs in a queue share its limits and can be paused together. If several job types share a queue, set `concurrency`, `rateLimit`,
+   * `backoff`, `keyConcurrency` and `keyAfterDeath` in `leasehold({ queues })` instead of here. Default: a separate queue, named after
+   * the type.
+   */
   readonly queue?: string;
-  /** Checks the payload: a schema of zod, valibot, arktype or another library with Standard Schema. Default: that of the events in `on`, or no payload. */
+  /** Validates the payload. Use zod, valibot, arktype or any other Standard Schema library. Default: the schema of the events in `on`, or no payload. */
   readonly schema?: StandardSchema<Input, Output>;
-  /** The longest time of one attempt. Above the limit of the platform, it is capped with a warning. Default: the setting of the queue, 15 minutes; 25 s on Cloudflare. */
+  /** How long one attempt may run. A value above the platform's time limit is capped, with a warning. Default: the queue's setting, 15 minutes; 25 s on Cloudflare. */
   readonly timeout?: Duration;
-  /** If an attempt has not called `progress` with a new value for this long, its lease is no longer renewed. It is stopped when that ends. Default: no such limit. */
+  /** Stops stuck attempts. If the handler doesn't call `progress` with a new value for this long, its lease is no longer renewed, and the attempt is stopped when the lease expires. Default: no such limit. */
   readonly progressEvery?: Duration;
-  /** How long a job stays taken when its function dies. Default: the setting of the queue, 30 s. */
+  /** How long a job stays reserved if its worker crashes. A live worker renews the lease, so a job may run longer than this. Default: the queue's setting, 30 s. */
   readonly lease?: Duration;
-  /** Versions of the payload that this code understands. New jobs get the highest. Jobs with another one wait for other code. Default: `[1]`. */
+  /** The payload versions that this code understands. New jobs get the highest one. A job with any other version waits for a worker that understands it. Default: `[1]`. */
   readonly schemaVersions?: readonly number[];
-  /** How many jobs of its queue may run at the same time, 1 to 10,000. Default: no limit. */
+  /** How many jobs in the queue may run at once across all workers, 1 to 10,000. For a limit per customer, see `fairShare`. Default: no limit. */
   readonly concurrency?: number;
-  /** How many jobs of its queue may start within a time: `{ units: 100, per: '1 min' }`. Default: no limit. */
+  /** How many jobs in the queue may start per period, such as `{ units: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit;
   /** How many jobs of one `fairShare` tenant or `orderingKey` may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
   readonly keyConcurrency?: number;
-  /** Whether the next jobs of an `orderingKey` wait for a dead job (`'block'`), or run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
+  /** Whether a dead job holds up later jobs with the same `orderingKey` (`'block'`), or lets them run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
   readonly keyAfterDeath?: 'block' | 'continue';
-  /** The pause before a retry, for all jobs of its queue: a fixed duration, or `{ initial, max, factor, jitter }`. Default: 30 s, 1 hour, doubling, and full jitter. */
+  /** The delay before a retry, for all jobs in the queue: a fixed duration, or `{ initial, max, factor, jitter }`. Default: starts at 30 s and doubles up to 1 hour, with full jitter. */
   readonly backoff?: Backoff;
-  /** A job is reported as late if it has not ended this long after it was first due. It still runs. Default: it is late after 4 minutes without a slot. */
+  /** Reports a job as late if it is still unfinished this long after it first became due. The job still runs. Default: a job is late after waiting 4 minutes for a free slot. */
   readonly sla?: Duration;
-  /** Raises a critical alert when no job of this type has succeeded for this long, also if none was added. Leave room for the run: `'25 h'` for a daily job. Default: none. */
+  /** Raises a critical alert when no job of this type has succeeded for this long, even if none was added. Allow time for the job to run, such as `'25 h'` for a daily job. Default: none. */
   readonly expectSuccessEvery?: Duration;
   /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/events.md). */
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
     ? readonly On[]
     : 'The data of an event does not fit the `schema` of this job';
-  /** Adds the job at these times: minute, hour, day of the month, month, weekday. With options: `{ pattern, payload, overlap: 'skip' }`. May be a list. */
+  /** Adds the job on a cron schedule (minute, hour, day of the month, month, weekday). For options, write `{ pattern, payload, overlap: 'skip' }`. For several schedules, pass a list. */
   readonly cron?: Cron<NoInfer<Input>> | readonly Cron<NoInfer<Input>>[];
   /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
   readonly timeZone?: string;
-  /** Does the work. Leave it out where jobs are only added, and use `implement` where they run. */
+  /** The handler that does the work. If one app adds the job and another runs it, leave this out and call `implement` in the app that runs it. */
   readonly run?: Handler;
-  /** For an undo: looks up a step whose outcome is unknown. `run` gets what it returns as `undoes.result`, and is skipped for null, undefined, false or `[]`. Default: a person decides. */
+  /**
+   * For a job that undoes a step: finds out whether the step took effect, if that is unknown. `run` receives the return value as
+   * `undoes.result`, and is skipped if the value is null, undefined, false or `[]`. Default: a person decides.
+   */
   readonly find?: Find<NoInfer<Output>, Found>;
-  /** Instead of `run`: does the work of many due jobs in one call. */
+  /** Use this instead of `run` to handle many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;
-  /** Runs as a job of its own each time a job of this type dies, also by a crash. `null` removes it in an app without a `name`. */
+  /** Runs as a separate job whenever a job of this type fails for good, even after a crash. To remove the hook from an app that has no `name`, deploy once with `null`. */
   readonly onDead?: OnDead<Output> | null;
-  /** The same for each job of this type that is cancelled, expires or is replaced. It gets the reason. */
+  /** Runs as a separate job whenever a job of this type is cancelled, expires or is replaced. It receives the reason. */
   readonly onCancel?: OnCancel<Output> | null;
-  /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. The smallest value in a queue counts. Default: 50 with `runBatch`, else 100. */
+  /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. If job types share a queue, the smallest value applies. Default: 50 with `runBatch`, else 100. */
   readonly batchSize?: number;
   /**
-   * No token can add, copy, edit or claim a job of its queue, so the handler can trust its payload. Default: false.
+   * If true, no API token can add, copy, edit or claim jobs in this queue, so the handler can trust the payload. Default: false.
    */
   readonly internal?: boolean;
 }
 
-/** How many jobs may start within a time. It is written like the `rate` of a limit, and has no `burst`: all may start at once. */
+/** How many jobs may start per period. Unlike the `rate` in `defineLimit`, it has no `burst`: all the jobs of a period may start at once. */
 export interface RateLimit {
   /** 1 to 10,000. Each start of a job is one unit. */
   readonly units: number;
@@ -145,9 +152,9 @@ export interface CronOptions<Input> {
   readonly payload?: Input;
   /** IANA time zone. Default: `timeZone` of the job. */
   readonly timeZone?: string;
-  /** With `'skip'`, a time adds no job while the last job of this schedule is unfinished. Default: `'allow'`. */
+  /** With `'skip'`, a scheduled run is skipped if the schedule's previous job is still unfinished. Default: `'allow'`. */
   readonly overlap?: 'allow' | 'skip';
-  /** Names the schedule in the whole app. Default: the type of the job; from the second entry on with its number, as in `'report:2'`. */
+  /** The schedule's name, unique in the app. Default: the job's type, with a number added for later entries in the list, as in `'report:2'`. */
   readonly name?: string;
 }
 
@@ -158,7 +165,7 @@ export type JobDefinition = JobOptions<string, any, any>;
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold jobs with any payload
 type AnyValue = any;
 
-/** One kind of job: what its payload looks like, and what to do. */
+/** A job definition: the shape of its payload, and the code that runs it. */
 export interface Job<
   Type extends string = string,
   Input = AnyValue,
@@ -168,23 +175,23 @@ export interface Job<
 > {
   readonly type: Type;
   readonly queue: string;
-  /** This job with a payload, for the list of an `enqueue`, a `transaction` or a `spawn`, or as the `undo` of a step. */
+  /** Pairs this job with a payload, without adding it yet. Pass the result in a list to `enqueue`, `transaction` or `spawn`, or as a step's `undo`. */
   job(...args: PayloadArgs<Input>): JobRequest<Job<Type, Input, Output, Handler>, Undone>;
   /**
-   * Declares the result of a job without `run`, for apps that import only its definition. The compiler checks the `run` that
-   * `implement` gets against it, but no `runBatch`. Nothing is checked at run time.
+   * Declares the result type of a job that has no `run`, for apps that import only its definition. The compiler checks the `run` that
+   * you pass to `implement` against this type, but doesn't check a `runBatch`. Nothing is checked at run time.
    *
    * @example defineJob({ type: 'report.build', schema }).returns<{ url: string }>()
    */
   returns<Result>(): Job<Type, Input, Output, () => Result, Undone>;
   /**
-   * Declares what the steps return that this job undoes, if no `find` says so. It is the type of `undoes.result` in `implement`.
-   * Nothing is checked at run time.
+   * For an undo job without `find`: declares the result type of the steps that it undoes. This becomes the type of `undoes.result` in
+   * `implement`. Nothing is checked at run time.
    *
    * @example defineJob({ type: 'refund' }).undoes<Charge>().implement(({ undoes }) => bank.refund(undoes.result.id))
    */
   undoes<Result>(): Job<Type, Input, Output, Handler, Result>;
-  /** The same job with the code that runs it. */
+  /** Returns this definition with a handler attached. */
   implement<Own extends Implementation<Output, Handler, Undone>>(
     run: Own,
     more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'> & {
@@ -192,7 +199,7 @@ export interface Job<
     },
   ): Job<Type, Input, Output, () => ResultOf<Own>, Undone>;
   // Keep the two signatures apart. With one, the jobs of two copies of the package don't fit each other's types.
-  /** The same job with the code that runs many of them at once. */
+  /** Returns this definition with a batch handler attached, which runs many jobs at once. */
   implement(
     run: { readonly runBatch: RunBatch<Output> },
     more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'>,
@@ -208,7 +215,8 @@ export interface Job<
 }
 
 /**
- * Defines one kind of job. The definition holds nothing of a platform, so apps, workers and tests can import it.
+ * Defines a kind of job. List it in `leasehold({ jobs })`, and add jobs with `jobs.enqueue`. By default, a failing job gets 15
+ * attempts with exponential backoff. The definition doesn't depend on a platform, so apps, workers and tests can all import it.
  *
  * @example
  * export const sendWelcome = defineJob({

@@ -11,9 +11,9 @@ export interface GuardedInit {
 }
 
 /**
- * Like the global `fetch`, but safe for URLs from outside: it never reaches private networks and follows no redirects.
+ * Like the global `fetch`, but safe for untrusted URLs: it never reaches private networks and follows no redirects.
  *
- * @param policy stands apart from `init`, so that a request from a payload cannot allow itself
+ * @param policy is separate from `init`, so that request options taken from a payload can't loosen it
  * @throws {PermanentError} `target_rejected` when the URL is not allowed; then no request was sent
  */
 export type GuardedFetch = (

@@ -17,7 +17,7 @@ import type { HandlerJob, JobContext } from './context.ts';
 export interface EndedJob<Payload> extends HandlerJob<Payload> {
   /** @throws {PermanentError} `invalid_payload` when you read it and `hasValidPayload` is false */
   readonly payload: Payload;
-  /** False if the payload does not fit the schema, which may be why a job has died. */
+  /** False if the payload doesn't match the schema, which may be why the job died. */
   readonly hasValidPayload: boolean;
   /** The payload as it was added, unchecked. */
   readonly rawPayload: unknown;
@@ -29,10 +29,10 @@ export interface DeadJob<Payload> extends EndedJob<Payload> {
   readonly reason: string;
 }
 
-/** The error of the last attempt, rebuilt from its stored name, message, code, stack and causes. It has lost its own class. */
+/** The error of the last attempt, rebuilt from its stored name, message, code, stack and causes. It isn't an instance of the original class. */
 export type DeadJobError = Error & AttemptError;
 
-/** Runs as a job of its own after a job has died. `context` belongs to that new job. */
+/** Runs as a separate job after a job dies. `context` belongs to the new job. */
 export type OnDead<Output> = (
   job: DeadJob<Output>,
   error: DeadJobError,
@@ -40,11 +40,11 @@ export type OnDead<Output> = (
   // oxlint-disable-next-line typescript/no-explicit-any -- an inferred result would make jobs that call `jobs.enqueue` refer to themselves
 ) => any;
 
-/** Why a job has ended as cancelled. */
+/** Why a job was cancelled. */
 export interface Cancellation {
-  /** `cancelled`: someone has cancelled it or an ancestor. `expired`: see `expiresIn`. `replaced`: a newer job has taken its key. */
+  /** `cancelled`: someone cancelled the job or one of its ancestors. `expired`: see `expiresIn`. `replaced`: a newer job took its key. */
   readonly reason: 'cancelled' | 'expired' | 'replaced';
-  /** Who did it, as the history names them. */
+  /** Who cancelled the job, as recorded in the history. */
   readonly by: string;
   /** For `cancelled`: the `reason` that the caller gave, if any. */
   readonly message?: string;
@@ -52,7 +52,7 @@ export interface Cancellation {
   readonly replacedBy?: string;
 }
 
-/** Runs as a job of its own after a job was cancelled, has expired or was replaced. `context` belongs to that new job. */
+/** Runs as a separate job after a job is cancelled, expires or is replaced. `context` belongs to the new job. */
 export type OnCancel<Output> = (
   job: EndedJob<Output>,
   cancellation: Cancellation,

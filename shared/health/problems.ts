@@ -37,18 +37,18 @@ export const PROBLEM_CAUSES = [
   'pool',
 ] as const;
 
-/** One way in which work does not get done. There is at most one per kind and queue. */
+/** Something that keeps work from getting done. There is at most one per kind and queue. */
 export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
   /** `critical`: most work of a type or queue fails or stands still, or an `sla` or an expected success is missed. */
   readonly severity: 'warning' | 'critical';
   /** Null for the relay, for a failed check, and for a full pool. */
   readonly queue: string | null;
-  /** ISO 8601. It can move while the problem lasts, as when the oldest job is cancelled. */
+  /** When the problem started, in ISO 8601. It can change while the problem lasts, for example if the oldest job is cancelled. */
   readonly since: string;
   /** How many jobs, schedules, keys or events it concerns. */
   readonly count: number;
-  /** There are more than `count`. */
+  /** True if the real number is higher than `count`. */
   readonly capped: boolean;
   readonly cause?: (typeof PROBLEM_CAUSES)[number] | undefined;
   /** The number of outcomes, of which `count` were bad. */
@@ -63,13 +63,13 @@ export interface Problem {
   readonly key?: string | undefined;
   /** The name of a limit whose wait list grows or does not move. `key` is then its key. */
   readonly limit?: string | undefined;
-  /** The job type that it concerns most. */
+  /** The most affected job type. */
   readonly type?: string | undefined;
-  /** The schedule that has had it longest. */
+  /** The schedule that has had the problem the longest. */
   readonly schedule?: string | undefined;
   /** Why that schedule cannot add its job. */
   readonly error?: string | undefined;
-  /** A job whose page explains it. */
+  /** A job whose dashboard page explains the problem. */
   readonly job_id?: string | undefined;
 }
 

@@ -21,9 +21,9 @@ const MAX_STACK_CHARS = 2000;
 
 /** Describes why an attempt failed. It is small JSON and must not contain secrets or the payload. */
 export type AttemptError = JsonObject & {
-  /** The code of a `PermanentError` or a `TransientError`, or one of Leasehold. Any other error has `handler_error`. */
+  /** The code of a `PermanentError` or a `TransientError`, or one of Leasehold's own codes. Any other error has `handler_error`. */
   code: string;
-  /** The `code` that any other error had, such as `ECONNRESET` or 11000. */
+  /** The original `code` of an error that was recorded as `handler_error`, such as `ECONNRESET` or 11000. */
   own_code?: string | number;
   message: string;
 };

@@ -14,9 +14,9 @@ export type Backoff =
   | Duration
   | {
       readonly initial: Duration;
-      /** Default: 1 hour, or `initial` if that is longer. */
+      /** The longest pause. Default: 1 hour, or `initial` if that is longer. */
       readonly max?: Duration;
-      /** By how much each pause grows, from 1 to 100. Default: 2. */
+      /** What the pause is multiplied by after each error, from 1 to 100. Default: 2. */
       readonly factor?: number;
       /** The share of each pause that is random, from 0 to 1. Default: 1, so a pause may be close to zero. */
       readonly jitter?: number;

@@ -11,11 +11,11 @@ import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { Enqueued } from './enqueue.ts';
 
 export interface EventOptions<Type extends string, Input, Output> {
-  /** Names this kind of event, for ever: `'order.placed'`. 1 to 128 characters. */
+  /** The permanent name of this kind of event, such as `'order.placed'`. 1 to 128 characters. */
   readonly type: Type;
-  /** Checks the data: a schema of zod, valibot, arktype or another library with Standard Schema. Default: no data. */
+  /** Validates the data. Use zod, valibot, arktype or any other Standard Schema library. Default: no data. */
   readonly schema?: StandardSchema<Input, Output>;
-  /** Says what the event is about, such as the id of an order, for `ctx.waitFor` and `cancelOn`. Type and key may have 92 characters together. */
+  /** Returns the key that `ctx.waitFor` and `cancelOn` match on, such as an order's id. The type and the key may have up to 92 characters in total. */
   readonly key?: (data: Output) => string;
   /**
    * Also sends the event to other services (docs/guides/outbox.md). Events about the same aggregate, such as order 42, go out
@@ -28,15 +28,15 @@ export interface EventOptions<Type extends string, Input, Output> {
   };
 }
 
-/** How one event is published. */
+/** The options for publishing an event. */
 export interface PublishOptions {
   /** UUID version 7, at most a day old. If you publish again with the same id, nothing is added twice. Default: a new id. */
   readonly id?: string;
-  /** Up to 19 tags for the job of each listener. A delete by one of them also erases the event. */
+  /** Up to 19 tags for each listener's job. Deleting jobs by one of these tags also deletes the event. */
   readonly tags?: readonly string[];
-  /** Short texts that each job and the outbox store beside the data, such as `traceparent`. */
+  /** Short strings that each job and the outbox store beside the data, such as `traceparent`. */
   readonly headers?: Readonly<Record<string, string>>;
-  /** For the outbox: the version of the aggregate after this event. Any but the next one is rejected. Default: the next one. */
+  /** For the outbox: the version of the aggregate after this event. It is rejected unless it is the next in sequence. Default: the next version. */
   readonly version?: number;
   /** For the outbox: when it happened. Default: now. */
   readonly occurredAt?: Date;
@@ -46,7 +46,7 @@ export interface PublishOptions {
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold events with any data
 export interface EventDefinition<Type extends string = string, Input = any, Output = any> {
   readonly type: Type;
-  /** This event with its data, for the list of a `publish` or a `transaction`. */
+  /** Pairs this event with its data, without publishing it yet. Pass the result in a list to `publish` or `transaction`. */
   event(...args: DataArgs<Input>): EventRequest;
   /** @hidden Only a type. */
   readonly '~data'?: { readonly input: Input; readonly output: Output };
@@ -72,7 +72,7 @@ export interface EventRequest {
   };
 }
 
-/** Publishes one event, or a list: adds a job for each listener, all or none. */
+/** Publishes an event or a list of events, and atomically adds a job for each listener. */
 export type Publish = <Event extends EventDefinition | readonly EventRequest[]>(
   event: Event,
   ...args: [Event] extends [EventDefinition]

@@ -7,15 +7,15 @@ import type { Duration } from '../lib/time.ts';
 
 /** What a limit allows for each of its keys. It needs a rate, a concurrency or both. */
 export interface LimitValues {
-  /** A token bucket: within any time, work costs at most `units` for each `per`, plus the `burst`. */
+  /** A token bucket that refills by `units` every `per`. In any period, work can spend at most the refill plus `burst`. */
   readonly rate?: {
-    /** What the other service counts, such as calls or tokens. More than 0. */
+    /** How many units are allowed per period, above 0. A unit is whatever the other service counts, such as calls or tokens. */
     readonly units: number;
     /** 10 ms to 31 days. */
     readonly per: Duration;
     /**
-     * How many units may be spent at once after a quiet time, and so the highest cost. Default: work is spread evenly. The burst is
-     * then a fifth of a second's worth, or one cost of up to `units`.
+     * How many units may be spent at once after an idle period. No single run can cost more. Default: work is spread evenly. The default
+     * burst is a fifth of a second's worth of units, or a single run that costs up to `units`.
      */
     readonly burst?: number;
   };
@@ -28,13 +28,13 @@ export interface LimitOptions extends LimitValues {
   readonly name: string;
 }
 
-/** What one run takes from a rate. */
+/** How much of a rate limit one run uses. */
 export interface LimitCost<Result> {
-  /** Units of the rate, or an estimate of them. 0 or more, rounded down to millionths. Default: 1. */
+  /** How many units the run uses, or an estimate. 0 or more, rounded down to millionths. Default: 1. */
   readonly cost?: number | undefined;
   /**
-   * Returns the real cost from the result. With undefined, the estimate stays. The difference is refunded, or charged up to a debt
-   * that the rate repays in an hour, or in the queue's longest backoff.
+   * Computes the real cost from the result. Return undefined to keep the estimate. The difference is refunded or charged. An extra
+   * charge can put the key in debt, but only by as much as the rate refills in an hour, or in the queue's longest backoff.
    */
   readonly actual?: ((result: Result) => number | undefined) | undefined;
 }
@@ -46,14 +46,14 @@ export interface LimitUse<Result = any> extends LimitCost<Result> {
   readonly key: string;
 }
 
-/** One limit, or up to 10 that are taken together. A `RetryAfter` pauses the key of the first. */
+/** One limit, or up to 10 that are acquired together. Throwing `RetryAfter` pauses the first limit for its key. */
 // oxlint-disable-next-line typescript/no-explicit-any -- with `unknown`, a job could not take a use whose `actual` has a typed result
 export type LimitUses<Result = any> = LimitUse<Result> | readonly LimitUse<Result>[];
 
-/** A limit. Used without `for`, it stands for its empty key, with a cost of 1. */
+/** A limit from `defineLimit`. If you use it without `for`, all runs share the empty key, and each costs 1. */
 export interface Limit extends LimitUse {
   /**
-   * Returns one key of this limit, such as a tenant or a model. Each key has its own bucket and permits.
+   * Applies this limit to one key, such as a tenant or a model. Each key has its own bucket and permits.
    *
    * @param args the key, of up to 200 characters, and the cost
    * @example llm.for(model, { cost: 2000, actual: (answer) => answer.usage.totalTokens })
@@ -65,9 +65,12 @@ export interface Limit extends LimitUse {
 }
 
 /**
- * Defines a rate or a concurrency that jobs and steps share, across types, queues and processes. List it in
- * `leasehold({ limits })`, which throws `config_invalid` for a wrong value. Work that finds no room waits without a worker, and
- * spends no attempt. Work that could never get room fails with `invalid_limit`.
+ * Defines a rate limit or concurrency limit that jobs and steps share across types, queues and processes. List it in
+ * `leasehold({ limits })`, which throws `config_invalid` for an invalid value. When the limit is used up, work waits without occupying
+ * a worker or spending an attempt. Work that can never fit the limit fails with `invalid_limit`.
+ *
+ * For concurrency per customer, use `limit.for(customer)` if the cap spans queues or differs by plan. If all customers get the same
+ * cap in one queue, `fairShare` is simpler. To run each customer's jobs one at a time and in order, use `orderingKey`.
  *
  * @example
  * export const shopApi = defineLimit({ name: 'shop-api', rate: { units: 2, per: '1 s' } });

@@ -14,34 +14,42 @@ import { formatTopic } from './topic.ts';
 /** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
 export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
 
-/** The options of `defineJob` that each new job gets, unless the call that adds it has its own. */
+/** The options of `defineJob` that apply to each new job, unless the call that adds the job overrides them. */
 export interface DefinedOptions<Payload> {
   /** Jobs with a higher priority usually start first. May be a function of the payload. Default: `'normal'`. */
   readonly priority?: Priority | ((payload: Payload) => Priority | undefined);
-  /** Attempts before the job is dead, 1 to 100. All errors and crashes count. Default: the setting of the queue. */
+  /** How many attempts the job gets before it is dead, 1 to 100. All errors and crashes count. Default: the queue's setting, otherwise 15. */
   readonly maxAttempts?: number;
-  /** A job is dead at this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. Default: the setting of the queue. */
+  /** A job is dead after this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. Default: the queue's setting, otherwise no limit. */
   readonly maxErrors?: number;
-  /** A job is dead at this many expired leases, 1 to 100, even with attempts left. With 1, it doesn't run again after a crash. A saga goes to a person instead. Default: the setting of the queue. */
+  /**
+   * A job is dead after this many crashes (expired leases), 1 to 100, even with attempts left. With 1, it doesn't run again after a
+   * crash. A saga goes to a person instead. Default: the queue's setting, otherwise no limit.
+   */
   readonly maxCrashes?: number;
-  /** Returns a key of 1 to 200 characters. Jobs with the same key run one after another, in the order in which you add them. */
+  /** Returns a key of 1 to 200 characters. Jobs with the same key run one after another, in the order in which you add them. If you need a cap per customer but no order, use `fairShare`. */
   readonly orderingKey?: KeyFunction<Payload>;
-  /** Returns a key of 1 to 200 characters. Only one job with this key can wait or run. If you add another one, you get the first. */
+  /** Returns a key of 1 to 200 characters. While a job with this key is waiting or running, adding another returns the existing job. */
   readonly dedupKey?: KeyFunction<Payload>;
-  /** Returns a key of 1 to 200 characters. The job is added only once per key, also after it has ended. If you add it again, you get the first. */
+  /** Returns a key of 1 to 200 characters. The job is added only once per key. Adding it again returns the existing job, even if that job has finished. */
   readonly uniqueKey?: KeyFunction<Payload>;
-  /** Waits until no job with the same `key` has been added for `wait`, but at most `maxWait`. Only the last one runs. `key` is a function of the payload. */
+  /** Runs only the last of a series of jobs with the same `key`, which is a function of the payload. It starts once no new job has been added for `wait`, or after `maxWait` at the latest. */
   readonly debounce?: Debounce<KeyFunction<Payload>>;
-  /** No attempt starts later than this after the job was first due. The job is cancelled instead. */
+  /** A deadline for starting, counted from when the job first became due. After that, the job is cancelled instead of being started or retried. */
   readonly expiresIn?: Duration;
-  /** Returns the tenant of a job, 1 to 200 characters. Tenants are scheduled fairly, each with up to 10 jobs at once (`keyConcurrency`). */
+  /**
+   * Returns the job's tenant, such as a customer id, 1 to 200 characters. Tenants take turns, and each runs up to `keyConcurrency` jobs
+   * at once (10 by default). If the cap differs by customer or spans queues, use `defineLimit`. If a customer's jobs must run in order,
+   * use `orderingKey`.
+   */
   readonly fairShare?: (payload: Payload) => string;
   /**
-   * The limits that the job takes before it runs, all or none: `api`, a list, or a function such as `({ tenant }) => plan.for(tenant)`.
-   * Without room, it waits, and spends no attempt. It gives up its permits during a wait, and pays no rate when it resumes.
+   * The limits from `defineLimit` that apply to this job: `api`, a list that is acquired all at once, or a function such as
+   * `({ tenant }) => plan.for(tenant)`. If a limit is used up, the job waits without spending an attempt. During a sleep or another
+   * wait, the job doesn't count towards a concurrency limit, and resuming doesn't count towards a rate.
    */
   readonly limit?: LimitUses | ((payload: Payload) => LimitUses | undefined);
-  /** Cancels the job when one of these events is published with the key that `key` returns for the payload. Up to 20. */
+  /** Cancels the job when one of these events is published with a matching key. `key` computes the key from the job's payload. Up to 20 events. */
   readonly cancelOn?: readonly {
     readonly event: { readonly type: string; readonly '~options': { readonly key?: unknown } };
     readonly key: KeyFunction<Payload>;

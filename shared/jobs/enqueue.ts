@@ -27,7 +27,7 @@ export const APP = { actor: 'app' };
 /** The result of adding a job. */
 export interface Enqueued<J = unknown> {
   readonly id: string;
-  /** `exists`: the job had been added before. `duplicate`: this is another job, which has the same `uniqueKey` or `dedupKey`. */
+  /** `created`: the job is new. `exists`: this same job was added before. `duplicate`: another job has the same `uniqueKey` or `dedupKey`, and `id` is that job's id. */
   readonly outcome: 'created' | 'exists' | 'duplicate';
   readonly runAt: Date;
   /** @hidden Only a type, for `jobs.result`. */
@@ -42,9 +42,9 @@ export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [unde
   ? [payload?: Input, options?: Options & NoTimeout]
   : [payload: Input, options?: Options & NoTimeout];
 
-/** Other queues take a time limit for each job, so the compiler's error says where ours goes. */
+/** Other libraries accept a timeout when you add a job. This type makes the compiler's error say where to set it in Leasehold. */
 interface NoTimeout {
-  /** @deprecated It isn't an option of one job. */
+  /** @deprecated You can't set a timeout when you add a job. Set it in `defineJob`. */
   readonly timeout?: 'Set `timeout` in defineJob. To drop a job that starts too late, use `expiresIn`';
 }
 
@@ -57,7 +57,7 @@ export type Returned<J> = J extends { readonly '~run'?: (...args: never) => infe
     : Awaited<Value>
   : unknown;
 
-/** Adds one job, or a list. It has no overloads, so that the compiler points at the wrong field of a payload. */
+/** Adds one job, or a list. It has no overloads, so that a type error points at the invalid field of a payload. */
 export type Enqueue = <const J extends AnyJob | readonly JobRequest[]>(
   job: J,
   ...args: [J] extends [AnyJob]
@@ -72,7 +72,7 @@ export type EnqueueAsStep = <const J extends AnyJob | readonly JobRequest[]>(
   ...args: [J] extends [AnyJob] ? PayloadArgs<JobInput<J>> : []
 ) => Promise<EnqueueResult<J>>;
 
-/** For a list, one result per job, in its order. */
+/** For a list, one result per job, in the same order. */
 type EnqueueResult<J> = J extends readonly unknown[]
   ? { -readonly [At in keyof J]: J[At] extends JobRequest<infer One> ? Enqueued<One> : never }
   : Enqueued<J>;
@@ -89,7 +89,7 @@ export interface JobRequest<J = unknown, Undone = never> {
   readonly '~args': readonly [payload: unknown, options: EnqueueOptions];
 }
 
-/** What `enqueue` needs of the result of `defineJob`. */
+/** The part of a job definition that `enqueue` needs. */
 export interface AnyJob {
   job(...args: never): JobRequest;
 }

@@ -9,14 +9,14 @@ import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
 /**
- * Whether a retry can help. `permanent`: no, the job is dead at once. `transient`, such as a time-out or a 5xx: yes.
- * `unknown`, any other error: the job is retried too, but a queue can set a smaller number of attempts for it.
+ * Whether a retry can help. After a `permanent` error, the job is dead immediately. After a `transient` one, such as a timeout or a
+ * 5xx, it is retried. Any other error is `unknown`: the job is retried too, but `maxErrors` can give it fewer attempts.
  */
 export const FAILURE_CLASSES = ['permanent', 'transient', 'unknown'] as const;
 export type FailureClass = (typeof FAILURE_CLASSES)[number];
 
 export interface HandlerErrorOptions {
-  /** Up to 100 letters, digits and `_ - . : /`, without data of the job, because it is logged. Default: `handler_error`. */
+  /** Up to 100 letters, digits and `_ - . : /`. The code is logged, so keep job data out of it. Default: `handler_error`. */
   readonly code?: string | undefined;
   readonly cause?: unknown;
 }
@@ -63,9 +63,9 @@ export const RECORDED_CODE = Symbol.for('leasehold.v1.recordedCode');
 export const RECORDED_CLASSES = Symbol.for('leasehold.v1.recordedClasses');
 
 /**
- * Says that a retry cannot help: the job is dead at once.
+ * Throw this when a retry can't help. The job is dead immediately.
  *
- * @param message for people; stored with the attempt, never logged
+ * @param message a readable explanation, which is stored with the attempt but never logged
  * @throws {LeaseholdError} `invalid_request` for an invalid `code`
  * @example throw new PermanentError('The bank said no.', { code: 'card_declined' })
  */
@@ -86,7 +86,7 @@ export class PermanentError extends ClassedError {
 }
 
 /**
- * Says that the problem is temporary, such as a time-out, a 429 or a 5xx. The job is retried after the queue's backoff.
+ * Throw this for a temporary problem, such as a timeout, a 429 or a 5xx. The job is retried after the queue's backoff.
  *
  * @throws {LeaseholdError} `invalid_request` for a code that `PermanentError` would reject
  * @example throw new TransientError('The bank did not respond.', { code: 'bank_unreachable', cause })
@@ -94,17 +94,17 @@ export class PermanentError extends ClassedError {
 export class TransientError extends ClassedError {
   override readonly name: 'TransientError' | 'RetryAfter' = 'TransientError';
   readonly failureClass = 'transient';
-  /** Earliest time of the retry. undefined: the queue's backoff decides. */
+  /** The earliest time for the retry. If undefined, the queue's backoff applies. */
   readonly retryAfter: Duration | Date | undefined = undefined;
 }
 
 /**
- * Says that the problem is temporary, and when to retry. The retry never comes earlier than the queue's backoff, and `after`
- * counts up to an hour, or up to the queue's longest backoff if that is longer.
+ * Throw this for a temporary problem when you know how long to wait. The retry never comes earlier than the queue's backoff. `after`
+ * is capped at an hour, or at the queue's longest backoff if that is longer.
  *
  * @param after a duration, a date, or the text of a `Retry-After` header: seconds or an HTTP date. Without a header, or with a
  *   date in the past, the backoff decides
- * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date, or for an invalid `code`
+ * @throws {LeaseholdError} `invalid_request` if `after` is not a duration or a valid date, or for an invalid `code`
  * @example throw new RetryAfter('2 min', 'The mail service is busy.')
  * @example throw new RetryAfter(response.headers.get('retry-after'))
  */
@@ -130,12 +130,12 @@ function fromHeader(after: string | Date): Duration | Date {
 }
 
 /**
- * Postpones the job without spending an attempt. Use it when the job cannot run yet, for example because a shop is closed or
- * a quota is used up. The queue's setting `max_snoozes` limits how often. After that, each snooze counts as a failed attempt.
+ * Throw this to postpone the job without spending an attempt, for example because a shop is closed or a quota is used up. A job can
+ * snooze up to the queue's `maxSnoozes` times (1,000 by default). After that, each snooze counts as a failed attempt.
  *
  * @param after how long from now, or a date; the shortest wait is 1 second, the longest 10 years
- * @param reason for people, stored in the job's history; up to 1,000 characters are stored
- * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date
+ * @param reason an explanation for the job's history. The first 1,000 characters are stored
+ * @throws {LeaseholdError} `invalid_request` if `after` is not a duration or a valid date
  * @example throw new Snooze('1 hour', 'The shop opens at nine.')
  */
 export class Snooze extends Error {
@@ -155,8 +155,8 @@ export class Snooze extends Error {
 }
 
 /**
- * Asks a person to decide. The attempt ends, and the job waits. The person completes the job, cancels it, or sends it back
- * with a note, which the next attempt finds in `ctx.note`.
+ * Throw this to ask a person to decide. The attempt ends, and the job waits. The person completes the job, cancels it, or sends it
+ * back with a note, which the next attempt finds in `ctx.note`.
  *
  * @param question what the person should decide or do, up to 4,000 characters; stored in the job's history
  * @example throw new Escalate('The order has two addresses: which one counts?')
@@ -214,7 +214,7 @@ export type StopReason =
  * @example if (signal.reason?.why === 'cancelled') await undo();
  */
 export class JobStopped extends DOMException {
-  /** `interrupted`: a step has ended the attempt, because the job waits, pauses or has failed. */
+  /** Why the signal fired. `interrupted` means that a step ended the attempt, because the job is waiting, paused or failed. */
   readonly why: StopReason | 'interrupted';
 
   constructor(why: JobStopped['why']) {

@@ -4,17 +4,18 @@ import type { Returned } from './enqueue.ts';
 import type { Job } from './schemas.ts';
 import type { JobState } from './states.ts';
 
-/** What a handler has said with `ctx.progress`. */
+/** The progress that a handler reported with `ctx.progress`. */
 export interface JobProgress {
   /** From 0 to 1. */
   readonly fraction: number | null;
   readonly text: string | null;
-  /** The object of that call as plain JSON, if it had one. */
+  /** The object that was passed to `ctx.progress`, if any, as plain JSON. */
   readonly data?: Readonly<Record<string, unknown>> | undefined;
 }
 
 /**
- * The result of a job as it is stored: what its `run` returns, with undefined for null. It is `unknown` for a job without `run` or `returns`.
+ * The type of a job's stored result: what `run` returns, except that null becomes undefined. It is `unknown` without `run` or
+ * `returns`.
  *
  * @example type Report = JobResult<typeof buildReport>;
  */
@@ -29,7 +30,7 @@ export interface ResultOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** What has become of a job. `GET /v1/jobs/{id}` of the HTTP API tells more, such as every attempt. */
+/** A job's current status. For more detail, such as every attempt, use `GET /v1/jobs/{id}` in the HTTP API. */
 export interface JobStatus<Result = unknown> {
   readonly id: string;
   readonly type: string;
@@ -39,26 +40,26 @@ export interface JobStatus<Result = unknown> {
    * A job in `askPerson` is `waiting`. Its question is an `escalated` job of the type `leasehold.question`, in the same queue.
    */
   readonly state: JobState;
-  /** How often it was tried, with the running attempt. */
+  /** The number of attempts so far, including one that is running. */
   readonly attempts: number;
-  /** What `run` returned, as it is `Stored`. Undefined until the job has succeeded. */
+  /** What `run` returned, in its stored form (see `Stored`). Undefined until the job has succeeded. */
   readonly result: Result | undefined;
   /** The last value of `ctx.progress`. */
   readonly progress: JobProgress | undefined;
   /** Why the last attempt failed, or what it asked a person. Undefined after a success. */
   readonly error: { readonly code: string; readonly message: string } | undefined;
   readonly createdAt: Date;
-  /** When it starts, at the earliest. */
+  /** The earliest time at which the job can start. */
   readonly runAt: Date;
-  /** Only while the job, or this `step` of it, is in the wait list of a limit. `runAt` is then since when. */
+  /** Set while the job, or the named `step`, is waiting for a limit. `runAt` is then the time when the wait began. */
   readonly limit?: { readonly name: string; readonly key: string; readonly step: string | null };
-  /** When it succeeded or was cancelled. Undefined until then, also for a dead job. */
+  /** When the job succeeded or was cancelled. Undefined for unfinished and dead jobs. */
   readonly finishedAt: Date | undefined;
 }
 
 /** What `get` returns. The `job` of an error is only a `JobStatus`, because apps log errors, and payloads may be private. */
 export interface JobDetails<Result = unknown, Payload = unknown> extends JobStatus<Result> {
-  /** As it was added, with the defaults of its schema. */
+  /** The payload that the job was added with, with its schema's defaults filled in. */
   readonly payload: Payload;
   readonly tags: readonly string[];
   readonly headers: Job['headers'];
@@ -78,53 +79,54 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   }[];
   /** The results of its finished steps, by name. Waits, children and the past iterations of a loop are left out. */
   readonly stepResults: Readonly<Record<string, unknown>>;
-  /** The finished steps that `stepResults` lacks, because it has only the newest 1 MiB, or a result could not be stored. */
+  /** The finished steps that are missing from `stepResults`, either because it holds only the newest 1 MiB or because their result could not be stored. */
   readonly omittedSteps: readonly string[];
 }
 
-/** What a write has done to one job. */
+/** What a call such as `cancel` or `retry` did to one job. */
 export interface JobOutcome<Outcome> {
-  /** Undefined: no job has the key. */
+  /** The job's id, or undefined if no job has the given key. */
   readonly id: string | undefined;
   readonly outcome: Outcome;
-  /** Only for the cancel of a saga: how many undos it starts, also in its descendants. */
+  /** When you cancel a saga: how many undos this starts, including in its descendants. */
   readonly undos?: number | undefined;
   /** The pivot that a cancelled saga has passed. The steps before it are not undone. */
   readonly pivot?: string | undefined;
 }
 
-/** What every write on existing jobs returns. */
+/** The result of a call that changes existing jobs, such as `cancel`, `retry` or `delete`. */
 export interface ActionResult<Outcome> {
-  /** How many of the selected jobs it has changed, without their descendants. In a dry run: how many match. */
+  /** How many of the selected jobs were changed, not counting descendants. In a dry run, how many jobs match. */
   readonly count: number;
-  /** One for each reference, in their order. For a filter: up to 1,000 matches that it has left unchanged. */
+  /** One entry for each job that you passed, in the same order. With a filter, it lists up to 1,000 matching jobs that were not changed. */
   readonly results: readonly JobOutcome<Outcome>[];
-  /** Only for a cancel that reaches sagas: how many undos it starts in all, or would start. */
+  /** When you cancel sagas: the total number of undos that this starts, or would start in a dry run. */
   readonly undos?: number | undefined;
 }
 
-/** The result for one reference also has its `outcome` and `id` at the top. */
+/** If you pass a single job, the result also has that job's `outcome` and `id` at the top level. */
 export interface SingleResult<Outcome> extends ActionResult<Outcome>, JobOutcome<Outcome> {}
 
 export interface CancelOptions {
-  /** Gives up dead jobs, and no others. They end as cancelled, without `onCancel`. Default: dead jobs stay. */
+  /** Cancels only dead jobs. They end as cancelled, without running `onCancel`. Default: dead jobs are left alone. */
   readonly state?: 'dead';
-  /** Why you do it, for the history. Up to 1,000 characters. */
+  /** The reason to record in the history. Up to 1,000 characters. */
   readonly reason?: string;
-  /** Spares a job that is running, or has recorded a step or a wait, and its descendants. Default: false. */
+  /** If the job is running or has recorded a step or a wait, neither it nor its descendants are cancelled. Default: false. */
   readonly unlessStarted?: boolean;
-  /** Starts no more undos, so the effects of the steps stay. It needs a `reason`. Default: false. */
+  /** Skips any undos that haven't started, so the effects of their steps remain. Requires a `reason`. Default: false. */
   readonly skipUndos?: boolean;
 }
 
 /**
- * - `cancelled`: the job has ended. It was pending, waited for a person, or the actor was that person.
- * - `cancel_requested`: the job is running, and hears of it at its next write or heartbeat. The job then ends as cancelled, even
- *   if the worker reports success. With `{ tx }`, also a job that has begun, has a parent or `cancelOn`, or needs a person.
+ * - `cancelled`: the job has ended. It was pending or waiting for a person, or the person who held it cancelled it.
+ * - `cancel_requested`: the job is running, and finds out at its next write or heartbeat (within 10 seconds by default). The job then
+ *   ends as cancelled, even if the worker reports success. With `{ tx }`, you also get this outcome for a job that has started, has a
+ *   parent or `cancelOn`, or needs a person.
  * - `descendants_cancelled`: the job had ended, but some of its descendants had not.
  * - `already_ended`: the job had succeeded, was cancelled or is dead. To give up a dead job, pass `state: 'dead'`.
- * - `not_dead`: the call names the state `dead`, and the job is in another one.
- * - `already_started`: `unlessStarted` has spared the job.
+ * - `not_dead`: you passed `state: 'dead'`, but the job isn't dead.
+ * - `already_started`: you passed `unlessStarted`, and the job had already started.
  */
 export type CancelOutcome =
   | 'cancelled'

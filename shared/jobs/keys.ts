@@ -10,8 +10,8 @@ import { checkStorable } from './payload.ts';
 type Definition = { readonly type: string; readonly queue: string };
 
 /**
- * Names a job by a key. A job has its dedup or debounce key only while it waits or runs, and its unique key until it is deleted.
- * Calls that resolve dead jobs, such as `retry`, also find these by any key.
+ * Identifies a job by a key. A dedup or debounce key works only while the job is waiting or running, and a unique key works until the
+ * job is deleted. Calls that act on dead jobs, such as `retry`, can find a dead job by any of its keys.
  *
  * @example { job: sendReminder, dedupKey: booking.id }
  */
@@ -21,7 +21,7 @@ export type JobKey<J = Definition> =
   | { readonly job: J & Definition; readonly debounceKey: string }
   | { readonly job: J & Definition; readonly uniqueKey: string };
 
-/** Names one job: by its id, by what `enqueue`, `get` or `list` has returned, or by a key. It takes no conditions. */
+/** Identifies one job: an id, a key, or a job returned by `enqueue`, `get` or `list`. It can't include filter conditions. */
 export type JobRef<J = unknown> =
   | string
   | (Pick<Enqueued<J>, 'id' | '~job'> & { readonly where?: never; readonly tag?: never })

@@ -11,9 +11,9 @@ import type { Logger } from '../lib/ports.ts';
 /** The half of a `Middleware` that sees new jobs. */
 export interface EnqueueMiddleware {
   /**
-   * Runs around each job that your code adds. Set headers, and call `next`, which writes the job. If you throw before that, or
-   * never call it, no job of the call is added. Jobs that are added together are written when all have called `next`. Once
-   * the job is written, what you throw is only logged.
+   * Wraps the adding of each job by your code. Set headers, then call `next` to write the job. If you throw first or never call `next`,
+   * none of the jobs in that call are added. A list is written once the hook has called `next` for every job in it. If you throw after
+   * the job is written, the error is only logged.
    */
   enqueue?(job: AddingJob, next: () => Promise<void>): unknown;
 }
@@ -24,7 +24,7 @@ export interface AddingJob {
   readonly type: string;
   /** Undefined only in a client, if the deployment chooses the queue. */
   readonly queue: string | undefined;
-  /** As JSON, so a `Date` is text. */
+  /** The payload as JSON, so a `Date` is a string. */
   readonly payload: unknown;
   /** Starts with the caller's own headers. Up to 8 KiB as JSON. Undefined values are left out. */
   readonly headers: Record<string, string | undefined>;

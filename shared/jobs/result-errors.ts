@@ -6,14 +6,15 @@ import type { JobStatus } from './job-status.ts';
  *
  * - `dead`: it has failed, and has no attempt left. A person can still retry it.
  * - `escalated`: it needs a person, and may go on after their decision.
- * - `cancelled`: someone has cancelled it, or a job of another type has replaced it.
+ * - `cancelled`: someone cancelled it, or a job of another type replaced it.
  * - `expired`: it did not start in time.
  * - `result_not_stored`: it has succeeded, but its result is too large, or cannot be stored.
  */
 export type NoResultReason = 'dead' | 'escalated' | 'cancelled' | 'expired' | 'result_not_stored';
 
 /**
- * The job has stopped without a result. The message may quote the job's own error, so treat it like a payload.
+ * Thrown by `jobs.result` if the job stopped without a result. The message may quote the job's error, so keep it as private as a
+ * payload.
  *
  * @example if (error instanceof JobFailedError && error.code === 'card_declined') return askForAnotherCard();
  */
@@ -32,10 +33,10 @@ export class JobFailedError extends Error {
   }
 }
 
-/** The time to wait is over. The job goes on, and you can wait for it again. */
+/** Thrown by `jobs.result` when its timeout passes. The job continues, and you can wait for it again. */
 export class ResultTimeoutError extends Error {
   override readonly name = 'ResultTimeoutError';
-  /** The job as it was last seen. Undefined if no read has returned. */
+  /** The job's last known status. Undefined if the timeout came before the first read finished. */
   readonly job: JobStatus | undefined;
 
   constructor(message: string, job: JobStatus | undefined) {

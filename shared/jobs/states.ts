@@ -13,8 +13,8 @@ export const JOB_STATES = [
 ] as const;
 
 /**
- * - `scheduled`: its time has not come, because of a delay, a debounce or a snooze.
- * - `queued`: it is due, and starts when a worker, its queue's limits and its key allow.
+ * - `scheduled`: it isn't due yet, because of a delay, a debounce or a snooze.
+ * - `queued`: it is due, and starts as soon as a worker is free and its queue's limits and its key allow it.
  * - `running`: a worker holds its lease.
  * - `waiting`: its handler sleeps, or waits for a signal, an event, an answer or its children.
  * - `retrying`: it or one of its steps has failed, and the backoff is not over.

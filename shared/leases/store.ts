@@ -10,7 +10,7 @@ import type { JobState } from '../jobs/states.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import type { Limit, LimitUse, StoredUse } from '../jobs/define-limit.ts';
 
-/** Identifies a lease. Every call about the lease must send all three values; otherwise it counts as lost. */
+/** Identifies a lease. Every call about the lease must send all three values; otherwise the lease is treated as lost. */
 export interface Lease {
   readonly jobId: string;
   readonly owner: string;

@@ -53,9 +53,9 @@ export const CORE_SETTINGS = {
 
 /** How long events are stored, in whole days up to 36,500. */
 export interface EventRetention {
-  /** The payload of a published event. Default: 30. */
+  /** How many days a published event's payload is kept. Default: 30. */
   readonly payloadDays?: number;
-  /** The published event itself. At least 2, and at least `payloadDays`. Default: 90. */
+  /** How many days the event itself is kept. At least 2, and at least `payloadDays`. Default: 90. */
   readonly eventDays?: number;
   /** How long a receiver remembers the id of an event. Default: 90. */
   readonly inboxDays?: number;

@@ -54,7 +54,7 @@ export class LeaseholdError extends Error {
   declare readonly retryAfterSeconds: number | undefined;
   /** SQLSTATE, when Postgres gave one. */
   declare readonly sqlState: string | undefined;
-  /** Extra values for programs that handle this error. Each becomes a member of the problem document. */
+  /** Extra values for programs that handle this error. Over HTTP, each becomes a field of the error response. */
   declare readonly facts: ErrorFacts;
 
   constructor(code: ErrorCode, message: string, options: Details & { cause?: unknown } = {}) {

@@ -67,9 +67,9 @@ export interface CircuitBreaker {
  * and unknown outcomes, so **every statement must be idempotent**.
  */
 export interface Sql {
-  /** The app's option `schema`. `query` puts it in place of `leasehold`. */
+  /** The app's `schema` option. `query` substitutes it for the schema name `leasehold`. */
   readonly schema?: string | undefined;
-  /** Tells this database from others, without a query. It has no password. */
+  /** Identifies this database without a query. It contains no password. */
   readonly address?: string | undefined;
   query<Row extends SqlRow>(
     text: string,

@@ -18,7 +18,7 @@ export interface SchemaIssue {
 }
 
 /**
- * A schema that checks nothing at run time, for payloads whose type is enough.
+ * A schema that gives the payload a type, but validates nothing at run time.
  *
  * @example defineJob({ type: 'report.build', schema: unchecked<{ month: string }>(), run });
  */

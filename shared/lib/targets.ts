@@ -5,7 +5,7 @@ import { isSecureUrl } from './http.ts';
 export interface TargetPolicy {
   /** The only hosts that are allowed, each as `host` (its default port), `host:port` or `host:*`. A listed host may be private, because you have chosen it. */
   readonly allowedHosts?: readonly string[] | undefined;
-  /** Allows URLs with `http://`. A listed host on this machine doesn't need it. */
+  /** Allows URLs with `http://`. You don't need this for a host in `allowedHosts` that is on the same machine. */
   readonly allowHttp?: boolean | undefined;
 }
 

@@ -25,9 +25,9 @@ export type TypeAnnotations =
   | { readonly [keyOrIndex: string]: TypeAnnotations };
 
 /**
- * A value after it was stored. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` stay what they are, and a `Buffer` becomes a
- * `Uint8Array`. All else follows the rules of JSON: an instance of a class loses its methods, and `undefined` in a list is
- * `null`. An error becomes a plain `Error`. What cannot be stored, such as a `Response`, gets a type that fits nowhere.
+ * The type of a value after it is stored and read back. `Date`, `bigint`, `Map`, `Set` and `Uint8Array` are preserved, a `Buffer`
+ * becomes a `Uint8Array`, and an error becomes a plain `Error`. Everything else follows the rules of JSON: a class instance loses its
+ * methods, and `undefined` in an array becomes `null`. Using a value that can't be stored, such as a `Response`, is a type error.
  */
 export type Stored<Value> = Value extends string | number | boolean | bigint
   ? Value
@@ -95,7 +95,7 @@ type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
 /** What to do with an `Opaque` value. `ignore` writes it as JSON does, and escapes no string: it is for uses without annotations. */
 export type OnOpaque = 'reject' | 'ignore';
 
-/** As `Stored`, where a value cannot be left out. */
+/** Like `Stored`, for places where a value can't be omitted, such as an array. */
 export type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) => unknown)
   ? null
   : Stored<Item>;

@@ -20,7 +20,7 @@ import type { Duration } from '../lib/time.ts';
 /** Lets a browser follow one job. It is plain JSON, so return it from a route as it is. */
 export interface WatchToken<J = unknown> {
   readonly jobId: string;
-  /** The secret. It opens the job's state, progress, streams and result, and nothing else. */
+  /** The secret. It grants access to the job's state, progress, streams and result, and nothing else. */
   readonly token: string;
   /** The path of Leasehold in your app, such as `/leasehold`. */
   readonly path: string;
@@ -33,7 +33,7 @@ export interface WatchToken<J = unknown> {
 export interface SignalUrlOptions {
   /** The signal that the URL sends: one of the wait's `signals`. Default: the name of the wait. */
   readonly signal?: string;
-  /** Up to 90 days. Default: `'7 days'`. */
+  /** How long the URL is valid, up to 90 days. Default: `'7 days'`. */
   readonly expiresIn?: Duration;
 }
 

@@ -29,9 +29,9 @@ import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
 import { hasFields } from '../lib/values.ts';
 
 /**
- * Adds to a stream of the job, and returns at once. Readers join the strings of each `name`, which may have any length. Of
- * other values they get a list: any JSON up to 256 KiB each. A job keeps 4 MiB; readers are told if more was dropped. If a
- * step or an attempt runs again, readers drop what it has written before.
+ * Appends to one of the job's streams, and returns immediately. Strings may have any length, and readers get them joined, per `name`.
+ * Other values may be any JSON up to 256 KiB each, and readers get them as a list. A job keeps up to 4 MiB; readers are told if
+ * anything was dropped. If a step or an attempt runs again, readers discard its earlier output.
  *
  * @example
  * ctx.stream('Hello ');
@@ -43,8 +43,8 @@ export interface Stream {
 }
 
 /**
- * The log of a job. Each level takes a message and details, in either order. Details are an object of up to 10 levels, or an
- * error, which keeps its name, message, stack, cause and fields such as `code`. No call throws.
+ * The log of a job. Each level takes a message and details, in either order. Details are an object of up to 10 levels, or an error,
+ * which keeps its name, message, stack, cause and fields such as `code`. Logging never throws.
  *
  * @example
  * ctx.log.info('Imported the file', { rows: 120 });

@@ -21,49 +21,53 @@ import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
 /**
- * The settings of one queue in `leasehold({ queues })`, or of all in `defaults`. What you leave out keeps its value, and `null` removes a limit. A duration
- * is rounded up to the unit in which it is stored. A wrong value makes `leasehold()` throw `config_invalid`.
+ * Settings for one queue in `leasehold({ queues })`, or for all queues in `defaults`. Omitted settings keep their current value, and
+ * `null` removes a limit. Durations are rounded up to the unit they are stored in. An invalid value makes `leasehold()` throw
+ * `config_invalid`.
  *
  * @example queues: { 'image.resize': { concurrency: 5, retention: '30 days' } }
  */
 export interface QueueOptions {
-  /** How many jobs may run at the same time, 1 to 10,000. Default: no limit. */
+  /** How many jobs may run at once across all workers, 1 to 10,000. Default: no limit. */
   readonly concurrency?: number | null;
-  /** How many jobs may start within a time: `{ units: 100, per: '1 min' }`. Default: no limit. */
+  /** How many jobs may start per period, such as `{ units: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit | null;
-  /** The queue's share when several queues have due jobs, 1 to 100. Default: 1. */
+  /** The queue's relative share of the workers when several queues have due jobs, 1 to 100. Default: 1. */
   readonly weight?: number;
-  /** Whether the jobs of an ordering key keep their order (`'ordered'`), or keys are tenants with fair scheduling (`'fair'`). Default: `'ordered'`; `'fair'` with `fairShare`. */
+  /** Whether jobs with the same ordering key run in order (`'ordered'`), or each key is a tenant and tenants take turns (`'fair'`). Default: `'ordered'`; `'fair'` with `fairShare`. */
   readonly keyMode?: 'ordered' | 'fair';
   /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
   readonly keyConcurrency?: number;
-  /** Whether the next jobs of an ordering key wait for a dead job (`'block'`), or run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
+  /** Whether a dead job holds up later jobs with the same ordering key (`'block'`), or lets them run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
   readonly keyAfterDeath?: 'block' | 'continue';
-  /** The longest time of one attempt, up to 1 day. Default: 15 minutes. */
+  /** How long one attempt may run, up to 1 day. Default: 15 minutes. */
   readonly timeout?: Duration;
-  /** How long a job stays taken when its function dies, up to 1 hour. Default: 30 s. */
+  /** How long a job stays reserved if its worker crashes, up to 1 hour. Default: 30 s. */
   readonly lease?: Duration;
-  /** Attempts before a job is dead, 1 to 100. A change applies to jobs that are added later. Default: 15. */
+  /** How many attempts a job gets before it is dead, 1 to 100. A change applies to jobs that are added later. Default: 15. */
   readonly maxAttempts?: number;
-  /** A job is dead at this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. In a queue that escalates, `escalateAfter` takes its place. Default: no limit. */
+  /**
+   * A job is dead after this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't
+   * count. In a queue that escalates, `escalateAfter` applies instead. Default: no limit.
+   */
   readonly maxErrors?: number | null;
-  /** A job is dead at this many expired leases, 1 to 100, even with attempts left. With 1, it doesn't run again after a crash. A saga goes to a person instead. Default: no limit. */
+  /** A job is dead after this many crashes (expired leases), 1 to 100, even with attempts left. With 1, it doesn't run again after a crash. A saga goes to a person instead. Default: no limit. */
   readonly maxCrashes?: number | null;
-  /** The pause before a retry, as in `defineJob`. Default: 30 s, 1 hour and full jitter. */
+  /** The delay before a retry, written as in `defineJob`. Default: starts at 30 s and doubles up to 1 hour, with full jitter. */
   readonly backoff?: Backoff;
-  /** The `sla` of its jobs that have none. Default: none. */
+  /** The `sla` for jobs whose definition doesn't set one. Default: none. */
   readonly sla?: Duration | null;
-  /** No retry starts later than this after the job was first due. Default: 7 days. */
+  /** How long a job may be retried, counted from when it first became due. Default: 7 days. */
   readonly retryFor?: Duration;
   /** Whether a job that keeps failing is `'dead'`, or goes to a person: `'escalate'` (docs/guides/human-in-the-loop.md). Default: `'dead'`. */
   readonly onExhausted?: 'dead' | 'escalate';
   /** With `'escalate'`, a job goes to a person after this many failed attempts, 1 to 100. Default: 3. */
   readonly escalateAfter?: number;
-  /** How often one job may be snoozed, 1 to 100,000. Default: 1,000. */
+  /** How many times one job may be snoozed, 1 to 100,000. Default: 1,000. */
   readonly maxSnoozes?: number;
   /** Who runs the jobs: your app (`'handler'`), or workers of your own: `'pull'` (docs/guides/other-languages.md). Default: `'handler'`. */
   readonly delivery?: Delivery;
-  /** How long finished jobs are kept. More than 365 days need a higher limit of the deployment (docs/reference/limits.md). Default: 7 days. */
+  /** How long finished jobs are kept. For more than 365 days, raise the deployment's limit (docs/reference/limits.md). Default: 7 days. */
   readonly retention?: Duration;
   /** How long dead jobs are kept. Default: forever. */
   readonly deadRetention?: Duration | null;

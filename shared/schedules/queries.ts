@@ -1,7 +1,7 @@
 import { APP } from '../jobs/enqueue.ts';
 import type { ScheduleWrite, Upsert } from './write.ts';
 
-/** A change of a schedule that is stored if its list commits. */
+/** A change to a schedule, for the query list of a transaction. It takes effect when that transaction commits. */
 export interface ScheduleQuery {
   /** @hidden Checks the options. */
   readonly '~schedule': () => Promise<ScheduleWrite>;

@@ -26,11 +26,11 @@ export interface ScheduleTimes {
   readonly cron: string;
   /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
   readonly timeZone?: string;
-  /** Which times get a job after an outage: none (`'skip'`), the `'latest'`, or `'all'`. Default: `'latest'`. */
+  /** Which missed runs to catch up on after an outage: none (`'skip'`), the `'latest'`, or `'all'`. Default: `'latest'`. */
   readonly missed?: 'skip' | 'latest' | 'all';
   /** The most jobs that `missed: 'all'` adds, 1 to 100. Default: 10. */
   readonly missedLimit?: number;
-  /** With `'skip'`, a time adds no job while the last one is unfinished. Default: `'allow'`. */
+  /** With `'skip'`, a scheduled run is skipped if the schedule's previous job is still unfinished. Default: `'allow'`. */
   readonly overlap?: 'allow' | 'skip';
 }
 
@@ -39,7 +39,7 @@ export type ScheduleOptions<Input> = ScheduleTimes &
   Omit<EnqueueOptions, (typeof NOT_FOR_SCHEDULES)[number]> &
   ([Input] extends [undefined] ? { readonly payload?: Input } : { readonly payload: Input });
 
-/** The payload's type follows from the job alone, so the compiler points at the wrong field. */
+/** The payload's type is inferred from the job alone, so that a type error points at the invalid field. */
 export type Upsert<Result, More = unknown> = <J extends AnyJob>(
   name: string,
   job: J,
@@ -48,7 +48,7 @@ export type Upsert<Result, More = unknown> = <J extends AnyJob>(
 
 /** What a handler can do with schedules. `jobs.schedules` describes both calls. */
 export interface ScheduleWriter {
-  /** Creates the schedule with this name, or replaces it. Throws `invalid_request` if it has another job type. */
+  /** Creates the schedule with this name, or replaces it. Throws `invalid_request` if the name belongs to another job type's schedule. */
   readonly upsert: Upsert<Promise<unknown>, TxOption>;
   /** Deletes the schedule with this name, if there is one. */
   readonly delete: (name: string, options?: TxOption) => Promise<unknown>;

@@ -43,20 +43,20 @@ export interface LambdaOptions<
   List extends readonly Job[] = readonly Job[],
 > extends LeaseholdOptions<List> {
   /**
-   * A `Pool` of `pg`, a function that picks a URL from the variables and secrets, or `neonOverHttp` from `leasehold/neon` if
+   * A `pg` Pool, a function that picks a URL from the environment variables and secrets, or `neonOverHttp` from `leasehold/neon` if
    * hundreds of functions run at once. Default: a small pool for `DATABASE_URL`.
    */
   readonly database?: PgPool | ChooseDatabase;
 }
 
 /**
- * Each handler understands each event, so a small app can use one function for everything. A stack with two functions can use
- * the same file for both. With several `leasehold()`, the handlers of any one serve all.
+ * Every handler accepts every kind of Lambda event, so a small app can use one function for everything. A stack with two functions can
+ * use the same file for both. If you call `leasehold()` several times, the handlers of any one instance serve all of them.
  */
 export interface LambdaJobs<List extends readonly Job[] = readonly Job[]> extends Jobs<List> {
   /** Serves requests to the dashboard and the HTTP API, from a function URL or an HTTP API of API Gateway. */
   readonly api: (event: unknown, context: LambdaContext) => Promise<unknown>;
-  /** The same for a function URL with the invoke mode `RESPONSE_STREAM`. Only then can people follow changes live. */
+  /** Like `api`, but for a function URL with the invoke mode `RESPONSE_STREAM`. Live updates require this handler. */
   readonly stream: StreamHandler;
   /** Runs jobs. New jobs invoke it at once. Let a schedule invoke it too: every minute, or every hour with `scheduler`. */
   readonly work: (event: unknown, context: LambdaContext) => Promise<unknown>;
@@ -87,8 +87,8 @@ export const lambdaLogger = createJsonLogger((_level, line) => {
 });
 
 /**
- * Runs jobs in AWS Lambda. If your functions are separate, tell them in `LEASEHOLD_WORKER_FUNCTION` which one has the handler
- * `work`. They need the permission to invoke it.
+ * Runs jobs in AWS Lambda. If you use several functions, set `LEASEHOLD_WORKER_FUNCTION` to the function that has the `work` handler,
+ * and give them permission to invoke it.
  *
  * @example
  * export const jobs = leasehold({ jobs: [sendWelcome] });

@@ -26,7 +26,7 @@ export interface LambdaSettings {
   readonly reloadSecrets?: (() => Promise<boolean>) | undefined;
 }
 
-/** An optional part for Lambda. Each needs its own client of AWS, so each has its own sub-path. */
+/** An optional part for Lambda. Each part needs a different AWS client, so each has its own entry point. */
 export interface LambdaExtension extends Extension {
   /** @internal Reads variables from the secret or the path that `LEASEHOLD_SECRETS` names after this store's prefix. */
   readonly secrets?: { readonly [store: string]: (name: string) => Promise<Variables> };

@@ -14,7 +14,7 @@ import { createJsonLogger } from '../../app/logger.ts';
 const UNCACHED = 'with uncached as (select random()) ';
 
 /**
- * Creates the `Sql` port for any Postgres behind Hyperdrive. The Worker needs the compatibility flag `nodejs_compat`.
+ * Connects to any Postgres through Hyperdrive, for the `database` option. The Worker needs the compatibility flag `nodejs_compat`.
  *
  * @param binding the binding of the Worker, such as `env.HYPERDRIVE`
  * @example const sql = hyperdrive(env.HYPERDRIVE);

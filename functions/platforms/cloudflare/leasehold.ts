@@ -35,14 +35,14 @@ const requests = createAsyncStorage<UserRequest>();
 export interface CloudflareOptions<List extends readonly Job[] = readonly Job[]>
   extends LeaseholdOptions<List>, ObjectLocation {
   /**
-   * Returns `hyperdrive(…)`, or the URL of a database of Neon. Default: Neon over HTTP, at `env.DATABASE_URL`.
+   * Returns `hyperdrive(…)`, or the URL of a Neon database. Default: Neon over HTTP, at `env.DATABASE_URL`.
    *
    * @example database: (env) => hyperdrive(env.HYPERDRIVE)
    */
   readonly database?: (env: Env) => Sql | string | undefined;
   /**
-   * Your Workers plan, which a Worker can't find out. To stay within its subrequests, a job moves to a new invocation after 2
-   * to 10 steps on `'free'`, and after 400 to 2,000 on `'paid'`. Default: `'free'`.
+   * Your Workers plan, which a Worker can't detect by itself. To stay within the subrequest limit, a job moves to a new invocation after
+   * 2 to 10 steps on `'free'`, and after 400 to 2,000 on `'paid'`. Default: `'free'`.
    */
   readonly plan?: 'free' | 'paid';
 }
@@ -54,7 +54,7 @@ type Context = { readonly props?: SelfProps; waitUntil?(task: Promise<unknown>):
 type WithUrl = { readonly DATABASE_URL?: string };
 
 /* oxlint-disable typescript/no-explicit-any -- the app decides the types of its bindings and events */
-/** Your Worker: anything with `fetch`, such as a Hono app, with all its other events. */
+/** Your Worker: anything with `fetch`, such as a Hono app, along with its other event handlers. */
 export type WorkerApp = {
   fetch?(request: any, env: any, context: any): Response | Promise<Response>;
 } & object;
@@ -66,7 +66,7 @@ export type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
 /* oxlint-enable typescript/no-explicit-any */
 
 export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> {
-  /** The default export of your main file: your app, with the jobs, the dashboard and the HTTP API beside it. It serves every `leasehold()`. */
+  /** Adds the jobs, the dashboard and the HTTP API to your app. Use the result as your main file's default export. One call serves every `leasehold()` instance. */
   worker<App extends WorkerApp>(app?: App): WorkerWithJobs<App>;
   /** Serves the dashboard and the HTTP API. `worker` does that itself, so you need it only under the dev server of a framework. */
   fetch(this: void, request: Request): Promise<Response>;

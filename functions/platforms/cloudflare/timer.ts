@@ -46,7 +46,8 @@ const MUTED_POLL_MS = 500;
  * Wakes your Worker when a job is due. It stores only a few numbers, and your database can sleep meanwhile. If its storage is
  * deleted, it starts again from the database.
  *
- * An object has one of four roles, by its name. One class for all of them spares you three exports and migrations.
+ * Each Durable Object of this class plays one of four roles, depending on its name. That way you need only one export and one
+ * migration.
  *
  * @example export { LeaseholdTimer } from 'leasehold/cloudflare';
  */

@@ -3,7 +3,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 
 import { parseMount, toRoutePath } from '../../http/mount.ts';
 
-/** The objects are those of `node:http`, or Fastify's wrappers around them. Their types are loose, so that apps need none of Node. */
+/** Takes the request and response from `node:http`, or Fastify's wrappers. The types are loose, so that apps don't need Node's types. */
 export type NodeHandler = (request: object, response: object, next?: () => void) => void;
 
 /** What frameworks add to a request. */

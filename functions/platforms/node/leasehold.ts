@@ -44,13 +44,14 @@ export interface NodeOptions<
   List extends readonly Job[] = readonly Job[],
 > extends LeaseholdOptions<List> {
   /**
-   * A `Pool` of `pg`, a function that picks a URL from the variables, or `neonOverHttp` from `leasehold/neon`, which opens no
+   * A `pg` Pool, a function that picks a URL from the environment variables, or `neonOverHttp` from `leasehold/neon`, which opens no
    * connection. Default: a new pool for `process.env.DATABASE_URL`.
    */
   readonly database?: PgPool | ChooseDatabase;
   /**
-   * Where the jobs run: the URL of Leasehold in a worker process or on another host, such as `http://worker:3000/leasehold`.
-   * A process that has not called `start` calls it after each commit. Both need the same `LEASEHOLD_AUTH_SECRET`.
+   * Where the jobs run: the URL of Leasehold in a worker process or on another host, such as `http://worker:3000/leasehold`. If this
+   * process hasn't called `start`, it requests that URL after each commit to wake the worker. Both processes need the same
+   * `LEASEHOLD_AUTH_SECRET`.
    */
   readonly wakeUrl?: string | undefined;
 }
@@ -58,17 +59,17 @@ export interface NodeOptions<
 export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends Jobs<List> {
   /**
    * Runs jobs in this process until `stop`. Without it, this process only adds jobs, and others run them. If the database is
-   * away, it resolves within 5 s and keeps trying. A second call returns the same worker. During `next build`, it does nothing.
+   * unreachable, it resolves within 5 s and keeps trying. A second call returns the same worker. During `next build`, it does nothing.
    *
-   * @throws {LeaseholdError} `config_invalid` for a wrong option, `schema_mismatch` if the database is not migrated. In a
-   * package script named `dev` that runs without `leasehold dev`, it logs the error instead, and starts no worker.
+   * @throws {LeaseholdError} `config_invalid` for an invalid option, `schema_mismatch` if the database is not migrated. In a package
+   *   script named `dev` that runs without `leasehold dev`, it logs the error instead, and starts no worker.
    */
   start(options?: StartOptions): Promise<Running>;
   /** Serves the dashboard and the HTTP API: a handler for web-standard requests under `path`. */
   fetch(this: void, request: Request): Promise<Response>;
   /**
-   * The same for Express, Fastify and `node:http`. It works behind a body parser, and under any path at which Express mounts it.
-   * Requests for other paths go on to your app.
+   * Serves the dashboard and the HTTP API in Express, Fastify and `node:http`. It works behind a body parser, and under any path at
+   * which Express mounts it. Requests for other paths go on to your app.
    *
    * @example app.use('/leasehold', jobs.handler); // Express
    * @example app.addHook('onRequest', jobs.handler); // Fastify

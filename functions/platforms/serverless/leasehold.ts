@@ -26,25 +26,26 @@ import { detectHost } from './hosts.ts';
 export interface ServerlessOptions<
   List extends readonly Job[] = readonly Job[],
 > extends NodeOptions<List> {
-  /** Keeps the current invocation alive until the task ends. It needs `maxDuration`, and should throw outside of a request. Default: that of Vercel, Netlify or Supabase. */
+  /** Keeps the current invocation alive until the task ends. It should throw outside a request. If you set it, set `maxDuration` too. Default: the `waitUntil` of Vercel, Netlify or Supabase. */
   readonly waitUntil?: (task: Promise<unknown>) => void;
   /**
-   * How many seconds a function may run. A job's `timeout` must be at least 5 s shorter; on Supabase, than half of it. Default: 300
-   * on Vercel, 60 on Netlify, 150 on Supabase.
+   * How many seconds a function may run. A job's `timeout` must be at least 5 s shorter than this, or on Supabase, 5 s shorter than half
+   * of this. Default: 300 on Vercel, 60 on Netlify, 150 on Supabase.
    */
   readonly maxDuration?: number;
   /**
-   * Where the app reaches itself, such as `https://www.example.com`, with its base path. Leasehold sends `CRON_SECRET` there. With
-   * `false`, jobs run in the invocation that adds or finds them. Default: the address of this environment on those three hosts.
+   * The URL at which the app can call itself, such as `https://www.example.com`, with its base path. Leasehold sends `CRON_SECRET`
+   * there. With `false`, jobs run in the invocation that adds or finds them. Default: the address of this environment on Vercel, Netlify
+   * and Supabase.
    */
   readonly url?: string | false | undefined;
 }
 
-/** Its `fetch` and `handler` also serve `/leasehold/cron`, for a scheduler that sends `CRON_SECRET` as a bearer token. */
+/** What `leasehold()` returns on a serverless host. `fetch` and `handler` also serve `/leasehold/cron`, for a scheduler that sends `CRON_SECRET` as a bearer token. */
 export interface ServerlessJobs<
   List extends readonly Job[] = readonly Job[],
 > extends NodeJobs<List> {
-  /** The route that Vercel Queues call. It responds with 404 without `vercelQueues` or `CRON_SECRET`. */
+  /** The route that Vercel Queues call. It responds with 404 unless both `vercelQueues` and `CRON_SECRET` are set. */
   readonly queueRoute: { readonly POST: (request: Request) => Promise<Response> };
 }
 

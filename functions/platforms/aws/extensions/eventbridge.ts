@@ -14,10 +14,10 @@ export interface EventBridgeOptions extends TargetOptions {
 }
 
 /**
- * Publishes events of the outbox to an EventBridge bus. It uses the region and the credentials of the function. Install
+ * Publishes outbox events to an EventBridge bus. It uses the region and the credentials of the function. Install
  * `@aws-sdk/client-eventbridge`.
  *
- * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
  * @example leasehold({ jobs, use: [eventBridge({ bus: 'orders' })] });
  */
 export function eventBridge(options: PartOptions<EventBridgeOptions>): Extension {

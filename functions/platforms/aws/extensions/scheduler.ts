@@ -20,7 +20,7 @@ export interface SchedulerOptions {
   readonly group: string | undefined;
   /** The role with which Scheduler invokes the function that runs jobs. */
   readonly roleArn: string | undefined;
-  /** A standard queue of SQS for wake-ups that Scheduler could not deliver. */
+  /** A standard SQS queue for wake-ups that Scheduler could not deliver. */
   readonly deadLetterArn?: string | undefined;
 }
 
@@ -28,7 +28,7 @@ export interface SchedulerOptions {
  * Wakes the function that runs jobs for delays, retries and crons, so that the database can sleep in between. Install
  * `@aws-sdk/client-scheduler`.
  *
- * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
  * @example leasehold({ jobs, use: [scheduler((env) => ({ group: env.WAKE_GROUP, roleArn: env.WAKE_ROLE_ARN }))] });
  */
 export function scheduler(options: PartOptions<SchedulerOptions>): LambdaExtension {

@@ -15,15 +15,14 @@ import type { TargetOptions } from '../../../extensions/event-target.ts';
 import { awsFailure } from '../sdk.ts';
 
 export interface SnsOptions extends TargetOptions {
-  /** The ARN of the topic. One that ends in `.fifo` keeps the order of each aggregate. */
+  /** The ARN of the topic. A `.fifo` topic keeps each aggregate's events in order. */
   readonly topic: string | undefined;
 }
 
 /**
- * Publishes events of the outbox to an SNS topic. It uses the region and the credentials of the function. Install
- * `@aws-sdk/client-sns`.
+ * Publishes outbox events to an SNS topic. It uses the region and the credentials of the function. Install `@aws-sdk/client-sns`.
  *
- * @throws {LeaseholdError} `config_invalid` for a wrong option: at once for an object, on first use for a function
+ * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
  * @example leasehold({ jobs, use: [sns({ topic: 'arn:aws:sns:eu-west-1:123456789012:orders.fifo' })] });
  */
 export function sns(options: PartOptions<SnsOptions>): Extension {

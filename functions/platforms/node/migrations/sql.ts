@@ -146,10 +146,10 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
     perform set_config('lock_timeout', (v_deadlock_ms / 2 + 1)::text, true);`;
 
 export interface MigrationSqlOptions {
-  /** The option `schema` of the app. The schema must be missing, empty, or one of Leasehold. Default: `leasehold`. */
+  /** The app's `schema` option. If the schema already exists, it must be empty or belong to Leasehold. Default: `leasehold`. */
   readonly schema?: string | undefined;
   /**
-   * How long to wait for transactions that use the tables, from 1 to 600 seconds. The app's calls wait just as long. Default:
+   * How long to wait for transactions that use the tables, from 1 to 600 seconds. The app's calls are blocked during that wait. Default:
    * 30 tries of at most half a second, which never succeed if longer transactions overlap.
    */
   readonly lockTimeoutSeconds?: number | undefined;
