@@ -29,7 +29,7 @@ const OPEN_PER_CHAT = { max: 5, ms: 30_000 };
 const HEADERS = { 'cache-control': 'no-store' };
 
 /**
- * A row of the app's table.
+ * A chat as your app stores it: what `load` returns and `save` receives.
  *
  * @experimental
  */

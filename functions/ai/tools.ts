@@ -87,7 +87,7 @@ export function wrapTools<Tools extends ToolSet>(
  *
  * @experimental
  * @param call the second argument of the tool's `execute`
- * @throws {LeaseholdError} `invalid_request` if the tool has not passed through `ai.tools`
+ * @throws {LeaseholdError} `invalid_request` if the tool wasn't wrapped with `ai.tools`
  * @example execute: ({ order }, call) => bank.refund(order, { idempotencyKey: getStep(call).idempotencyKey })
  */
 export function getStep(call: { readonly toolCallId: string }): StepContext {

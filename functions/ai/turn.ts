@@ -24,7 +24,7 @@ export interface Turn {
 }
 
 /**
- * The `metadata` of each answer, beside your own.
+ * The fields that Leasehold adds to each answer's `metadata`, next to your own.
  *
  * @experimental
  */

@@ -26,7 +26,7 @@ export interface Sent {
 const LEASE_LOST: LeaseLost = { outcome: 'lease_lost' };
 
 /**
- * Takes one job from a queue. Undefined: none is due.
+ * Takes one job from a queue. Returns undefined if no job is due.
  *
  * @example const job = await claim(client, 'emails', { wait: 20 });
  */

@@ -13,6 +13,7 @@ import type { Duration } from '../lib/time.ts';
 export type Backoff =
   | Duration
   | {
+      /** The pause before the first retry. */
       readonly initial: Duration;
       /** The longest pause. Default: 1 hour, or `initial` if that is longer. */
       readonly max?: Duration;

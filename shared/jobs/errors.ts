@@ -204,7 +204,7 @@ export type StopReason =
   | 'run_deadline_exceeded'
   /** The database said that the job was cancelled. */
   | 'cancelled'
-  /** The process stops, and the time that it gave its jobs is almost over. */
+  /** The process is shutting down, and the grace period for its jobs is almost over. */
   | 'shutdown';
 
 /**
