@@ -2,7 +2,7 @@
 --
 --   p_environment  its new name
 --   p_discard      true: cancel unfinished jobs, skip unsent events and delete schedules
---   p_force        true: also if an app has worked on this very database, which is then no copy
+--   p_force        true: adopt it even if an app has worked on this very database, which means that it isn't a copy
 --
 -- Returns outcome, previous (the old name), and how much this call has discarded. The outcome is one of:
 --   adopted    the database has the name now, and a new leasehold.app_id, so that it shares no links with the original

@@ -1,10 +1,10 @@
 -- leasehold.error_fingerprint: what errors of one kind have in common. Only a failure pays for this. Internal.
 --
--- For an error with a code of its own, it is that code, "@" and 8 hex digits for the kind of its step. Outside of a step it is
--- null, and the code serves as the fingerprint. Other errors get 12 hex digits.
+-- For an error with a code of its own, it is that code, "@" and 8 hex digits for the kind of its step. Outside of a step, the result
+-- is null for such an error, and the code serves as the fingerprint. Other errors get 12 hex digits.
 --
--- These are a hash of the error's name, of the app's function that threw it, and of the kinds of its message, of its root cause
--- and of the step p_step in which it was thrown. So leasehold.stats holds no text of a message.
+-- Those digits are a hash of the error's name, the app's function that threw it, and the kinds of its message, its root cause and
+-- its step (p_step). So leasehold.stats never holds the text of a message.
 -- Example: select leasehold.error_fingerprint('{"code": "unknown", "message": "Gateway answered 401 for cus_4711"}');
 create or replace function leasehold.error_fingerprint(p_error jsonb, p_step text default null) returns text
 language plpgsql

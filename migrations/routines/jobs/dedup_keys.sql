@@ -182,7 +182,7 @@ end
 $$;
 
 -- leasehold.lock_if_waiting: locks a job that the caller has read, if it waits to be claimed. Returns its current row. Internal.
---   p_if_begun  also if it has begun
+--   p_if_begun  lock it even if it has begun
 -- If the job starts while we wait for its lock, we must release the lock, or it would block the worker. That takes a
 -- subtransaction, but Postgres caches only 64 committed ones per transaction, and more slow down all sessions. So after 16, we
 -- always roll back, and lock again without waiting. If a whole claim fits into that gap, the job's heartbeats and report wait

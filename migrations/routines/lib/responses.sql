@@ -14,7 +14,8 @@ begin
 end
 $$;
 
--- leasehold.keep_response: stores a response for leasehold.first_response, and returns it. No caller has the empty name. Internal.
+-- leasehold.keep_response: stores a response for leasehold.first_response, and returns it. It uses the empty name as the actor,
+-- which no caller can have. Internal.
 create or replace function leasehold.keep_response(p_request_id uuid, p_response anyelement) returns anyelement
 language plpgsql
 as $$

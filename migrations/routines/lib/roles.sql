@@ -2,7 +2,7 @@
 -- rows only through routines. The comment after a routine names the roles that may call it:
 --   comment on function leasehold.cancel is 'roles: operator';
 -- The routines of the first four roles are public: the reference lists them, and their signatures stay. To keep one free to change,
--- write 'roles: worker; internal'. That takes no right away.
+-- write 'roles: worker; internal'. That doesn't change who may call it.
 --
 --   producer  adds jobs, and events to the outbox
 --   signaler  sends signals to jobs
@@ -41,7 +41,7 @@ declare
 begin
   perform leasehold.clear_grants(v_user);
   execute format('revoke references (%I) on leasehold.roles from %s', p_role, v_user);
-  -- With its last right, it loses the schema too. Otherwise "drop role" would fail.
+  -- A user that loses its last right also loses access to the schema. Otherwise "drop role" would fail.
   if not exists (
     select from pg_shdepend d, pg_identify_object(d.classid, d.objid, d.objsubid) o
     where d.refobjid = v_user and d.dbid = (select b.oid from pg_database b where b.datname = current_database()) and o.schema = 'leasehold'
@@ -97,8 +97,9 @@ as $$
   where h.grantee <> p.proowner
 $$;
 
--- leasehold.clear_grants: revokes what follows from the roles of one user, or of all. It runs before a role or the routines change,
--- and apply_grants follows in the same transaction. So a right ends with its reason, while one that was granted by hand stays. Internal.
+-- leasehold.clear_grants: revokes what follows from the roles of one user, or of all. It runs before a role or the routines change, and
+-- apply_grants follows in the same transaction. So a right ends with the role that gave it, while a right that was granted by hand
+-- stays. Internal.
 create or replace function leasehold.clear_grants(p_user oid default null) returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -173,8 +174,8 @@ begin
 end
 $$;
 
--- leasehold.caller_has: whether the caller of a routine has a role. Inside of a routine, current_user is the owner. So this asks
--- for the user who has logged in, and for that of "set role": a session can switch between the two anyway. Internal.
+-- leasehold.caller_has: whether the caller of a routine has a role. Inside of a routine, current_user is the owner. So this checks both
+-- the user who logged in and the user chosen with "set role", since a session can switch between the two anyway. Internal.
 create or replace function leasehold.caller_has(p_role text) returns boolean
 language sql
 stable

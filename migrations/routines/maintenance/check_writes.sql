@@ -20,7 +20,7 @@ begin
     raise exception 'roll back';
   exception
     when disk_full or io_error then raise;
-    -- Besides our own error, this may be an event trigger that forbids new tables, which is no outage.
+    -- Besides our own error, this may be an event trigger that forbids new tables, which isn't an outage.
     when others then null;
   end;
 end

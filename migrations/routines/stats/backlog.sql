@@ -1,6 +1,6 @@
--- The chart of the backlog. No event says that a job has become due, so the roll-up samples what waits. Each waiting job also
--- tells since when it has waited, which fills in the steps without a sample. So the numbers can be too low, but a backlog that
--- has drained is never drawn on through the hour in which the database slept.
+-- The chart of the backlog. No event says that a job has become due, so the roll-up samples what waits. Each waiting job also tells
+-- since when it has waited, which fills in the steps without a sample. So the numbers can be too low, but the chart never shows a
+-- drained backlog as lasting through an hour in which the database slept.
 
 -- leasehold.read_backlog: the backlog of a range. The parameters are those of leasehold.read_stats.
 -- Returns {"count", "oldest_at"} of the work that waits now, and "series": the most that was seen in each step, added up over
