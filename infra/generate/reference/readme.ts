@@ -5,6 +5,7 @@ import { readBench, readBenchTable } from './table.ts';
 
 export const README_TABLES = {
   throughput: throughputTable,
+  'start-latency': describeStartLatency,
   'function-hosts': hostTable,
   distance: distanceTables,
 };
@@ -13,20 +14,22 @@ function throughputTable(): string {
   const labels: Readonly<Record<string, string>> = {
     empty: 'empty jobs per second',
     'io-20ms': 'jobs of 20 ms per second',
-    '30-types': 'the same, of 30 types',
-    'ordering-key': 'jobs of one FIFO key per second',
-    'ten-steps': 'ten steps, ms',
-    call: 'calling a child job, ms',
-    result: "from a job's end to its caller, ms",
+    'ten-steps': 'a workflow of ten steps, in ms',
   };
   const { columns, rows } = readBenchTable('distance', 'at 5 ms');
-  const isShown = (_: unknown, at: number) => columns[at] !== 'Leasehold on a cron host';
+  const isShown = (_: unknown, at: number) => !String(columns[at]).startsWith('Leasehold on ');
   const table = markdownTable(
     columns.filter(isShown),
-    rows.map((row) => row.filter(isShown).map((cell) => labels[String(cell)] ?? formatCell(cell))),
+    rows
+      .filter(([name]) => String(name) in labels)
+      .map((row) => row.filter(isShown).map((cell) => labels[String(cell)] ?? formatCell(cell))),
   );
+  return `${table}\n`;
+}
+
+function describeStartLatency(): string {
   const latency = (system: string) => readMedian('package', system, 'other-process');
-  return `${table}\n\nOn loopback, the median latency from enqueue to start, across processes, at 10 jobs a second, is ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms). Without the wake-up, an idle worker takes up to 2 s.\n`;
+  return `With Postgres on the same machine, and another process adding 10 jobs a second, the median time from enqueue to start is ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms). Without the wake-up, an idle worker takes up to 2 s.\n`;
 }
 
 function hostTable(): string {

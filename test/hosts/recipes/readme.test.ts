@@ -15,36 +15,33 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgTable, text } from 'drizzle-orm/pg-core';
 const db = drizzle(process.env.DATABASE_URL);
 const orders = pgTable('orders', { id: text() });
-const order = { id: process.argv[2] ?? 'a' };
-const bank = {
-  charge: ({ orderId }) => (console.log('charge', orderId), { id: orderId }),
-  refund: (id) => console.log('refund', id),
-};
+const order = { id: 'a', email: 'ada@example.com' };
+const mailer = { send: (to) => console.log('mail', to) };
+const bank = { charge: ({ orderId }) => console.log('charge', orderId) };
 const shop = { ship: (orderId) => console.log('ship', orderId) };
 `;
 
 test(
-  'the first sample charges once, ships three days later in another process, and refunds after a cancel',
+  'the job commits with its order, and the workflow charges once and ships three days later in another process',
   LONG,
   async () => {
     await db.pool.query('create table orders (id text unique deferrable initially deferred)');
-    const sample = samplesOf({ text: readme }, 'ts')[0]?.text ?? '';
+    const [job = '', workflow = ''] = samplesOf({ text: readme }, 'ts').map(({ text }) => text);
+    const both = `${job.replace(/^const jobs[^]*/m, '')}${workflow}const jobs = leasehold({ jobs: [sendReceipt, fulfilOrder] });`;
     const toScript = (code: string) => `${SHOP}${code}await jobs.runDue(); process.exit();`;
     const files = {
-      'order.js': toScript(sample),
-      'work.js': toScript(sample.replace(/^await db[^]*/m, '')),
-      'cancel.js': toScript(
-        sample.replace(/^await db[^]*/m, `await jobs.cancel({ where: { type: 'order.fulfil' } });`),
-      ),
+      'order.js': toScript(job),
+      'fulfil.js': toScript(`${both}await jobs.enqueue(fulfilOrder, { orderId: 'b' });`),
+      'work.js': toScript(both),
     };
     const app = await installRecipe(files, ['drizzle-orm', 'pg']);
     const run = (...args: string[]) => app.run('node', args, { DATABASE_URL: db.pgUrl });
 
-    expect(await run('order.js')).toBe('charge a\n');
+    expect(await run('order.js')).toBe('mail ada@example.com\n');
     // The constraint is deferred, so this transaction fails after it has enqueued its job.
     await expect(run('order.js')).rejects.toThrow('duplicate key');
-    expect(await run('cancel.js')).toBe('refund a\n');
-    expect(await run('order.js', 'b')).toBe('charge b\n');
+    expect(await run('work.js')).toBe('');
+    expect(await run('fulfil.js')).toBe('charge b\n');
     await advanceClock(db.pool, '3 days');
     expect(await run('work.js')).toBe('ship b\n');
   },

@@ -11,13 +11,16 @@ import { createTestDatabase } from '../../support/database.ts';
 import type { Program } from '../../support/program.ts';
 import { installRecipe } from './support/recipe.ts';
 
-/** It installs an app, starts it eight times, and waits for a lease to expire. */
+/** It installs an app, starts it eleven times, and waits for a lease to expire and for a cron. */
 const LONG = { timeout: 600_000 };
 const page = { text: readIfPresent('docs/tutorial.md') ?? '' };
 const [setUp, ...blocks] = ['ts', 'sh', 'text']
   .flatMap((language) => samplesOf(page, language).map((sample) => ({ language, ...sample })))
   .toSorted((a, b) => a.line - b.line);
-const getEffects = (text: string) => (text.match(/^\w+ing order \d$/gm) ?? []).toSorted();
+const getEffects = (text: string) =>
+  (text.match(/^(?:\w+ing order \d+|The bank is down)$/gm) ?? []).toSorted();
+/** The cron prints this every minute, so we can't count it like the other lines. */
+const REPORT = 'Sending the sales report';
 
 /** A handler prints before its work is recorded, and at Ctrl-C `tsx` kills a process that has not reacted within 60 ms. */
 async function waitUntilIdle(folder: string, url: string | undefined): Promise<void> {
@@ -52,10 +55,16 @@ test('each part of the tutorial prints what its page says, and nothing twice', L
   onTestFinished(stop);
   const readEffects = () => getEffects(servers.map((server) => server.output()).join('\n'));
   let [expected, printed, crashes] = ['', '', false];
+  const waitForReport = async () => {
+    await expect.poll(() => servers.at(-1)?.output(), { timeout: 120_000 }).toContain(REPORT);
+  };
   const expectOutput = async (text: string) => {
     expected += text;
+    if (text.includes(REPORT)) await waitForReport();
     await expect.poll(readEffects, { timeout: 90_000 }).toEqual(getEffects(expected));
-    const others = text.split('\n').filter((line) => getEffects(line).length === 0);
+    const others = text
+      .split('\n')
+      .filter((line) => line !== REPORT && getEffects(line).length === 0);
     expect(others.filter((line) => !printed.includes(line))).toEqual([]);
     if (crashes) await servers.at(-1)?.exit;
     else await waitUntilIdle(app.folder, env['DATABASE_URL']);
@@ -74,7 +83,7 @@ test('each part of the tutorial prints what its page says, and nothing twice', L
       printed = await app.run('bash', ['-ec', text.replace(':3000', `:${env['PORT']}`)], env);
     }
   }
-  expect(readEffects()).toHaveLength(16);
+  expect(readEffects()).toHaveLength(22);
 
   const jobs = readFileSync(join(app.folder, 'src/jobs.ts'), 'utf8');
   app.write({ 'src/jobs.ts': jobs.replace('undo: refund.job(),', '') });

@@ -82,6 +82,7 @@ declare global {
     quote(orderId: string, signal: AbortSignal): Promise<number>;
     importPage(page: number): Promise<number>;
   };
+  const mailer: { send(to: string, text: string): Promise<void> };
   function importOrders(shop: string): Promise<void>;
   function importProducts(shop: string): Promise<void>;
   function askModel(text: string): Promise<{ tokens: number }>;
