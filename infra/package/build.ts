@@ -16,7 +16,7 @@ import { build, transform } from 'esbuild';
 
 import { listDashboardInputs } from '../build-dashboard.ts';
 import { readManifest, ROOT } from '../dev/state-folder.ts';
-import { CURRENT_FILE, fileText, GENERATED } from '../generate/openapi/documents.ts';
+import { CURRENT_FILE, GENERATED } from '../generate/openapi/documents.ts';
 import { writeTypeScriptReference } from '../site/typescript-reference.ts';
 import { buildTypes } from './types.ts';
 
@@ -35,7 +35,8 @@ for (const folder of [ESM, CJS]) {
 }
 writeNotices([...(await buildCode()), ...(await listDashboardInputs())]);
 buildTypes(entries);
-writeFileSync(CURRENT_FILE, fileText(GENERATED));
+// Programs read this copy, and indentation would take half of its size.
+writeFileSync(CURRENT_FILE, JSON.stringify(GENERATED));
 writeTypeScriptReference();
 
 /** @returns the files that it has bundled */
