@@ -144,19 +144,6 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await page.getByRole('slider').waitFor();
   });
 
-  test('the rows of the overview hold still under the pointer', async () => {
-    await addJobs(agent, 'worst', 1);
-    await openLive(page, '');
-    const names = page.getByRole('rowheader');
-    await names.first().hover();
-    const before = await names.allInnerTexts();
-    await addDeadJobs(agent, 'worst', 3, 'Denied');
-    await page.getByRole('link', { name: '3 dead jobs' }).waitFor();
-    expect(await names.allInnerTexts()).toEqual(before);
-    await page.mouse.move(0, 0);
-    await names.first().getByText('worst').waitFor();
-  });
-
   test('an error that was only retried is announced when its first job dies', async () => {
     await addJobs(agent, 'worse', 1, { max_errors: 2 });
     await agent.call('PUT', '/v1/queues/worse', { backoff_initial_ms: 0 });
@@ -229,5 +216,29 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     const rows = await page.getByRole('grid').innerText();
     expect(rows).not.toMatch(/Retrying|timeout/);
     expect(rows).toContain('Refund it?');
+  });
+});
+
+// This has its own dashboard, because the queues of other tests come into view as their jobs get older.
+withBrowser('an operator who points at the overview', () => {
+  let dashboard: DashboardHarness;
+  beforeAll(async () => void (dashboard = await createDashboardHarness()));
+  afterAll(() => dashboard.close());
+
+  test('the rows of the overview hold still under the pointer', async () => {
+    const agent = await createAgent(dashboard, 'agent-7');
+    const { page } = await dashboard.person({ subject: 'anna' });
+    await addDeadJobs(agent, 'bad', 1, 'Denied');
+    await addJobs(agent, 'worst', 1);
+    await openLive(page, '');
+    const names = page.getByRole('rowheader');
+    await names.first().hover();
+    const before = await names.allInnerTexts();
+    expect(before[0]).toBe('bad');
+    await addDeadJobs(agent, 'worst', 3, 'Denied');
+    await page.getByRole('link', { name: '3 dead jobs' }).waitFor();
+    expect(await names.allInnerTexts()).toEqual(before);
+    await page.mouse.move(0, 0);
+    await names.first().getByText('worst').waitFor();
   });
 });
