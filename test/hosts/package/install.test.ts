@@ -88,7 +88,7 @@ describe('the npm package', { timeout: LONG_MS }, () => {
 
   test.for([
     ['typescript.md', '[leasehold/node](leasehold.node.md)'],
-    ['openapi.md', '"operationId": "enqueueJob"'],
+    ['openapi.md', '"operationId":"enqueueJob"'],
   ] as const)('has the generated reference where %s says', ([page, content]) => {
     const read = (path = '') => readFileSync(join(app.folder, path), 'utf8');
     const text = read(`node_modules/leasehold/docs/reference/${page}`);
