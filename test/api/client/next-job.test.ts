@@ -67,6 +67,7 @@ describe('a pull worker', () => {
       const running = new Set<string>();
       const seen: string[] = [];
       let most = 0;
+      const allSlotsBusy = Promise.withResolvers<void>();
       const outcomes = await workOff(
         'bounded',
         12,
@@ -74,6 +75,8 @@ describe('a pull worker', () => {
           running.add(job.id);
           seen.push(job.id);
           most = Math.max(most, running.size);
+          if (running.size === 3) allSlotsBusy.resolve();
+          await allSlotsBusy.promise;
           await heartbeat(network.client, { id: job.id, fencing_token: fencingToken }, { step: 1 });
           running.delete(job.id);
         },

@@ -16,11 +16,14 @@ const createJobs = (jobs: Job[], environment = 'production') =>
 
 test('runs a backlog, children, their parent and the jobs of a key, and tells when to come again', async () => {
   let [running, most] = [0, 0];
+  const allSlotsBusy = Promise.withResolvers<void>();
   const child = defineJob({
     type: 'child',
     schema: unchecked<string>(),
     run: async ({ payload }) => {
       most = Math.max(most, (running += 1));
+      if (running === 3) allSlotsBusy.resolve();
+      await allSlotsBusy.promise;
       await db.pool.query('select');
       running -= 1;
       if (payload === 'bad') throw new Error('No.');
