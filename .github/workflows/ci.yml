@@ -109,7 +109,7 @@ jobs:
       # Known vulnerabilities in those, and in the packages that users install.
       - run: npm audit --omit=dev --audit-level=high
 
-  # CONTRIBUTING.md says how to release.
+  # docs/internals/releasing.md says how to release.
   publish:
     if: github.event_name == 'push' && github.ref_type == 'tag'
     needs: [test, package, smoke, shuffled, release, audit]
@@ -130,4 +130,6 @@ jobs:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
         run: |
           echo "$(npm config get registry | cut -d: -f2-):_authToken=\${NPM_TOKEN}" >>~/.npmrc
-          npm publish --provenance --access public ./dist/leasehold-*.tgz
+          # npm refuses to publish a prerelease without a tag.
+          if [[ "$GITHUB_REF_NAME" = *-* ]]; then tag=next; else tag=latest; fi
+          npm publish --provenance --access public --tag "$tag" ./dist/leasehold-*.tgz

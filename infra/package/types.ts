@@ -59,7 +59,9 @@ function copyWithImports(files: readonly string[]): void {
       return `./${posix.relative(folder, target)}`.replace(/\.d\.(c?)ts$/, '.$1js');
     });
     mkdirSync(dirname(join(TYPES, file)), { recursive: true });
-    writeFileSync(join(TYPES, file), text);
+    // The compiler indents with four spaces. Tabs make the package 120 kB smaller.
+    const withTabs = text.replaceAll(/^ +/gm, (indent) => indent.replaceAll('    ', '\t'));
+    writeFileSync(join(TYPES, file), withTabs);
   }
 }
 
