@@ -51,17 +51,17 @@ function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response |
     >
       <div class="door not-started">
         <p>
-          <strong>The dashboard's script has not started.</strong> The browser's console says which
-          of these is the cause:
+          <strong>The dashboard's script did not start.</strong> The browser's console says which of
+          these is the cause:
         </p>
         <ul>
           <li>
-            It did not arrive as JavaScript. <a href="${script}">Open the script</a>: if you see
-            something else, a proxy or another route of the app responds in its place.
+            It was not served as JavaScript. <a href="${script}">Open the script</a>: if you see
+            something else, a proxy or another route in the app is intercepting the request.
           </li>
           <li>
-            The app adds a Content-Security-Policy that blocks it. Leave that header out for this
-            path: the dashboard has its own.
+            The app adds a Content-Security-Policy that blocks it. Omit that header for this path,
+            because the dashboard sets its own.
           </li>
           <li>
             JavaScript is off, or the browser is older than Chrome 123, Firefox 125 or Safari 17.5.

@@ -73,7 +73,7 @@ async function verifyDashboardToken(token: string, deps: HttpDeps): Promise<Veri
   if (!effectiveScopes(verified.token.scopes).has('read')) {
     throw new LeaseholdError(
       'forbidden',
-      'The token lacks the scope "read", so the dashboard can show nothing.',
+      'The token lacks the scope "read", which the dashboard requires.',
     );
   }
   return verified.token;
@@ -129,7 +129,7 @@ function formPage(
         }
         <form method="post" action="sign-in">
           ${error === undefined ? '' : html`<p class="problem" role="alert">${error.message}</p>`}
-          ${isSecureUrl(callerUrl(context)) ? '' : html`<p class="problem">This page came without https. Others on the network can read your token.</p>`}
+          ${isSecureUrl(callerUrl(context)) ? '' : html`<p class="problem">This page was not loaded over HTTPS. Others on the network can read your token.</p>`}
           <input type="hidden" name="next" value="${next ?? './'}" />
           <div class="field">
             <label for="token">Access token</label>
@@ -149,7 +149,7 @@ function formPage(
         </form>
         <section>
           <h2>No token yet?</h2>
-          ${devToken === undefined ? '' : html`<p>Open the link that <code>leasehold dev</code> has printed, or paste the token at its end.</p>`}
+          ${devToken === undefined ? '' : html`<p>Open the link that <code>leasehold dev</code> printed, or paste the token from the end of that link.</p>`}
           ${
             config.authSecret === undefined
               ? ''

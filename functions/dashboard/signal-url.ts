@@ -21,7 +21,7 @@ import type { Route, RouteContext } from '../http/route.ts';
 import { dashboardPage } from './page.ts';
 
 const ACTOR = 'signal URL';
-const NOT_VALID = 'This link has expired, is not complete, or belongs to another app.';
+const NOT_VALID = 'This link has expired, is incomplete, or belongs to another app.';
 const USED = 'This link was used several times in the last hour. Only the first answer counts.';
 /** How often one URL may reach the database in an hour, per process. It works only once, but is valid for up to 90 days. */
 const USES = { max: 5, ms: 3_600_000 };
@@ -39,7 +39,7 @@ export const signalPage: Route = {
     const claims = await readToken(deps, 'signal', context.req.param('token') ?? '');
     // The page changes nothing, so it also opens while the database is down.
     if (claims === undefined || !(await isOwnAppId(deps, claims.app, true).catch(() => true)))
-      return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
+      return await showPage(context, 'Invalid link', html`<p>${NOT_VALID}</p>`, 404);
     const form = html`<p>Nothing has happened yet. Send your answer with this button.</p>
       <form method="post">
         <button type="submit" class="button primary">Confirm: ${claims.signal}</button>
@@ -57,7 +57,7 @@ export const sendSignal: Route = {
     const token = context.req.param('token') ?? '';
     const claims = await readToken(deps, 'signal', token);
     const reject = async (): Promise<Response> => {
-      if (isPerson) return await showPage(context, 'Not valid', html`<p>${NOT_VALID}</p>`, 404);
+      if (isPerson) return await showPage(context, 'Invalid link', html`<p>${NOT_VALID}</p>`, 404);
       throw new LeaseholdError('not_found', NOT_VALID);
     };
     if (claims === undefined) return await reject();
@@ -67,7 +67,7 @@ export const sendSignal: Route = {
     const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
     // Not "ended": only the database knows that, because a retry of the job can open the wait again.
     if (!giveBack) {
-      if (isPerson) return await showPage(context, 'Used already', html`<p>${USED}</p>`, 429);
+      if (isPerson) return await showPage(context, 'Already used', html`<p>${USED}</p>`, 429);
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
     }
     const fail = (error: unknown): never => {
@@ -91,11 +91,11 @@ export const sendSignal: Route = {
     // A sender repeats a callback until it gets a success. So one that comes again or late gets a 200 too.
     if (!isPerson) return context.json({ outcome: isTaken ? 'accepted' : 'ended' });
     return await (isTaken
-      ? showPage(context, 'Thank you', html`<p>Your answer is saved. You can close this page.</p>`)
+      ? showPage(context, 'Thank you', html`<p>Your answer was saved. You can close this page.</p>`)
       : showPage(
           context,
           'Too late',
-          html`<p>This was answered already, or its time is over.</p>`,
+          html`<p>This request has already been answered or has expired.</p>`,
         ));
   },
 };

@@ -204,7 +204,7 @@ export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
     })),
     message:
       status === 'firing'
-        ? `${app}${isRepeat ? `A new error kills jobs.${gap}` : ''}${lines.join(gap)}`
+        ? `${app}${isRepeat ? `Jobs are dying from a new error.${gap}` : ''}${lines.join(gap)}`
         : `${app}Resolved after ${roughly(Number(seconds) * 1000)}. At its worst:${gap}${lines.join(gap)}${totals}`,
     url: problems.length > 1 ? dashboard : dashboard + toDashboardPath(first),
   };

@@ -151,7 +151,7 @@ async function send(
   const summary =
     status === 'firing'
       ? `Writes to the database have been failing for ${age}.`
-      : `Resolved after ${age}: the database takes writes again. The last error was:`;
+      : `Resolved after ${age}: the database is accepting writes again. The last error was:`;
   const since = new Date(outage.since).toISOString();
   const alert: Alert = {
     id,

@@ -98,13 +98,13 @@ export function describeProblem(problem: Problem, nowMs: number): string {
   const jobsAre = some('job is', 'jobs are');
   const typeInQueue = type === queue ? type : `${type} in ${queue}`;
   // Jobs that have ended don't show that the failure goes on, because the traffic may have stopped since.
-  const began = `${typeInQueue} began to fail ${age} ago`;
+  const began = `${typeInQueue} started failing ${age} ago`;
   const share = `${count.toLocaleString('en-US')} of ${total?.toLocaleString('en-US')}`;
   const whose =
     key === undefined
       ? `${keys} ${keys === 1 ? 'key' : 'keys'}`
-      : `the key "${key}"${keys > 1 ? ` and of ${keys - 1} more` : ''}`;
-  const ofKeys = keys > 0 ? `. All jobs of ${whose} fail` : '';
+      : `the key "${key}"${keys > 1 ? ` and ${keys - 1} more` : ''}`;
+  const ofKeys = keys > 0 ? `. All jobs with ${whose} are failing` : '';
   switch (problem.cause ?? kind) {
     case 'failing':
     case 'attempts':
@@ -116,28 +116,28 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'expiry':
       return `${began}: ${share} jobs have expired`;
     case 'step':
-      return `${began}: the handler has caught the error of ${share} steps${step ? ` like "${step}"` : ''}`;
+      return `${began}: the handler caught errors in ${share} steps${step ? ` like "${step}"` : ''}`;
     case 'sla':
-      return `${typeInQueue} misses its SLA: ${total === undefined ? jobsAre : some('job has ended', 'jobs have ended')} late`;
+      return `${typeInQueue} is missing its SLA: ${total === undefined ? jobsAre : some('job finished', 'jobs finished')} late`;
     case 'key':
-      return `${queue} is ${age} behind: ${some('job waits', 'jobs wait')} for a key whose running job shows no progress`;
+      return `${queue} is ${age} behind: ${jobsAre} waiting for a key whose running job shows no progress`;
     case 'limit':
-      return `${queue} is ${age} behind: ${some('job waits', 'jobs wait')} for ${describeLimit({ name: problem.limit ?? '', key })}`;
+      return `${queue} is ${age} behind: ${jobsAre} waiting for ${describeLimit({ name: problem.limit ?? '', key })}`;
     case 'no_worker':
       return `No job has started for ${age} in ${queue}`;
     case 'missed_schedule': {
-      const name = schedule === queue ? schedule : `${schedule} of ${queue}`;
+      const name = schedule === queue ? schedule : `${schedule} in ${queue}`;
       const others = count > 1 ? `, and ${count - 1} more missed a run` : '';
-      return `The schedule ${name} ${error ? `fails: ${error}` : `is ${age} overdue`}${others}`;
+      return `The schedule ${name} ${error ? `is failing: ${error}` : `is ${age} overdue`}${others}`;
     }
     case 'pool':
       return `The app's pool has had no free connection for ${age}`;
     case 'no_success':
-      return `${typeInQueue} has had no success for ${age}`;
+      return `${typeInQueue} has not succeeded for ${age}`;
     case 'unknown_type':
       return `No worker has had a handler for ${typeInQueue} for ${age}`;
     case 'app_conflict':
-      return `Two apps define ${typeInQueue}, so the second runs no jobs. Give each its own "schema", or after a rename run the command in its log (npx leasehold rename-app)`;
+      return `Two apps define ${typeInQueue}, so the second runs no jobs. Give each its own "schema". If you renamed the app, run the command in its log (npx leasehold rename-app)`;
     case 'stuck_relay':
       return `${some('event is', 'events are')} unpublished, the oldest for ${age}`;
     case 'quarantined':
@@ -149,7 +149,7 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'blocked_key':
       return `${some('ordering key is', 'ordering keys are')} blocked in ${queue}`;
     case 'dead_children':
-      return `${some('job waits', 'jobs wait')} for dead children in ${queue}`;
+      return `${jobsAre} waiting for dead children in ${queue}`;
     case 'stalled':
       return `${jobsAre} stalled until a wait ends in ${queue}`;
     case 'dead':
@@ -159,10 +159,10 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'unanswered':
       return `${some('job needs', 'jobs need')} a person in ${queue}, the oldest for ${age}`;
     case 'check_failed':
-      return 'A health check fails, so other problems may go unnoticed';
+      return 'A health check is failing, so other problems may go unnoticed';
     default:
       // The database may be newer than this code.
-      return `${queue ?? 'Leasehold'} has the problem ${String(kind)}`;
+      return `${queue ?? 'Leasehold'} has a problem: ${String(kind)}`;
   }
 }
 
@@ -170,21 +170,22 @@ export function describeProblem(problem: Problem, nowMs: number): string {
 export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   failing: 'Read its errors, and check the services that it calls',
   no_worker: NO_WORKER_ADVICE,
-  missed_schedule: 'Check that the app or its cron runs, and that the schedule shows no error',
-  no_success: 'Check that its jobs are still added, and how the last one has ended',
-  unknown_type: 'Deploy a worker that knows the type and its schema version, or cancel its jobs',
-  app_conflict: 'The log of the second app names the owner, and has the whole command for a rename',
+  missed_schedule:
+    'Check that the app or its cron trigger is running, and that the schedule shows no error',
+  no_success: 'Check that its jobs are still being added, and how the last one ended',
+  unknown_type: 'Deploy a worker that handles the type and its schema version, or cancel its jobs',
+  app_conflict: "The second app's log shows which app owns the type, and the full rename command",
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
-  quarantined: 'Repair the rows that the doctor names, or cancel the jobs',
+  quarantined: 'Repair the rows that "leasehold doctor" lists, or cancel the jobs',
   stuck_undo:
-    'Retry a dead undo. If one does not start, check that it is listed in "jobs", and read the log of Postgres',
-  blocked_key: 'Retry, complete or cancel the job in front',
+    'Retry any dead undos. If an undo does not start, check that it is listed in "jobs", and read the Postgres log',
+  blocked_key: 'Retry, complete or cancel the blocking job',
   dead_children: 'Retry or cancel the children',
   stalled:
-    'Race waits with ctx.race, and put slow code into steps. End the wait, or cancel the jobs',
+    'Use ctx.race to race waits, and move slow code into steps. For jobs that are already stalled, end the wait or cancel them',
   dead: 'Retry or cancel the dead jobs',
-  late: 'See what its oldest job waits for. If that is a slot or a limit, add workers or raise the limit',
-  unanswered: 'Answer on the dashboard, under Needs a person',
+  late: 'Check what its oldest job is waiting for. If it is a slot or a limit, add workers or raise the limit',
+  unanswered: 'Answer on the dashboard, under "Needs a person"',
   check_failed: 'Run "select leasehold.problems()" in psql, which prints the error as a warning',
 };
 

@@ -32,17 +32,17 @@ export function describeWait(
     case 'rate_limit':
       return is(`at its rate limit of ${jobs}; ${next}`);
     case 'ordering_key':
-      return `Waiting for an earlier job of ${job?.ordering_key}${EARLIER_JOB[job_state ?? ''] ?? ''}`;
+      return `Waiting for an earlier job with the key ${job?.ordering_key}${EARLIER_JOB[job_state ?? ''] ?? ''}`;
     case 'rollback':
-      return `Waiting for the undos of an earlier job of ${job?.ordering_key}`;
+      return `Waiting for the undos of an earlier job with the key ${job?.ordering_key}`;
     case 'no_handler':
       return `No worker had a handler for ${job ? `this ${job.type} job` : 'the next job'}`;
     case 'backlog':
-      return job ? 'Waiting for a worker' : 'Workers are taking its jobs';
+      return job ? 'Waiting for a worker' : 'Workers are picking up its jobs';
     case 'busy':
       return 'The workers are busy with other jobs';
     case 'no_worker':
-      return `No job${job ? ' of its queue' : ''} has started for ${roughly(nowMs - Date.parse(since ?? ''))}`;
+      return `No job${job ? ' in its queue' : ''} has started for ${roughly(nowMs - Date.parse(since ?? ''))}`;
     case 'worker':
     default:
       return 'Waiting for a worker';
@@ -59,7 +59,7 @@ export function describeLine({ line }: Pick<Job, 'line'>, nowMs: number): string
     pause && `Queue paused by ${pause.by}${pause.reason ? `: ${pause.reason}` : ''}`,
     pauseMs > 0 && `A RetryAfter has paused the limit for another ${roughly(pauseMs)}`,
     ahead.capped
-      ? `More than ${ahead.count} are ahead of this job`
+      ? `More than ${ahead.count} jobs are ahead of this one`
       : `This job is ${place} in line`,
   ].filter((text) => typeof text === 'string');
 }
@@ -89,7 +89,8 @@ export function describeDelays(counts: Readonly<Record<string, CappedCount>>): s
 }
 
 /** What to check after `no_worker`. */
-export const NO_WORKER_ADVICE = 'Check that a worker runs, and that its code has this job type';
+export const NO_WORKER_ADVICE =
+  'Check that a worker is running, and that its code defines this job type';
 
 /**
  * What has gone wrong with a job that seems only to wait, without a full stop. Undefined: nothing.
@@ -125,6 +126,6 @@ export function roughly(ms: number): string {
 
 /** Why a plain retry is refused, by `retry.undone_by`. */
 export const UNDONE_BY = {
-  handler: 'its handler has taken another branch than before',
-  parent: 'its parent has got its error, and may have refunded or fallen back',
+  handler: 'its handler took a different branch than before',
+  parent: 'its parent already received its error, and may have refunded or fallen back',
 };

@@ -251,7 +251,7 @@ describe('doctor', () => {
     );
     expect(finding).toMatchObject({
       status: 'warn',
-      found: 'The schedule broken of q fails: time_zone is not known',
+      found: 'The schedule broken in q is failing: time_zone is not known',
     });
   });
 

@@ -1,6 +1,7 @@
 import { describe, expect, test, vi } from 'vitest';
 import {
   clockTime,
+  compareCounts,
   counted,
   duration,
   localInput,
@@ -82,7 +83,7 @@ test('a join gets a name for people, but a step that is called "joined" keeps it
   const own = ['joined', 'pages/7/joined'];
   expect(['mails/joined', ...own].map(stepTitle)).toEqual(['Wait for mails', ...own]);
   expect(['quote/settled', 'pages/7/settled'].map(stepTitle)).toEqual([
-    'Wait for late requests of quote',
+    'Wait for late requests from quote',
     'pages/7/settled',
   ]);
 });
@@ -96,4 +97,13 @@ test.each([
   const job = { state: 'dead', attempt, max_attempts: 15 };
   expect(`${describeAttempts(job)}: ${describeStop(reason, job)}`).toBe(text);
   expect(describeAttempts({ ...job, state: 'running' })).toBe(`${attempt} of 15`);
+});
+
+test.each([
+  [0, '100% fewer than yesterday'],
+  [5, 'Same as yesterday'],
+  [10, '100% more than yesterday'],
+  [854, 'Up from 5 yesterday'],
+])('%i jobs today, after 5 yesterday, is shown as "%s"', (count, text) => {
+  expect(compareCounts(count, 5, 'yesterday')).toBe(text);
 });

@@ -18,10 +18,10 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
   const runs = job.state === 'running';
   const hasEnded = job.state === 'succeeded' || job.state === 'dead';
   const own = runs
-    ? `${job.lease?.owner ?? 'Its worker'} gets the request with its next write or heartbeat. The job ends as cancelled, even if the work is finished by then.`
+    ? `${job.lease?.owner ?? 'Its worker'} will get the request with its next write or heartbeat. The job will be cancelled, even if its work is finished by then.`
     : hasEnded
-      ? 'The job itself stays as it is.'
-      : 'The job ends as cancelled and will not run.';
+      ? 'The job itself is not affected.'
+      : 'The job will be cancelled and will not run.';
   const undos = job.on_cancel?.undos ?? 0;
   const openPivot = job.undos?.find(({ state }) => state === 'open');
   const unless = openPivot
@@ -36,20 +36,23 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
       );
       // The job may have passed its pivot while the dialog was open.
       const saga = startedUndos(done.undos) + (done.pivot ? ` ${pivotText(done.pivot)}` : '');
-      if (done.outcome === 'cancel_requested') return `The worker is asked to stop.${saga}`;
+      if (done.outcome === 'cancel_requested') return `The worker was asked to stop.${saga}`;
       return (
-        (done.outcome === 'cancelled' ? 'The job is cancelled.' : 'Its children are cancelled.') +
+        (done.outcome === 'cancelled' ? 'The job was cancelled.' : 'Its children were cancelled.') +
         saga
       );
     };
   const maySkip = undos > 0 && may('operate') && session.queues === null;
-  const hint = 'Needed to cancel without undos, which leaves the effects of all steps as they are.';
+  const hint =
+    'Required if you cancel without undos, which leaves the effects of all steps in place.';
   const confirm = runs ? 'Ask it to stop' : hasEnded ? 'Cancel its children' : 'Cancel the job';
   ask({
     title: `Cancel ${nameOfJob(job)}?`,
     effect:
       own +
-      (hasChildren(job) ? ' Its unfinished children are cancelled, and so are theirs.' : '') +
+      (hasChildren(job)
+        ? ' Its unfinished children and their descendants will be cancelled.'
+        : '') +
       (undos > 0 ? ` This starts ${plural(undos, 'undo')}${unless}.` : ''),
     warning: warnOfCancel(job),
     confirm: undos > 0 ? 'Cancel and undo' : confirm,
@@ -63,12 +66,12 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
 /** What a cancel leaves standing. */
 export function warnOfCancel({ undoes, on_cancel }: Partial<Job>): string | undefined {
   if (undoes)
-    return `This job is an undo. If you cancel it, the effect of “${undoes.step}” stays, the earlier undos run, and a retry of the saga cannot repeat that step.`;
+    return `This job is an undo. If you cancel it, the effect of “${undoes.step}” stays in place and the earlier undos run. A retry of the saga cannot repeat that step.`;
   return on_cancel?.pivot ? pivotText(on_cancel.pivot) : undefined;
 }
 
 function pivotText(pivot: string): string {
-  return `The job has passed its pivot “${pivot}”, so that step and those before it are not undone.`;
+  return `The job has passed its pivot “${pivot}”, so that step and those before it will not be undone.`;
 }
 
 export function startedUndos(count = 0): string {
@@ -95,9 +98,9 @@ export function stepsAfterRetry(fromStep: string | undefined): string {
 export function askAssign(job: JobSummary): void {
   const now = job.dead ?? job.escalated;
   ask({
-    title: `Who takes care of ${nameOfJob(job)}?`,
+    title: `Who should handle ${nameOfJob(job)}?`,
     effect:
-      'The owner and the note are shown with the job, and stored in its history. The job does not run.',
+      'The owner and the note are shown with the job, and stored in its history. This does not run the job.',
     confirm: 'Save',
     fields: [
       {
@@ -117,7 +120,7 @@ export function askAssign(job: JobSummary): void {
         ...(owner !== now?.owner && { owner }),
         ...(note !== (now?.note ?? '') && { note }),
       });
-      return owner === now?.owner ? 'The note is saved.' : `${owner} is now the owner.`;
+      return owner === now?.owner ? 'The note was saved.' : `${owner} is now the owner.`;
     },
   });
 }

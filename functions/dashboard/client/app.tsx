@@ -84,7 +84,7 @@ function View({ place }: { readonly place: Place }) {
   if (error !== undefined) {
     return (
       <Empty title="Something went wrong on this page">
-        <Button onClick={() => location.reload()}>Load the page again</Button>
+        <Button onClick={() => location.reload()}>Reload the page</Button>
       </Empty>
     );
   }
@@ -94,7 +94,7 @@ function View({ place }: { readonly place: Place }) {
     return (
       <>
         <Head title="Not found" />
-        <Empty title="The dashboard has no such page">
+        <Empty title="This page does not exist">
           <Link to={pathTo('overview')}>Overview</Link>
         </Empty>
       </>

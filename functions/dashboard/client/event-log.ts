@@ -90,7 +90,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   progressed: ['Progress', 'active'],
   completed: ['Completed', 'good'],
   failed: ['Failed', 'bad'],
-  lease_expired: ['Lease ran out', 'warn'],
+  lease_expired: ['Lease expired', 'warn'],
   dead: ['Dead', 'bad'],
   escalated: ['Needs a person', 'warn'],
   retried: ['Retried', 'plain'],
@@ -100,7 +100,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   released: ['Released', 'plain'],
   snoozed: ['Snoozed', 'plain'],
   edited: ['Changed', 'plain'],
-  noted: ['Note written', 'plain'],
+  noted: ['Note added', 'plain'],
   unparked: ['No longer blocked by its key', 'plain'],
   paused: ['Queue paused', 'warn'],
   resumed: ['Queue resumed', 'good'],
@@ -130,8 +130,8 @@ const UNDO_PHRASES = new Map<string, readonly [what: string, tone: Tone]>([
   ['not_needed', ['Nothing to undo', 'plain']],
   ['skipped', ['Undo skipped', 'warn']],
   ['asked', ['Asked about the pivot', 'warn']],
-  ['happened', ['Pivot has happened', 'plain']],
-  ['not happened', ['Pivot has not happened', 'plain']],
+  ['happened', ['Pivot happened', 'plain']],
+  ['not happened', ['Pivot did not happen', 'plain']],
 ]);
 
 export function describeEvent({ type, details }: Pick<LogEvent, 'type' | 'details'>) {

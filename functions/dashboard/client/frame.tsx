@@ -187,7 +187,7 @@ function ThemeSwitch() {
 
 function SignOut() {
   if (session.expires_at === null) return null;
-  const failed = (): void => notify('Signing out did not work. Try again.', true);
+  const failed = (): void => notify('Could not sign out. Try again.', true);
   return (
     <Button class="link" onClick={() => void signOut(mount).catch(failed)}>
       Sign out
@@ -261,7 +261,7 @@ export function ShortcutHelp() {
   const keys = (...names: string[]) => names.map((key) => <kbd key={key}>{key}</kbd>);
   const rows = {
     'Search or jump to': keys('/', 'Ctrl K'),
-    'Move in a list': keys('↑', '↓', 'j', 'k'),
+    'Move through a list': keys('↑', '↓', 'j', 'k'),
     'Open a job': keys('Enter'),
     'Select a job': keys('Space'),
     'Read a chart': keys('←', '→'),

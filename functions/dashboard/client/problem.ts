@@ -28,7 +28,7 @@ export function isRejected(error: unknown, ...reasons: readonly (string | number
 export function describe(error: unknown): { readonly what: string; readonly remedy: string } {
   if (error instanceof Problem) return { what: error.message, remedy: '' };
   if (!(error instanceof LeaseholdApiError))
-    return { what: 'Something went wrong on this page.', remedy: 'Load the page again.' };
+    return { what: 'Something went wrong on this page.', remedy: 'Reload the page.' };
   const { code, message, problems, remedy = 'Try again in a moment.' } = error;
   const isCutOff = code === 'unexpected_response' && error.status === 200;
   if (code === 'no_response' || isCutOff) return { what: 'The server cannot be reached.', remedy };

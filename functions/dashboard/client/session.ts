@@ -25,7 +25,7 @@ export async function readSession(mount: Mount): Promise<Session> {
   const path = `${mount.dashboard}/session`;
   const response = await fetch(path).catch((cause: unknown) => {
     throw new Error(
-      `${path} cannot be reached. The server is down, or a proxy or the app's Content-Security-Policy blocks the call.`,
+      `${path} cannot be reached. The server is down, or a proxy or the app's Content-Security-Policy is blocking the request.`,
       { cause },
     );
   });
@@ -38,7 +38,7 @@ export async function readSession(mount: Mount): Promise<Session> {
   }
   const why =
     body?.detail ??
-    'That is not a response of Leasehold: a proxy or another route of the app is in the way.';
+    'The response did not come from Leasehold. A proxy or another route in the app intercepted the request.';
   throw new Error(`${path} responded with status ${response.status}. ${why}`);
 }
 
@@ -51,7 +51,7 @@ export function goToSignIn({ dashboard }: Mount): void {
 /** Ends the session, and opens the sign-in page. Throws if the server does not answer. */
 export async function signOut({ dashboard }: Mount): Promise<void> {
   const { ok } = await fetch(`${dashboard}/sign-out`, { method: 'POST' });
-  if (!ok) throw new Error('The session has not ended.');
+  if (!ok) throw new Error('Could not end the session.');
   location.assign(`${dashboard}/sign-in`);
 }
 

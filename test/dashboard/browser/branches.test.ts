@@ -85,7 +85,7 @@ withBrowser('parallel branches on the dashboard', () => {
       await confirm('Send the answer');
     }
     await press('Send “paid”', row('payment'));
-    await page.getByText('The job waits for declined or paid.').waitFor();
+    await page.getByText('The job is waiting for declined or paid.').waitFor();
     await confirm('Send the signal');
     await runUntil(id, { payment: 'done', refusal: 'withdrawn', 'ask the bank': 'withdrawn' });
     await row('refusal').getByText('Withdrawn · declined').waitFor();

@@ -61,7 +61,7 @@ withBrowser('doors of the dashboard', () => {
     await page.getByRole('button', { name: 'Pause nightly' }).focus();
     await page.keyboard.press('Enter');
     const dialog = page.getByRole('dialog', { name: 'Pause nightly?' });
-    await dialog.getByText('adds no jobs until you resume it').waitFor();
+    await dialog.getByText('will not add jobs until you resume it').waitFor();
     await page.keyboard.press('Escape');
     await dialog.waitFor({ state: 'detached' });
     await expect

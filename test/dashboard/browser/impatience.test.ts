@@ -91,7 +91,7 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     const others = await addDeadJobs(agent, 'banks', 1, 'Denied');
     await openLive(page, '/history');
     await page.keyboard.type('/retry cards');
-    await page.getByRole('option', { name: 'Retry the dead jobs of cards' }).click();
+    await page.getByRole('option', { name: 'Retry the dead jobs in cards' }).click();
     await page.getByLabel('What changed?').fill('New key');
     await confirm(page, 'Retry 2 jobs');
     expect(await listIds(agent, 'state=dead')).toEqual(others);

@@ -56,9 +56,9 @@ withBrowser('the page of a job', () => {
     const older = await jobs.enqueue(sync, undefined);
     const newer = await jobs.enqueue(sync, undefined);
     await openLive(page, `/jobs/${older.id}`);
-    await expectText(/The newer job \S+ has replaced it/);
+    await expectText(/The newer job \S+ replaced it/);
     await follow('Open that job');
-    await expectText('Debounced: a newer job with its key would replace it');
+    await expectText('Debounced: a newer job with the same key would replace it');
     expect(page.url()).toContain(newer.id);
     expect(await page.getByText('Runs at the latest').count()).toBe(1);
   });
@@ -97,8 +97,8 @@ withBrowser('the page of a job', () => {
     await jobs.publish(signedUp, undefined);
     const [job] = (await jobs.list(greet)).jobs;
     await openLive(page, `/jobs/${job?.id}`);
-    await expectText('user.signed_up · All jobs of this event');
-    await follow('All jobs of this event');
+    await expectText('user.signed_up · All jobs for this event');
+    await follow('All jobs for this event');
     const rows = page.getByRole('row', { name: /user\.greet|crm\.add/ });
     await expect.poll(() => rows.count()).toBe(2);
     expect(await rows.filter({ hasText: 'crm.add' }).count()).toBe(1);

@@ -36,10 +36,10 @@ withBrowser('limits', () => {
     const follow = (name: string) => page.getByRole('link', { name, exact: true }).first().click();
     const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
 
-    await see('3 jobs wait for a limit.');
+    await see('3 jobs are waiting for a limit.');
     await see('3 now');
     await follow('Throttled');
-    await see('Work waits for 1 limit.');
+    await see('Jobs are waiting for 1 limit.');
     await see('61,000 of 90,000 per 1 h');
     await see('Paused by a RetryAfter');
     await follow('acme');
@@ -47,17 +47,17 @@ withBrowser('limits', () => {
     expect(await page.locator(`a[href$="${added[0]?.id}"]`).count()).toBe(1);
     await page.getByLabel('Concurrency').fill('10');
     await press('Save');
-    await see('Own: 10 at once');
+    await see('Override: 10 at once');
     await see('runs only 2 per tenant');
 
-    await page.getByText('Own values and other keys').last().click();
+    await page.getByText('Overrides and other keys').last().click();
     await page.getByLabel('Key of plan').fill('acme');
     await press('Open');
     await see('Reset clears');
     expect(await axeFaults(page)).toEqual([]);
     await press('Reset');
     await see('acme now allows 1 at once.');
-    await see('No key has its own values.');
+    await see('No keys have overrides.');
 
     const debt = page.getByRole('row', { name: /small.*A debt of [\d,]+ units takes/ });
     await debt.getByRole('link').click();
@@ -107,7 +107,7 @@ withBrowser('limits', () => {
     ]);
     await fill('full', { concurrency: 1 }, ['dee', 'eve']);
     await rowsOf('full').first().waitFor();
-    expect(await rowsOf('full').allInnerTexts()).toEqual(['eve\tThe concurrency of the queue\t1']);
+    expect(await rowsOf('full').allInnerTexts()).toEqual(['eve\tThe queue’s concurrency limit\t1']);
     expect(await rowsOf('ordered').count()).toBe(0);
   });
 });

@@ -183,7 +183,7 @@ withBrowser('one dashboard, two people and an agent', () => {
     await open(ben.page, `/dashboard/jobs/${held.id}`);
     await anna.page.getByRole('button', { name: 'Cancel' }).click();
     const dialog = anna.page.getByRole('dialog');
-    await dialog.getByText('agent-7 gets the request').waitFor();
+    await dialog.getByText('agent-7 will get the request').waitFor();
     await dialog.getByLabel('Reason').fill('wrong address');
     await dialog.getByRole('button', { name: 'Ask it to stop' }).click();
     expect(await seen(ben.page.getByText('asked to stop by anna: wrong address'))).toBe(true);

@@ -27,7 +27,7 @@ withBrowser('the dashboard under /leasehold', () => {
     await app.leasehold.call('POST', '/v1/jobs', { body });
     const { page, context } = await newPerson(browser, { baseURL });
     await page.goto('/leasehold/jobs?queue=pay');
-    await page.getByText('This page came without https').waitFor();
+    await page.getByText('This page was not loaded over HTTPS').waitFor();
     expect(await page.evaluate(() => isSecureContext)).toBe(false);
     await page.getByLabel('Token').fill(await signToken('read'));
     await page.keyboard.press('Enter');
@@ -58,7 +58,7 @@ withBrowser('the dashboard under /leasehold', () => {
     await page.waitForURL(`${app.url}/leasehold/jobs/${String(id)}`);
     await page.getByRole('button', { name: 'Cancel' }).click();
     await page.getByRole('button', { name: 'Cancel the job' }).click();
-    await page.getByText('The job is cancelled.').waitFor();
+    await page.getByText('The job was cancelled.').waitFor();
     await page.reload();
     await page.getByText('Cancelled').first().waitFor();
 

@@ -44,12 +44,12 @@ withBrowser('operations on the dashboard', () => {
     await card.getByText('no_topic: none fits').waitFor();
     await card.getByRole('button', { name: 'Send again' }).click();
     const dialog = page.getByRole('dialog');
-    await dialog.getByText('Later events of order 4711 can then be published').waitFor();
+    await dialog.getByText('Later events for order 4711 can then be published').waitFor();
     await dialog.getByRole('button', { name: 'Send again' }).click();
     await dialog.getByRole('alert').waitFor();
     await dialog.getByLabel('Reason').fill('the topic is there by now');
     await dialog.getByRole('button', { name: 'Send again' }).click();
-    await page.getByText('No event is quarantined').waitFor();
+    await page.getByText('No events are quarantined').waitFor();
     expect(await event(id)).toMatchObject({
       state: 'held', // until a relay has tried it again
       log: expect.arrayContaining([
@@ -74,7 +74,7 @@ withBrowser('operations on the dashboard', () => {
     const card = page.locator('.group').filter({ hasText: 'order 4712' });
     await card.getByRole('button', { name: 'Skip' }).click();
     const dialog = page.getByRole('dialog');
-    await dialog.getByText('The event is never published').waitFor();
+    await dialog.getByText('The event will never be published').waitFor();
     await dialog.getByLabel('Reason').fill('a test order');
     expect(await axeFaults(page)).toEqual([]);
     await dialog.getByRole('button', { name: 'Skip the event' }).click();
@@ -105,7 +105,7 @@ withBrowser('operations on the dashboard', () => {
     await page.goto(`/dashboard/jobs/${id}`);
     await page.getByRole('button', { name: 'Cancel' }).click();
     const dialog = page.getByRole('dialog');
-    await dialog.getByText('The job ends as cancelled, even if the work is finished').waitFor();
+    await dialog.getByText('The job will be cancelled, even if its work is finished').waitFor();
     await dialog.getByRole('button', { name: 'Go back' }).click();
     await dialog.waitFor({ state: 'detached' });
     expect(await agent.call('GET', `/v1/jobs/${id}`)).toMatchObject({ state: 'running' });

@@ -146,7 +146,7 @@ withBrowser('a dashboard that is not alone', () => {
       await attempts.fill('6');
       await attempts.fill('5');
       await send(method, path, { max_attempts: 7, escalate_after: 3 });
-      const failures = page.getByLabel('Failures until it needs a person');
+      const failures = page.getByLabel('Failures before escalation');
       await expect.poll(() => failures.inputValue(), { timeout: 15_000 }).toBe('3');
       await page.getByRole('button', { name: /^Save/ }).click();
       await page.getByText('shared saved.').waitFor();

@@ -33,7 +33,7 @@ withBrowser('an outage on the dashboard', () => {
     const rows = page.locator('.queues tbody tr');
     const mail = rows.filter({ hasText: 'email.send' });
     await mail.waitFor();
-    expect(await mail.innerText()).not.toContain('Keeps up');
+    expect(await mail.innerText()).not.toContain('Keeping up');
 
     await running.fail('ECONNREFUSED', 'connect ECONNREFUSED 10.0.0.7:587', 3600);
     await advanceClock(dashboard.deployment.database.pool, '3 min');

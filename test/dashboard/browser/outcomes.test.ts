@@ -68,9 +68,9 @@ withBrowser('quiet outcomes on the dashboard', () => {
 
   test('the overview has success rates, failures and waits, and no label covers another', async () => {
     await getRow('code').getByText('25%').waitFor();
-    await getRow('mail').getByText('Keeps up').waitFor();
+    await getRow('mail').getByText('Keeping up').waitFor();
     await page.getByText('3 expired, 3 caught, 1 retried').waitFor();
-    expect(await page.getByText(/Keeps up|Idle/).count()).toBe(1);
+    expect(await page.getByText(/Keeping up|Idle/).count()).toBe(1);
     expect(await getRow('chat').locator('.bar-retry').getAttribute('d')).not.toBe('');
     expect(await getRow('chat').locator('.bar-dead').getAttribute('d')).toBe('');
     expect(await getRow('code').locator('.bar-dead').getAttribute('d')).not.toBe('');
@@ -169,12 +169,12 @@ withBrowser('quiet outcomes on the dashboard', () => {
     }
     await page.goto(`/dashboard/jobs/${id}`);
     await page.getByText('Dead. No zip code.').waitFor();
-    expect(await page.locator('.facts').innerText()).toMatch(/Failures of steps\s+3/);
+    expect(await page.locator('.facts').innerText()).toMatch(/Step failures\s+3/);
     await page.goto('/dashboard');
     await getRow('ship').getByText('Failed with “No zip code').waitFor();
     expect(await getRow('ship').locator('.act').innerText()).toBe('Failing, 25 dead jobs');
     await page.goto('/dashboard/queues/ship');
-    await page.locator('.answer', { hasText: /ship began to fail .*No zip code”/ }).waitFor();
+    await page.locator('.answer', { hasText: /ship started failing .*No zip code”/ }).waitFor();
     // The step has recovered, although no job has succeeded.
     await page
       .locator('.group', { hasText: 'bank is busy' })

@@ -74,7 +74,7 @@ withBrowser('the dashboard where people put it', () => {
     const page = await signInAt(link);
     await page.getByRole('button', { name: 'Cancel' }).click();
     await page.getByRole('button', { name: 'Cancel the job' }).click();
-    await page.getByText('The job is cancelled.').waitFor();
+    await page.getByText('The job was cancelled.').waitFor();
     expect(page.url()).toBe(link);
     expect((await page.context().cookies()).map(({ path }) => path)).toEqual(['/ops/queue']);
 
@@ -112,9 +112,9 @@ withBrowser('the dashboard where people put it', () => {
     });
   };
   test.each([
-    ['the script is a page of the app', '**/dashboard.js', appPage, 'did not arrive as JavaScript'],
+    ['the script is a page of the app', '**/dashboard.js', appPage, 'was not served as JavaScript'],
     ['a policy blocks the script', '**/jobs', withPolicy, 'Content-Security-Policy that blocks'],
-    ['the app responds for the session', '**/session', appPage, 'not a response of Leasehold'],
+    ['the app responds for the session', '**/session', appPage, 'did not come from Leasehold'],
     [
       'the session cannot be reached',
       '**/session',
@@ -140,7 +140,7 @@ withBrowser('the dashboard where people put it', () => {
   test('a huge value is cut, and its download is whole', async () => {
     const payload = { text: 'x'.repeat(100_000), list: Array.from({ length: 5000 }, (_, n) => n) };
     const page = await signInAt(`${app.url}/leasehold/jobs/${await add('huge', payload)}`);
-    await page.getByText('100,000 characters in all').waitFor();
+    await page.getByText('100,000 characters in total').waitFor();
     expect((await page.locator('body').innerText()).length).toBeLessThan(10_000);
     const download = page.waitForEvent('download');
     await page.getByRole('button', { name: 'Download all (124 kB)' }).click();

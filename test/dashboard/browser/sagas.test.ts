@@ -124,7 +124,7 @@ withBrowser('caught errors on the dashboard', () => {
     const id = await runWithout(['ship'], jobs.enqueue(order));
     await press('Retry');
     expect(await dialog().innerText()).toContain(
-      'refused: your code has gone on after the error of “ship”',
+      'not possible: your code continued after the error in “ship”',
     );
     expect(await axeFaults(page)).toEqual([]);
     await confirm('Run again as a new job');
@@ -163,7 +163,7 @@ withBrowser('caught errors on the dashboard', () => {
       .click();
     await confirm('Retry 2 jobs');
     await page
-      .getByText('1 job will run again. 1 job skipped: the code has gone on after the error')
+      .getByText('1 job will run again. 1 job skipped: the handler continued after the error')
       .waitFor();
     expect(done).toEqual(['charge', 'refund', 'wallet', 'receipt']);
   });
@@ -177,7 +177,7 @@ withBrowser('caught errors on the dashboard', () => {
     await page.getByText('Payload', { exact: true }).waitFor();
     await page.getByLabel('Note for the next worker').fill('Ship it.');
     await press('Send it back');
-    expect(await dialog().innerText()).toContain('A plain retry is refused');
+    expect(await dialog().innerText()).toContain('A normal retry is not possible');
     expect(await dialog().getByRole('textbox').inputValue()).toBe('Ship it.');
     await confirm('Retry anyway');
     expect(done).toEqual(['charge', 'refund', 'ship']);
@@ -187,8 +187,8 @@ withBrowser('caught errors on the dashboard', () => {
     await runWithout([], jobs.enqueue(quote));
     expect(await outcome('quote')).toBe('Done · Won by “live”');
     expect(await outcome('limit')).toBe('Withdrawn · Sleep');
-    expect(await outcome('render')).toMatch(/^Done · Result not kept: \w/);
+    expect(await outcome('render')).toMatch(/^Done · Result not stored: \w/);
     await press('Retry');
-    expect(await dialog().locator('.note').innerText()).toContain('“render” was not kept');
+    expect(await dialog().locator('.note').innerText()).toContain('“render” was not stored');
   });
 });

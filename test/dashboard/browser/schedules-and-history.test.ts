@@ -65,9 +65,9 @@ withBrowser('schedules and history', () => {
       priority: 'high',
     });
     await open('history');
-    await press('Set back');
-    await confirm('Set back');
-    await see('edited is set back.');
+    await press('Revert');
+    await confirm('Revert');
+    await see('The change to edited was reverted.');
     expect(await sam.call('GET', url)).toMatchObject({
       ...JOB,
       cron: '0 3 * * *',
@@ -123,14 +123,14 @@ withBrowser('schedules and history', () => {
     await setLimit(20);
     await see('Show new changes');
     expect(await page.locator('.log li').first().innerText()).toContain('Jobs at once 8 → 12');
-    await press('Set back');
-    await confirm('Set back');
+    await press('Revert');
+    await confirm('Revert');
     await see('changed again');
     await confirm('Cancel');
     await press('Show new changes');
     await see('Jobs at once 12 → 20');
-    await press('Set back');
-    await confirm('Set back');
+    await press('Revert');
+    await confirm('Revert');
     await see(/You changed cards.*20 → 12/);
   });
 
@@ -170,7 +170,7 @@ withBrowser('schedules and history', () => {
       await reader.page.goto(`/dashboard/${path}`);
       await reader.page.getByText(sign).first().waitFor();
       const actions = reader.page.getByRole('button', {
-        name: /Save|Delete|Pause|Run now|Set back|Take|Send|Assign/,
+        name: /Save|Delete|Pause|Run now|Revert|Take|Send|Assign/,
       });
       expect(await actions.allTextContents()).toEqual([]);
     }

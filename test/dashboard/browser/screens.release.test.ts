@@ -38,10 +38,10 @@ const PICTURED: readonly Screen[] = [
   ['needs-a-person', '/needs-a-person', 'cus_8810'],
   ['schedules', '/schedules', 'Next 7 days'],
   ['schedule', '/schedules?edit=weekly-report', 'Time zone'],
-  ['limits', '/limits', 'The rate limit of the queue'],
+  ['limits', '/limits', 'The queue’s rate limit'],
   ['outbox', '/outbox', 'Payload'],
   ['history', '/history', 'Warehouse upgrade'],
-  ['workers', '/workers', 'Versions of the last'],
+  ['workers', '/workers', 'Versions in the last'],
 ];
 const OTHERS: readonly Screen[] = [
   ['dead jobs', '/jobs?state=dead', 'payment.charge'],
@@ -51,7 +51,7 @@ const OTHERS: readonly Screen[] = [
   ['free question', '/needs-a-person?job=:asked', 'cus_8810'],
   ['new schedule', '/schedules?new=1', 'Time zone'],
   ['all events', '/history?view=events', 'video.export'],
-  ['past jobs', '/history?view=jobs', 'As it was at'],
+  ['past jobs', '/history?view=jobs', 'As of'],
 ];
 /** The buttons that open dialogs, with their pages. */
 const DIALOGS = [
@@ -65,7 +65,7 @@ const DIALOGS = [
   ['Assign', '/needs-a-person'],
   ['Delete', '/schedules?edit=weekly-report'],
   ['Send again', '/outbox'],
-  ['Set back', '/history'],
+  ['Revert', '/history'],
 ] as const;
 
 withBrowser('the screens of the dashboard', () => {

@@ -137,7 +137,9 @@ withBrowser('steps on the dashboard', () => {
     await job.wait('mails/joined', 'join');
     await open(`jobs/${job.id}`);
     await press('Cancel');
-    await page.getByText('Its unfinished children are cancelled').waitFor();
+    await page
+      .getByText('Its unfinished children and their descendants will be cancelled')
+      .waitFor();
     expect(await axeFaults(page)).toEqual([]);
     await confirm('Cancel the job');
     await row('Wait for mails').getByText('Withdrawn').waitFor();
@@ -171,7 +173,7 @@ withBrowser('steps on the dashboard', () => {
       `select job_id, fencing_token from leasehold.claim_as_person('ben', gen_random_uuid(), '["free"]')`,
     );
     await press('Send the answer');
-    await page.getByText('Another person has this job').waitFor();
+    await page.getByText('Someone else has taken this job').waitFor();
     await pool.query(`select leasehold.release($1, 'ben', $2)`, [
       rows[0]?.job_id,
       rows[0]?.fencing_token,
@@ -191,7 +193,7 @@ withBrowser('steps on the dashboard', () => {
     await ben.page.goto(`/dashboard/jobs/${job.id}`);
     for (const name of ['Take it', 'Release', 'Take it', 'Cancel', 'Cancel the job'])
       await press(name, ben.page);
-    await ben.page.getByText('The job is cancelled.').waitFor();
+    await ben.page.getByText('The job was cancelled.').waitFor();
     expect(await dashboard.worker.job(job.id)).toMatchObject({
       state: 'cancelled',
       finished_by: 'ben',
@@ -227,12 +229,12 @@ withBrowser('steps on the dashboard', () => {
     await open(`jobs/${job.id}`);
     await row('charge').getByText('Uncertain').waitFor();
     expect(await axeFaults(page)).toEqual([]);
-    await press('It was done', row('charge'));
+    await press('It happened', row('charge'));
     await page.getByLabel('Result').fill('{"id": "ch_1"}');
-    await confirm('It was done');
-    await press('It was not done', row('ship'));
-    await page.getByText('it happens twice').waitFor();
-    await confirm('It was not done');
+    await confirm('It happened');
+    await press('It did not happen', row('ship'));
+    await page.getByText('it will happen twice').waitFor();
+    await confirm('It did not happen');
     await row('ship').getByText('Retrying').waitFor();
     await row('Step resolved').getByText('charge · done · anna').waitFor();
     expect(await stepsOf(job)).toMatchObject([

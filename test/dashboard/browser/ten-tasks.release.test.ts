@@ -25,7 +25,7 @@ const CAUSES: readonly (readonly [JobName, string, RegExp])[] = [
   ['paused', 'report.export', /paused/],
   ['limited', 'video.export', /limit of 2/],
   ['throttled', 'sms.send', /rate limit/],
-  ['blocked', 'crm.sync', /earlier job of acc_7.*dead/],
+  ['blocked', 'crm.sync', /earlier job with the key acc_7.*dead/],
   ['misspelt', 'crm.snyc', /No worker had a handler/],
 ];
 
@@ -304,7 +304,7 @@ withBrowser('the daily tasks', () => {
     test('with the worker stopped, the headline says that no job has started', async () => {
       const headline = page.locator('.answer');
       await page.goto('/dashboard');
-      await headline.getByText('need you').waitFor();
+      await headline.getByText('need attention').waitFor();
       expect(await headline.innerText()).not.toContain('No job has started');
       await day.worker.stop();
       // The worker has declined it, so it may be due only in a few seconds. Its queue would have the shortest silence.
@@ -315,7 +315,7 @@ withBrowser('the daily tasks', () => {
       await expect
         .poll(() => headline.innerText(), { timeout: 10_000 })
         .toMatch(/^Critical: No job has started for \d\d\smin/);
-      expect(await page.getByText('Keeps up').count()).toBe(0);
+      expect(await page.getByText('Keeping up').count()).toBe(0);
       expect(await axeFaults(page)).toEqual([]);
       // The headline names the longest silence, which includes the earlier tasks. That of the new job is exact.
       await page.goto('/dashboard/queues/email');

@@ -168,7 +168,7 @@ withBrowser('undos on the dashboard', () => {
     await submit('Undo it', 'ch_1');
     await jobs.runDue();
     await page.goBack();
-    await page.getByText('Dead, and settled.').waitFor();
+    await page.getByText('Dead and settled.').waitFor();
     expect(done).toEqual(['refund ch_1']);
     await page.getByRole('link', { name: /^Errors/ }).click();
     await page.getByText('1 settled').waitFor();
@@ -177,17 +177,17 @@ withBrowser('undos on the dashboard', () => {
   test('a pivot that a person checks is answered in “Needs a person”', async () => {
     faults.set('ticket', 'is silent');
     await openTrip();
-    await expectStates('Held', 'Held', 'Begun');
+    await expectStates('Held', 'Held', 'Started');
     await page.getByRole('link', { name: /^Needs a person/ }).click();
     await page.getByText('About this job').waitFor();
     const tops = await page
-      .getByRole('button', { name: /^It was/ })
+      .getByRole('button', { name: /^It (happened|did not happen)/ })
       .evaluateAll((buttons) => buttons.map((one) => one.getBoundingClientRect().top));
     expect(tops).toEqual([tops[0], tops[0]]);
     expect(await axeFaults(page)).toEqual([]);
-    expect(await readDialog('It was done')).toContain('This is final.');
-    await confirm(page, 'It was done');
-    await page.getByText('did not report its end').waitFor({ state: 'detached' });
+    expect(await readDialog('It happened')).toContain('This is final.');
+    await confirm(page, 'It happened');
+    await page.getByText('never reported an outcome').waitFor({ state: 'detached' });
     await page.getByLabel('Note for the next worker').fill('The ticket was issued.');
     await press(page, 'Send it back');
     await page.getByText('The job is back in its queue.').waitFor();
@@ -198,7 +198,7 @@ withBrowser('undos on the dashboard', () => {
   test('after a cancel, the question about a pivot is answered on the page of the saga', async () => {
     faults.set('ticket', 'is silent');
     await openTrip();
-    await expectStates('Held', 'Held', 'Begun');
+    await expectStates('Held', 'Held', 'Started');
     await page.getByRole('button', { name: 'Retry', exact: true }).waitFor();
     expect(await readDialog('Cancel')).toContain('starts 2 undos');
     await confirm(page, 'Cancel and undo');

@@ -22,8 +22,8 @@ withBrowser('workers on the dashboard', () => {
     await (await agent.claim('emails')).complete();
     const { page } = await dashboard.person();
     await page.getByText('Version v42').waitFor();
-    expect(await page.getByRole('row', { name: 'emails' }).innerText()).toContain('Keeps up');
-    expect(await page.getByRole('row', { name: 'images' }).innerText()).not.toContain('Keeps up');
+    expect(await page.getByRole('row', { name: 'emails' }).innerText()).toContain('Keeping up');
+    expect(await page.getByRole('row', { name: 'images' }).innerText()).not.toContain('Keeping up');
 
     await advanceClock(dashboard.deployment.database.pool, '2 min');
     await page.getByText('No job has started for 2 min in images.').waitFor({ timeout: 30_000 });

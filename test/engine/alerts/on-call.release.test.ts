@@ -72,7 +72,7 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
     },
   },
   no_success: {
-    words: /backup has had no success/,
+    words: /backup has not succeeded/,
     toldBy: 'both',
     begin: async (app) => {
       const backup = defineJob({ type: 'backup', expectSuccessEvery: '1 h', run });
@@ -223,7 +223,7 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
     },
   },
   check_failed: {
-    words: /A health check fails/,
+    words: /A health check is failing/,
     toldBy: 'both',
     begin: async (app) => {
       await app.deploy([mail]);
@@ -266,7 +266,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'a rare tool fails in each turn that uses it',
     'failing',
-    /chat began to fail .* caught the error of (\d+) of \1 steps/,
+    /chat started failing .* caught errors in (\d+) of \1 steps/,
     (app) =>
       steady(
         app,
@@ -284,7 +284,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'most jobs expire',
     'failing',
-    /push began to fail .* jobs have expired/,
+    /push started failing .* jobs have expired/,
     async (app) => {
       const push = defineJob({
         type: 'push',
@@ -299,7 +299,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'a wrong key kills all jobs beside an old dead one',
     'failing',
-    /turn began to fail .* jobs have died/,
+    /turn started failing .* jobs have died/,
     async (app) => {
       const turn = defineJob({
         type: 'turn',
@@ -315,7 +315,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
       const remedy = async () => {
         expect(app.alerts.filter(({ kind }) => kind === 'dead')).toMatchObject([
           {},
-          { message: expect.stringContaining('A new error') as unknown },
+          { message: expect.stringContaining('Jobs are dying from a new error') as unknown },
         ]);
         await jobs.retry((await jobs.list({ state: 'dead' })).jobs.map(({ id }) => id));
       };
@@ -325,7 +325,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'one tenant of twenty fails',
     'failing',
-    /of sync keep failing while others succeed. All jobs of (?:1 key|the key "<!here> 7") fail/,
+    /of sync keep failing while others succeed. All jobs with (?:1 key|the key "<!here> 7") are failing/,
     (app) =>
       steady(
         app,
@@ -342,7 +342,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'jobs wait behind handlers that hang',
     'late',
-    /import is .* 98 jobs wait for a key/,
+    /import is .* 98 jobs are waiting for a key/,
     async (app) => {
       const ended = Promise.withResolvers<void>();
       let started = 0;
@@ -364,7 +364,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'a signal never comes',
     'late',
-    /order misses its SLA: 26 jobs are late/,
+    /order is missing its SLA: 26 jobs are late/,
     async (app) => {
       const order = defineJob({ type: 'order', sla: '1 h', run: (_, ctx) => ctx.waitFor('paid') });
       const jobs = await app.deploy([order]);
@@ -378,7 +378,7 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
   [
     'a queue was left paused',
     'late',
-    /mail misses its SLA: 32 jobs are late/,
+    /mail is missing its SLA: 32 jobs are late/,
     async (app) => {
       const jobs = await app.deploy([mail], { queues: { mail: { sla: '2 min' } } });
       await jobs.queues.pause(mail);

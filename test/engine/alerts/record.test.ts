@@ -178,10 +178,10 @@ test('a new error fires after 2 minutes, then four times as long, up to an hour'
   for (const minute of [103, 105]) await recordEach(minute);
   expect((await readAlerts()).map(({ message }) => message.split(' ')[0])).toEqual([
     '1',
-    'A',
-    'A',
-    'A',
-    'A',
+    'Jobs',
+    'Jobs',
+    'Jobs',
+    'Jobs',
     'Resolved',
   ]);
 });

@@ -220,7 +220,7 @@ test('a schedule has missed its run after two minutes, unless it is paused', asy
      values ('hourly', '0 * * * *', 'UTC', $1, 't', '{}', now(), now() + '1 hour', 'ana')`,
     [queue],
   );
-  expect(await waitForProblem()).toEqual([`The schedule hourly of ${queue} is 2 min overdue`]);
+  expect(await waitForProblem()).toEqual([`The schedule hourly in ${queue} is 2 min overdue`]);
   await db.pool.query(`select leasehold.set_schedule_paused('hourly', true)`);
   await pass('10 min');
   expect(await read()).toMatchObject({ problems: [], check_at: null });
@@ -329,7 +329,7 @@ test('a job behind a running job of its key is late, unless that shows progress'
   await pass('3 min');
   await callRow(db.sql, 'heartbeat', { ...lease, step: 2 });
   expect(await waitForProblem()).toEqual([
-    `${queue} is 4 min behind: 1 job waits for a key whose running job shows no progress`,
+    `${queue} is 4 min behind: 1 job is waiting for a key whose running job shows no progress`,
   ]);
 });
 
@@ -343,7 +343,9 @@ test('an sla replaces the four minutes, and counts from the time to which a job 
   await claimJob(db.sql, queue, 'slow', 900);
   await add();
   await pass('8 min');
-  expect(await waitForProblem()).toEqual([`email.send in ${queue} misses its SLA: 1 job is late`]);
+  expect(await waitForProblem()).toEqual([
+    `email.send in ${queue} is missing its SLA: 1 job is late`,
+  ]);
 });
 
 test('a job that misses its sla between two checks is noticed', async () => {

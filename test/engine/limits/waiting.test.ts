@@ -96,7 +96,7 @@ test('a slow list is no problem, until it misses its turn', async () => {
   expect(await readProblems()).toEqual([]);
   await advanceClock(db.pool, '390 s');
   expect(await readProblems()).toEqual([
-    'plain is 65 min behind: 2 jobs wait for the limit "api" of "shop:7"',
+    'plain is 65 min behind: 2 jobs are waiting for the limit "api" of "shop:7"',
   ]);
   await pass('0 s');
   expect(await readProblems()).toEqual([]);

@@ -43,13 +43,13 @@ test('a GET or a HEAD changes nothing, and the button answers the wait', async (
 
   const click = async () =>
     await (await fetch(first, { method: 'POST', headers: { accept: 'text/html' } })).text();
-  expect(await click()).toContain('Your answer is saved.');
+  expect(await click()).toContain('Your answer was saved.');
   expect(await jobs.result(job)).toMatchObject({
     signal: 'approved',
     payload: null,
     by: 'signal URL',
   });
-  expect(await click()).toContain('answered already');
+  expect(await click()).toContain('already been answered');
   expect(JSON.stringify(log)).not.toContain(/[\da-f]{40}/.exec(first)?.[0]);
 });
 

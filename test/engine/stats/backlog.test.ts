@@ -92,7 +92,7 @@ test.for([{}, { limits }])('counting a line stops at 1,000, with %o', async (job
   await acquire('');
   await add(1000, job);
   const last = await read((await add(3, job))[2]);
-  expect(describeLine(last, 0)).toEqual(['More than 1000 are ahead of this job']);
+  expect(describeLine(last, 0)).toEqual(['More than 1000 jobs are ahead of this one']);
 });
 
 async function add(length: number, job: object = {}): Promise<string[]> {

@@ -56,7 +56,7 @@ test(
     await expireLease(pool, (await claim('alone', 'host/alone', 1)).job_id);
     expect(await causeOf('alone')).toBe('backlog');
     await threeMinutesPass();
-    expect(await print('get', id)).toContain('No job of its queue has started for 3 min');
+    expect(await print('get', id)).toContain('No job in its queue has started for 3 min');
     expect(await print('status')).toContain('No job has started for 3 min in alone.');
     const { findings } = await askDoctor(cli, { env: { DATABASE_URL: '' } });
     expect(findings.filter(({ check }) => check === 'service.health')).toMatchObject([
@@ -124,7 +124,9 @@ test('a job names the earlier job of its key, and says if that one is dead', asy
     class: 'permanent',
     error: { code: 'no', message: 'No' },
   });
-  expect(await print('get', id)).toContain('Waiting for an earlier job of acc_7, which is dead.');
+  expect(await print('get', id)).toContain(
+    'Waiting for an earlier job with the key acc_7, which is dead.',
+  );
 });
 
 test('a job that workers decline has no handler', async () => {

@@ -16,6 +16,7 @@ import { getEvents, useLive, type Loaded } from '../hooks.ts';
 import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
 import {
   clockTime,
+  compareCounts,
   counted,
   dayText,
   millis,
@@ -26,7 +27,7 @@ import {
 } from './format.ts';
 import { Empty, LoadStatus, Moment } from './parts.tsx';
 
-const RANGE_BEFORE = { '1h': 'the hour before', '24h': 'yesterday', '7d': 'last week' };
+const RANGE_BEFORE = { '1h': 'the previous hour', '24h': 'yesterday', '7d': 'last week' };
 
 /** Jobs done and failed, backlog, waiting time and run time: of all queues, of one, or of one type. */
 export function Charts(props: {
@@ -64,7 +65,7 @@ export function Charts(props: {
       ) : null}
       {stats?.complete_until && (
         <p class="small watch">
-          Counted up to <Moment at={stats.complete_until} />. Later numbers are too low.
+          Counted up to <Moment at={stats.complete_until} />. Later numbers are incomplete.
         </p>
       )}
     </section>
@@ -192,8 +193,8 @@ function getBacklog({ backlog, series, total }: Stats, step: number | undefined)
   const values = backlog.series.slice(-series.done.length);
   const count = step === undefined ? backlog.count : (values[step] ?? 0);
   const value = counted({ count, capped: count >= BACKLOG_CAP });
-  if (step !== undefined) return { values, value, note: 'The most that was seen' };
-  if (backlog.oldest_at === null) return { values, value, note: 'Nothing waits now' };
+  if (step !== undefined) return { values, value, note: 'Highest value seen' };
+  if (backlog.oldest_at === null) return { values, value, note: 'Nothing is waiting' };
   const waitMs = clock.value - Date.parse(backlog.oldest_at);
   // Percentiles know only the waits that are over, so they look best while nothing starts.
   const isLonger = waitMs > Math.max(60_000, total.wait_p95_ms ?? Infinity);
@@ -220,10 +221,7 @@ function otherFailures({ expired, caught, retried }: StatsTotals): string {
 }
 
 function comparison({ total, done_before }: Stats, range: Range): string {
-  if (!done_before) return '';
-  const percent = Math.round((100 * total.done) / done_before) - 100;
-  if (percent === 0) return `Same as ${RANGE_BEFORE[range]}`;
-  return `${Math.abs(percent)}% ${percent > 0 ? 'more' : 'fewer'} than ${RANGE_BEFORE[range]}`;
+  return done_before ? compareCounts(total.done, done_before, RANGE_BEFORE[range]) : '';
 }
 
 interface Numbers {

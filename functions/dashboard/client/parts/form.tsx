@@ -150,7 +150,7 @@ function parseText({ kind, unitMs, range, required }: FieldSpec, input: string):
       problem:
         unitMs === UNITS.d
           ? 'Enter whole days, such as 30 d.'
-          : 'Enter a time, such as 30 s, 5 min or 2 h.',
+          : 'Enter a duration, such as 30 s, 5 min or 2 h.',
     };
   }
   if (kind === 'number')

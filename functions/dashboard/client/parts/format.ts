@@ -57,6 +57,17 @@ export function plural(count: number, one: string, more = `${one}s`, capped = fa
   return `${wholeNumber(count)}${capped ? '+' : ''} ${count === 1 && !capped ? one : more}`;
 }
 
+/**
+ * Compares a count with an earlier period, as in "20% more than yesterday". If the count has more than doubled, shows the earlier
+ * count instead, because a new app would otherwise report growth of thousands of percent.
+ */
+export function compareCounts(count: number, before: number, period: string): string {
+  if (count > 2 * before) return `Up from ${wholeNumber(before)} ${period}`;
+  const percent = Math.round((100 * count) / before) - 100;
+  if (percent === 0) return `Same as ${period}`;
+  return `${Math.abs(percent)}% ${percent > 0 ? 'more' : 'fewer'} than ${period}`;
+}
+
 /** "14:03:22" for a time today, otherwise "12 Mar 14:03", in the viewer's time zone. */
 export function clockTime(instant: string, nowMs: number): string {
   const then = new Date(instant);
@@ -99,7 +110,7 @@ export function stepTitle(name: string): string {
   if (name.split('/').length % 2 === 1) return name;
   return name
     .replace(/^(.*)\/joined$/, 'Wait for $1')
-    .replace(/^(.*)\/settled$/, 'Wait for late requests of $1');
+    .replace(/^(.*)\/settled$/, 'Wait for late requests from $1');
 }
 
 /** The last characters of an id. They differ even between jobs of the same minute. */

@@ -19,7 +19,7 @@ export const JOB_OPTIONS = {
   dedup_key: {
     label: 'Dedup key',
     kind: 'key',
-    hint: 'Only one job with this key can wait or run.',
+    hint: 'Only one job with this key can be pending or running.',
   },
   on_duplicate: {
     label: 'If the key is taken',
@@ -33,7 +33,7 @@ export const JOB_OPTIONS = {
   expires_in_seconds: {
     label: 'Expires after',
     unitMs: 1000,
-    hint: 'It is cancelled if it starts this late.',
+    hint: 'The job is cancelled if it has not started this long after it is due.',
   },
   debounce_key: {
     label: 'Debounce key',
@@ -46,13 +46,13 @@ export const JOB_OPTIONS = {
   payload_types: {
     label: 'Types in the payload',
     kind: 'json',
-    hint: 'For values that JSON lacks, such as {"at": "Date"}.',
+    hint: 'For values that JSON cannot represent, such as {"at": "Date"}.',
   },
   headers: { label: 'Headers', kind: 'json' },
   max_attempts: { label: 'Attempts', kind: 'number' },
   max_errors: { label: 'Attempts for unclassified errors', kind: 'number' },
-  max_crashes: { label: 'Crashes until it stops', kind: 'number' },
-  escalate_after: { label: 'Failures until it needs a person', kind: 'number' },
+  max_crashes: { label: 'Crash limit', kind: 'number' },
+  escalate_after: { label: 'Failures before escalation', kind: 'number' },
   retry_for_seconds: { label: 'Stop retrying after (seconds)', kind: 'number' },
   schema_version: { label: 'Schema version', kind: 'number' },
 } satisfies Record<JobOptionName, Fields[string]>;

@@ -141,7 +141,7 @@ function cut(text: string) {
   return (
     <>
       {text.slice(0, MAX_TEXT_CHARS)}
-      <span class="quiet">… ({text.length.toLocaleString('en')} characters in all)</span>
+      <span class="quiet">… ({text.length.toLocaleString('en')} characters in total)</span>
     </>
   );
 }

@@ -169,5 +169,5 @@ async function copyText(text: string): Promise<void> {
   document.addEventListener('copy', fill);
   const isCopied = document.execCommand('copy');
   document.removeEventListener('copy', fill);
-  if (!isCopied) throw new Error('The browser has not copied the text.');
+  if (!isCopied) throw new Error('The browser did not copy the text.');
 }

@@ -99,7 +99,8 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
     waiting_for !== 'pause' &&
     ['ordering_key', 'rollback'].includes(reason?.cause ?? '') === (waiting_for === 'ordering_key');
   if (reason && isCurrent) return describeWait(reason, now, job);
-  if (waiting_for === 'ordering_key') return `Waiting for an earlier job of ${job.ordering_key}`;
+  if (waiting_for === 'ordering_key')
+    return `Waiting for an earlier job with the key ${job.ordering_key}`;
   if (job.limit && waiting_for === 'limit' && job.state === 'waiting')
     return `Waiting for ${describeLimit(job.limit)}`;
   const runs = job.attempt > 0 || job.state === 'retrying' ? 'Runs again' : 'Runs';

@@ -67,7 +67,7 @@ export function FirstRun() {
       ))}
       <p class="section quiet">
         Next: write your own handler with <code>defineJob</code>, or{' '}
-        <Link to={pathTo('schedules')}>run a job on a timetable</Link>.
+        <Link to={pathTo('schedules')}>run a job on a schedule</Link>.
       </p>
     </div>
   );
@@ -94,7 +94,7 @@ function Snippet({ title, about, code }: ReturnType<typeof listSnippets>[number]
 
 const STEPS = [
   ['Stored', 'in your Postgres'],
-  ['Taken', 'by a worker'],
+  ['Claimed', 'by a worker'],
   ['Succeeded', 'and kept in Jobs'],
 ];
 
@@ -137,7 +137,7 @@ function TestJob({ maySend }: { readonly maySend: boolean }) {
               <Link to={jobPath(job.id)}>Open the job</Link>
             </>
           ) : (
-            'A test job changes nothing.'
+            'A test job has no side effects.'
           )}
         </p>
       </div>

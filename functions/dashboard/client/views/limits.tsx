@@ -50,16 +50,19 @@ export function LimitsView({ query: { name, key = '' } }: { readonly query: Filt
           <LoadStatus of={list} />
           <Failure error={throttled.error} retry={throttled.reload} />
           {!throttled.value ? null : limits?.length === 0 && busy === 0 ? (
-            <Empty title="Nothing waits for a limit">
-              With <code>defineLimit</code>, jobs and steps share a rate or a concurrency.
+            <Empty title="Nothing is waiting for a limit">
+              Use <code>defineLimit</code> to share a rate or concurrency limit between jobs and
+              steps.
             </Empty>
           ) : (
             limits && (
               <Answer>
                 <strong>
-                  {busy ? `Work waits for ${plural(busy, 'limit')}.` : 'Nothing waits for a limit.'}
+                  {busy
+                    ? `Jobs are waiting for ${plural(busy, 'limit')}.`
+                    : 'Nothing is waiting for a limit.'}
                 </strong>{' '}
-                Each shows its ten busiest keys.
+                Each limit shows its ten busiest keys.
               </Answer>
             )
           )}
@@ -109,7 +112,7 @@ function LimitSection(props: {
           <caption class="unseen">The busiest keys of {name}</caption>
           <thead>
             <tr>
-              <Columns texts={['Key', 'Use']} numbers={['Waiting', 'Longest wait']} />
+              <Columns texts={['Key', 'Usage']} numbers={['Waiting', 'Longest wait']} />
             </tr>
           </thead>
           <tbody>
@@ -117,7 +120,7 @@ function LimitSection(props: {
               <tr key={one.key}>
                 <th scope="row">
                   <KeyLink of={one} />
-                  {one.own && <small>Own: {describeValues(one.own)}</small>}
+                  {one.own && <small>Override: {describeValues(one.own)}</small>}
                 </th>
                 <td>
                   <Use of={one} />
@@ -134,9 +137,9 @@ function LimitSection(props: {
         </table>
       )}
       <div class="section">
-        {keys.length === 0 && <p class="quiet">Not used lately.</p>}
+        {keys.length === 0 && <p class="quiet">Not used recently.</p>}
         <details class="fold" onToggle={(event) => setOpen(event.currentTarget.open)}>
-          <summary>Own values and other keys</summary>
+          <summary>Overrides and other keys</summary>
           {isOpen && <OtherKeys key={props.saves} name={name} />}
         </details>
       </div>
@@ -172,7 +175,7 @@ function Use({ of }: { readonly of: LimitDocument }) {
           used={of.running}
           of={concurrency}
           unit="running"
-          excess="They started before the limit was lowered."
+          excess="This work started before the limit was lowered."
         />
       )}
       {debtSeconds > POLL_MS / 1000 && (
@@ -244,7 +247,7 @@ function OtherKeys({ name }: { readonly name: string }) {
         </button>
       </form>
       <LoadStatus of={own} />
-      {own.value?.keys.length === 0 && <p class="quiet">No key has its own values.</p>}
+      {own.value?.keys.length === 0 && <p class="quiet">No keys have overrides.</p>}
       <ul class="list">
         {own.value?.keys.map((one) => (
           <li key={one.key}>
@@ -296,10 +299,10 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
             <Use of={value} />
           </div>
           <WaitList of={value} />
-          <fieldset class="schedule-fields" aria-label="Own values" disabled={!may('operate')}>
+          <fieldset class="schedule-fields" aria-label="Overrides" disabled={!may('operate')}>
             <p>
-              <b>Own values.</b> What you leave empty is as the code declares:{' '}
-              {describeValues(value.declared)}. Reset clears them all, and any debt.
+              <b>Overrides.</b> Empty fields use the values from your code:{' '}
+              {describeValues(value.declared)}. Reset clears all overrides and any debt.
             </p>
             <div class="pair">
               <FormFields
@@ -340,7 +343,7 @@ function toOwnValues({ own, declared }: LimitDocument, changes: Partial<StoredVa
 }
 
 function WaitList({ of: { waiting, oldest } }: { readonly of: LimitDocument }) {
-  if (oldest.length === 0) return <p class="quiet">Nothing waits for this key.</p>;
+  if (oldest.length === 0) return <p class="quiet">Nothing is waiting for this key.</p>;
   return (
     <div>
       <p>

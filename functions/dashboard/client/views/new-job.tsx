@@ -35,7 +35,7 @@ export function NewJobView({ query }: { readonly query: Filters }) {
       {may('enqueue') ? (
         form
       ) : (
-        <Empty title="You may not add jobs">You need the scope “enqueue”.</Empty>
+        <Empty title="You do not have permission to add jobs">You need the “enqueue” scope.</Empty>
       )}
     </>
   );
@@ -81,7 +81,7 @@ function JobForm(props: { readonly source?: Job; readonly queue?: string | undef
               The original stays {source.dead ? 'dead' : 'as it is'}.
             </>
           ) : (
-            <strong>Add a job by hand.</strong>
+            <strong>Add a job manually.</strong>
           )}
         </Answer>
         <div class="write">
@@ -99,9 +99,7 @@ function JobForm(props: { readonly source?: Job; readonly queue?: string | undef
           <details class="fold">
             <summary>
               More options{' '}
-              <span class="quiet">
-                {source ? 'copied from the original' : 'all have a default'}
-              </span>
+              <span class="quiet">{source ? 'copied from the original' : 'all have defaults'}</span>
             </summary>
             <div class="pair">
               <FormFields form={form} fields={JOB_OPTIONS} />
@@ -123,9 +121,9 @@ function JobForm(props: { readonly source?: Job; readonly queue?: string | undef
           </div>
         </div>
       </div>
-      <section class="edit" aria-label="The same with curl">
+      <section class="edit" aria-label="Equivalent curl command">
         <div class="section-head">
-          <h2>The same with curl</h2>
+          <h2>Equivalent curl command</h2>
           <CopyButton class="plain little end" text={code} label="Copy the command" />
         </div>
         <pre class="code wrapped">{code}</pre>
@@ -176,9 +174,9 @@ function getWarnings(form: Form, source?: Job, queues?: readonly QueueOverview[]
     hasUnsafeNumber(source?.payload) &&
       'The original has a very large number, which may be rounded here. Check it, and put it in quotes.',
     name && queues && !queue && `“${name}” is not a known queue. Adding the job creates it.`,
-    queue?.paused && `${name} is paused. The job waits until you resume it.`,
+    queue?.paused && `${name} is paused. The job will wait until you resume the queue.`,
     isBlocked &&
-      'The original blocks this ordering key. The copy waits until the original is finished or cancelled.',
+      'The original is blocking this ordering key. The copy will wait until the original is finished or cancelled.',
   ].flatMap((text) => text || []);
 }
 

@@ -71,14 +71,17 @@ function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
   const { count, capped } = metrics.quarantined;
   const oldest = metrics.oldest_unpublished_seconds;
   const calm = metrics.retention.oldest_event_at
-    ? 'None is waiting.'
+    ? 'None are waiting.'
     : 'Events that your app adds to the outbox appear here.';
   return (
     <Answer>
       <strong>
-        {count === 0 ? 'No event is' : plural(count, 'event is', 'events are', capped)} quarantined.
+        {count === 0 ? 'No events are' : plural(count, 'event is', 'events are', capped)}{' '}
+        quarantined.
       </strong>{' '}
-      {oldest === null ? calm : `The oldest unpublished event has waited ${span(oldest)}.`}
+      {oldest === null
+        ? calm
+        : `The oldest unpublished event has been waiting for ${span(oldest)}.`}
     </Answer>
   );
 }
@@ -215,11 +218,11 @@ function Payload({ id }: { readonly id: string }) {
 }
 
 function askResolve(verb: 'replay' | 'skip', event: OutboxEventSummary, done: () => void): void {
-  const behind = `Later events of ${event.aggregate_type} ${event.aggregate_id} can then be published.`;
+  const behind = `Later events for ${event.aggregate_type} ${event.aggregate_id} can then be published.`;
   const replay = verb === 'replay';
   ask({
     title: replay ? `Send ${event.type} again?` : `Skip ${event.type}?`,
-    effect: `${replay ? 'It keeps its id, so the receiver can recognise a repeat.' : 'The event is never published.'} ${behind}`,
+    effect: `${replay ? 'It keeps its id, so the receiver can detect a duplicate.' : 'The event will never be published.'} ${behind}`,
     confirm: replay ? 'Send again' : 'Skip the event',
     danger: !replay,
     fields: [{ ...REASON, hint: 'Saved in the event’s history.' }],
@@ -227,7 +230,7 @@ function askResolve(verb: 'replay' | 'skip', event: OutboxEventSummary, done: ()
       const { resolved } = await call(`${verb}Events`, { event_ids: [event.id], reason });
       done();
       if (resolved === 0) return 'The event is no longer quarantined. Nothing changed.';
-      return replay ? 'The event will be sent again.' : 'The event is skipped.';
+      return replay ? 'The event will be sent again.' : 'The event was skipped.';
     },
   });
 }

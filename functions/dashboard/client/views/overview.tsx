@@ -154,7 +154,7 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
       {problems.length === 0 && <strong>{NO_PROBLEM}.</strong>}
       {needy > 1 && (
         <strong>
-          {needy} of {Math.max(needy, queues.length + left_out)} queues need you.
+          {needy} of {Math.max(needy, queues.length + left_out)} queues need attention.
         </strong>
       )}
       {count > 0 && !isNamed && (
@@ -169,7 +169,7 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
         ` ${plural(retrying.count, 'job is', 'jobs are', retrying.capped)} retrying.`}
       {problems.length === 0 &&
         throttled.count > 0 &&
-        ` ${plural(throttled.count, 'job waits', 'jobs wait', throttled.capped)} for a limit.`}
+        ` ${plural(throttled.count, 'job is', 'jobs are', throttled.capped)} waiting for a limit.`}
       {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
     </Answer>
   );
@@ -179,7 +179,7 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
 const COUNTED = ['scheduled', 'queued', 'running', 'waiting', 'retrying'] as const;
 
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
-const WELL = 'Keeps up';
+const WELL = 'Keeping up';
 /** With more queues than this, the healthy ones below the first rows are folded, so that the charts stay in sight. */
 const MOST_UNFOLDED = 12;
 const FIRST_ROWS = 6;
@@ -229,7 +229,7 @@ function QueueTable(props: {
   return (
     <>
       <table class="table queues" ref={table}>
-        <caption class="unseen">Queues, the one that needs you most first</caption>
+        <caption class="unseen">Queues, most urgent first</caption>
         <thead>
           <tr>
             <th scope="col">Queue</th>

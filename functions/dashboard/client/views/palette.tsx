@@ -271,7 +271,7 @@ function actionOptions(): readonly Option[] {
     );
     if (dead.count > 0)
       options.push({
-        name: `Retry the dead jobs of ${name}`,
+        name: `Retry the dead jobs in ${name}`,
         icon: 'retry',
         run: () => void askResolveGroup('retry', { queue: name }),
       });

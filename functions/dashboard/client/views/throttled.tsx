@@ -19,8 +19,8 @@ const RELOAD_GAP_MS = 5000;
 const SHOWN_TENANTS = 10;
 
 const QUEUE_LIMITS: Readonly<Record<string, string>> = {
-  concurrency_limit: 'The concurrency of the queue',
-  rate_limit: 'The rate limit of the queue',
+  concurrency_limit: 'The queue’s concurrency limit',
+  rate_limit: 'The queue’s rate limit',
 };
 
 interface Throttled {
@@ -98,7 +98,7 @@ export function ThrottledSection({ queue, tenants, isSample }: Throttled) {
         <span class="quiet">{whyWaiting(queue, clock.value)}</span>
       </div>
       <table class="table" hidden={tenants.length === 0}>
-        <caption class="unseen">The tenants that wait in {name}</caption>
+        <caption class="unseen">Tenants waiting in {name}</caption>
         <thead>
           <tr>
             <Columns texts={['Key', 'Held back by']} numbers={['Waiting']} />
@@ -125,7 +125,7 @@ export function ThrottledSection({ queue, tenants, isSample }: Throttled) {
       </table>
       {isSample && (
         <p class="section small quiet">
-          Based on a sample of {PAGE} keys or jobs. Other tenants may wait too.
+          Based on a sample of {PAGE} keys or jobs. Other tenants may also be waiting.
         </p>
       )}
     </section>

@@ -22,7 +22,7 @@ export function WorkersView({ query }: { readonly query: Filters }) {
   const workers = useWorkers(queue);
   return (
     <>
-      <Head title={queue ? `Workers of ${queue}` : 'Workers'}>
+      <Head title={queue ? `Workers for ${queue}` : 'Workers'}>
         {queue && (
           <Link to={pathTo('workers')} class="button plain">
             Show all workers
@@ -45,28 +45,28 @@ function Lists({ list, queue }: { readonly list: WorkerList; readonly queue: str
   return (
     <>
       <Answer>
-        <strong>{active === 0 ? 'No worker' : count} ran jobs in the last 5 minutes.</strong> A
-        worker that has had no job is not listed.
+        <strong>{active === 0 ? 'No worker' : count} ran jobs in the last 5 minutes.</strong>{' '}
+        Workers are listed only after they have run a job.
       </Answer>
       <LostJobs queue={queue} />
       <Table
-        title="Workers of the last 24 hours"
+        title="Workers in the last 24 hours"
         rows={workers.toSorted((left, right) => right.first_at.localeCompare(left.first_at))}
       />
       {left_out > 0 && <p class="section quiet">Not shown: {plural(left_out, 'more worker')}.</p>}
       <Table
-        title="Versions of the last 90 days"
+        title="Versions in the last 90 days"
         rows={versions.map((one) => ({ ...one, name: one.version, version: null }))}
       />
       {workers.length > 0 && versions.length === 0 && (
         <p class="section quiet">
-          To see deployments here and in the charts, give <code>leasehold()</code> the option{' '}
-          <code>version</code>.
+          To see deployments here and in the charts, pass the <code>version</code> option to{' '}
+          <code>leasehold()</code>.
         </p>
       )}
       {complete_until && (
         <p class="section watch">
-          Counted up to <Moment at={complete_until} />. Later numbers are too low.
+          Counted up to <Moment at={complete_until} />. Later numbers are incomplete.
         </p>
       )}
     </>

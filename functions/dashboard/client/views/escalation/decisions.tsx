@@ -54,7 +54,7 @@ function askAnswer(id: string, question: string, choice?: string): void {
     async run({ answer }) {
       // A question never changes, so it is safe to take it again. A person who has it gets the same lease.
       await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
-      return 'The answer is saved.';
+      return 'The answer was saved.';
     },
   });
 }
@@ -89,7 +89,7 @@ export function askSendBack(
         lines: 4,
         max: 4000,
         initial: typed,
-        hint: 'Agents read it: say what to do differently.',
+        hint: 'Agents read this note, so say what to do differently.',
       },
     ],
     async run({ note = '' }) {
@@ -102,19 +102,19 @@ export function askSendBack(
 
 /** Records whether a step with an unknown outcome has happened. */
 export function askResolveStep({ id, undos }: Job, name: string, happened: boolean): void {
-  const state = happened ? 'done' : 'not done';
+  const outcome = happened ? 'happened' : 'did not happen';
   const final = undos.some((one) => one.step === name && !one.is_pivot) ? '' : ' This is final.';
   ask({
-    title: `Mark “${name}” as ${state}?`,
+    title: `Record that “${name}” ${outcome}?`,
     effect: happened
-      ? `First check that it really happened. The next attempt will not do it again.${final}`
-      : `First check that it did not happen. The next attempt will do it. If it was done already, it happens twice.${final}`,
-    confirm: `It was ${state}`,
+      ? `First check that it really happened. The next attempt will not run the step again.${final}`
+      : `First check that it did not happen. The next attempt will run the step, so if you are wrong, it will happen twice.${final}`,
+    confirm: `It ${outcome}`,
     danger: !happened,
     fields: happened ? [RESULT] : [],
     async run({ result }) {
       await call('resolveStep', { id, name, happened, result: jsonOrText(result) });
-      return `${name} is marked as ${state}.`;
+      return `Recorded that “${name}” ${outcome}.`;
     },
   });
 }
@@ -209,7 +209,7 @@ function HoldButtons(props: { readonly job: JobSummary; readonly class: string }
   // Only a higher step renews a lease, so the time serves as the step.
   const renewal = { step: Math.floor(now), lease_seconds: LEASE_SECONDS };
   const keep = (): void =>
-    announce(report(me(), job, 'heartbeat', renewal), 'You keep the job longer.');
+    announce(report(me(), job, 'heartbeat', renewal), 'Your time was extended.');
   if (!mayAct) return null;
   return (
     <>

@@ -57,8 +57,8 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
       <LoadStatus of={live} />
       {live.value && !oldest && (
         <Empty title="No job needs a person">
-          A job waits here when its worker has a question, or when its queue hands failed jobs to
-          people.
+          A job appears here when its worker has a question, or when it fails and its queue is set
+          to escalate failures.
         </Empty>
       )}
       {oldest && (
@@ -87,7 +87,7 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
           {open && <Question key={open.id} job={open} />}
           {lost && (
             <div role="alert">
-              <Empty title="This job no longer waits for an answer">
+              <Empty title="This job is no longer waiting for an answer">
                 <Link to={jobPath(lost)}>See what happened</Link> ·{' '}
                 <Link to={pathOf(oldest.id)}>Open the next one</Link>
               </Empty>

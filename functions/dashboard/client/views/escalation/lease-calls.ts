@@ -32,7 +32,7 @@ export async function takeJob(
     lease_seconds: LEASE_SECONDS,
   });
   if (jobs[0] !== undefined) return jobs[0];
-  throw new Problem('Another person has this job, or it no longer needs one.');
+  throw new Problem('Someone else has taken this job, or it no longer needs a person.');
 }
 
 /** Ends or renews this person's lease. If they have none, takes the job first. */

@@ -174,7 +174,7 @@ function ChangeLine(props: { readonly change: Change; readonly changed: () => vo
       </p>
       {may('operate') && canSetBack(change) && (
         <Button class="little plain on-hover" onClick={() => askSetBack(change, props.changed)}>
-          Set back
+          Revert
         </Button>
       )}
       <time datetime={at}>{minuteText(at)}</time>
@@ -282,25 +282,25 @@ function askSetBack(change: Change, done: () => void): void {
   const { schedule, queue, fields } = change;
   if (queue === null) return;
   ask({
-    title: `Set ${schedule ?? queue} back?`,
+    title: `Revert the change to ${schedule ?? queue}?`,
     effect: fields
       .map((field) => describeField(change, field))
       .map((texts) => `${texts.label} ${texts.new} → ${texts.old}.`)
       .join(' '),
-    confirm: 'Set back',
+    confirm: 'Revert',
     async run() {
       const values: Values = await (schedule
         ? call('getSchedule', { name: schedule })
         : call('getQueue', { queue }));
       if (fields.some((field) => plain(values[field.name]) !== plain(field.new))) {
-        throw new Problem('These settings have changed again since then. Nothing was set back.');
+        throw new Problem('These settings have changed again since then. Nothing was reverted.');
       }
       const old = Object.fromEntries(fields.map((field) => [field.name, field.old]));
       await (schedule
         ? call('editSchedule', { ...old, name: schedule })
         : call('putQueue', { ...old, queue }));
       done();
-      return `${schedule ?? queue} is set back.`;
+      return `The change to ${schedule ?? queue} was reverted.`;
     },
   });
 }

@@ -132,8 +132,7 @@ function Past(filter: {
   return (
     <>
       <Answer>
-        <strong>As it was at {clockTime(filter.at, clock.peek())}.</strong> This page does not
-        update.
+        <strong>As of {clockTime(filter.at, clock.peek())}.</strong> This page does not update.
       </Answer>
       <Then first={value} />
       {jobs.length === 0 && next === null ? (

@@ -114,7 +114,7 @@ export async function askResolveGroup(
   const total: ActionResponse = { count: 0, results: [] };
   const action: AskedAction = {
     ...words,
-    title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `of ${queue}`}?`,
+    title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `in ${queue}`}?`,
     effect: `${type ? `${onlyType(type, queue)}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
     list: fingerprint ? listMessages(found) : undefined,
     warning:
@@ -156,7 +156,7 @@ export async function askRunRetries(group: ErrorGroup): Promise<void> {
   let done = 0;
   const action: AskedAction = {
     title: `Run ${plural(count, 'retrying job', 'retrying jobs', more)} now?`,
-    effect: `${onlyType(type, queue)}, after ${quoted(sample.message || fingerprint)}. If the cause is still there, each job loses an attempt.`,
+    effect: `${onlyType(type, queue)}, after ${quoted(sample.message || fingerprint)}. If the cause has not been fixed, each job uses up an attempt.`,
     list: listMessages(found),
     confirm: `Run ${more ? 'all' : theJobs(count)} now`,
     async run(_values, progress) {
@@ -207,7 +207,7 @@ export async function askResolveChildren(decision: Decision, job: Job): Promise<
     ...resolveAction(decision, [...jobs.values()]),
     warning:
       dead.length < job.dead_children
-        ? `These are ${wholeNumber(dead.length)} of ${wholeNumber(job.dead_children)}. The job still waits for the others.`
+        ? `This covers ${wholeNumber(dead.length)} of ${wholeNumber(job.dead_children)}. The job will keep waiting for the rest.`
         : undefined,
   });
 }
@@ -262,10 +262,10 @@ function resultText(
       : `${plural(changed ?? count('cancelled'), 'job')} cancelled.`) +
     skipped(
       count('error_handled'),
-      'the code has gone on after the error, as with an undo. Choose Retry on the job’s page',
+      'the handler continued after the error, for example to undo a step. Choose Retry on the job’s page',
     ) +
-    skipped(count('undo_pending'), 'the undos are not over. The job’s page shows them') +
-    skipped(count('not_undone'), 'that would repeat a pivot, or a step that was not undone') +
+    skipped(count('undo_pending'), 'the undos have not finished. The job’s page shows them') +
+    skipped(count('not_undone'), 'a retry would repeat a pivot, or a step that was not undone') +
     skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
     skipped(count('not_dead') + count('not_found'), 'no longer dead')
   );
@@ -284,7 +284,7 @@ export function runNowAction(jobs: Jobs): AskedAction {
     effect: 'The scheduled time no longer applies.',
     warning:
       planned > 0 && planned < jobs.length
-        ? `${plural(planned, 'job is', 'jobs are')} not retrying, but scheduled for later.`
+        ? `${plural(planned, 'job is', 'jobs are')} scheduled for later, not retrying.`
         : undefined,
     confirm: `Run ${theJobs(jobs.length)} now`,
     run: edit(jobs, 'can start now', () => ({
@@ -356,7 +356,7 @@ export function cancelAction(jobs: Jobs): AskedAction {
   return {
     title: `Cancel ${nameOfJobs(jobs)}?`,
     effect:
-      'Waiting jobs will not run. Running jobs are asked to stop, and end as cancelled. So do their descendants. Sagas start their undos.',
+      'Waiting jobs will not run. Running jobs will be asked to stop. Descendants will be cancelled too, and sagas will start their undos.',
     confirm: `Cancel ${theJobs(jobs.length)}`,
     danger: true,
     fields: [{ ...REASON, required: false }],
@@ -373,7 +373,7 @@ export function cancelAction(jobs: Jobs): AskedAction {
 }
 
 const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
-  buffered: 'The signal is saved until the job takes it.',
+  buffered: 'The signal is saved until the job reads it.',
   ended: 'The job had already ended.',
 };
 
@@ -385,8 +385,8 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
     title: `Send a signal to ${nameOfJobs([job])}?`,
     effect:
       names.length > 0
-        ? `The job waits for ${names.join(' or ')}.`
-        : 'The job gets the signal when it waits for it.',
+        ? `The job is waiting for ${names.join(' or ')}.`
+        : 'The signal is stored until the job waits for it.',
     confirm: 'Send the signal',
     fields: [
       {
@@ -403,7 +403,7 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
       const { outcome = '' } = requireChange(
         await call('signalJob', { job: job.id, name, payload, signal_id }),
       );
-      return SIGNAL_OUTCOMES[outcome] ?? 'The job got the signal.';
+      return SIGNAL_OUTCOMES[outcome] ?? 'The job received the signal.';
     },
   };
 }

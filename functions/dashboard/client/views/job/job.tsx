@@ -68,8 +68,8 @@ export function JobView({ id }: { readonly id: string }) {
       </Head>
       {isUnknown ? (
         <Empty title="No job has this id">
-          It may have been deleted after its retention time, or you may not see its queue.{' '}
-          <Link to={pathTo('jobs')}>All jobs</Link>
+          It may have been deleted after its retention period, or you may not have access to its
+          queue. <Link to={pathTo('jobs')}>All jobs</Link>
         </Empty>
       ) : (
         <LoadStatus of={loaded} />
@@ -120,7 +120,7 @@ function Facts({ job }: { readonly job: Job }) {
     'Why it ended': job.dead && sentence(describeStop(job.dead.reason, job)),
     Attempts: job.attempt > 0 && describeAttempts(job),
     // A finished step starts the count of attempts again, which would hide these.
-    'Failures of steps': job.steps.reduce((sum, { failures }) => sum + (failures ?? 0), 0),
+    'Step failures': job.steps.reduce((sum, { failures }) => sum + (failures ?? 0), 0),
     'Retried by a person': manual_retries && plural(manual_retries, 'time'),
     Snoozed: snoozes && plural(snoozes, 'time'),
     Priority: sentence(job.priority),
@@ -131,25 +131,25 @@ function Facts({ job }: { readonly job: Job }) {
     Tags: tags.length > 0 && <span class="tags">{tags.map((tag) => tagLink(tag, { tag }))}</span>,
     'Started by event': eventTag && typeof event === 'string' && (
       <>
-        {event} · <Link to={pathTo('jobs', { tag: eventTag })}>All jobs of this event</Link>
+        {event} · <Link to={pathTo('jobs', { tag: eventTag })}>All jobs for this event</Link>
       </>
     ),
     'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,
     'Added by': job.added_by && !job.parent_id && !job.undoes && <AdderLink id={job.added_by} />,
     Trace: traceId && tagLink(traceId, { search: traceId }),
     Undoes: job.undoes && <Link to={jobPath(job.undoes.job_id)}>The step “{job.undoes.step}”</Link>,
-    'After its death': job.on_dead_job_id && <OnEndLink handler="onDead" id={job.on_dead_job_id} />,
-    'After the cancel': job.on_cancel_job_id && (
+    'After it died': job.on_dead_job_id && <OnEndLink handler="onDead" id={job.on_dead_job_id} />,
+    'After cancellation': job.on_cancel_job_id && (
       <OnEndLink handler="onCancel" id={job.on_cancel_job_id} />
     ),
-    'Runs for': job.dead_job_id ? (
+    'Triggered by': job.dead_job_id ? (
       <Link to={jobPath(job.dead_job_id)}>The job that died</Link>
     ) : (
       job.cancelled_job_id && (
         <Link to={jobPath(job.cancelled_job_id)}>The job that was cancelled</Link>
       )
     ),
-    Result: job.result_problem && `Not kept: ${words(job.result_problem)}`,
+    Result: job.result_problem && `Not stored: ${words(job.result_problem)}`,
   };
   return <Terms class="facts" of={facts} />;
 }
@@ -331,10 +331,10 @@ function toSentences(job: Job, now: number): Sentence[] {
     return [
       // Steps count their own tries, so the job's count says little about a workflow.
       job.steps.length > 0
-        ? `Dead${dead.settled ? ', and settled' : ''}`
+        ? `Dead${dead.settled ? ' and settled' : ''}`
         : `Dead after ${plural(job.attempt, 'attempt')}`,
       error,
-      dead.blocks_ordering_key && `It blocks later jobs of ${job.ordering_key}`,
+      dead.blocks_ordering_key && `It is blocking later jobs with the key ${job.ordering_key}`,
     ];
   if (job.escalated)
     return [
@@ -350,12 +350,12 @@ function toSentences(job: Job, now: number): Sentence[] {
       stop && `Asked to stop by ${stop.by}${stop.reason ? `: ${stop.reason}` : ''}`,
     ];
   }
-  if (job.dead_children > 0) return [setbackText(job, now), 'Until then, this job waits'];
+  if (job.dead_children > 0) return [setbackText(job, now), 'This job will wait until you do'];
   if (job.finished_at === null)
     return [
       setbackText(job, now),
       describeBranches(job) ?? waitingFor(job, now, job.wait_reason),
-      isDebouncing(job) && 'Debounced: a newer job with its key would replace it',
+      isDebouncing(job) && 'Debounced: a newer job with the same key would replace it',
       job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
       job.wait_reason?.cause === 'no_handler' && error,
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
@@ -378,7 +378,7 @@ function toSentences(job: Job, now: number): Sentence[] {
   }
   const replacedBy = getReplacement(job);
   if (job.debounce && replacedBy)
-    return [`Debounced ${when}`, `The newer job ${shortId(replacedBy)} has replaced it`];
+    return [`Debounced ${when}`, `The newer job ${shortId(replacedBy)} replaced it`];
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
 }
 
@@ -405,8 +405,8 @@ function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerpr
     <span>
       {found && found.dead > 1 && (
         <>
-          <Link to={pathTo('errors', group)}>{plural(found.dead - 1, 'other job')}</Link> failed
-          like this since <Moment at={found.first_at} />.
+          <Link to={pathTo('errors', group)}>{plural(found.dead - 1, 'other job')}</Link> failed the
+          same way since <Moment at={found.first_at} />.
         </>
       )}
     </span>

@@ -69,7 +69,8 @@ export function LogLines(props: {
           <span>
             {line.level !== 'info' && <b class={LEVEL_CLASSES[line.level]}>{line.level} </b>}
             {line.step !== null && line.step !== step && <i>{line.step}: </i>}
-            {line.message ?? 'Dropped here. A line can have 256 KiB, and a job keeps 1 MiB.'}{' '}
+            {line.message ??
+              'Log output was dropped here. The limits are 256 KiB per line and 1 MiB per job.'}{' '}
             <i>{toFieldsText(line.fields)}</i>
           </span>
         </p>

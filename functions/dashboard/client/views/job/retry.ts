@@ -27,7 +27,7 @@ export function withSteps(
   const plain = createAction();
   if (fromStep !== undefined) {
     const warning =
-      'Their effects may happen twice, and the job may take another branch than before. What it has undone stays undone.';
+      'Their effects may happen twice, and the job may take a different branch than before. Anything it has undone stays undone.';
     return { ...plain, warning };
   }
   if (!job.retry) return plain;
@@ -49,13 +49,13 @@ export function withSteps(
     kept_errors.length > 0 &&
     job.escalated?.reason !== 'asked_for_human';
   const warn = (text?: string): string =>
-    [text, on_dead && 'Its onDead hook was started. Whatever that has undone stays undone.']
+    [text, on_dead && 'Its onDead hook was started. Anything the hook undid stays undone.']
       .filter(Boolean)
       .join(' ');
   const anyway = { label: 'Retry anyway', run: createAction(true).run };
   if (!refused && job.last_error?.code === 'undo_not_reached') {
     const warning = warn(
-      'The handler no longer reaches a step that holds an undo, so fix the code first. “Retry anyway” goes on without that step, whose effect stays.',
+      'The handler no longer reaches a step that has an undo, so fix the code first. “Retry anyway” continues without that step and leaves its effect in place.',
     );
     return { ...plain, list, warning, instead: [anyway] };
   }
@@ -67,9 +67,9 @@ export function withSteps(
   const isUndone = undone_by !== null;
   const why = isUndone
     ? `${UNDONE_BY[undone_by]}.`
-    : `your code has gone on after the error of ${failed}, for example with an undo. That error stays, and would end the job again.`;
+    : `your code continued after the error in ${failed}, for example to undo a step. A retry would replay that error, and the job would fail again.`;
   const warning = warn(
-    `“Retry anyway” ${isUndone ? '' : `runs ${failed} again, and `}keeps all finished steps. If the job has undone some of them, it goes on as if it had not: a refunded order would ship.`,
+    `“Retry anyway” ${isUndone ? '' : `runs ${failed} again, and `}keeps all finished steps. If the job has undone some of them, it continues as if they were still in effect. For example, a refunded order would ship.`,
   );
   const aboutRerun = mayRerun
     ? ' A new job replaces this one. It runs all steps again, with new idempotency keys.'
@@ -82,7 +82,7 @@ export function withSteps(
   return {
     ...plain,
     title: `Run ${nameOfJob(job)} again?`,
-    effect: `A plain retry is refused: ${why}${aboutRerun}${undone_by === 'parent' ? ' Choose Retry on the page of its parent instead.' : ''}`,
+    effect: `A normal retry is not possible: ${why}${aboutRerun}${undone_by === 'parent' ? ' Choose Retry on its parent’s page instead.' : ''}`,
     warning,
     confirm: first.label,
     danger: !mayRerun,
@@ -102,14 +102,14 @@ function explainPendingUndos(job: JobSummary & Partial<Job>): AskedAction {
   if (!undo_job_id)
     return {
       title,
-      effect: 'Its undos are still under way. Retry it when they are over.',
+      effect: 'Its undos are still running. Retry the job when they have finished.',
       ...leadTo('See the undos', job.id),
     };
   return {
     title,
     effect: is_pivot
-      ? `Nobody knows whether its pivot “${step}” has happened. Answer that question, and then retry this job.`
-      : `The undo of “${step}” is stuck, and the earlier ones wait for it. Get it to finish, and then retry this job.`,
+      ? `It is unknown whether its pivot “${step}” happened. Answer that question, and then retry this job.`
+      : `The undo of “${step}” is stuck, and the earlier undos are waiting for it. Resolve it, and then retry this job.`,
     ...leadTo(is_pivot ? 'Open the question' : 'Open the undo', undo_job_id),
   };
 }
@@ -141,7 +141,7 @@ function leadTo(confirm: string, id: string): Pick<AskedAction, 'confirm' | 'run
 function warnOfLostResults({ steps = [] }: Partial<Job>): string | undefined {
   const lost = steps.filter((step) => step.result_problem !== null).map(({ name }) => name);
   if (lost.length === 0) return undefined;
-  return `The result of ${listSteps(lost)} was not kept, so the job would end again. To run that step again, open it and choose “Retry from this step”.`;
+  return `The result of ${listSteps(lost)} was not stored, so the job would fail again. To run that step again, open it and choose “Retry from this step”.`;
 }
 
 /** A repeat of the call returns the same new job. */
@@ -149,7 +149,7 @@ function runAsNewJob(job: JobSummary): AskedAction['run'] {
   return async ({ reason, note = '' }) => {
     const { id } = requireChange(await call('rerunJob', { job: job.id, reason: reason ?? note }));
     go(jobPath(id ?? job.id));
-    return 'This new job has taken the place of the old one.';
+    return 'This new job replaces the old one.';
   };
 }
 

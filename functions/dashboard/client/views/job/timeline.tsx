@@ -115,10 +115,10 @@ export function Timeline({ job }: { readonly job: Job }) {
       <Failure error={history.error} retry={history.reload} />
       <Failure error={logs.error} retry={logs.reload} />
       <Failure error={trace.error} retry={trace.reload} />
-      {trace.value?.is_partial && <p class="quiet">Only recent tries and iterations have a bar.</p>}
+      {trace.value?.is_partial && <p class="quiet">Only recent tries and iterations are shown.</p>}
       {job.finished_at === null && logs.value && <JobProgress {...logs.value} />}
       {job.earlier_attempts && (
-        <p class="quiet">Only the last {job.attempts.length} attempts have a bar.</p>
+        <p class="quiet">Only the last {job.attempts.length} attempts are shown.</p>
       )}
       <div class="fall">
         <div class="ruler" aria-hidden="true">
@@ -182,7 +182,7 @@ function sequence({ id }: LogEvent): number {
 const WORDS: Readonly<Record<string, string>> = {
   succeeded: 'Done',
   escalated: 'Needs a person',
-  suspended: 'Began to wait',
+  suspended: 'Started waiting',
   lease_expired: 'Stopped reporting',
 };
 const FAILED = new Set(['failed', 'lease_expired', 'retrying', 'uncertain']);
@@ -320,7 +320,7 @@ export function StepNeeds({ job, step }: Props) {
   if (name === OUTCOME_STEP)
     return state === 'uncertain' && job.retry ? (
       <div class="entry-needs note watch">
-        <p>Has “{job.undoes?.step}” happened?</p>
+        <p>Did “{job.undoes?.step}” happen?</p>
         <OutcomeButtons job={job} />
       </div>
     ) : null;
@@ -336,7 +336,7 @@ export function StepNeeds({ job, step }: Props) {
           <Link to={jobPath(question_id)}>{question}</Link>
         </p>
       )}
-      {step.limit && <span class="small quiet">Waits for {describeLimit(step.limit)}</span>}
+      {step.limit && <span class="small quiet">Waiting for {describeLimit(step.limit)}</span>}
       {waits && step.until && !job.dead && (
         <span class="small quiet">
           {step.kind === 'step' ? 'Runs again' : 'Ends'} <Ago at={step.until} />
@@ -351,12 +351,12 @@ export function StepNeeds({ job, step }: Props) {
       {waits && question_id && step.children?.['open'] === 1 && may('human') && (
         <Answers id={question_id} text={question} choices={choices} />
       )}
-      {isUncertain && <p>The step “{name}” started, but did not report its end.</p>}
+      {isUncertain && <p>The step “{name}” started, but never reported an outcome.</p>}
       {isUncertain && mayDecide && (
         <span class="actions">
           {[true, false].map((happened) => (
             <Button class="little" onClick={() => askResolveStep(job, name, happened)}>
-              {happened ? 'It was done' : 'It was not done'}
+              {happened ? 'It happened' : 'It did not happen'}
             </Button>
           ))}
         </span>
@@ -373,7 +373,9 @@ function StepDetails({ job, step }: Props) {
   return (
     <>
       {step.caught && (
-        <p class="quiet">The code has gone on after this error, so a retry keeps it.</p>
+        <p class="quiet">
+          The handler continued after this error, so a retry will replay the error.
+        </p>
       )}
       {step.kind !== 'spawn' && result !== null && <JsonTree value={result} />}
       {step.name !== OUTCOME_STEP &&
@@ -399,7 +401,7 @@ function stepSummary(step: JobStep): string {
       .join(', ');
   if (kind === 'loop') return plural(iterations ?? 0, 'iteration');
   if (result_left_out) return 'Result is too large to show';
-  if (step.result_problem) return `Result not kept: ${step.result_problem}`;
+  if (step.result_problem) return `Result not stored: ${step.result_problem}`;
   if (kind === 'race' && state === 'done') return `Won by “${String(getResult(step))}”`;
   if (kind === 'race') return state === 'failed' ? errorText(getResult(step)) : 'Race';
   if (kind === 'step' && state !== 'done') return errorText(getResult(step));

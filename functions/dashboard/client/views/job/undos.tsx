@@ -20,15 +20,15 @@ const MAX_SHOWN = 10;
 
 const STATES: Readonly<Record<JobUndo['state'], readonly [Look, word: string, meaning: string]>> = {
   held: ['scheduled', 'Held', 'Runs if the job dies or is cancelled'],
-  dropped: ['cancelled', 'Dropped', 'The step stays, because of a later pivot'],
-  owed: ['waiting', 'Owed', 'Waits for its turn'],
+  dropped: ['cancelled', 'Dropped', 'Will not run, because the job passed a later pivot'],
+  owed: ['waiting', 'Owed', 'Waiting for its turn'],
   running: ['running', 'Running', ''],
   stuck: ['dead', 'Stuck', ''],
   undone: ['done', 'Undone', ''],
-  not_needed: ['done', 'Not needed', 'The step had not happened'],
-  skipped: ['late', 'Skipped', 'The effect of the step may still stand'],
-  open: ['waiting', 'Begun', 'Once it is done, the steps before it stay'],
-  passed: ['done', 'Passed', 'The steps before it stay'],
+  not_needed: ['done', 'Not needed', 'The step did not happen'],
+  skipped: ['late', 'Skipped', 'The step may still be in effect'],
+  open: ['waiting', 'Started', 'Once it finishes, earlier steps cannot be rolled back'],
+  passed: ['done', 'Passed', 'Earlier steps cannot be rolled back'],
   asked: ['person', 'Unknown', ''],
 };
 
@@ -43,7 +43,7 @@ export function Undos({ job }: { readonly job: Job }) {
     <section class="section fall-section" aria-label="Undos">
       <div class="section-head">
         <h2>Undos</h2>
-        <span class="small quiet">They run one at a time, the last one first</span>
+        <span class="small quiet">They run one at a time, in reverse order</span>
       </div>
       {shown.length < undos.length && (
         <Button class="plain little" onClick={() => setWhole(true)}>
@@ -112,7 +112,7 @@ function Correction({ job }: { readonly job: Job }) {
         {step?.state === 'done' ? `happened, with ${result}` : 'did not happen'}. If that is wrong,
         answer again.
         {job.steps.length > 1 &&
-          ' Finished steps of the undo keep their results, so then use “Retry from this step” on the first one that used the wrong answer.'}
+          ' Then choose “Retry from this step” on the first step that used the wrong answer, because the undo’s finished steps keep their results.'}
       </p>
       <OutcomeButtons job={job} />
     </div>
@@ -178,13 +178,13 @@ export function OutcomeButtons({ job }: { readonly job: Job }) {
 
 /** Records the outcome and retries the undo. The record is idempotent, so the person can confirm again after an error. */
 function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened: boolean): void {
-  const outcome = `“${undoes?.step}” has ${happened ? '' : 'not '}happened`;
+  const outcome = `“${undoes?.step}” ${happened ? 'happened' : 'did not happen'}`;
   const hint = `What the step would have returned. The undo gets it as undoes.result, so leave it empty only if the undo doesn't read it. ${RESULT.hint}`;
   ask({
     title: `Record that ${outcome}?`,
     effect: happened
-      ? `First look it up at the service. ${type} then undoes it, and the earlier undos follow.`
-      : 'First look it up at the service, because this answer is final. If the step did happen, nothing will undo it, and a retry of the saga does it a second time. The earlier undos run next.',
+      ? `Check with the external service first. ${type} will undo the step, and then the earlier undos will run.`
+      : 'Check with the external service first, because this answer is final. If the step did happen, nothing will undo it, and a retry of the saga will run it a second time. The earlier undos run next.',
     confirm: happened ? 'Undo it' : 'Nothing to undo',
     danger: !happened,
     fields: happened ? [{ ...RESULT, hint }] : [],
@@ -200,8 +200,8 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
       else if (escalated || dead)
         requireChange(await call('retryJobs', { job: id, reason: outcome }));
       return happened
-        ? `Saved. Watch ${type} on the page of its saga. If it fails, you can correct your answer there.`
-        : 'The outcome is saved, and the undos continue.';
+        ? `Saved. Watch ${type} on the saga’s page. If it fails, you can correct your answer there.`
+        : 'The outcome was saved, and the undos will continue.';
     },
   });
 }
@@ -211,7 +211,7 @@ export function describeUndos({ undos, state, retry }: Job): string | undefined 
   const blocker = undos.find(needsPerson);
   if (blocker)
     return blocker.is_pivot
-      ? `Its undos wait for an answer about “${blocker.step}”`
+      ? `Its undos are waiting for an answer about “${blocker.step}”`
       : `The undo of “${blocker.step}” is stuck`;
   const owed = undos.filter((undo) => undo.state === 'owed' || undo.state === 'running').length;
   if (owed > 0) return `${plural(owed, 'step is', 'steps are')} being undone`;
@@ -222,6 +222,6 @@ export function describeUndos({ undos, state, retry }: Job): string | undefined 
   if ((state !== 'dead' && state !== 'cancelled') || retry?.refused === 'undo_pending')
     return undefined;
   const pivot = latest.findLast((undo) => undo.state === 'passed');
-  if (pivot) return `The steps up to its pivot “${pivot.step}” stay`;
+  if (pivot) return `The steps up to its pivot “${pivot.step}” remain in effect`;
   return count('undone') > 0 ? `Rolled back: ${plural(count('undone'), 'step')} undone` : undefined;
 }

@@ -222,7 +222,7 @@ function JobCells({ job }: { readonly job: JobSummary }) {
 
 function latest(job: JobSummary, now: number, reason: WaitReason | null | undefined): string {
   if (lacksHandler(job) && job.waiting_for !== 'pause')
-    return `No worker had code for the type ${job.type}`;
+    return `No worker had a handler for the type ${job.type}`;
   if (job.state === 'retrying' && job.last_error?.message)
     return `${job.last_error.message} · ${waitingFor(job, now, reason)}`;
   if (isPending(job.state)) return waitingFor(job, now, reason);

@@ -9,10 +9,10 @@ import { omitEmpty, type Filters } from '../../router.ts';
 /** What people type before a colon, the filter that it sets, and a hint. */
 export const TOKENS = [
   ['error', 'fingerprint', 'the code or id of an error'],
-  ['had', 'past_error', 'the same, also if it was caught or retried'],
+  ['had', 'past_error', 'like error, but includes caught and retried errors'],
   ['waits', 'waiting_for', 'time, snooze, limit, sleep, signal, join or question'],
   ['queue', 'queue', 'the name of a queue'],
-  ['type', 'type', 'a whole job type'],
+  ['type', 'type', 'an exact job type'],
   ['tag', 'tag', 'a tag'],
   ['key', 'ordering_key', 'an ordering key'],
   ['dedup', 'dedup_key', 'a dedup key'],
@@ -21,7 +21,7 @@ export const TOKENS = [
 ] as const;
 
 export const SEARCH_HELP =
-  'Search finds ids of jobs and traces, parts of job types and error messages, and whole tags, keys and payload values in the same case: cus_4711, but not cus_47.';
+  'Search by job id, trace id, or part of a job type or error message. Tags, keys and payload values must match exactly, including case, so cus_47 does not find cus_4711.';
 
 const UNIT_MS: Readonly<Record<string, number>> = { m: 60_000, h: 3_600_000, d: 86_400_000 };
 

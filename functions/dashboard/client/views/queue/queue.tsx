@@ -184,7 +184,7 @@ function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
       ))}
       <li class="small quiet">
         <div>
-          Counts up to {COUNTED_JOBS} recent jobs for each of the 5 largest errors.
+          Counts up to {COUNTED_JOBS} recent jobs for each of the 5 most common errors.
           <SearchGap of={value} />
         </div>
       </li>
@@ -198,7 +198,7 @@ function Waiting({ queue }: { readonly queue: QueueOverview }) {
   const due = list({ state: 'queued' });
   const rows = [
     { name: 'Queued', jobs: queue.due, to: due, at: queue.oldest_due_at },
-    { name: 'Queued behind an earlier job of the same key', jobs: queue.parked, to: due },
+    { name: 'Queued behind an earlier job with the same key', jobs: queue.parked, to: due },
     { name: 'Retrying', jobs: queue.retrying, to: list({ state: 'retrying' }) },
     ...Object.entries(queue.delayed_by).map(([waiting_for, jobs]) => ({
       name: DELAY_WORDS[waiting_for],

@@ -18,7 +18,7 @@ import { Button } from '../../parts/parts.tsx';
 export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   concurrency: {
     label: 'Jobs at once',
-    hint: 'All workers together',
+    hint: 'Across all workers',
     none: 'no limit',
     kind: 'number',
   },
@@ -26,13 +26,13 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   rate_limit_per_ms: { label: 'Interval', unitMs: 1, required: true },
   max_attempts: {
     label: 'Attempts',
-    hint: 'For jobs that are added from now on',
+    hint: 'Applies only to new jobs',
     kind: 'number',
     required: true,
   },
   backoff_initial_ms: {
     label: 'First retry within',
-    hint: 'Then longer each time',
+    hint: 'Later retries wait longer',
     unitMs: 1,
     required: true,
   },
@@ -43,31 +43,31 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     required: true,
   },
   retention_days: { label: 'Keep finished jobs for', unitMs: UNITS.d, required: true },
-  timeout_seconds: { label: 'Longest attempt', unitMs: UNITS.s, required: true },
+  timeout_seconds: { label: 'Timeout', unitMs: UNITS.s, required: true },
   max_errors: {
     label: 'Attempts for unclassified errors',
     none: 'the same',
     kind: 'number',
   },
-  max_crashes: { label: 'Crashes until it stops', none: 'no limit', kind: 'number' },
+  max_crashes: { label: 'Crash limit', none: 'no limit', kind: 'number' },
   backoff_max_ms: { label: 'Longest wait for a retry', unitMs: 1, required: true },
   backoff_factor: {
     label: 'Backoff factor',
-    hint: 'By how much each wait grows, 1 to 100',
+    hint: 'Multiplier for each retry delay, 1 to 100',
     range: [1, 100],
     kind: 'fraction',
     required: true,
   },
   backoff_jitter: {
     label: 'Jitter',
-    hint: 'The random share of each wait, 0 to 1',
+    hint: 'Random fraction of each retry delay, 0 to 1',
     kind: 'fraction',
     required: true,
   },
   retry_for_seconds: { label: 'Stop retrying after', unitMs: UNITS.s, required: true },
   sla_seconds: {
     label: 'SLA',
-    hint: 'A job is late if it has not ended by then',
+    hint: 'A job is late if it has not finished within this time',
     none: 'none',
     unitMs: UNITS.s,
   },
@@ -75,10 +75,10 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
     label: 'A job that keeps failing',
     options: { dead: 'is dead', escalate: 'needs a person' },
   },
-  escalate_after: { label: 'Failures until it needs a person', kind: 'number', required: true },
+  escalate_after: { label: 'Failures before escalation', kind: 'number', required: true },
   key_mode: {
     label: 'Ordering keys',
-    options: { ordered: 'keep an order', fair: 'are tenants (fair scheduling)' },
+    options: { ordered: 'preserve order', fair: 'are tenants (fair scheduling)' },
   },
   key_concurrency: {
     label: 'Open jobs per ordering key',
@@ -92,7 +92,7 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   },
   weight: {
     label: 'Weight',
-    hint: 'A higher weight gets more turns',
+    hint: 'Queues with a higher weight are served more often',
     kind: 'number',
     required: true,
   },

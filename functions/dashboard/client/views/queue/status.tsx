@@ -31,7 +31,7 @@ export interface Status {
   readonly action?: string;
 }
 
-export const NO_PROBLEM = 'No problem found';
+export const NO_PROBLEM = 'No problems found';
 
 /** What a row calls each kind of problem, and its button. */
 const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>> = {
@@ -189,7 +189,7 @@ export function PauseButton(props: {
 export function askPause(queue: string): void {
   ask({
     title: `Pause ${queue}?`,
-    effect: 'No new jobs start until you resume. Running jobs finish.',
+    effect: 'No new jobs start until you resume. Running jobs will finish.',
     confirm: `Pause ${queue}`,
     fields: [{ name: 'reason', label: 'Reason', hint: 'Everyone who opens this queue sees it.' }],
     async run({ reason }) {
@@ -203,7 +203,7 @@ export function askPause(queue: string): void {
 export function askResume(queue: string): void {
   ask({
     title: `Resume ${queue}?`,
-    effect: 'Its waiting jobs can start at once.',
+    effect: 'Its waiting jobs can start immediately.',
     confirm: `Resume ${queue}`,
     run: () => sendResume(queue),
   });

@@ -28,12 +28,12 @@ const FIGURES = {
 } satisfies Record<string, (side: Compared['after']) => string>;
 const CHANGES: Record<Change, { words: string; figure: keyof typeof FIGURES }> = {
   not_finishing: { words: 'has stopped finishing', figure: 'Success' },
-  less_success: { words: 'fails more often', figure: 'Success' },
+  less_success: { words: 'is failing more often', figure: 'Success' },
   slower: { words: 'is slower', figure: 'Median run' },
   faster: { words: 'is faster', figure: 'Median run' },
-  stopped: { words: 'gets no new jobs', figure: 'Added per hour' },
-  fewer: { words: 'gets fewer jobs', figure: 'Added per hour' },
-  more: { words: 'gets more jobs', figure: 'Added per hour' },
+  stopped: { words: 'is getting no new jobs', figure: 'Added per hour' },
+  fewer: { words: 'is getting fewer jobs', figure: 'Added per hour' },
+  more: { words: 'is getting more jobs', figure: 'Added per hour' },
 };
 
 /** A line for each large change, the worst first, and on request the figures of all types. */
@@ -89,7 +89,7 @@ export function Changes({ queue, type }: Scope) {
           {value?.complete_until
             ? 'still counting'
             : lines.length === 0
-              ? 'none stands out'
+              ? 'nothing stands out'
               : lines.length}
         </span>
         <Button class="link end small" onClick={() => setOpen(!isOpen)}>

@@ -68,9 +68,9 @@ export function ScheduleForm({ schedule, changed }: Props) {
       <FormHead schedule={schedule} changed={changed} />
       {schedule?.from_code && (
         <p class="note">
-          This schedule comes from the app's code. Your changes to its time, type and queue hold
-          until its definition there changes. If you delete it, it returns when the app starts. To
-          stop it, pause it.
+          This schedule comes from the app's code. Your changes to its time, type and queue last
+          until the definition in the code changes. If you delete the schedule, it is recreated when
+          the app starts, so pause it instead.
         </p>
       )}
       {!schedule && (
@@ -155,8 +155,8 @@ function askSwitch({ name, type, paused }: ScheduleAnswer, done: () => void): vo
   ask({
     title: `${paused ? 'Resume' : 'Pause'} ${name}?`,
     effect: paused
-      ? `It adds jobs of type ${type} again. Times during the pause are skipped.`
-      : 'It adds no jobs until you resume it. Jobs that it has already added still run.',
+      ? `The schedule will add ${type} jobs again. Runs missed during the pause are skipped.`
+      : 'The schedule will not add jobs until you resume it. Jobs that it has already added will still run.',
     confirm: paused ? 'Resume the schedule' : 'Pause the schedule',
     async run() {
       await call(paused ? 'resumeSchedule' : 'pauseSchedule', { name });
@@ -172,7 +172,7 @@ function askRun(schedule: ScheduleAnswer): void {
   const request = { id, ...toJob(schedule, clock.peek()) };
   ask({
     title: `Run ${schedule.name} now?`,
-    effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. The timetable stays the same.`,
+    effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. Scheduled runs are not affected.`,
     confirm: 'Add the job',
     async run() {
       const job = await call('enqueueJob', request);
@@ -202,7 +202,7 @@ function toJob(schedule: ScheduleAnswer, atMs: number): ApiInput<'enqueueJob'> {
 function askDelete({ name }: ScheduleAnswer, done: () => void): void {
   ask({
     title: `Delete ${name}?`,
-    effect: 'You cannot undo this. Jobs that it has already added still run.',
+    effect: 'You cannot undo this. Jobs that it has already added will still run.',
     confirm: 'Delete the schedule',
     danger: true,
     async run() {
@@ -216,14 +216,14 @@ function askDelete({ name }: ScheduleAnswer, done: () => void): void {
 
 const MORE_FIELDS: Fields = {
   overlap: {
-    label: 'If the last job still runs',
+    label: 'If the last job is still running',
     options: { allow: 'Run anyway', skip: 'Skip this run' },
   },
   missed: {
     label: 'Missed runs',
     options: { latest: 'Run the latest', all: 'Run all', skip: 'Skip them' },
   },
-  missed_limit: { label: 'Most runs to catch up', kind: 'number' },
+  missed_limit: { label: 'Maximum catch-up runs', kind: 'number' },
   ...JOB_OPTIONS,
 };
 
@@ -290,7 +290,7 @@ function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone:
         ) : inZone ? (
           `The time zone ${inZone}.`
         ) : (
-          `The timetable ${cronProblem(cron) ?? 'has no more runs'}.`
+          `The cron expression ${cronProblem(cron) ?? 'has no more runs'}.`
         )}
       </p>
       <ol aria-label="Next runs">

@@ -33,7 +33,7 @@ export function SchedulesView({ query }: { readonly query: Filters }) {
   const nothing = loading ? (
     <Loading />
   ) : (
-    <Empty title="No schedules">A schedule runs a job on a timetable.</Empty>
+    <Empty title="No schedules">A schedule runs a job at recurring times.</Empty>
   );
   return (
     <>
@@ -85,7 +85,7 @@ function List(props: Pick<Page, 'schedules'> & { readonly open: string | undefin
               Next: <code>{first.name}</code> <Ago at={first.at} />.
             </>
           ) : (
-            'No run is planned.'
+            'No upcoming runs.'
           )}
         </strong>{' '}
         {paused > 0 && `${plural(paused, 'schedule is', 'schedules are')} paused.`}
@@ -117,7 +117,7 @@ function List(props: Pick<Page, 'schedules'> & { readonly open: string | undefin
               <td class="s-queue">
                 {one.type}
                 <small>
-                  {[one.queue !== one.type && one.queue, one.from_code && 'from the code']
+                  {[one.queue !== one.type && one.queue, one.from_code && 'defined in code']
                     .filter(Boolean)
                     .join(' · ')}
                 </small>
