@@ -111,7 +111,7 @@ export function httpRequest<const Type extends string = 'http.request'>(
   const run: Send = async (job, context) => {
     const settings = getSettings(context.env);
     if (settings === undefined)
-      throw settingError('httpRequest', 'has no options in this deployment');
+      throw settingError('httpRequest', 'is not configured in this deployment');
     const response = await send(job, context, settings);
     const start = await readStart(response, MAX_RESPONSE_BYTES, {
       timer: webTimer,

@@ -42,7 +42,10 @@ async function getHooks({ jobs, schema }: WithJobs): Promise<TransactionHooks> {
   checkSchemaName(schema);
   const hooks = (await jobs?.['~hooks']()) ?? { start: async () => undefined, schema };
   if (schema === undefined || schema === (hooks.schema ?? 'leasehold')) return hooks;
-  throw new LeaseholdError('invalid_request', '"jobs" has another schema. Leave "schema" out.');
+  throw new LeaseholdError(
+    'invalid_request',
+    '"schema" differs from the schema that "jobs" uses. Omit "schema".',
+  );
 }
 
 /**

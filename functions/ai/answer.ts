@@ -34,7 +34,7 @@ import type { Line } from './turn.ts';
 
 /** Results of tools leave the other half of the job's stream to the words and the data parts. */
 const MAX_SHOWN_RESULT_BYTES = MAX_STREAM_BYTES / 2;
-const NOT_SHOWN = 'The tool has run. Its result is too large to show before a reload.';
+const NOT_SHOWN = 'The tool ran, but its result is too large to show until you reload.';
 /** They are stored in the tool's step, beside its result. */
 const MAX_TOOL_DATA_BYTES = 1024 * 1024;
 
@@ -104,9 +104,12 @@ export class AnswerWriter {
   /** See `ChatWriter`. */
   write(given: UIMessageChunk): void {
     if (!/^(data|source)-/.test(given.type))
-      throw new PermanentError(`"writer" takes data parts and sources, but no "${given.type}".`, {
-        code: 'config_invalid',
-      });
+      throw new PermanentError(
+        `"writer" accepts only data parts and sources, not "${given.type}".`,
+        {
+          code: 'config_invalid',
+        },
+      );
     if (this.#isClosed) return;
     // The app may go on changing its object, and the page gets only JSON.
     const chunk = JSON.parse(JSON.stringify(given)) as UIMessageChunk;
@@ -177,13 +180,13 @@ export class AnswerWriter {
       const bytes = tool.bytes + jsonTextBytes(chunk) - (before ? jsonTextBytes(before.chunk) : 0);
       if (bytes > MAX_TOOL_DATA_BYTES)
         throw new PermanentError(
-          'The data parts of a tool may have 1 MiB. Store more in your own table.',
+          "A tool's data parts are limited to 1 MiB. Store larger data in your own table.",
           { code: 'tool_result_too_large' },
         );
       tool.bytes = bytes;
       tool.parts.set(slot, { call, order, ...before, chunk });
     } else if (step !== undefined && !this.agent.modelSteps.has(step)) {
-      const message = `A later attempt skips step "${step}", and would lose this part. Return its data, and write it after the step.`;
+      const message = `A retry would skip step "${step}" and lose this part. Return the data from the step, and write the part afterward.`;
       throw new PermanentError(message, { code: 'invalid_step' });
     }
     this.#collect({ call, chunk, isOfTool: tool !== undefined }, key);

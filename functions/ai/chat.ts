@@ -163,7 +163,7 @@ export function defineChat<
   need(maxHistoryBytes > 0, 'a positive number as "maxHistoryBytes"');
   need(
     attachmentHosts.every((host) => /^[a-z\d.-]+(:\d+)?$/.test(host)),
-    'whole names in lower case as "attachmentHosts", such as files.example.com',
+    'full lowercase host names in "attachmentHosts", such as files.example.com',
   );
   const job = defineJob({
     lease: '10 s',
@@ -200,7 +200,7 @@ async function runTurn(
     return turn === id ? toResult('other', stored.messages) : undefined;
   }
   if (!('approvals' in input) && !fits(stored.messages, input, true))
-    throw new PermanentError('A message may replace only one of the user.', {
+    throw new PermanentError('Only a user message can be replaced.', {
       code: 'invalid_payload',
     });
   const history = addInput(stored.messages, input);

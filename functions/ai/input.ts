@@ -53,7 +53,7 @@ export async function readPost(request: Request, options: InputOptions): Promise
   const { version, metadata, body = {} } = Object(json) as Record<string, unknown>;
   for (const [name, value] of Object.entries({ metadata, body }))
     if (utf8Bytes(JSON.stringify(value ?? null)) > MAX_FIELD_BYTES)
-      throw new Rejection(413, `The "${name}" of a message may have ${MAX_FIELD_BYTES} bytes.`);
+      throw new Rejection(413, `A message's "${name}" is limited to ${MAX_FIELD_BYTES} bytes.`);
   const input = parseInput(json);
   if (!hasAllowedFiles(input, options)) throw new Rejection(400, FILE_RULE);
   const schema: StandardSchema = options.body ?? NO_BODY;
@@ -84,15 +84,18 @@ async function readBody({ headers, body }: Request): Promise<unknown> {
   // Cancelling would close the connection on some hosts, before the user has the response.
   reader?.releaseLock();
   if (bytes > MAX_MESSAGE_BYTES)
-    throw new Rejection(413, 'A message may have 1 MB, which is about 700 KB of attachments.');
+    throw new Rejection(413, 'A message is limited to 1 MB, which is about 700 KB of attachments.');
   const json = parseJsonString(text);
   if (json.ok) return json.value;
-  throw new Rejection(400, 'The message is not JSON that can be stored.');
+  throw new Rejection(
+    400,
+    'The message is not valid JSON, or contains values that cannot be stored.',
+  );
 }
 
 const FILE_RULE =
   'An attachment must be a data: URL in base64, or an https: URL on one of the "attachmentHosts".';
-const NO_BODY = z.strictObject({}, 'Give defineChat a "body" schema for it.');
+const NO_BODY = z.strictObject({}, 'To accept extra fields, pass a "body" schema to defineChat.');
 
 export const ID = z
   .string()
@@ -115,7 +118,7 @@ const USER_PART = z.discriminatedUnion(
       url: z.string(),
     }),
   ],
-  'A message may have only texts and files.',
+  'A message can contain only text and files.',
 );
 
 const APPROVAL = z.object({
@@ -154,7 +157,7 @@ const MESSAGE = z.discriminatedUnion(
       parts: z.array(z.object({ state: z.string().optional(), approval: APPROVAL.optional() })),
     }),
   ],
-  'This is no message of a user.',
+  'This is not a user message.',
 );
 
 function parseInput(body: unknown): TurnInput {
@@ -174,7 +177,7 @@ function parseInput(body: unknown): TurnInput {
   if (approvals.length > 0) return { id: message.id, approvals };
   throw new Rejection(
     400,
-    'This chat takes messages and approvals, but no results of tools that run in the browser.',
+    'This chat accepts messages and approvals, but not results from tools that run in the browser.',
   );
 }
 

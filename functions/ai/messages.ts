@@ -132,7 +132,7 @@ function shrinkPart(part: Part): Part {
     part.providerExecuted === true
   )
     return part;
-  return toFailedCall(part, 'The tool has run, but its result was left out.');
+  return toFailedCall(part, 'The tool ran, but its result was left out.');
 }
 
 function toFailedCall(part: Extract<Part, { toolCallId: string }>, errorText: string): Part {

@@ -57,7 +57,7 @@ export function wrapModel(
 ): Model {
   // We cannot number models that share a name, because a replay may create them in another order.
   if (!agent.tool && agent.count(name) > 1) {
-    const message = `Two models are named "${name}". Give each its own: ai.model(model, { name: 'reviewer' }).`;
+    const message = `Two models are named "${name}". Give each a unique name: ai.model(model, { name: 'reviewer' }).`;
     throw new LeaseholdError('invalid_request', message);
   }
   const { ctx } = agent;
@@ -282,7 +282,7 @@ async function runStep<Answer extends StreamedAnswer | GenerateResult>(
     answer: Answer;
   };
   if (stored.hash !== hash) {
-    const message = `Step "${name}" has answered other messages in an earlier attempt. Read what may change in a step, and give parallel conversations their own models.`;
+    const message = `Step "${name}" received different messages in an earlier attempt. Read any data that can change inside a step, and use a separate model for each parallel conversation.`;
     throw new PermanentError(message, { code: 'request_changed' });
   }
   const calls = [...stored.answer.content].filter((part) => part.type === 'tool-call');

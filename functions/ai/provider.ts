@@ -65,7 +65,7 @@ export async function streamAnswer(
       if (hasOutput) for (const one of held.splice(0)) onPart(one);
       if (part.type === 'finish') return;
     }
-    throw new TransientError('The answer of the model broke off.', { code: 'model_unavailable' });
+    throw new TransientError("The model's response was cut off.", { code: 'model_unavailable' });
   };
   // The SDK cannot take parts back. So after the first one, only a new attempt can ask again.
   await tryModels(request, read, () => !hasOutput);
@@ -113,7 +113,9 @@ interface Failure {
 
 /** Says whether a retry can help. It keeps only the message, because the SDK's error holds the whole prompt. */
 function toFailure(error: unknown, nowMs: number): Failure {
-  const { message = 'The model has failed.', isRetryable } = Object(error) as Partial<APICallError>;
+  const { message = 'The model call failed.', isRetryable } = Object(
+    error,
+  ) as Partial<APICallError>;
   if (error instanceof Error && isRetryable === undefined) return { error };
   if (isRetryable === false)
     return { error: new PermanentError(message, { code: 'model_rejected' }) };

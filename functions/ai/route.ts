@@ -114,7 +114,7 @@ export async function serveChat(route: Route, request: Request): Promise<Respons
 async function respond(route: Route, request: Request): Promise<Response> {
   const { store, chatId, env } = route;
   if (!ID.safeParse(chatId).success)
-    throw new Rejection(400, `The id of a chat has 1 to ${MAX_KEY_CHARS} characters.`);
+    throw new Rejection(400, `A chat id must be 1 to ${MAX_KEY_CHARS} characters.`);
   const reading = request.method === 'POST' ? readPost(request, store) : undefined;
   // Only those who have access learn what is wrong with their request.
   const body = (await reading?.catch(() => undefined))?.body;
@@ -123,7 +123,7 @@ async function respond(route: Route, request: Request): Promise<Response> {
   if (Object.prototype.toString.call(verdict) === '[object Response]') return verdict as Response;
   // No other key, so that a row which happens to have this column opens nothing.
   if (verdict !== true && Object.keys(verdict ?? {}).join() !== 'context')
-    throw new Rejection(403, 'You may not open this chat.');
+    throw new Rejection(403, 'You do not have access to this chat.');
   const { context } = verdict as { context?: unknown };
   const post = await reading;
   const giveBack = takePermit(store, chatId, webClock.now(), OPEN_PER_CHAT);
@@ -227,7 +227,7 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
   const bytes =
     'approvals' in input ? 0 : utf8Bytes(JSON.stringify(addInput(chat.messages, input)));
   if (bytes > (store.maxHistoryBytes ?? MAX_HISTORY_BYTES))
-    throw new Rejection(413, 'This chat is full. Please begin a new one.');
+    throw new Rejection(413, 'This chat is full. Please start a new one.');
   const { version } = await endTurn(route, chat);
   const payload = { chatId, version, input, ...(context !== undefined && { context }) };
   const tags = store.tags?.({ chatId, context });
@@ -240,7 +240,7 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
         : error;
     });
   if (added.outcome === 'duplicate')
-    throw new Rejection(409, 'Another message came first. Please reload.');
+    throw new Rejection(409, 'Another message was sent first. Please reload.');
   return await toTurn(route, added.id, { version, input });
 }
 

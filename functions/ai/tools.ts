@@ -64,7 +64,7 @@ export function wrapTools<Tools extends ToolSet>(
         const verdict = await agent.ctx.askPerson(`allow ${name}`, question, options);
         // As an error, it passes the tool's `toModelOutput`, and fits any type of result.
         if (verdict?.answer !== 'yes')
-          throw new Error('A person has declined this call. Do not try it again.');
+          throw new Error('A person declined this call. Do not try it again.');
       }
       return await runStep(agent, name, maxAttempts, (step) =>
         getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })), onResult),
@@ -93,7 +93,10 @@ export function wrapTools<Tools extends ToolSet>(
 export function getStep(call: { readonly toolCallId: string }): StepContext {
   const { step } = call as { step?: StepContext };
   if (step !== undefined) return step;
-  throw new LeaseholdError('invalid_request', 'This tool is no step. Pass it to ai.tools() first.');
+  throw new LeaseholdError(
+    'invalid_request',
+    'This tool is not set up to run as a step. Pass it to ai.tools() first.',
+  );
 }
 
 /**
@@ -146,7 +149,7 @@ async function runStep(
     const bytes = utf8Bytes(json);
     agent.resultBytes += tool.bytes;
     if (bytes > Math.min(MAX_RESULT_BYTES, MAX_TOTAL_BYTES - agent.resultBytes)) {
-      const message = `The tool has run, but its result of ${bytes} bytes is too large. It begins: ${json.slice(0, EXCERPT_CHARS)}`;
+      const message = `The tool ran, but its result of ${bytes} bytes is too large. It begins: ${json.slice(0, EXCERPT_CHARS)}`;
       throw new PermanentError(message, { code: 'tool_result_too_large' });
     }
     agent.resultBytes += bytes;
@@ -174,7 +177,7 @@ function toQuestions(ask: object, names: readonly string[]): Map<string, Questio
   );
   const unknown = [...questions.keys()].find((name) => !names.includes(name));
   if (unknown === undefined) return questions;
-  const message = `"ask" names "${unknown}", which is no tool.${didYouMean(unknown, names)}`;
+  const message = `"ask" refers to "${unknown}", which is not a tool.${didYouMean(unknown, names)}`;
   throw new LeaseholdError('invalid_request', message);
 }
 

@@ -11,7 +11,7 @@ import type { WatchedJob } from '../../shared/client/watch.ts';
 import type { WatchToken } from '../../shared/output/tokens.ts';
 
 export const UI_STREAM = 'ui';
-const FAILED = 'The answer has failed.';
+const FAILED = 'The response could not be generated.';
 
 type Part = UIMessage['parts'][number];
 

@@ -10,6 +10,6 @@ export function checkSdkVersion(): void {
   if (typeof sdk.toUIMessageChunk === 'function') return;
   throw new LeaseholdError(
     'config_invalid',
-    'leasehold/ai needs version 7 of the package "ai". Install ai@7, or keep yours and call it inside ctx.step().',
+    'leasehold/ai needs version 7 of the package "ai". Install ai@7, or keep your version and call it inside ctx.step().',
   );
 }

@@ -201,7 +201,9 @@ async function change<Input extends Selection, Name>(
       throw invalid('"dryRun" and "expectedCount" need a filter, such as { where: { tag } }.');
     const jobs = [given].flat().map((ref) => parseRef(ref));
     if (jobs.length > MAX_RESOLVED_JOBS)
-      throw invalid(`A list has at most ${MAX_RESOLVED_JOBS} jobs. Split it, or use a filter.`);
+      throw invalid(
+        `A list can contain at most ${MAX_RESOLVED_JOBS} jobs. Split it, or use a filter.`,
+      );
     const done = await action(app, { ...input, jobs });
     const results = done.results.map(toOutcome);
     return { ...(!Array.isArray(given) && results[0]), ...done, results };
@@ -229,13 +231,13 @@ function parseWhere({ where, ...others }: { readonly where: JobFilter }): Filter
   const [other] = Object.keys(others);
   if (other !== undefined)
     throw invalid(
-      `"${other}" cannot stand beside "where". Name one job, or put all conditions into "where". Options go last.`,
+      `"${other}" cannot be combined with "where". Specify one job, or put all conditions in "where". Options go last.`,
     );
   if (Object.keys(checkFilter(where)).length === 0)
-    throw invalid('The filter is empty. Give a field, such as "queue", "type" or "tag".');
+    throw invalid('The filter is empty. Specify a field, such as "queue", "type" or "tag".');
   if ('search' in where)
     throw invalid(
-      'A write takes no "search", which also matches nested fields and errors. Use a "tag", or list the jobs and check them first.',
+      'You cannot change jobs by "search", because it also matches nested fields and errors. Use a "tag", or list the jobs and check them first.',
     );
   return parse('a filter', jobFilter, withNames(where));
 }
@@ -243,7 +245,7 @@ function parseWhere({ where, ...others }: { readonly where: JobFilter }): Filter
 /** A tag that is undefined by mistake, or a promise that lacks its `await`, would select the jobs of all users. */
 function checkFilter(given: JobFilter): JobFilter {
   if (Object.prototype.toString.call(given) !== '[object Object]')
-    throw invalid('A filter is an object, such as { tag }.');
+    throw invalid('A filter must be an object, such as { tag }.');
   for (const [name, value] of Object.entries(given))
     if (value === undefined && name !== 'cursor' && name !== 'limit')
       throw invalid(`"${name}" is undefined. Give it a value, or leave it out.`);
@@ -271,9 +273,9 @@ export async function reschedule(app: ActionContext, job: JobRef, options: Resch
   checkKnownOptions('reschedule', options, ['delay', 'runAt', 'priority', 'tx']);
   const { delay, runAt, priority } = options;
   if (delay !== undefined && runAt !== undefined)
-    throw invalid('Give either "delay" or "runAt", not both.');
+    throw invalid('Specify either "delay" or "runAt", not both.');
   if ((delay ?? runAt ?? priority) === undefined)
-    throw invalid('Give "delay", "runAt" or "priority".');
+    throw invalid('Specify "delay", "runAt" or "priority".');
   checkStorable({ runAt, priority });
   const at = delay === undefined ? runAt : app.clock.now() + delayMilliseconds(delay);
   const run_at = at === undefined ? undefined : new Date(at).toISOString();

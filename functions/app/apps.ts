@@ -108,7 +108,7 @@ export function joinApps<Member>(options: AppOptions, host: AppHost, member: Mem
 }
 
 const NOT_FOUND =
-  'No leasehold() has this name here. Unless you have renamed or removed it, create all apps at the top level of one file.';
+  'No leasehold() app with this name was found. If you have not renamed or removed it, make sure that all apps are created at the top level of one file.';
 
 /** Returns where the option `database` leads, without connecting. Undefined: that is not known, or not yet. */
 function findAddress(options: AppOptions, env?: Variables, log?: Logger): string | undefined {
@@ -135,7 +135,7 @@ function ambiguous(
   const same = option === 'name' && value === '' ? 'no "name"' : `the "${option}" "${value}"`;
   return new LeaseholdError(
     'config_invalid',
-    `Two calls of leasehold() have different ${what}s, and both have ${same}. Give each its own, as in { name: 'eu', path: '/leasehold/eu' }. If you have only edited "${what}", restart the dev server.`,
+    `Two calls to leasehold() have different ${what}s, and both have ${same}. Give each a unique name, as in { name: 'eu', path: '/leasehold/eu' }. If you just edited "${what}", restart the dev server.`,
     { problems: [{ path: option, message: `must differ between apps with different ${what}s` }] },
   );
 }

@@ -428,7 +428,7 @@ function checkTypes(jobs: readonly Job[]): void {
     if (seen.has(type)) {
       throw new LeaseholdError(
         'config_invalid',
-        `Two jobs have the type "${type}". A type names one job in the whole app.`,
+        `Two jobs have the type "${type}". Job types must be unique within an app.`,
         { problems: [{ path: 'jobs', message: `has the type "${type}" twice` }] },
       );
     }

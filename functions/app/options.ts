@@ -127,7 +127,7 @@ export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly str
   if (options.use?.some((part) => typeof part !== 'object' || part === null))
     throw settingError(
       'use',
-      'takes only objects, such as { enqueue, run } or relay({ url, secrets })',
+      'must contain only objects, such as { enqueue, run } or relay({ url, secrets })',
     );
   if ((options.use ?? []).filter((part) => part.createPublisher).length > 1)
     throw settingError(
@@ -136,13 +136,13 @@ export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly str
     );
   const { watchOrigins: origins = [] } = options;
   if (!Array.isArray(origins) || origins.some((one: string) => !/^\w+:\/\/[^/*A-Z]+$/.test(one)))
-    throw settingError('watchOrigins', "takes a list such as ['https://app.example.com']");
+    throw settingError('watchOrigins', "must be a list such as ['https://app.example.com']");
   if (options.onAlert && typeof options.onAlert !== 'function')
     throw settingError('onAlert', 'must be a function');
   const known = [...Object.keys(NAMES), ...ofHost];
   const path = Object.keys(options).find((name) => !known.includes(name));
   if (path === undefined) return;
-  throw settingError(path, `is no option of this leasehold(): use ${known.join(', ')}`);
+  throw settingError(path, `is not an option of this leasehold(): use ${known.join(', ')}`);
 }
 
 /** Limits under a misspelt name would limit nothing. @throws {LeaseholdError} `config_invalid` */
@@ -150,9 +150,10 @@ export function checkQueueNames({ jobs, queues = {} }: LeaseholdOptions): void {
   const used = jobs.map(({ queue }) => queue);
   const name = Object.keys(queues).find((one) => !used.includes(one));
   if (name === undefined) return;
-  const advice = didYouMean(name, used) || ' Add its job, if need be without `run`.';
+  const advice =
+    didYouMean(name, used) || ' Add a job for that queue. The job does not need a `run` function.';
   throw new LeaseholdError(
     'config_invalid',
-    `No job uses the queue "${name}" of "queues".${advice}`,
+    `No job uses the queue "${name}" listed in "queues".${advice}`,
   );
 }

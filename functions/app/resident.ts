@@ -159,7 +159,7 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
       else if (asked !== firstQueues)
         throw settingError(
           'queues',
-          'differs from the first call of start: name all queues in one call',
+          'differs from the first call to start: list all queues in one call',
         );
       return await versions.newest.start(options);
     },
@@ -290,7 +290,7 @@ function toQueueSlots(
   const unknown = given.find(([name]) => !served.includes(name))?.[0];
   if (given.length === 0 || unknown !== undefined) {
     const names = served.filter((name) => !slots.has(name)).join(', ');
-    const message = `must give slots to queues that have a handler in this app, as in { mail: 10 }: use ${names}`;
+    const message = `must assign slots to queues that have a handler in this app, as in { mail: 10 }: use ${names}`;
     throw settingError(unknown === undefined ? 'queues' : `queues.${unknown}`, message);
   }
   for (const [name, count] of given)

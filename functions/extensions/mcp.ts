@@ -26,7 +26,9 @@ const messages: Route = {
     // Loaded on demand, because most isolates never get an MCP message.
     const { handleMessage } = await import('../mcp/server.ts').catch((cause: unknown) => {
       if (!String(cause).includes(SDK)) throw cause;
-      throw new LeaseholdError('config_invalid', `MCP needs a package: npm i ${SDK}`, { cause });
+      throw new LeaseholdError('config_invalid', `MCP needs an additional package: npm i ${SDK}`, {
+        cause,
+      });
     });
     return await handleMessage(context.req.raw, message, {
       callApi: createApiCaller(context.get('callApp'), context.req.raw, requestId),
@@ -53,5 +55,5 @@ function requireAnyScope(scopes: ReadonlySet<string>): void {
 /** Rejects cross-origin browser requests (CSRF). */
 function requireOwnOrigin(origin: string | undefined, url: string): void {
   if (origin === undefined || URL.parse(origin)?.host === new URL(url).host) return;
-  throw new LeaseholdError('forbidden', 'Pages of other origins may not call this path.');
+  throw new LeaseholdError('forbidden', 'Cross-origin requests to this path are not allowed.');
 }

@@ -53,7 +53,7 @@ function parseOptions(options: NatsOptions) {
     url: textSetting((text) => {
       const url = plainUrl(text);
       return url?.search === '' && /^wss?:$/.test(url.protocol);
-    }, 'must be a wss:// URL without user, query and fragment').transform((text) => new URL(text)),
+    }, 'must be a wss:// URL without a user, query or fragment').transform((text) => new URL(text)),
     prefix: textSetting(
       /^(?=.{1,100}$)[\w-]+(?:\.[\w-]+)*$/,
       'must be 1 to 100 letters, digits, "-" and "_", with single dots between them, such as "shop.events"',
@@ -161,7 +161,7 @@ const REJECTIONS = new Set([10054]);
 
 function toPublishOutcome(error: unknown, prefix: string): PublishOutcome {
   if (hasNoStream(error)) {
-    const message = `No stream accepts subjects of "${prefix}.>": create one (nats stream add --subjects="${prefix}.>"), or enable JetStream on the server.`;
+    const message = `No stream accepts subjects matching "${prefix}.>": create one (nats stream add --subjects="${prefix}.>"), or enable JetStream on the server.`;
     return away('nats_no_stream', message);
   }
   if (error instanceof JetStreamApiError) {
@@ -184,7 +184,7 @@ function toPublishOutcome(error: unknown, prefix: string): PublishOutcome {
     const message = `The server rejected the connection or the event: check the credentials, and the permission to publish "${prefix}.>".`;
     return away('nats_not_permitted', message);
   }
-  return away('nats_unreachable', 'The server could not be reached, or the connection broke.');
+  return away('nats_unreachable', 'The server could not be reached, or the connection was lost.');
 }
 
 const MAX_SERVER_MESSAGE_CHARS = 200;

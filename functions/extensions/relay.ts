@@ -44,7 +44,7 @@ function parseOptions(options: RelayOptions) {
   const target = parseArguments('relay', options, {
     url: textSetting(
       (text) => /^https?:$/.test(plainUrl(text)?.protocol ?? ''),
-      'must be an https:// URL without user and fragment',
+      'must be an https:// URL without a user or fragment',
     ).transform((text) => new URL(text)),
     secrets: signingKeyListSetting(),
     format: textSetting(/^(?:structured|binary)$/, 'must be "structured" or "binary"')

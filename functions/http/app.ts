@@ -149,7 +149,7 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
 
   app.notFound((context) =>
     problemResponse(
-      new LeaseholdError('not_found', 'No route has this path.'),
+      new LeaseholdError('not_found', 'No route matches this path.'),
       context.get('requestId'),
     ),
   );
@@ -217,6 +217,6 @@ function requireHttps(context: RouteContext): Response | undefined {
   }
   throw new LeaseholdError(
     'https_required',
-    'Use https:// for this address. If you sent a token by http://, replace it: others may have read it.',
+    'Use https:// for this address. If you sent a token over http://, replace it, because others may have read it.',
   );
 }

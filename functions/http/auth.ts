@@ -112,7 +112,7 @@ function authoriseVisitor(
   if (oneOf !== undefined && !oneOf.some((scope) => scopes.has(scope))) {
     throw new LeaseholdError(
       'forbidden',
-      `You may not do this: it needs the scope "${oneOf.join('" or "')}".`,
+      `This action requires the scope "${oneOf.join('" or "')}".`,
     );
   }
   // A browser adds the cookie of the app by itself, and says where the request comes from. Programs do neither.
@@ -130,7 +130,7 @@ function authoriseVisitor(
 function findVisitorProblem(visitor: object): string | undefined {
   const { name, scopes, queues, ...others } = visitor as Readonly<Record<string, unknown>>;
   if (typeof name !== 'string' || !isValidName(name, MAX_OWNER_CHARS)) {
-    return `"name": a text of 1 to ${MAX_OWNER_CHARS} characters`;
+    return `"name": a string of 1 to ${MAX_OWNER_CHARS} characters`;
   }
   if (scopes !== 'everything' && !isListOf(scopes, (scope) => SCOPES.includes(scope as Scope))) {
     return `"scopes": 'everything', or a list of ${SCOPES.join(', ')}`;
@@ -139,7 +139,7 @@ function findVisitorProblem(visitor: object): string | undefined {
     return `"queues": 'all', or a list of names`;
   }
   if (queues === undefined && scopes !== 'everything' && needsQueues(scopes as string[])) {
-    return `"queues" beside the scope "enqueue" or "work": 'all', or a list of names`;
+    return `"queues" along with the scope "enqueue" or "work": 'all', or a list of names`;
   }
   // A misspelt `queues` would mean all queues.
   return Object.keys(others).length > 0 ? 'only "name", "scopes" and "queues"' : undefined;
@@ -215,8 +215,8 @@ export function requireSameOrigin(context: RouteContext): void {
   if (same) return;
   // Over plain http, browsers send only `Origin`. `X-Forwarded-Host` does not count: with CORS, a foreign page could send it.
   const remedy =
-    site === undefined ? ' Behind a proxy, use https, or pass on the Host header.' : '';
-  const message = `The request does not come from a page of this origin.${remedy}`;
+    site === undefined ? ' Behind a proxy, use https, or forward the Host header.' : '';
+  const message = `The request did not come from a page on this origin.${remedy}`;
   throw new LeaseholdError('csrf_rejected', message);
 }
 

@@ -79,7 +79,7 @@ function parseBody(bytes: Uint8Array): JsonTextOutcome {
     if (report['fencing_token'] === undefined) return parseJsonBytes(bytes);
     delete report['result'];
     report['result_problem'] =
-      'The result has U+0000, half a surrogate pair, a repeated key or a number that would be rounded.';
+      'The result contains U+0000, half a surrogate pair, a duplicate key or a number that would be rounded.';
   }
   return json;
 }
@@ -125,7 +125,7 @@ export async function readBody(context: RouteContext): Promise<Uint8Array> {
   );
   if (read.kind === 'error') {
     // The sender disconnected or sent a broken body. That is not a server error, so it gets no 500.
-    const message = 'The body broke off before its end.';
+    const message = 'The request body was cut off.';
     const problems = [{ path: '$', message }];
     throw new LeaseholdError('invalid_json', message, { cause: read.error, problems });
   }

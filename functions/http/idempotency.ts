@@ -91,7 +91,7 @@ function respondToRepeat(begun: Exclude<Begun, { outcome: 'new' }>): Response {
     case 'mismatch':
       throw new LeaseholdError(
         'idempotency_key_reused',
-        'This Idempotency-Key was used before with another method, path or body.',
+        'This Idempotency-Key was used before with a different method, path or body.',
         { problems: [{ path: 'Idempotency-Key', message: 'was used for another request' }] },
       );
     case 'in_flight':

@@ -89,7 +89,7 @@ async function readInput(
   if (call.actor === 'leasehold')
     throw new LeaseholdError(
       'forbidden',
-      'The name "leasehold" is reserved. Give the caller another one.',
+      'The name "leasehold" is reserved. Give the caller a different name.',
     );
   if (queueCheck === 'all') requireAllQueues(call);
   if (queueCheck === 'path') requireQueue(call, String(parts['queue']));
@@ -117,7 +117,7 @@ function rejectMasked(input: object): void {
   for (const [path, value] of Object.entries(input)) {
     if (QUOTING.has(path) || !hasMaskedToken(JSON.stringify(value))) continue;
     const message =
-      'has a masked signal URL or watch token, which would not work. Retry the original job, or read it with the scope "signal" for all queues';
+      'contains a masked signal URL or watch token, which would not work. Retry the original job, or read it with the scope "signal" for all queues';
     throw invalidRequest([{ path, message }]);
   }
 }

@@ -51,7 +51,7 @@ export function problemDocument(error: LeaseholdError, requestId: string) {
     type: `urn:leasehold:problem:${error.code}`,
     title,
     status,
-    detail: isHidden ? 'The log names the invalid settings.' : withoutAddress(error.message),
+    detail: isHidden ? 'See the log for the invalid settings.' : withoutAddress(error.message),
     code: error.code,
     remedy,
     ...(error.problems.length === 0 || isHidden ? {} : { problems: error.problems }),
@@ -61,7 +61,7 @@ export function problemDocument(error: LeaseholdError, requestId: string) {
 
 /** The app's own code may learn where its database is, but a browser with a watch token may not. */
 function withoutAddress(message: string): string {
-  return message.replace(/Check that it runs at \S+$/, 'Try again.');
+  return message.replace(/Check that it is running at \S+$/, 'Try again.');
 }
 
 /** Turns an unexpected error into `internal_error`, whose message reveals nothing. */

@@ -44,7 +44,7 @@ const CLOCK_TOLERANCE_SECONDS = 5;
 /** The latest time that a `Date` can hold. */
 const LAST_INSTANT_MS = 8.64e15;
 const INVALID =
-  'The token is not valid. It must be signed with a key of this deployment and have sub, scope and exp.';
+  "The token is not valid. It must be signed with one of this deployment's keys and have sub, scope and exp.";
 
 /** Accepted tokens, for each set of settings. Callers send the same token with every request. */
 const CACHES = new WeakMap<TokenDeps['config'], Map<string, VerifiedToken>>();
@@ -68,7 +68,7 @@ export async function verifyToken(
   if (!outcome.ok || namesApp(outcome.token.apps, appName)) return outcome;
   for (const app of outcome.token.apps)
     if (isUuid(app) && (await isOwnAppId(deps, app, letsSleep))) return outcome;
-  return reject(`The token is for another app${appName ? ` than "${appName}"` : ''}.`);
+  return reject(`The token is for another app${appName ? `, not "${appName}"` : ''}.`);
 }
 
 /** Whether a token is for all apps, or lists this name. */
@@ -157,7 +157,7 @@ function checkClaims(claims: JsonObject, nowSeconds: number): TokenOutcome {
     );
   }
   const apps = appsClaim.safeParse(claims['apps']).data;
-  if (!apps) return reject('The claim "apps" must be "all", or a list of names or ids of apps.');
+  if (!apps) return reject('The claim "apps" must be "all", or a list of app names or ids.');
   const scopes = typeof scope === 'string' ? scope.split(' ') : [];
   if (claims['queues'] === undefined && needsQueues(scopes)) {
     return reject(

@@ -98,7 +98,7 @@ export function extendInTest(
     Object.assign(step, { attempt: step.attempt + attempt - 1 });
   };
   const timeLeftMs = (): never => {
-    throw jobs.world.cannotKnow('how much time your host gives', 'Pass `timeLimit`');
+    throw jobs.world.cannotKnow('how much time your host allows', 'Pass `timeLimit`');
   };
   // With middleware, the attempt extends the same context twice.
   const prepared = new WeakSet<object>();

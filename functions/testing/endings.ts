@@ -7,8 +7,8 @@ import type { EndState } from './memory-undos.ts';
 /** A second fault reaches a fallback. Without a limit, a loop that tries again would have endless endings. */
 const MAX_FAULTS = 2;
 const KEY_ADVICE =
-  '\nCheck that each step with an undo sends its own `idempotencyKey`. With any other key, the service answers a retry with what was undone.';
-export const REFUSAL = { code: 'rehearsed', message: 'The rehearsal lets this fail.' };
+  '\nCheck that each step with an undo sends its own `idempotencyKey`. With any other key, the service treats a retry as a duplicate and returns the result that was undone.';
+export const REFUSAL = { code: 'rehearsed', message: 'The rehearsal injected this failure.' };
 
 /** How one run of a saga ended, after its undos. */
 export interface Ending {
@@ -41,12 +41,12 @@ export async function verifyEndings(
   const plans: Fault[][] = [[]];
   const planned = new Set<string>();
   for (const faults of plans) {
-    const name = faults.map(describeFault).join(' and ') || 'nothing is made to fail';
+    const name = faults.map(describeFault).join(' and ') || 'no failure is injected';
     let outcome = 'the rehearsal stops';
     try {
       const { ending, possible } = await play(faults);
       outcome = `${describeEnd(ending)}, and \`verify\` throws`;
-      if ((await verify({ name, ...ending })) === false) throw new Error('It has returned false.');
+      if ((await verify({ name, ...ending })) === false) throw new Error('It returned false.');
       if (faults.length === MAX_FAULTS || ending.state === 'cancelled') continue;
       for (const fault of possible) {
         if (fault.kind === 'retry' || !planned.has(describeFault(fault)))
@@ -63,7 +63,7 @@ export async function verifyEndings(
 function describeFault({ step, kind }: Fault): string {
   if (kind === 'retry') return 'a person retries the job';
   return kind === 'cancel'
-    ? `a cancel comes during "${step}"`
+    ? `the job is cancelled during "${step}"`
     : `"${step}" fails ${kind} its effect`;
 }
 

@@ -159,8 +159,8 @@ export class MemoryJobs {
     if (holder?.state === 'live') {
       if (holder.added && holder.waits < this.world.waits && holder.dueAt <= now)
         throw this.world.cannotKnow(
-          `whether the earlier "${job.type}" with this key has ended during the wait`,
-          'Give each its own key',
+          `whether the earlier "${job.type}" with this key ended during the wait`,
+          'Give each job its own key',
         );
       if (holder.type !== job.type)
         throw new LeaseholdError(

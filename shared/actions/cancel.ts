@@ -60,7 +60,7 @@ export async function cancel(
     return await cancelDead(context, input);
   }
   if (states.includes('succeeded') || states.includes('cancelled'))
-    throw wrongState('names jobs that have ended: delete them instead');
+    throw wrongState('selects jobs that have ended: delete them instead');
   const filter: Filter | undefined = input.filter && { ...input.filter, cancellable: true };
   if (
     filter &&
@@ -154,7 +154,10 @@ async function cancelDead(
   input: CancelInput,
 ): Promise<Result<CancelOutcome>> {
   const { sql, actor, ids } = context;
-  if (input.unless_started) throw invalid('A dead job has started, so leave out "unlessStarted".');
+  if (input.unless_started)
+    throw invalid(
+      '"unlessStarted" does not apply to dead jobs, which have already started. Omit it.',
+    );
   const apply = async (chosen: readonly string[]): Promise<Outcome<CancelOutcome>[]> => {
     const job_ids = await knownJobs(context, chosen);
     if (job_ids.length === 0) return [];

@@ -76,7 +76,7 @@ export async function throwNotFound(
 ): Promise<never> {
   const similar = await callValue(sql, 'suggest_name', { kind, name, only: onlyQueues });
   const howToCreate =
-    kind === 'queue' ? ' Its first job creates it, or PUT /v1/queues/{queue}.' : '';
+    kind === 'queue' ? ' To create it, add a job to it or call PUT /v1/queues/{queue}.' : '';
   const suggestion = similar === null ? howToCreate : ` Did you mean "${similar}"?`;
   throw new LeaseholdError('not_found', `There is no ${kind} "${name}".${suggestion}`);
 }

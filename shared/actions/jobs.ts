@@ -73,7 +73,7 @@ export async function retry(
   const { reason, per_second, from_step, anyway } = input;
   const state = input.filter?.state ?? 'dead';
   if (getStates({ state }).some((one) => one !== 'dead' && one !== 'escalated'))
-    throw wrongState('must be dead or escalated. To end a backoff, reschedule the job');
+    throw wrongState('must be dead or escalated. To skip a backoff, reschedule the job');
   const apply = async (chosen: readonly string[], ahead: number) => {
     const job_ids = await knownJobs(context, chosen);
     if (job_ids.length === 0) return [];

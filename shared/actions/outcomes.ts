@@ -3,11 +3,11 @@ export const OUTCOME_TEXTS: Readonly<Record<string, string>> = {
   not_found: 'No job has this id.',
   already_ended: 'The job has already ended.',
   not_pending: 'The job is running or has ended.',
-  not_dead: 'The job is not dead, or it is a question, or another person holds it.',
-  dedup_key_taken: 'Another live job has the dedup key of this one.',
-  undo_pending: 'An undo is not over. Wait for it, or retry the undo if it is stuck.',
+  not_dead: 'The job is not dead, is a question, or has been claimed by another person.',
+  dedup_key_taken: 'Another active job has the same dedup key.',
+  undo_pending: 'An undo has not finished. Wait for it, or retry the undo if it is stuck.',
   not_undone:
-    'It would repeat a pivot, or a step whose undo has not run. Retry without going back that far, or cancel it and add a new job.',
+    'The retry would repeat a pivot, or a step whose undo has not run. Retry without going back that far, or cancel the job and add a new one.',
   error_handled:
-    'Its parent may have refunded or fallen back. Rerun the parent, or retry with "anyway".',
+    'The job\'s parent may have already handled the error, for example with a refund or a fallback. Rerun the parent, or retry with "anyway".',
 };

@@ -91,5 +91,5 @@ function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
 /** Throws if another request has deleted the schedule since we read it. */
 function requireStored(schedule: Schedule | null): Schedule {
   if (schedule !== null) return schedule;
-  throw new LeaseholdError('not_found', 'The schedule was deleted meanwhile.');
+  throw new LeaseholdError('not_found', 'The schedule was deleted in the meantime.');
 }

@@ -84,7 +84,7 @@ export const jobFilter = listRequest
   .extend({
     // A search without a word matches every job.
     search: keyText(MAX_SEARCH_CHARS)
-      .refine((text) => /[^\s"]/.test(text), 'must have a word')
+      .refine((text) => /[^\s"]/.test(text), 'must contain at least one word')
       .optional(),
     dead_reason: keyText(MAX_DEAD_REASON_CHARS).optional(),
     died_from: instant.optional(),
@@ -171,7 +171,7 @@ export async function changeJobs<Name>(
     throw invalidRequest([
       {
         path: 'filter',
-        message: `matches more than ${MAX_MATCHING_JOBS} dead jobs: use a narrower one`,
+        message: `matches more than ${MAX_MATCHING_JOBS} dead jobs: use a narrower filter`,
       },
     ]);
   const { ahead } = parseCursor(cursor);

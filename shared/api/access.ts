@@ -34,7 +34,7 @@ export function requireQueue(caller: Caller, queue: string, what = `"${queue}"`)
 export function requireAllQueues({ onlyQueues }: Caller): void {
   if (onlyQueues === undefined) return;
   throw insufficientScope(
-    'The token is limited to certain queues. This call needs a token for all: leasehold token --all-queues',
+    'The token is limited to certain queues. This call needs a token for all queues: leasehold token --all-queues',
   );
 }
 
@@ -138,7 +138,7 @@ function handledByApp(): LeaseholdError {
 function internal(): LeaseholdError {
   return new LeaseholdError(
     'forbidden',
-    'This concerns internal jobs, such as a chat, an alert, an undo or an onDead. Only the code of the app can add, copy, edit or claim them.',
+    "This request involves internal jobs, such as a chat, an alert, an undo or an onDead. Only the app's own code can add, copy, edit or claim them.",
   );
 }
 

@@ -314,14 +314,17 @@ async function checkWork(call: CallContext & DispatchDeps, signal: AbortSignal):
     throw new LeaseholdError('work_stalled', `Writes keep failing. ${outage.cause}`);
   const alerts: Overview = await callValue(call.sql, 'overview', { queues: [ALERT_TYPE] });
   if (Date.parse(alerts.at) - Date.parse(alerts.queues[0]?.oldest_job?.since ?? '') >= DELIVERY_MS)
-    throw new LeaseholdError('work_stalled', `An alert is undelivered in ${ALERT_TYPE}.`);
+    throw new LeaseholdError(
+      'work_stalled',
+      `An alert in the queue ${ALERT_TYPE} has not been delivered.`,
+    );
   const report = await readProblems(call.sql);
   const stalled = report.problems.filter(
     (one) => one.severity === 'critical' || one.queue === ALERT_TYPE,
   );
   if (stalled.length === 0) return;
   const named = stalled.find(({ queue }) => allowsQueue(call, queue ?? ''));
-  const message = named ? describeProblem(named, Date.parse(report.at)) : 'Work stands still';
+  const message = named ? describeProblem(named, Date.parse(report.at)) : 'Work is stalled';
   throw new LeaseholdError('work_stalled', `${message}.`);
 }
 

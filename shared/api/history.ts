@@ -217,7 +217,7 @@ export const LOG_API = {
         since: instant.optional(),
         queue: queueName.optional(),
         actor: keyText(MAX_OWNER_CHARS).optional(),
-        type: z.enum(LOG_EVENT_TYPES, stating('must be a type of event')).optional(),
+        type: z.enum(LOG_EVENT_TYPES, stating('must be an event type')).optional(),
         limit: pageLimit,
       }),
       responses: {

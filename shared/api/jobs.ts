@@ -83,7 +83,7 @@ export const enqueueRequest = named(
           description:
             'runs the job as if a schedule had added it for this time; needs the scope `operate`',
         }),
-        nonce: z.int32(stating('must be an integer of 32 bits')).optional().meta({
+        nonce: z.int32(stating('must be a 32-bit integer')).optional().meta({
           description:
             'is a random number; a repeat with the same `id` and `nonce` has the outcome `created` again',
         }),

@@ -59,7 +59,7 @@ export async function checkNewJob(
   const differs = (field: string) =>
     new LeaseholdError(
       'forbidden',
-      `${formatJsonPath([...inside, field])}: differs from the definition of "${type}", whose keys only the app's code may override. Leave this field out.`,
+      `${formatJsonPath([...inside, field])}: differs from the definition of "${type}", and only the app's code can override its keys. Leave this field out.`,
     );
   const rules = definition?.['~options'];
   if (rules && hasKeys(rules)) {

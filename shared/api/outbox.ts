@@ -509,7 +509,7 @@ async function checkKnownEvent(
   };
   for (const path of Object.keys(own) as (keyof typeof own)[]) {
     if ((event[path] ?? own[path]) === own[path]) continue;
-    const message = `must be ${JSON.stringify(own[path])}, as the definition of "${event.type}" says`;
+    const message = `must be ${JSON.stringify(own[path])}, to match the definition of "${event.type}"`;
     throw invalidRequest([{ path, message }]);
   }
   return { ...own, payload };

@@ -181,7 +181,7 @@ async function checkScheduledJob(call: CallContext, job: RequestedJob) {
   if (options.unique_key !== undefined && !job.unique_key) {
     throw new LeaseholdError(
       'forbidden',
-      `type: a schedule would add "${job.type}" again and again despite its uniqueKey. Create the schedule in the app's code.`,
+      `type: a schedule would add "${job.type}" repeatedly despite its uniqueKey. Create the schedule in the app's code.`,
     );
   }
   return defined({ ...source, queue, schema_version: schemaVersion });

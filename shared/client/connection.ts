@@ -297,10 +297,11 @@ function parseResponse(
 ): JsonValue | undefined | LeaseholdApiError {
   if (response.kind !== 'value') {
     const cause = (response as { error?: unknown }).error;
-    return new LeaseholdApiError(
-      'No response came. The request may or may not have been carried out.',
-      { status: 0, code: 'no_response', cause },
-    );
+    return new LeaseholdApiError('No response. The request may or may not have taken effect.', {
+      status: 0,
+      code: 'no_response',
+      cause,
+    });
   }
   const { status, headers, text } = response.value;
   const body = parseObject(text);
@@ -401,7 +402,7 @@ export function toApiError(status: number, headers: Headers, text: string): Leas
     retryAfterSeconds: after >= 0 && after < Infinity ? after : undefined,
   };
   if (typeof detail !== 'string' || typeof code !== 'string') {
-    return new LeaseholdApiError(`The response ${status} does not come from this API.`, {
+    return new LeaseholdApiError(`The ${status} response is not from this API.`, {
       ...details,
       code: 'unexpected_response',
     });

@@ -159,5 +159,9 @@ function isNew({ id, cursor }: LogEvent, early: Set<string>): boolean {
 }
 
 function streamCut(cause: unknown): LeaseholdApiError {
-  return new LeaseholdApiError('The stream was cut.', { status: 0, code: 'no_response', cause });
+  return new LeaseholdApiError('The stream was cut off.', {
+    status: 0,
+    code: 'no_response',
+    cause,
+  });
 }

@@ -148,7 +148,7 @@ function getAddress(url: string): URL {
 /** `fetch` throws a `TypeError` without a network, and then `refresh` is tried again. Its other errors end the watching. */
 function toFinal(cause: unknown): never {
   if (cause instanceof TypeError) throw cause;
-  throw Object.assign(new Error('"refresh" has failed.', { cause }), { status: 401 });
+  throw Object.assign(new Error('"refresh" failed.', { cause }), { status: 401 });
 }
 
 type Output = Pick<WatchedJob, 'text' | 'texts' | 'streams' | 'truncated'>;

@@ -100,7 +100,7 @@ type AlreadyOpen =
 export type Transactional<Db> = Db extends AlreadyOpen
   ? 'This is an open transaction: pass the client itself, or call jobs.enqueue(job, payload, { tx })'
   : Db extends OnlyLists
-    ? 'Neon over HTTP has no open transactions: pass a list of queries in place of the callback'
+    ? 'Neon over HTTP does not support interactive transactions: pass a list of queries in place of the callback'
     : [TransactionClient<Db>] extends [never]
       ? 'Pass a pg Pool, or the client of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM'
       : unknown;
@@ -213,7 +213,7 @@ export function createOpener<Db>(
     }
     throw new LeaseholdError(
       'database_error',
-      `${LEFT_OPEN} Run no query between begin and the callback.`,
+      `${LEFT_OPEN} Do not run queries between begin and the callback.`,
     );
   };
 }
@@ -356,7 +356,7 @@ function getIsolationLevel(options: unknown): string | undefined {
     return level;
   throw new LeaseholdError(
     'invalid_request',
-    `With pg and Kysely, the only option of a transaction is "isolationLevel": ${LEVELS.join(', ')}.`,
+    `With pg and Kysely, the only transaction option is "isolationLevel": ${LEVELS.join(', ')}.`,
   );
 }
 
@@ -393,7 +393,7 @@ function toRunSql(tx: unknown): RunSql {
   if (typeof tx === 'function') return tx as RunSql;
   throw new LeaseholdError(
     'invalid_request',
-    '"tx" is not a transaction of a known library. Pass one, or a function that runs SQL in it: (text, values) => rows.',
+    '"tx" is not a transaction from a supported library. Pass one, or a function that runs SQL in it: (text, values) => rows.',
   );
 }
 
@@ -463,7 +463,7 @@ function createAlias(client: object): object {
 function rolledBack(): LeaseholdError {
   return new LeaseholdError(
     'database_error',
-    'The transaction was rolled back or ended early. Inside its callback, do not catch database errors, commit, or exceed its time-out.',
+    'The transaction was rolled back or ended early. Inside its callback, do not catch database errors, commit, or exceed its timeout.',
   );
 }
 
@@ -502,7 +502,7 @@ function isDrizzleOverHttp(sql: NeonHttp): sql is Extract<NeonHttp, { batch: unk
   if (hasMethods(sql, 'query', 'transaction')) return false;
   throw new LeaseholdError(
     'invalid_request',
-    'A list of queries needs the function that neon() returns, or Drizzle on it. With other clients, pass a callback in place of the list.',
+    'A list of queries needs the function that neon() returns, or a Drizzle client that wraps it. With other clients, pass a callback in place of the list.',
   );
 }
 
@@ -550,7 +550,7 @@ export function readText(result: unknown): string | undefined {
   const [row] = resultRows(result);
   if (row === undefined) return undefined;
   const value: unknown = (hasFields(row) || Array.isArray(row)) && Object.values(row)[0];
-  if (typeof value !== 'string') throw unreadable('a row of an unknown form');
+  if (typeof value !== 'string') throw unreadable('a row in an unknown format');
   return value;
 }
 

@@ -22,7 +22,7 @@ const MAX_CLAIM_RECOVERIES = 3;
 /** How many connections in an open transaction one call skips. It ends the search if each new connection begins one. */
 export const MAX_DISCARDS = 32;
 export const LEFT_OPEN =
-  'A connection of your pool was in an open transaction, which was rolled back. Commit or roll back before you release a client.';
+  'A connection from your pool was in an open transaction, which was rolled back. Commit or roll back before you release a client.';
 
 export type RoutineName = keyof Routines;
 /** The arguments of a routine by their SQL names, without `p_`. */

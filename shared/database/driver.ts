@@ -137,7 +137,7 @@ function getBackoffMs(failure: DatabaseFailure, tries: number, random: Random): 
 
 function unavailable(failure: DatabaseFailure, address = failure.address): LeaseholdError {
   // With a SQLSTATE, a Postgres has responded, so the address is right.
-  const advice = address && !failure.sqlState ? ` Check that it runs at ${address}.` : '';
+  const advice = address && !failure.sqlState ? ` Check that it is running at ${address}.` : '';
   return new LeaseholdError(
     'database_unavailable',
     ([READ_ONLY, DISK_FULL].includes(failure.sqlState ?? '') && getRemedy(failure)) ||
@@ -150,7 +150,7 @@ function unavailable(failure: DatabaseFailure, address = failure.address): Lease
 function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
   return new LeaseholdError(
     'database_unavailable',
-    "This invocation has used all of its subrequests, which are 50 on Cloudflare's free plan. Add many jobs as one list, split a job's requests into steps, or use the paid plan.",
+    "This invocation has used all of its subrequests (50 on Cloudflare's free plan). Enqueue multiple jobs in one call, split a job's requests into steps, or use the paid plan.",
     { cause, retryAfterSeconds: RETRY_AFTER_SECONDS },
   );
 }

@@ -7,7 +7,7 @@ import { percentDecode } from '../lib/http.ts';
 
 const WRONG_LOGIN =
   'The database rejected the user name or the password. Correct them in DATABASE_URL.';
-const WRONG_DATABASE = 'The server has no database of this name. Correct it in DATABASE_URL.';
+const WRONG_DATABASE = 'The server has no database with this name. Correct it in DATABASE_URL.';
 
 /**
  * Connections that fail before a statement is sent, and will fail again. Drivers report them without a SQLSTATE, and PgBouncer
@@ -18,15 +18,15 @@ const SETUP_FAULTS: readonly (readonly [text: RegExp, remedy: string])[] = [
   [/no such database/, WRONG_DATABASE],
   [
     /^ENOENT.* open /,
-    'A file that DATABASE_URL names is missing. Correct sslrootcert, sslcert or sslkey.',
+    'A file referenced in DATABASE_URL is missing. Correct sslrootcert, sslcert or sslkey.',
   ],
   [
     /certificate/,
-    'The certificate of the database is expired, for another host, or from a private CA. For a private CA, add sslrootcert=<its file> to DATABASE_URL.',
+    "The database's certificate is expired, for another host, or from a private CA. For a private CA, add sslrootcert=<its file> to DATABASE_URL.",
   ],
   [
     /not support SSL/,
-    'The database has no TLS. Switch it on, or remove sslmode from DATABASE_URL.',
+    'The database does not support TLS. Enable it, or remove sslmode from DATABASE_URL.',
   ],
 ];
 
@@ -202,10 +202,10 @@ const REMEDIES: ReadonlyMap<string, string> = new Map([
   ['42501', NO_GRANT],
   [
     READ_ONLY,
-    'The database is read-only. If this lasts, point DATABASE_URL at the primary, and switch off default_transaction_read_only.',
+    'The database is read-only. If this persists, point DATABASE_URL at the primary, and turn off default_transaction_read_only.',
   ],
-  [DISK_FULL, "The database's disk is full. Add storage, or free some."],
-  ['57014', 'The database cancelled the statement, because of a time-out or on request.'],
+  [DISK_FULL, "The database's disk is full. Add storage, or free up space."],
+  ['57014', 'The database cancelled the statement, because of a timeout or on request.'],
 ]);
 
 /**
@@ -235,7 +235,7 @@ export function toLeaseholdError(failure: DatabaseFailure): LeaseholdError {
     return new LeaseholdError('schema_mismatch', message, details);
   }
   if (failure.kind === 'response_too_large') {
-    const message = 'The response of the database is too large for its endpoint.';
+    const message = "The database's response is too large for its endpoint.";
     return new LeaseholdError('response_too_large', message, details);
   }
   return new LeaseholdError('database_error', describeRejection(failure), details);
@@ -254,9 +254,9 @@ function describeRejection(failure: DatabaseFailure): string {
   }
   if (remedy !== undefined) return remedy;
   if (httpStatus === 402)
-    return "The database's provider rejected the request (HTTP status 402). Check the quotas of your plan in its console.";
+    return "The database's provider rejected the request (HTTP status 402). Check your plan's quotas in the provider's console.";
   if (httpStatus === 413)
-    return 'The statement and its values are too large for the database endpoint. Neon over HTTP takes 10 MiB: split the call.';
+    return 'The statement and its values are too large for the database endpoint. Neon over HTTP accepts at most 10 MiB: split the call.';
   return `The database endpoint rejected the request (HTTP status ${httpStatus ?? 'unknown'}).`;
 }
 
@@ -319,7 +319,7 @@ export function toEventError(error: unknown): unknown {
 
 /** A missing variable must not send the jobs of one database to the one in `DATABASE_URL`. */
 export function noDatabaseChosen(): LeaseholdError {
-  const message = 'has returned no postgres:// URL. Set the variable that it reads';
+  const message = 'did not return a postgres:// URL. Set the variable that it reads';
   return new LeaseholdError('config_invalid', `The option "database" ${message}.`, {
     problems: [{ path: 'database', message }],
   });

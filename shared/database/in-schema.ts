@@ -53,7 +53,10 @@ const RESERVED =
  */
 export function checkSchemaName(schema: unknown = 'leasehold'): void {
   if (typeof schema !== 'string' || !/^[a-z][a-z\d_]{1,49}$/.test(schema))
-    throw settingError('schema', 'must be 2 to 50 of a-z, 0-9 and _, and begin with a letter');
+    throw settingError(
+      'schema',
+      'must be 2 to 50 characters (a-z, 0-9 and _), and begin with a letter',
+    );
   if (RESERVED.test(schema))
     throw settingError('schema', `is reserved in Postgres. Use a name such as "jobs_${schema}"`);
 }

@@ -61,7 +61,8 @@ function isNeon(host: string): boolean {
 export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): Sql {
   const { host, port } = parseConnectionString(connectionString);
   const isLocal = isLoopback(host);
-  if (isLocal && !port) throw invalid(['has a local host without the port of its SQL endpoint']);
+  if (isLocal && !port)
+    throw invalid(['points to a local host, but is missing the port of its SQL endpoint']);
   if (isLocal) useLocalEndpoint();
   else if (!isNeon(host) && !hasOwnEndpoint(host, port)) throw invalid([NOT_NEON]);
   const driver = neon(connectionString);
@@ -87,7 +88,7 @@ export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): S
 const ROW_TYPES = createTypeParsers(types);
 
 const NOT_NEON =
-  "is not a database of Neon. A Worker reaches any other Postgres through Hyperdrive: bind one, and pass database: (env) => hyperdrive(<the binding>) to leasehold(), with hyperdrive from 'leasehold/hyperdrive'";
+  "is not a Neon database. A Worker reaches any other Postgres through Hyperdrive: bind one, and pass database: (env) => hyperdrive(<the binding>) to leasehold(), with hyperdrive from 'leasehold/hyperdrive'";
 
 /** Whether the app has told the driver where this host's statements go, as for a proxy that speaks Neon's protocol. */
 function hasOwnEndpoint(host: string, port: string): boolean {

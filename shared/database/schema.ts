@@ -38,7 +38,7 @@ export async function checkSchema(sql: Sql, options?: SqlOptions) {
   const found = await readSchemaVersion(sql, options);
   if (found.oldestCode > SCHEMA_VERSION) {
     throw mismatch(
-      `This code knows schema version ${SCHEMA_VERSION}, and the database needs at least ` +
+      `This code uses schema version ${SCHEMA_VERSION}, and the database needs at least ` +
         `${found.oldestCode}: deploy the newer code.`,
     );
   }

@@ -113,7 +113,7 @@ async function selectText(adapter: Transaction, text: string, values: (string | 
   }
   throw new LeaseholdError(
     'invalid_request',
-    '"tx" is not in a transaction, or that has failed or ended. Nothing was written. Pass what your transaction\'s callback gets, and await the call there. With Neon over HTTP, use jobs.transaction.',
+    '"tx" is not in a transaction, or the transaction has failed or ended. Nothing was written. Pass the argument of your transaction callback, and await this call inside the callback. With Neon over HTTP, use jobs.transaction.',
   );
 }
 

@@ -97,7 +97,7 @@ function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
     if (options.limit)
       throw invalid(
         `limit of "${type}"`,
-        'cannot hold in a pull queue: use its rateLimit or concurrency',
+        "cannot be enforced in a pull queue: use the queue's rateLimit or concurrency",
       );
     if (!(options.run ?? options.runBatch)) continue;
     const rule = `must be "handler", because the job "${type}" has a handler in this app`;
@@ -111,7 +111,7 @@ function withFairShare(queues: Queues, jobs: readonly Job[]) {
   for (const { queue, '~options': options } of jobs) {
     if (options.fairShare === undefined || !(options.run ?? options.runBatch)) continue;
     if (jobs.some((job) => job.queue === queue && !job['~options'].fairShare))
-      throw new LeaseholdError('config_invalid', `All jobs of queue "${queue}" need "fairShare".`);
+      throw new LeaseholdError('config_invalid', `All jobs in queue "${queue}" need "fairShare".`);
     limits[queue] = {
       keyMode: 'fair',
       keyConcurrency: 10,
@@ -194,7 +194,7 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
     else if (checked?.issues !== undefined) {
       const problems = toFieldProblems(checked.issues, ['payload']);
       const list = problems.map(({ path, message }) => `${path}: ${message}`).join('; ');
-      throw invalid(what, `has a payload that does not fit the schema: ${list}`);
+      throw invalid(what, `has a payload that does not match the schema: ${list}`);
     }
     const { pattern, timeZone = options.timeZone ?? 'UTC', overlap = 'allow' } = one;
     if (!['allow', 'skip'].includes(overlap))

@@ -111,7 +111,7 @@ function planLaunches(
 }
 
 const STALLED =
-  'Workers were launched, but claim nothing. Check whether the host throttles them, and read their log.';
+  'Workers were started, but are not claiming jobs. Check whether the host is throttling them, and read their logs.';
 
 type Demand = ReturnType<typeof getDemand>;
 

@@ -13,7 +13,7 @@ import type { DispatchDeps, Platform } from './platform.ts';
 /** A dispatcher that waits in place of the timer asks it again this often. Its lease covers two such rounds. */
 const ROUND_MS = 10_000;
 const STAND_IN_SECONDS = 30;
-const REFUSED = 'The host has refused to wake the dispatcher. See wake_failed in the log.';
+const REFUSED = 'The host refused to wake the dispatcher. See wake_failed in the log.';
 
 type TimerDeps = Pick<DispatchDeps, 'clock' | 'log' | 'timer'> & {
   readonly platform: Pick<Platform, 'wakeAt' | 'wakeByBackup' | 'leaderWaitMs'>;

@@ -102,7 +102,7 @@ export interface JobOptions<
   /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/events.md). */
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
     ? readonly On[]
-    : 'The data of an event does not fit the `schema` of this job';
+    : 'The event data does not match the `schema` of this job';
   /** Adds the job on a cron schedule (minute, hour, day of the month, month, weekday). For options, write `{ pattern, payload, overlap: 'skip' }`. For several schedules, pass a list. */
   readonly cron?: Cron<NoInfer<Input>> | readonly Cron<NoInfer<Input>>[];
   /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
@@ -266,6 +266,6 @@ function withEventSchema(definition: JobDefinition): JobDefinition {
   const schemas = new Set(Array.from(on, (event) => event['~options'].schema));
   if (schema !== undefined || schemas.size === 0) return definition;
   if (schemas.size === 1) return { ...definition, ...defined({ schema: [...schemas][0] }) };
-  const message = `The job "${type}" needs a schema, because its events have different ones.`;
+  const message = `The job "${type}" needs a schema, because its events have different schemas.`;
   throw new LeaseholdError('config_invalid', message);
 }

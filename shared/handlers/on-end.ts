@@ -93,9 +93,12 @@ export async function runOnEnd(
   const end = origin?.[handler === 'onDead' ? 'dead_job' : 'cancelled_job'] as
     End | null | undefined;
   if (typeof end?.id !== 'string')
-    throw new PermanentError(`Only the end of a job adds "${job.type}".`, {
-      code: 'invalid_payload',
-    });
+    throw new PermanentError(
+      `"${job.type}" is added automatically when a job ends, and cannot be enqueued directly.`,
+      {
+        code: 'invalid_payload',
+      },
+    );
   const ended = await toEndedJob(definition, job, end);
   if (handler === 'onCancel')
     return await definition.onCancel?.(ended, toCancellation(end as Cancel), context);
@@ -137,7 +140,7 @@ async function toEndedJob(
     rawPayload,
   };
   if (checked.ok) return ended;
-  const message = `The payload of the ended job does not fit its schema. In onDead and onCancel, check "hasValidPayload" and read "rawPayload".`;
+  const message = `The original job's payload does not match its schema. In onDead and onCancel, check "hasValidPayload" and read "rawPayload".`;
   const get = (): never => {
     throw 'thrown' in checked
       ? checked.thrown

@@ -58,7 +58,7 @@ export function getNeededSeconds({ timeout, isCapped }: RegisteredJob): number |
 }
 
 export const CAP_ADVICE =
-  'Split the work into shorter steps, raise the time limit of the function, or run the job in a Node process.';
+  "Split the work into shorter steps, raise the function's time limit, or run the job in a Node process.";
 
 /** The jobs that a worker can run in one queue. A claim does not know the type of the next job, so it uses these limits. */
 export interface QueueJobs {
@@ -173,8 +173,8 @@ export function checkFormat(job: Job): void {
   if (job?.['~format'] === JOB_FORMAT) return;
   const message =
     job?.['~format'] === undefined
-      ? 'An entry of "jobs" is not the result of defineJob. If it is undefined, look for imports in a circle.'
-      : `The job "${job.type}" comes from a copy of Leasehold with another version. Find it with "npm ls leasehold", and install one version.`;
+      ? 'An entry of "jobs" is not the result of defineJob. If it is undefined, look for circular imports.'
+      : `The job "${job.type}" comes from a different version of Leasehold. Find it with "npm ls leasehold", and install only one version.`;
   throw new LeaseholdError('config_invalid', message);
 }
 
@@ -237,7 +237,7 @@ const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
 function checkOptions(job: Job): void {
   const { schema } = job['~options'];
   if (schema && !schema['~standard'])
-    throw invalidJob(job, 'has a schema that is no Standard Schema: use zod 3.24 or later');
+    throw invalidJob(job, 'has a schema that is not a Standard Schema: use zod 3.24 or later');
   const unknown = Object.keys(job['~options']).find((name) => !(name in JOB_OPTIONS));
   if (unknown === undefined) return;
   const known = Object.keys(JOB_OPTIONS).join(', ');
@@ -261,17 +261,18 @@ function findProblem(definition: JobDefinition): string | undefined {
   const wrong = FUNCTIONS.find(
     (name) => definition[name] && typeof definition[name] !== 'function',
   );
-  if (wrong !== undefined) return `has a "${wrong}" that is no function`;
-  if (!Array.isArray(definition.on ?? [])) return 'has an "on" that is no list: write on: [event]';
+  if (wrong !== undefined) return `has a "${wrong}" that is not a function`;
+  if (!Array.isArray(definition.on ?? []))
+    return 'has an "on" that is not an array: write on: [event]';
   if (definition.run !== undefined && definition.runBatch !== undefined)
     return 'has both run and runBatch: remove one of them';
   if (definition.limit && definition.runBatch)
-    return 'has a limit, which would count each job of runBatch: send batches from a step (docs/guides/digests.md)';
+    return 'has a limit, which would count every job in a runBatch call separately: send batches from a step (docs/guides/digests.md)';
   if (definition.fairShare !== undefined && definition.orderingKey !== undefined)
     return 'has both fairShare and orderingKey: remove one of them';
   const { keyConcurrency, fairShare, orderingKey } = definition;
   if (keyConcurrency && !(fairShare ?? orderingKey))
-    return 'has a limit per key, but no key: add fairShare or orderingKey';
+    return 'has a per-key limit, but no key: add fairShare or orderingKey';
   if (debounce !== undefined && definition.dedupKey !== undefined)
     return 'has both debounce and dedupKey: remove one of them';
   if (debounce && (typeof debounce.key !== 'function' || !debounce.wait))
@@ -287,7 +288,7 @@ function findProblem(definition: JobDefinition): string | undefined {
   ] as const) {
     const seconds = toSeconds(definition[option]);
     if (seconds !== undefined && !(seconds >= least && seconds <= most))
-      return `has a ${option} of ${seconds} s, which is not from ${least} s to ${most} s`;
+      return `has a ${option} of ${seconds} s, but it must be from ${least} s to ${most} s`;
   }
   if (
     schemaVersions.length === 0 ||
@@ -296,7 +297,7 @@ function findProblem(definition: JobDefinition): string | undefined {
     return `has schemaVersions that are not one or more integers from 1 to ${MAX_SCHEMA_VERSION}`;
   for (const option of ['maxErrors', 'maxCrashes'] as const)
     if (!isCount(definition[option] ?? 1, MAX_ATTEMPTS))
-      return `has a ${option} that is not an integer from 1 to ${MAX_ATTEMPTS}: with 1, the first one ends the job`;
+      return `has a ${option} that is not an integer from 1 to ${MAX_ATTEMPTS}: with 1, the first occurrence ends the job`;
   if (!isCount(batchSize, MAX_CLAIM_BATCH))
     return `has a batchSize that is not an integer from 1 to ${MAX_CLAIM_BATCH}`;
   return undefined;

@@ -137,13 +137,14 @@ function toReceivedEvent(
 ): ReadOutcome {
   if (attribute('specversion') !== '1.0') return invalid('specversion: must be 1.0');
   const [id, type, source] = [attribute('id'), attribute('type'), attribute('source')];
-  if (!isName(id)) return invalid('id: give 1 to 200 characters, no control characters');
-  if (!isName(type)) return invalid('type: give 1 to 200 characters, no control characters');
+  if (!isName(id)) return invalid('id: must be 1 to 200 characters, with no control characters');
+  if (!isName(type))
+    return invalid('type: must be 1 to 200 characters, with no control characters');
   if (source === undefined || source === '') return invalid('source: is missing');
   const version = wholeNumber(attribute('aggregateversion'));
-  if (version === null) return invalid('aggregateversion: must be an integer from 1');
+  if (version === null) return invalid('aggregateversion: must be a positive integer');
   const schemaVersion = wholeNumber(attribute('schemaversion'));
-  if (schemaVersion === null) return invalid('schemaversion: must be an integer from 1');
+  if (schemaVersion === null) return invalid('schemaversion: must be a positive integer');
   return {
     outcome: 'event',
     event: {

@@ -59,7 +59,7 @@ export function parseBackoff(
   };
   const [unknown] = Object.keys(others);
   if (unknown !== undefined)
-    throw reject(`backoff.${unknown}`, 'is no setting: use initial, max, factor, jitter');
+    throw reject(`backoff.${unknown}`, 'is not a setting: use initial, max, factor, jitter');
   const initialMs = toMs('initial', initial);
   const maxMs = max === undefined ? Math.max(initialMs, HOUR_MS) : toMs('max', max);
   if (initialMs > maxMs) throw reject('backoff.initial', 'must be at most backoff.max');

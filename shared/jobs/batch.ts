@@ -16,10 +16,11 @@ const SHARED_FROM = 10_000;
 export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
   const tooMuch = (rule: string) =>
     new LeaseholdError('invalid_request', `${field}: ${rule}. Split them into several calls.`);
-  if (items.length > MAX_COMMIT_JOBS) throw tooMuch(`one call takes 100,000, not ${items.length}`);
+  if (items.length > MAX_COMMIT_JOBS)
+    throw tooMuch(`one call accepts at most 100,000, not ${items.length}`);
   const text = JSON.stringify(items);
   if (text.length * MAX_UNIT_BYTES > MAX_COMMIT_BYTES && utf8Bytes(text) > MAX_COMMIT_BYTES)
-    throw tooMuch('one call takes 32 MiB of JSON');
+    throw tooMuch('one call accepts at most 32 MiB of JSON');
   return text;
 }
 

@@ -105,7 +105,7 @@ export function toStoredUses(uses: LimitUses | undefined): StoredUse[] {
   return [uses ?? []].flat().map((use) => {
     if (typeof use !== 'object' || !use?.name)
       throw new PermanentError(
-        'Give a limit from defineLimit, not a name, a function or a promise.',
+        'Pass a limit from defineLimit, not a name, a function or a promise.',
         { code: 'invalid_limit' },
       );
     const { name, key, cost = 1 } = use;
@@ -113,12 +113,15 @@ export function toStoredUses(uses: LimitUses | undefined): StoredUse[] {
       throw invalidLimit(name, 'takes only { cost, actual } after its key');
     const key_id = `${name}:${key}`;
     if (typeof key !== 'string')
-      throw invalidLimit(name, `needs .for(key) with a text, not ${typeof key}`);
+      throw invalidLimit(name, `needs .for(key) with a string, not ${typeof key}`);
     if (!/^[^\p{Cc}\p{Cs}]{0,200}$/u.test(key))
-      throw invalidLimit(name, 'needs .for(key), with a text of up to 200 characters');
+      throw invalidLimit(name, 'needs .for(key), with a string of up to 200 characters');
     if (!isCost(cost)) throw invalidLimit(name, 'needs a cost of type number, from 0 to 1e12');
     if (ids.has(key_id) || ids.add(key_id).size > 10)
-      throw invalidLimit(name, 'is one too many: list up to 10, each key once');
+      throw invalidLimit(
+        name,
+        'is a duplicate or exceeds the maximum: list at most 10 limits, and each key only once',
+      );
     return { key_id, cost: roundCost(cost) };
   });
 }

@@ -95,7 +95,7 @@ export function withDefinedOptions(
     } catch (error) {
       cause = error;
     }
-    const message = `The ${option} of "${definition.type}" must return a text without control characters.`;
+    const message = `The ${option} of "${definition.type}" must return a string without control characters.`;
     throw new LeaseholdError('invalid_request', message, { cause });
   };
   // A debounce key is stored as the dedup key, so a job cannot have both. If the call sets one, the definition's other is

@@ -147,7 +147,7 @@ function findProblem(job: AnyJob, options: EnqueueOptions): string | undefined {
   if (!debounce) return undefined;
   const { key, wait, maxWait: _, ...others } = debounce;
   if (typeof key === 'string' && wait && Object.keys(others).length === 0) return undefined;
-  return `Write "debounce" like this: { key: 'a text', wait: '5 s', maxWait: '1 min' }.`;
+  return `Write "debounce" like this: { key: 'a string', wait: '5 s', maxWait: '1 min' }.`;
 }
 
 export function toEnqueued<J>({ job_id, outcome, run_at }: EnqueuedJob): Enqueued<J> {

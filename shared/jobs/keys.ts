@@ -47,7 +47,7 @@ export function parseRef(given: unknown): Ref {
   const { job, queue = job?.queue, dedupKey, debounceKey, uniqueKey, ...unknown } = ref;
   if ('id' in unknown)
     throw invalid(
-      'Name the job by its id alone, as a string: a field beside "id" would not be checked. To check whose job it is, read it with get first.',
+      'Specify the job by its id alone, as a string: fields other than "id" would not be checked. To check who owns the job, read it with get first.',
     );
   const texts = Object.values('job' in ref ? { ...ref, job: job?.type } : ref);
   if (
@@ -58,7 +58,7 @@ export function parseRef(given: unknown): Ref {
     Object.keys(unknown).length > 0
   )
     throw invalid(
-      'Name the job by its id, by what enqueue has returned, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey". A key is a string, and options go last. Only cancel, retry and delete take a filter, as { where: { tag } }.',
+      'Specify the job by its id, by the result of enqueue, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey". A key is a string, and options go last. Only cancel, retry and delete take a filter, as { where: { tag } }.',
     );
   checkStorable({ queue, dedupKey, debounceKey, uniqueKey });
   return {
@@ -99,6 +99,6 @@ export async function findIds({ sql, declared }: KeyPorts, ref: Ref): Promise<st
 export function noSuchJob({ type }: { readonly type?: string | undefined } = {}): LeaseholdError {
   return new LeaseholdError(
     'not_found',
-    `No job${type === undefined ? '' : ` of the type "${type}"`} has this id or key. A dedupKey or debounceKey names a job only until it ends: to read it later, use its id or a uniqueKey. Otherwise its transaction has not committed, or its history was deleted.`,
+    `No job${type === undefined ? '' : ` of the type "${type}"`} has this id or key. A dedupKey or debounceKey identifies a job only until it ends: to read it later, use its id or a uniqueKey. It is also possible that the job's transaction has not committed, or that its history was deleted.`,
   );
 }

@@ -27,11 +27,11 @@ export async function checkRequest(request: RequestFields): Promise<NewJob> {
   if (fairShare !== undefined && enqueueOptions.orderingKey !== undefined)
     throw new LeaseholdError(
       'invalid_request',
-      'Give either "fairShare" or "orderingKey", not both.',
+      'Specify either "fairShare" or "orderingKey", not both.',
     );
   checkStorable(enqueueOptions);
   if (enqueueOptions.delay !== undefined && enqueueOptions.runAt !== undefined)
-    throw new LeaseholdError('invalid_request', 'Give either "delay" or "runAt", not both.');
+    throw new LeaseholdError('invalid_request', 'Specify either "delay" or "runAt", not both.');
   const version = defined({ schema_version: newestVersion(options) });
   const fields = withDefinedOptions(options, value, toJobFields(enqueueOptions));
   return { type, queue, ...stored, ...version, ...fields, id: fields.id ?? webIds.uuidv7() };

@@ -77,7 +77,8 @@ export async function findDefaults({
   if (second === first || second === (await runAgain(copy()))) return undefined;
   throw reject({
     path: formatJsonPath(inside),
-    message: 'its schema returns another value each time; create it in a default or a step',
+    message:
+      'its schema returns a different value each time; generate the value in a default or a step',
   });
 }
 

@@ -106,7 +106,7 @@ export async function parseNewPayload(
 ): Promise<NewPayload> {
   const copy = () => readPayload(toStored(encoded));
   const checked = await checkPayload(schema, copy(), inside);
-  if (!checked.ok) throw invalidPayload(type, 'does not fit its schema', checked.problems);
+  if (!checked.ok) throw invalidPayload(type, 'does not match its schema', checked.problems);
   const { value } = checked;
   const unchanged = { ...toStored(encoded), value };
   const first = toComparable(value);
@@ -252,7 +252,7 @@ export function toStorableResult(returned: unknown, onOpaque?: OnOpaque): Storab
   const bytes = utf8Bytes(text + annotations);
   if (bytes > MAX_RESULT_BYTES) {
     return {
-      resultProblem: `The result has ${bytes} bytes of JSON. The limit is ${MAX_RESULT_BYTES}.`,
+      resultProblem: `The result is ${bytes} bytes of JSON. The limit is ${MAX_RESULT_BYTES}.`,
     };
   }
   const exceeded = exceededJsonBound(text + annotations, MAX_PAYLOAD_DEPTH);

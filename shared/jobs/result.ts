@@ -121,7 +121,10 @@ export async function waitForResult(
   const { timeout = DEFAULT_TIMEOUT, signal } = target.options;
   const timeoutMs = milliseconds(timeout);
   if (timeoutMs > MAX_TIMEOUT_MS)
-    throw new LeaseholdError('invalid_request', 'The "timeout" of a result is at most 1 day.');
+    throw new LeaseholdError(
+      'invalid_request',
+      'The "timeout" for a result must be at most 1 day.',
+    );
   signal?.throwIfAborted();
 
   const deadlineMs = ports.clock.now() + timeoutMs;
@@ -162,7 +165,7 @@ export async function waitForResult(
   if (waited.kind === 'error') throw waited.error;
   if (waited.kind === 'value' && waited.value !== undefined) return toResult(waited.value);
   throw new ResultTimeoutError(
-    `The job ${target.id} has no result after ${timeout}. It goes on: wait again, or cancel it.`,
+    `The job ${target.id} has no result after ${timeout}. The job was not stopped, so you can wait again, or cancel it.`,
     seen && toJobStatus(seen, decode),
   );
 }
@@ -173,7 +176,7 @@ function parseTarget([first, second, third]: readonly unknown[]): Target {
   const isTyped = typeof second === 'string';
   const field = typeof given === 'string' ? given : given?.[isTyped ? 'type' : 'id'];
   if (field === undefined && (isTyped || 'type' in Object(given)))
-    throw new LeaseholdError('invalid_request', 'Pass the id of the job after its definition.');
+    throw new LeaseholdError('invalid_request', 'Pass the job id after the job definition.');
   return isTyped
     ? { id: second, type: field, options: third ?? {} }
     : { id: field ?? '', type: undefined, options: second ?? {} };
@@ -200,14 +203,14 @@ function toResult(document: Job): unknown {
     });
   if (job.state === 'succeeded') {
     if (document.result_problem === null) return job.result;
-    throw fail('result_not_stored', 'has succeeded without a result', document.result_problem);
+    throw fail('result_not_stored', 'succeeded without a result', document.result_problem);
   }
   if (document.reason === 'expired' && document.finished_by === 'leasehold')
-    throw fail('expired', 'has expired before it could start');
+    throw fail('expired', 'expired before it could start');
   if (job.state === 'cancelled') throw fail('cancelled', 'was cancelled', document.reason);
   const code = job.error?.code ?? (document.dead ?? document.escalated)?.reason;
   throw job.state === 'dead'
-    ? fail('dead', 'has failed', job.error?.message, code)
+    ? fail('dead', 'failed', job.error?.message, code)
     : fail('escalated', 'needs a person', job.error?.message, code);
 }
 

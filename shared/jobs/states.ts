@@ -68,8 +68,8 @@ export function describeAttempts({ state, attempt, max_attempts }: Attempts): st
 export function describeStop(reason: string, job: Attempts): string {
   if (reason === 'attempts_used_up' && job.attempt < job.max_attempts)
     return 'a step used up its own attempts';
-  if (reason === 'unknown_failures_used_up') return 'reached its limit of errors (maxErrors)';
+  if (reason === 'unknown_failures_used_up') return 'reached its error limit (maxErrors)';
   // The reason is the same for maxCrashes, maxAttempts and retryFor.
-  if (reason === 'lease_expired') return 'crashed, with no retry left';
-  return reason === 'failures_used_up' ? 'failed too often' : reason.replaceAll('_', ' ');
+  if (reason === 'lease_expired') return 'crashed, with no retries left';
+  return reason === 'failures_used_up' ? 'failed too many times' : reason.replaceAll('_', ' ');
 }

@@ -12,7 +12,7 @@ export function toTopic(
   const topic = formatTopic(event, String(key));
   if (event.key && typeof key === 'string' && /^[^\p{Cc}\p{Cs}]+$/u.test(topic)) return topic;
   const rule = event.key
-    ? 'must be a text without control characters'
+    ? 'must be a string without control characters'
     : 'is missing in defineEvent';
   throw new LeaseholdError('invalid_request', `The key of "${event.type}" ${rule}.`);
 }

@@ -51,7 +51,11 @@ export type HandlerResult =
   | { readonly kind: 'lease_lost' };
 
 /** The report of a worker that has stopped because its job was cancelled. */
-export const CANCELLED = failed('cancelled', 'The job was cancelled while it ran.', 'permanent');
+export const CANCELLED = failed(
+  'cancelled',
+  'The job was cancelled while it was running.',
+  'permanent',
+);
 
 export const SHUTTING_DOWN = { kind: 'released', reason: 'The worker is shutting down.' } as const;
 

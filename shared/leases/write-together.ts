@@ -64,6 +64,9 @@ export function writeTogether<Row extends { readonly outcome: string }>(
       if (row.outcome !== 'locked') return row;
       await timer.sleep(LOCKED_PAUSE_MS, signal);
     }
-    throw new LeaseholdError('database_unavailable', 'Another transaction keeps the job locked.');
+    throw new LeaseholdError(
+      'database_unavailable',
+      'Another transaction is holding a lock on the job.',
+    );
   };
 }

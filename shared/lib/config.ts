@@ -45,7 +45,10 @@ export const CORE_SETTINGS = {
   /** The timer queries an idle database this often. Undefined: only when a job is due. */
   safetySweepMs: [
     'LEASEHOLD_SAFETY_SWEEP_MINUTES',
-    textSetting(isSweep, `must be "off" or whole minutes from 1 to ${MAX_SAFETY_SWEEP_MINUTES}`)
+    textSetting(
+      isSweep,
+      `must be "off" or a whole number of minutes from 1 to ${MAX_SAFETY_SWEEP_MINUTES}`,
+    )
       .default(String(DEFAULT_SAFETY_SWEEP_MINUTES))
       .transform((text) => (text === 'off' ? undefined : Number(text) * 60_000)),
   ],

@@ -6,7 +6,7 @@ export const PROBLEMS = {
   invalid_json: {
     status: 400,
     title: 'The body is not valid JSON, or cannot be stored exactly',
-    remedy: 'Correct the field that "problems" names. Send large numbers as strings.',
+    remedy: 'Fix the field listed in "problems". Send large numbers as strings.',
   },
   invalid_request: {
     status: 400,
@@ -21,12 +21,12 @@ export const PROBLEMS = {
   forbidden: {
     status: 403,
     title: 'The token does not allow this',
-    remedy: 'Use a token that has this scope and may use this queue.',
+    remedy: 'Use a token that has this scope and access to this queue.',
   },
   csrf_rejected: {
     status: 403,
-    title: 'The request may come from another site',
-    remedy: 'In a browser, send it from a page of this origin. In a program, send a bearer token.',
+    title: 'The request may have come from another site',
+    remedy: 'In a browser, send it from a page on this origin. In a program, send a bearer token.',
   },
   https_required: {
     status: 403,
@@ -46,7 +46,7 @@ export const PROBLEMS = {
   body_timeout: {
     status: 408,
     title: 'The body did not arrive in time',
-    remedy: 'Repeat the request. On a slow connection, send smaller batches.',
+    remedy: 'Retry the request. On a slow connection, send smaller batches.',
   },
   job_id_conflict: {
     status: 409,
@@ -60,14 +60,15 @@ export const PROBLEMS = {
   },
   version_conflict: {
     status: 409,
-    title: 'The aggregate expects another version',
+    title: 'The aggregate expects a different version',
     remedy:
-      'If "expected_version" is higher than yours, another writer was first: read the aggregate again. If it is lower, append the missing events first.',
+      'If "expected_version" is higher than yours, another writer got there first, so reload the aggregate. If it is lower, append the missing events first.',
   },
   lease_lost: {
     status: 409,
-    title: 'The lease is lost',
-    remedy: 'Stop working on the job and send no more reports. It runs elsewhere or has ended.',
+    title: 'The lease was lost',
+    remedy:
+      'Stop working on the job and send no more reports. It is running elsewhere or has ended.',
   },
   job_running: {
     status: 409,
@@ -76,7 +77,7 @@ export const PROBLEMS = {
   },
   step_known: {
     status: 409,
-    title: 'The step already has another result',
+    title: 'The step already has a different result',
     remedy: 'To run it again, retry the job with "from_step".',
   },
   queue_in_use: {
@@ -92,22 +93,23 @@ export const PROBLEMS = {
   },
   dedup_key_taken: {
     status: 409,
-    title: 'Another live job has the dedup key',
+    title: 'Another active job has the same dedup key',
     remedy: 'Wait until the job in "clash" has ended, or complete or cancel this one.',
   },
   error_handled: {
     status: 409,
-    title: 'The handler has built on the error',
-    remedy: 'Rerun it as a new job. Or give "anyway", which does not take back an undo.',
+    title: 'The handler has already acted on the error',
+    remedy:
+      'Rerun it as a new job, or pass "anyway". Retrying anyway does not reverse undos that already ran.',
   },
   undo_pending: {
     status: 409,
-    title: 'An undo is not over',
+    title: 'An undo has not finished',
     remedy: 'Wait for it, or retry the undo if it is stuck.',
   },
   not_undone: {
     status: 409,
-    title: 'It would repeat a step that is not undone',
+    title: 'The retry would repeat a step that was not undone',
     remedy: 'Leave out "from_step", or cancel the job and add a new one.',
   },
   idempotency_key_in_flight: {
@@ -118,8 +120,7 @@ export const PROBLEMS = {
   body_too_large: {
     status: 413,
     title: 'The body is too large',
-    remedy:
-      'Send smaller batches. Keep large data elsewhere, and put a reference into the payload.',
+    remedy: 'Send smaller batches. Keep large data elsewhere, and put a reference in the payload.',
   },
   unsupported_media_type: {
     status: 415,
@@ -145,12 +146,12 @@ export const PROBLEMS = {
     status: 500,
     title: 'The response is too large',
     remedy:
-      'Ask for less at a time, with a smaller "limit". If the request was a change, the change was made.',
+      'Ask for less at a time, with a smaller "limit". If the request was a write, it still took effect.',
   },
   config_invalid: {
     status: 500,
     title: 'The deployment has invalid settings',
-    remedy: 'Correct the settings that the log names.',
+    remedy: 'Fix the settings listed in the log.',
   },
   internal_error: {
     status: 500,
@@ -161,11 +162,11 @@ export const PROBLEMS = {
     status: 503,
     title: 'The live feed has too many readers',
     remedy:
-      'Connect again after the time in Retry-After. GET /v1/events has the events that you miss meanwhile.',
+      'Reconnect after the time in Retry-After. Use GET /v1/events to fetch any events that you missed.',
   },
   work_stalled: {
     status: 503,
-    title: 'Work stands still',
+    title: 'Work is stalled',
     remedy: 'Open the dashboard, or run "npx leasehold status".',
   },
   database_unavailable: {

@@ -176,6 +176,6 @@ export function checkKnownOptions(call: string, options: object, known: readonly
   if (unknown === undefined) return;
   throw new LeaseholdError(
     'invalid_request',
-    `"${unknown}" is no option of ${call}: use ${known.join(', ')}.`,
+    `"${unknown}" is not an option of ${call}: use ${known.join(', ')}.`,
   );
 }

@@ -64,14 +64,14 @@ export function oneOf<const Word extends string>(words: readonly Word[]) {
  * other control characters are rejected, because they are invisible.
  */
 export function text(min: number, max: number): z.ZodType<string, string> {
-  const rule = `must be a text of ${min} to ${max} characters`;
+  const rule = `must be a string of ${min} to ${max} characters`;
   const isValid = (value: string) => fits(value, min, max) && !/[^\P{Cc}\t\n\r]/u.test(value);
   return checkedText(rule, isValid, { minLength: min, maxLength: max });
 }
 
 /** A reason or a note. It is cleaned and shortened, and rejected only if it is required and empty. */
 export function textForPeople(min: 0 | 1, max: number): z.ZodType<string, string> {
-  const rule = min === 0 ? 'must be a text' : 'must be a text that is not empty';
+  const rule = min === 0 ? 'must be a string' : 'must be a non-empty string';
   return z
     .string(stating(rule))
     .overwrite((value) => safeText(value, max))
@@ -81,7 +81,7 @@ export function textForPeople(min: 0 | 1, max: number): z.ZodType<string, string
 
 /** Text in a worker's report. It is cleaned and shortened, but never rejected. Null and empty text count as no text. */
 export function reportedText(max: number): z.ZodType<string, string | null> {
-  const rule = 'must be a text';
+  const rule = 'must be a string';
   return z
     .string(stating(rule))
     .nullable()
@@ -98,7 +98,7 @@ export function keyText(max: number): z.ZodType<string, string> {
 
 /** Selects by a text that a worker has reported, so it allows every character that `reportedText` keeps. */
 export function reportedTextFilter(max: number): z.ZodType<string, string> {
-  const rule = `must be a text of 1 to ${max} characters`;
+  const rule = `must be a string of 1 to ${max} characters`;
   const isValid = (value: string) => value !== '' && value === safeText(value, max);
   return checkedText(rule, isValid, { minLength: 1, maxLength: max });
 }
@@ -139,7 +139,7 @@ export const instant = z.iso
   .meta({ description: INSTANT_RULE });
 
 const JOB_ID_RULE =
-  'must be a UUID of version 7 (RFC 9562), such as 0193a1b2-c3d4-7e5f-8a6b-0123456789ab';
+  'must be a version 7 UUID (RFC 9562), such as 0193a1b2-c3d4-7e5f-8a6b-0123456789ab';
 
 /** Ids are stored and compared in lower case. */
 export const jobId = z.uuidv7(stating(JOB_ID_RULE)).transform((id) => id.toLowerCase());

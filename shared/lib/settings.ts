@@ -60,11 +60,11 @@ export function parseArguments<const Fields extends Readonly<Record<string, Sett
 ): Settings<{ [Field in keyof Fields]: [string, Fields[Field]] }> {
   const known = Object.keys(table).join(', ');
   if (typeof given !== 'object' || given === null || Array.isArray(given)) {
-    throw settingError(owner, `takes an object with ${known}`);
+    throw settingError(owner, `must be an object with ${known}`);
   }
   const other = Object.keys(given).find((field) => !Object.hasOwn(table, field));
   if (other !== undefined) {
-    throw settingError(`${owner}.${other}`, `is not known: use ${known}`);
+    throw settingError(`${owner}.${other}`, `is not a known option: use ${known}`);
   }
   const values = Object.entries(given as Variables).map(
     ([field, value]) => [`${owner}.${field}`, value] as const,

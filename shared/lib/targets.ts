@@ -51,14 +51,15 @@ export function checkTarget(text: string, policy: TargetPolicy): TargetCheck {
         : 'must be https, unless allowHttp is true',
     );
   }
-  if (url.username !== '' || url.password !== '') return reject('must not hold a user or password');
-  if (url.hash !== '') return reject('must not hold a fragment');
+  if (url.username !== '' || url.password !== '')
+    return reject('must not contain a user or password');
+  if (url.hash !== '') return reject('must not contain a fragment');
   const host = url.hostname.replace(/\.+$/, '');
   const port = url.port === '' ? (url.protocol === 'https:' ? '443' : '80') : url.port;
   const allowedHosts = policy.allowedHosts?.map(plainHost);
   const isListed = allowedHosts?.includes(`${host}:${port}`) === true;
   if (!isListed && !['80', '443'].includes(port) && Number(port) < FIRST_FREE_PORT) {
-    return reject(`must have port 80, 443, or one from ${FIRST_FREE_PORT}`);
+    return reject(`must use port 80, 443, or ${FIRST_FREE_PORT} and above`);
   }
   if (BLOCKED_PORTS.has(Number(port)))
     return reject(`must not have port ${port}, which fetch blocks`);
@@ -68,7 +69,7 @@ export function checkTarget(text: string, policy: TargetPolicy): TargetCheck {
     return allowedHosts.includes(`${host}:*`) || (url.port === '' && allowedHosts.includes(host))
       ? { ok: true, url, listed: true }
       : reject(
-          'must have a host that allowedHosts lists, with its port unless that is the default',
+          'must have a host listed in allowedHosts, including the port unless it is the default',
         );
   }
   if (host.startsWith('[') || isIpv4(host)) {

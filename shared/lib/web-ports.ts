@@ -64,7 +64,7 @@ export const webTimer: Timer = {
 
 function toAbortError(signal: AbortSignal): Error {
   const reason: unknown = signal.reason;
-  return reason instanceof Error ? reason : new DOMException('The wait was ended.', 'AbortError');
+  return reason instanceof Error ? reason : new DOMException('The wait was aborted.', 'AbortError');
 }
 
 /** Has no `lookup`, because web runtimes cannot resolve names. */

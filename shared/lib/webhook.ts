@@ -46,7 +46,7 @@ export async function signWebhook(
   keys: readonly string[],
   { id, body, nowMs }: { readonly id: string; readonly body: string; readonly nowMs: number },
 ): Promise<SignedHeaders> {
-  if (keys.length === 0) throw new RangeError('Give at least one signing key.');
+  if (keys.length === 0) throw new RangeError('Provide at least one signing key.');
   const timestamp = String(Math.floor(nowMs / 1000));
   const text = signedText(id, timestamp, body);
   const sign = async (key: string): Promise<string> => {

@@ -139,8 +139,8 @@ function describeRejection({ code, limit = '', held, wanted, most }: LimitNotice
   return invalidLimit(
     limit,
     code === 'never_fits'
-      ? `allows a cost of at most ${most}, so ${wanted} would wait for ever. Split the work, or raise the "burst" of its rate. Then retry`
-      : `gives no permit to a step whose job holds a permit of "${held}". List both in one place: the "limit" of the job, or of the step. Then retry`,
+      ? `allows a cost of at most ${most}, so a cost of ${wanted} would wait forever. Split the work, or raise the "burst" of its rate. Then retry`
+      : `cannot be acquired by a step whose job already holds the limit "${held}". List both in one place: either the job's "limit" or the step's. Then retry`,
   );
 }
 

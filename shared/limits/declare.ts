@@ -39,9 +39,11 @@ export function toStoredValues(values: LimitValues) {
     Number(per_ms) <= MAX_PER_MS;
   const permits = concurrency ?? (rate ? 1 : 0);
   if (rate !== undefined && !isRate)
-    throw invalid('"rate" needs "units" and any "burst" above 0, and "per" from 10 ms to 31 days.');
+    throw invalid(
+      'In "rate", "units" and the optional "burst" must be above 0, and "per" must be from 10 ms to 31 days.',
+    );
   if (!Number.isInteger(permits) || permits < 1 || permits > 10_000)
-    throw invalid('Give a "rate", or a "concurrency" from 1 to 10,000.');
+    throw invalid('Specify a "rate", or a "concurrency" from 1 to 10,000.');
   return { units, per_ms, burst, concurrency };
 }
 

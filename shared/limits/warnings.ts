@@ -6,13 +6,13 @@ type Warning = LimitNotice | { readonly code: 'heavy_replay'; readonly steps: nu
 
 const ADVICE: Partial<Record<Warning['code'], string>> = {
   heavy_replay:
-    'After each wait, this job reads the results of all its steps again. Repeat steps with ctx.loop, which forgets finished iterations, and return ids instead of large values.',
+    'After each wait, this job reloads all of its step results. Repeat steps with ctx.loop, which discards finished iterations, and return ids instead of large values.',
   resumed_under_rate:
-    'The rate of a queue or a job counts only starts, so jobs that wake together all go on at once. Limit the call itself: ctx.step(name, run, { limit }).',
+    'A rate limit on a queue or job applies only when a job starts, so jobs that wake together all resume at the same time. Limit the call itself: ctx.step(name, run, { limit }).',
   limit_capped:
-    '"fairShare" runs fewer jobs of a tenant at once than this limit allows. Raise the "keyConcurrency" of the job.',
+    '"fairShare" runs fewer jobs per tenant at a time than this limit allows. Raise the job\'s "keyConcurrency".',
   limit_not_corrected:
-    '"actual" has thrown, or has returned no finite number of 0 or more. So the estimate was charged.',
+    '"actual" threw or did not return a finite, non-negative number, so the estimated cost was charged.',
 };
 
 export interface WarningInput {

@@ -60,7 +60,7 @@ export async function createWatchToken(
 ): Promise<WatchToken<never>> {
   const id: unknown = typeof job === 'string' ? job : job?.id;
   if (typeof id !== 'string' || !isUuid(id)) {
-    const message = 'watchToken takes what enqueue has returned, or the id of a job.';
+    const message = 'watchToken takes the result of enqueue, or a job id.';
     throw new LeaseholdError('invalid_request', message);
   }
   const jobId = id.toLowerCase();
@@ -134,7 +134,7 @@ async function sign<Purpose extends keyof Claims>(
   const lifeMs = milliseconds(expiresIn);
   const days = MAX_DAYS[purpose];
   if (lifeMs > days * 86_400_000) {
-    const message = `${what} expires in at most ${days === 1 ? '1 day' : `${days} days`}.`;
+    const message = `${what} must expire within ${days === 1 ? '1 day' : `${days} days`}.`;
     throw new LeaseholdError('invalid_request', message);
   }
   const app = await getAppId(deps);

@@ -160,7 +160,7 @@ export function toQueueSettings(
   const checkNames = (given: object, names: readonly (string | undefined)[], prefix = ''): void => {
     const unknown = Object.keys(given).find((name) => !names.includes(name));
     if (unknown === undefined) return;
-    throw reject(`${prefix}${unknown}`, `is no setting: use ${[...new Set(names)].join(', ')}`);
+    throw reject(`${prefix}${unknown}`, `is not a setting: use ${[...new Set(names)].join(', ')}`);
   };
   const optionNames = all.map(({ option }) => option);
   checkNames(options, optionNames);

@@ -88,7 +88,7 @@ export function cronProblem(expression: string): string | undefined {
   const values = FIELDS.map((field, at) => readField(fields[at] ?? '', field));
   const wrong = FIELDS[values.indexOf(undefined)];
   if (wrong)
-    return `has a wrong ${wrong.name}: it takes ${wrong.rule}, "*", lists, ranges and steps`;
+    return `has an invalid ${wrong.name}: it accepts ${wrong.rule}, "*", lists, ranges and steps`;
   const [, , days = [], months = []] = values;
   const hasDay = DAYS_IN_MONTH.some(
     (last, at) => months.includes(at + 1) && Math.min(...days) <= last,

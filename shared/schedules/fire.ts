@@ -131,7 +131,7 @@ async function tryQuarantine(
     sqlstate: (isKnown ? error.sqlState : undefined) ?? 'XX000',
     message: isKnown
       ? error.message.replace('jobs[0].', '')
-      : 'An unexpected error: see "schedule_failed" in the log.',
+      : 'An unexpected error occurred. See "schedule_failed" in the log.',
   });
   return await done.then(
     () => true,

@@ -34,7 +34,7 @@ export const editScheduleRequest = named(
   'EditScheduleRequest',
   z
     .strictObject(editable(scheduleRequest.shape), stating('must be an object of fields to change'))
-    .refine((edit) => Object.keys(edit).length > 0, { message: 'must name a field to change' })
+    .refine((edit) => Object.keys(edit).length > 0, { message: 'must include a field to change' })
     .meta({ minProperties: 1 }),
 );
 

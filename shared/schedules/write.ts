@@ -112,7 +112,9 @@ export async function parseSchedule(
   const { cron, timeZone = 'UTC', missed, missedLimit, overlap, payload, ...rest } = options;
   const unknown = Object.keys(rest).filter((key) => !JOB_OPTIONS.includes(key));
   if (unknown.length > 0)
-    throw invalidRequest(unknown.map((path) => ({ path, message: 'is no option of a schedule' })));
+    throw invalidRequest(
+      unknown.map((path) => ({ path, message: 'is not an option of a schedule' })),
+    );
   const newJob = await createNewJob(job, [payload, rest]);
   const shared = Object.entries(newJob).filter(([field]) => FROM_DEFINITION.includes(field));
   const schedule = parseOptions(namedRequest, {

@@ -58,7 +58,8 @@ export class IdleTimer {
     this.expectsReplay = false;
     this.#input.log.warn('step_skipped', {
       step: this.#journal.firstUnreplayed,
-      advice: 'Unless a deploy has removed it, put all that decides a branch into steps.',
+      advice:
+        'The replay did not reach this step. Unless a deploy removed it, move any code that decides which branch to take into steps.',
     });
   }
 

@@ -16,7 +16,7 @@ const BRIEF_TRIES = 10;
 
 export const RACE_ADVICE =
   'A wait that loses Promise.race stays open, and can stall the code after it. Use ctx.race.';
-const ADVICE = `During a wait, put all that you await into steps. ${RACE_ADVICE}`;
+const ADVICE = `Anything else that you await during a wait must be inside a step. ${RACE_ADVICE}`;
 
 export interface LateCodeInput extends JournalInput {
   /** The handler's abort signal. */

@@ -114,7 +114,7 @@ export class StepFunction {
     if (this.#phase.is === 'running') this.#phase = { is: 'stopping', reason };
     if (this.#phase.is !== 'stopping') return;
     if (isTimeLimit(reason)) {
-      const message = `Step "${this.#step.name}" reached the time limit of its job. Raise "timeout" in defineJob, or split the step.`;
+      const message = `Step "${this.#step.name}" reached its job's time limit. Raise "timeout" in defineJob, or split the step.`;
       const error = new TransientError(message, { code: reason.why });
       const giveUp = () => this.#settle('abandoned', { thrown: error, isRunaway: true });
       this.#timers.push(this.#input.timer.after(this.#input.overtimeMs, giveUp));

@@ -37,7 +37,7 @@ export async function writeAdded(
     throw misuse(
       'invalid_step',
       name,
-      'It commits by itself. To add jobs with your rows, use ctx.transaction.',
+      'This step commits on its own, so it does not accept "tx". To add jobs atomically with your own writes, use ctx.transaction.',
     );
   const options = withoutTx(given, payload);
   const published =

@@ -112,7 +112,9 @@ async function excludeWrites(
 }
 
 export function leaseLost(): LeaseLost {
-  return new LeaseLost('Another worker may have this job. Your changes were rolled back.');
+  return new LeaseLost(
+    'Another worker may have taken over this job. Your changes were rolled back.',
+  );
 }
 
 /** The attempt's timer gives the same code, but in a busy process it may not have fired yet. */

@@ -32,7 +32,7 @@ export function checkSameDatabase({ sql, timer }: { readonly sql: Sql; readonly 
     if (asked.kind !== 'value' || fits()) return;
     throw new LeaseholdError(
       'invalid_request',
-      'This transaction is in another database than the "database" of this leasehold(). Nothing was added. Use the leasehold() of the transaction\'s database.',
+      'This transaction is in a different database from the "database" of this leasehold(). Nothing was added. Use the leasehold() for the transaction\'s database.',
     );
   };
   return {

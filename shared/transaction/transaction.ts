@@ -143,7 +143,7 @@ export async function runTransaction<Db, Value>(
 function hasEnded(): LeaseholdError {
   return new LeaseholdError(
     'invalid_request',
-    'This transaction has ended. Await every call inside of the callback.',
+    'This transaction has ended. Await every call inside the callback.',
   );
 }
 

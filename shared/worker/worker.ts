@@ -42,7 +42,7 @@ const RELEASES_AT_ONCE = 3;
 /** The signals of running jobs fire this long before `stop` times out. */
 const STOP_NOTICE_MS = 1000;
 /** Shown in the history of a released job. */
-const NOT_STARTED = 'It was prefetched, and got no slot in time.';
+const NOT_STARTED = 'The job was prefetched, but no slot became free in time.';
 const STILL_RAN = 'Code from an earlier lease was still running in this process.';
 
 interface WorkerPorts extends WaitPorts {

@@ -91,8 +91,8 @@ test('a join gets a name for people, but a step that is called "joined" keeps it
 test.each([
   ['attempts_used_up', 15, '15 of 15: attempts used up'],
   ['attempts_used_up', 1, '1: a step used up its own attempts'],
-  ['unknown_failures_used_up', 3, '3: reached its limit of errors (maxErrors)'],
-  ['lease_expired', 2, '2: crashed, with no retry left'],
+  ['unknown_failures_used_up', 3, '3: reached its error limit (maxErrors)'],
+  ['lease_expired', 2, '2: crashed, with no retries left'],
 ])('the count of attempts agrees with the reason %s after %i', (reason, attempt, text) => {
   const job = { state: 'dead', attempt, max_attempts: 15 };
   expect(`${describeAttempts(job)}: ${describeStop(reason, job)}`).toBe(text);

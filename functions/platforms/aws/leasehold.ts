@@ -262,9 +262,9 @@ export function leasehold<const List extends readonly Job[]>(
 export function toTimeLimit(remainingMs: number): TimeLimit {
   const seconds = Math.ceil(remainingMs / 1000);
   if (seconds < MIN_TIME_OUT_SECONDS) {
-    const message = `is ${seconds} s. Set it to at least ${MIN_TIME_OUT_SECONDS} s, or better to 15 minutes`;
-    throw settingError('The time-out of the function that runs jobs', message);
+    const message = `is ${seconds} s. Set it to at least ${MIN_TIME_OUT_SECONDS} s, ideally 15 minutes`;
+    throw settingError('The timeout of the function that runs jobs', message);
   }
-  const name = `AWS Lambda with a time-out of ${seconds} s`;
+  const name = `AWS Lambda with a timeout of ${seconds} s`;
   return { name, maxTimeoutSeconds: seconds - OVERHEAD_SECONDS };
 }

@@ -127,7 +127,7 @@ export function createLaunchers(
     const endChain = (time: number): Promise<void> => {
       log.warn('loop_limit_reached', {
         advice:
-          'Set RecursiveLoop and LEASEHOLD_RECURSIVE_LOOP to Allow, or the jobs wait for the timer.',
+          'Set RecursiveLoop and LEASEHOLD_RECURSIVE_LOOP to Allow. Otherwise, jobs have to wait for the timer.',
       });
       return askScheduler(time);
     };

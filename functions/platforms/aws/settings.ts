@@ -41,7 +41,7 @@ export const LAMBDA_SETTINGS = {
     'LEASEHOLD_SECRETS',
     matching(
       /^(?:secretsmanager:\S|ssm:\/)\S{0,511}$/,
-      'must be "secretsmanager:" and the name or ARN of a secret, or "ssm:" and a path that begins with a slash',
+      'must be "secretsmanager:" followed by the name or ARN of a secret, or "ssm:" followed by a path that begins with a slash',
     ),
   ],
   workerFunction: [

@@ -274,6 +274,6 @@ function getIsolate(name: string): Isolate {
   if (app !== undefined) return app.getIsolate(workers as unknown as Workers);
   throw new LeaseholdError(
     'config_invalid',
-    'The timer knows no jobs. Make this the default export of your main file: jobs.worker(app)',
+    'The timer cannot find your jobs. Make this the default export of your main file: jobs.worker(app)',
   );
 }

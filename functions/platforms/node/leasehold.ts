@@ -197,7 +197,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
         } catch (error) {
           if (!isPlainDevScript(process.env)) throw nameApp(error, options.name);
           const advice =
-            'Your app runs without a worker. To run jobs, use: npx leasehold dev -- <your command>';
+            'Your app is running without a worker. To run jobs, use: npx leasehold dev -- <your command>';
           core.log.error('start_failed', { ...errorFields(error), advice });
         }
         return { stop: async () => undefined };

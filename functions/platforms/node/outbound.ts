@@ -48,7 +48,10 @@ function createLookup(addresses: readonly string[]): LookupFunction {
   return (host, { all }, done) => {
     const [first] = known;
     if (first === undefined) {
-      done(Object.assign(new Error(`No address of ${host} is known.`), { code: 'ENOTFOUND' }), '');
+      done(
+        Object.assign(new Error(`No address was found for ${host}.`), { code: 'ENOTFOUND' }),
+        '',
+      );
     } else if (all === true) {
       done(null, known);
     } else {

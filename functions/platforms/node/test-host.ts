@@ -14,7 +14,7 @@ export function useTestHost(jobs: object, sql: Sql, env: object) {
   const replaceHost = Reflect.get(jobs, REPLACE_HOST) as ReplaceHost | undefined;
   if (replaceHost === undefined) {
     const message =
-      'createTestQueue needs what leasehold() has returned, from the same version of the package.';
+      'createTestQueue needs the object returned by leasehold(), from the same version of the package.';
     throw new LeaseholdError('config_invalid', message);
   }
   let ports!: Runtime['ports'];

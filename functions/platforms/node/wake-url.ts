@@ -13,7 +13,7 @@ import { getDevToken } from '../../app/leasehold.ts';
 export const FORWARDED = 'leasehold-forwarded';
 const TOKEN_SECONDS = 60;
 const ADVICE =
-  'wakeUrl must lead to the path of Leasehold in an app that runs jobs, and both need the same LEASEHOLD_AUTH_SECRET.';
+  "wakeUrl must point to Leasehold's path in an app that runs jobs, and both apps need the same LEASEHOLD_AUTH_SECRET.";
 
 /**
  * One request is on its way at a time, and the wake-ups of that time share the next one. A failure is logged, once until the
@@ -28,7 +28,8 @@ export function createForward(
 ): NonNullable<Platform['forward']> {
   const url = URL.parse(wakeUrl);
   if (url === null || !/^https?:$/.test(url.protocol) || url.username + url.password !== '') {
-    const message = 'must be a URL without a login, such as https://worker.example.com/leasehold';
+    const message =
+      'must be a URL without credentials, such as https://worker.example.com/leasehold';
     throw settingError('wakeUrl', message);
   }
   url.pathname = url.pathname.replace(/\/?$/, '/v1/wake');

@@ -209,7 +209,7 @@ export function createFunctionHost(settings: FunctionSettings) {
       invocation.hasFailedToSend = true;
       if (!isRequest) {
         const advice =
-          'Jobs wait for the next wake-up of your app. To run them here, call jobs.runDue() or jobs.start().';
+          'Jobs will not run until your app next wakes up. To run them here, call jobs.runDue() or jobs.start().';
         return warnOnce('outside_of_request', { advice });
       }
       // Without the time for it, the work waits for the next wake-up.

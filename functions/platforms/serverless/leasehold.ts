@@ -85,7 +85,8 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   const isDev = host === undefined && isDevServer();
   const seconds = checkCount('maxDuration', options.maxDuration, 86_400) ?? host?.seconds;
   if (options.waitUntil !== undefined && seconds === undefined) {
-    const message = 'is required with waitUntil: the seconds after which your host ends a function';
+    const message =
+      "is required with waitUntil: set it to your host's function timeout, in seconds";
     throw settingError('maxDuration', message);
   }
   // A process begins jobs only in the first half of its life.

@@ -68,7 +68,7 @@ describe('PUT /v1/schedules/{name}', () => {
   test.each([
     ['cron', { cron: '0 0 30 2 *' }, 'must match at least one date'],
     ['cron', { cron: '0 0 31 4 *' }, 'must match at least one date'],
-    ['cron', { cron: '60 * * * *' }, 'has a wrong minute: it takes 0 to 59'],
+    ['cron', { cron: '60 * * * *' }, 'has an invalid minute: it accepts 0 to 59'],
     ['cron', { cron: '* * * * * *' }, 'must have five fields'],
     ['cron', { cron: '@reboot' }, 'cannot be "@reboot"'],
     ['cron', { cron: 5 }, 'must have five fields'],

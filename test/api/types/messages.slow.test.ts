@@ -166,7 +166,7 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
   ],
   [
     `defineJob({ type: 'a', schema: z.object({ to: z.email() }), ‸on: [defineEvent({ type: 'e', schema: z.object({ id: z.string() }) })] })`,
-    'The data of an event does not fit the `schema` of this job',
+    'The event data does not match the `schema` of this job',
   ],
   [
     `defineJob({ type: 'a', on: [defineEvent({ type: 'e', schema: z.object({ to: z.email() }) })], run: (job) => job.payload.‸too })`,

@@ -99,7 +99,7 @@ withBrowser('the dashboard where people put it', () => {
   test('over plain http, a proxy that hides the host is rejected with the remedy', async () => {
     const dashboard = await startProxy('intranet.test', { host: 'app.internal' });
     const page = await signInAt(`${dashboard}/`);
-    await page.getByText('use https, or pass on the Host header').waitFor();
+    await page.getByText('use https, or forward the Host header').waitFor();
     expect(await page.context().cookies()).toEqual([]);
   });
 

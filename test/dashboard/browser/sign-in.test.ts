@@ -94,7 +94,7 @@ withBrowser('signing in to the dashboard', () => {
     const refused = await answer;
     expect([refused.status(), (await refused.json()) as unknown]).toMatchObject([
       403,
-      { code: 'csrf_rejected', detail: 'The request does not come from a page of this origin.' },
+      { code: 'csrf_rejected', detail: 'The request did not come from a page on this origin.' },
     ]);
     await site.close();
     await anna.close();

@@ -613,5 +613,5 @@ test('the model gets the start of a result that is too large, and the tool runs 
       }).text,
   );
   expect([await jobs.result(job), calls]).toEqual(['Much.', 1]);
-  expect(JSON.stringify(server.requests.at(-1))).toMatch(/has run.*too large.*1111/);
+  expect(JSON.stringify(server.requests.at(-1))).toMatch(/tool ran.*too large.*1111/);
 });

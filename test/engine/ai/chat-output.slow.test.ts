@@ -39,7 +39,7 @@ describe('a user', () => {
       const response = await send('eve', method, method === 'POST' ? HI : undefined);
       expect([response.status, await response.text()]).toEqual([
         403,
-        'You may not open this chat.',
+        'You do not have access to this chat.',
       ]);
     }
     gates.open('end');
@@ -166,8 +166,8 @@ describe('a user', () => {
 
 describe('large results and dead turns', () => {
   test.for([
-    ['5 MB', 'x', 5_000_000, 'The tool has run'],
-    ['5 MB of pairs', '😀', 1_250_000, 'The tool has run'],
+    ['5 MB', 'x', 5_000_000, 'The tool ran'],
+    ['5 MB of pairs', '😀', 1_250_000, 'The tool ran'],
     ['characters that Postgres rejects', 'a\0\ud800', 2, 'a\\u0000\\ud800a'],
   ] as const)('a result of %s does not end the turn', async ([, text, times, told]) => {
     const { page, ran, lastPrompt } = await begin([
@@ -197,7 +197,7 @@ describe('large results and dead turns', () => {
       ]);
       await page.sendMessage({ text: 'Hi' });
       if (replies[0] === PAY) await page.approve();
-      expect(page.error?.message).toBe('The answer has failed.');
+      expect(page.error?.message).toBe('The response could not be generated.');
       const id = (await listTurns())[0]?.id ?? '';
       await page.sendMessage({ text: 'Hello?' });
       expect([page.error, page.texts.at(-1)]).toEqual([undefined, 'Back.']);

@@ -343,8 +343,8 @@ describe('limits of a chat', () => {
     ];
     const cases: (readonly [object, string])[] = [
       [{ body: { model: 'huge' } }, '400 body.model'],
-      [{ body: { more: 'x'.repeat(16_000) } }, '413 The "body"'],
-      [{ metadata: 'x'.repeat(16_000) }, '413 The "metadata"'],
+      [{ body: { more: 'x'.repeat(16_000) } }, `413 A message's "body"`],
+      [{ metadata: 'x'.repeat(16_000) }, `413 A message's "metadata"`],
       [{ parts: [{ type: 'text', text: 'x'.repeat(100_000) }] }, '413 This chat is full'],
       ...addresses.map((address) => [{ parts: [toFile(address)] }, '400 An attachment'] as const),
     ];

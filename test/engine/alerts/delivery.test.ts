@@ -198,7 +198,7 @@ test('a monitor learns only the names that its token allows, and a stranger caus
   expect(await (await monitor(jobs, token)).json()).toMatchObject({
     status: 503,
     code: 'work_stalled',
-    detail: 'Work stands still.',
+    detail: 'Work is stalled.',
   });
   expect(connect).toHaveBeenCalled();
   expect((await monitor(jobs, token, '')).status).toBe(200);
@@ -239,7 +239,9 @@ test(
     expect(await getStatus()).toBe(200);
     await work(4, jobs);
     expect(await getStatus()).toBe(503);
-    expect(options.logger.text).toMatch(/not_ready.*An alert is undelivered/);
+    expect(options.logger.text).toMatch(
+      /not_ready.*An alert in the queue \S+ has not been delivered/,
+    );
     await work(9, jobs);
     expect(await getStatus()).toBe(200);
   },

@@ -25,7 +25,7 @@ function createRuntime(options: Partial<LeaseholdOptions>, env: Env = { DATABASE
 test('two jobs cannot have the same type, even in different queues', () => {
   const jobs = ['a', 'b'].map((queue) => defineJob({ type: 'email.welcome', queue }));
   expect(() => createRuntime({ jobs })).toThrow(
-    'Two jobs have the type "email.welcome". A type names one job in the whole app.',
+    'Two jobs have the type "email.welcome". Job types must be unique within an app.',
   );
 });
 

@@ -71,6 +71,6 @@ describe('a connection string', () => {
     const connectionString = 'postgres://app:hunter2@localhost/db';
     const error = thrownBy(() => createNeonSql({ connectionString, ...NODE_PORTS }));
     expect(error.code).toBe('config_invalid');
-    expect(error.message).toContain('without the port of its SQL endpoint');
+    expect(error.message).toContain('is missing the port of its SQL endpoint');
   });
 });

@@ -119,7 +119,7 @@ test('each app has its own inbox, also for a list of queries', async () => {
   }
   expect(ran).toEqual(['jobs', 1, 2]);
   await expect(processOnce(sql, { ...receipt, jobs: eu, schema: 'jobs' }, [])).rejects.toThrow(
-    'another schema',
+    'differs from the schema',
   );
 });
 
@@ -198,7 +198,7 @@ test.each([
 ])('migrate leaves a schema with the %s alone', async (object) => {
   await pool.query(`drop schema if exists shop cascade; create schema shop; create ${object}`);
   await expect(migrate({ connectionString: pgUrl, schema: 'shop' })).rejects.toThrow(
-    /"shop" has the .* does not belong to Leasehold/,
+    /"shop" contains the .* does not belong to Leasehold/,
   );
   expect(await select(`select to_regclass('shop.jobs')`)).toEqual([null]);
 });
@@ -208,7 +208,7 @@ test.each(['mine()', 'retired_users()', 'enqueue(integer)'])(
   async (name) => {
     await pool.query(`create function eu.${name} returns int return 1`);
     await expect(migrate({ connectionString: pgUrl, schema: 'eu' })).rejects.toThrow(
-      `has the function eu.${name}`,
+      `contains the function eu.${name}`,
     );
     await pool.query(`drop function eu.${name}`);
   },

@@ -115,6 +115,6 @@ test.each(['worker:3000', 'https://ada:hunter2@worker/leasehold'])(
   '%s is rejected as wakeUrl, before a job is added',
   async (wakeUrl) => {
     const adding = leasehold({ jobs: [mail], database: db.pool, wakeUrl }).enqueue(mail);
-    await expect(adding).rejects.toThrow(/wakeUrl.*must be a URL without a login/);
+    await expect(adding).rejects.toThrow(/wakeUrl.*must be a URL without credentials/);
   },
 );

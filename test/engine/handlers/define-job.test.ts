@@ -72,7 +72,7 @@ describe('a job that is added', () => {
     const both = { delay: '1 s', runAt: new Date() } as const;
     expect(await errorOf(createNewJob(sendWelcome, [TO, both]))).toMatchObject({
       code: 'invalid_request',
-      message: 'Give either "delay" or "runAt", not both.',
+      message: 'Specify either "delay" or "runAt", not both.',
     });
   });
 
@@ -90,7 +90,7 @@ describe('the payload is checked as the worker will read it', () => {
     expect(error.code).toBe('invalid_request');
     expect(error.problems.map(({ path }) => path)).toEqual(['payload.to', 'payload.copies']);
     expect(error.message).toMatch(
-      /^The payload of "email\.welcome" does not fit its schema: payload\.to: .+; payload\.copies: /,
+      /^The payload of "email\.welcome" does not match its schema: payload\.to: .+; payload\.copies: /,
     );
   });
 

@@ -230,7 +230,7 @@ test.for<[string, Script]>([
     'the listeners of "paid"',
     async (ctx) => (await ctx.step('a', () => ctx.publish(paid, 1))).jobs,
   ],
-  ['how much time your host gives', (ctx) => ctx.timeLeftMs()],
+  ['how much time your host allows', (ctx) => ctx.timeLeftMs()],
   ['what the call "a" returns', (ctx) => ctx.call('a', mail, 1).catch(String)],
   [
     'how the children of "a" end',
@@ -241,7 +241,7 @@ test.for<[string, Script]>([
     (ctx) => ctx.enqueue(mail, 1, { tx: db.pool as never }).catch(String),
   ],
   [
-    'whether the earlier "mail" with this key has ended',
+    'whether the earlier "mail" with this key ended',
     async (ctx) => {
       await ctx.enqueue('a', mail, 1, { dedupKey: 'k' });
       await ctx.sleep('b', '1 h');

@@ -259,6 +259,6 @@ describe('the request and its response', () => {
     const { body } = await app.call('POST', '/v1/jobs', {
       body: { type: 'http.request', payload },
     });
-    expect(body['detail']).toContain('does not fit its schema');
+    expect(body['detail']).toContain('does not match its schema');
   });
 });

@@ -48,7 +48,9 @@ test(
 
 test('too many jobs get an error that names the limit', () => {
   expect(() => toBatchJson(Array(100_000).fill(0))).not.toThrow();
-  expect(() => toBatchJson(Array(100_001).fill(0))).toThrow('one call takes 100,000, not 100001');
+  expect(() => toBatchJson(Array(100_001).fill(0))).toThrow(
+    'one call accepts at most 100,000, not 100001',
+  );
 });
 
 test('too many bytes get an error that names the limit', { tags: 'slow' }, async () => {

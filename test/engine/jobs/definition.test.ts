@@ -209,7 +209,7 @@ describe('the app does not start with', () => {
 
   test.each(['maxErrors', 'maxCrashes'])('a %s of 0', async (name) => {
     const app = leasehold({ jobs: [defineJob({ type: 'a', run, [name]: 0 })], database: pool });
-    await expect(app.runDue()).rejects.toThrow('with 1, the first one ends the job');
+    await expect(app.runDue()).rejects.toThrow('with 1, the first occurrence ends the job');
   });
 
   test('limits for a queue that no job uses', () => {
@@ -223,7 +223,7 @@ describe('the app does not start with', () => {
     expect(() => leasehold({ jobs: [wrong] })).toThrow(/cron of "a".*payload\.id/);
     // @ts-expect-error -- this job needs a payload
     const missing = defineJob({ type: 'a', schema, run, cron: YEARLY });
-    expect(() => leasehold({ jobs: [missing] })).toThrow('does not fit the schema');
+    expect(() => leasehold({ jobs: [missing] })).toThrow('does not match the schema');
   });
 
   test('a misspelt option of `cron` or `debounce`', async () => {
@@ -235,9 +235,9 @@ describe('the app does not start with', () => {
   });
 
   test.each([
-    [{ onDead: 'notify' }, '"onDead" that is no function'],
-    [{ fairShare: 'tenant' }, '"fairShare" that is no function'],
-    [{ on: { type: 'signed.up' } }, '"on" that is no list'],
+    [{ onDead: 'notify' }, '"onDead" that is not a function'],
+    [{ fairShare: 'tenant' }, '"fairShare" that is not a function'],
+    [{ on: { type: 'signed.up' } }, '"on" that is not an array'],
   ])('in JavaScript, a definition with %j', async (options, message) => {
     const job = defineJob({ type: 'a', run, ...(options as object) });
     await expect(leasehold({ jobs: [job], database: pool }).runDue()).rejects.toThrow(message);
@@ -254,9 +254,9 @@ describe('the app does not start with', () => {
     [{ debounce: '5 s' }, 'Write "debounce" like this'],
     [{ debounce: { key: 'a', wait: '5 s', maxwait: '9 s' } }, 'Write "debounce" like this'],
     [{ timeout: '1 min' }, 'Set "timeout" in defineJob'],
-    [{ attempts: 3 }, '"attempts" is no option of enqueue: use id, '],
-    [{ run_at: '2030-01-01' }, '"run_at" is no option'],
-    [{ payload: 'unchecked' }, '"payload" is no option'],
+    [{ attempts: 3 }, '"attempts" is not an option of enqueue: use id, '],
+    [{ run_at: '2030-01-01' }, '"run_at" is not an option'],
+    [{ payload: 'unchecked' }, '"payload" is not an option'],
   ])('in JavaScript, a call with %j', async (options, message) => {
     const app = leasehold({ jobs: [sync], database: pool });
     await expect(app.enqueue(sync, { id: 'a' }, options as object)).rejects.toThrow(message);
@@ -273,7 +273,7 @@ describe('the app does not start with', () => {
     [null, 'The settings of queue "sync" must be an object'],
     [
       { backoff: { initial: '1 s', max: '2 s', multiplier: 3 } },
-      'The backoff.multiplier of queue "sync" is no setting: use initial, max, factor, jitter.',
+      'The backoff.multiplier of queue "sync" is not a setting: use initial, max, factor, jitter.',
     ],
     [
       { backoff: { initial: '1 min', max: '59 s' } },

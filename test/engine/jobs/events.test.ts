@@ -189,5 +189,5 @@ test('a listener takes the schema of its event, or has one that the event fits',
 test('publish rejects an option that only jobs have', async () => {
   // @ts-expect-error -- an event has no delay
   const publishing = jobs.publish(signedUp, { user: 'late' }, { delay: '1 hour' });
-  await expect(publishing).rejects.toThrow('"delay" is no option of publish');
+  await expect(publishing).rejects.toThrow('"delay" is not an option of publish');
 });

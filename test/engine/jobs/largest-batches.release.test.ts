@@ -53,7 +53,7 @@ test('enqueue with a list adds 100,000 jobs over HTTP in one commit, also if the
 test('more than Neon takes over HTTP gets an error that names the limit', async () => {
   const tags = ['.'.repeat(100)];
   await expect(overHttp.enqueue(times(MOST, (at) => item.job(at, { tags })))).rejects.toThrow(
-    'Neon over HTTP takes 10 MiB',
+    'Neon over HTTP accepts at most 10 MiB',
   );
 });
 
@@ -89,6 +89,6 @@ test('a job spawns 100,000 children, and joins their results', async () => {
 test('too many jobs get an error that names the limit', async () => {
   const one = item.job(0);
   await expect(overHttp.enqueue(Array(100_001).fill(one))).rejects.toThrow(
-    'jobs: one call takes 100,000, not 100001. Split them into several calls.',
+    'jobs: one call accepts at most 100,000, not 100001. Split them into several calls.',
   );
 });

@@ -171,7 +171,9 @@ describe('adding', () => {
   );
 
   test('a function in `use` is rejected', () => {
-    expect(() => createApp([], [(() => undefined) as Middleware])).toThrow('takes only objects');
+    expect(() => createApp([], [(() => undefined) as Middleware])).toThrow(
+      'must contain only objects',
+    );
   });
 });
 

@@ -357,7 +357,7 @@ test('an option that a call would ignore is an error, and so is a filter that wo
     () => app.answer(id, 'ok', 1, tx),
   ])
     await expect(call()).rejects.toThrow('cannot join a transaction');
-  await expect(app.start(tx)).rejects.toThrow('"tx" is no option');
+  await expect(app.start(tx)).rejects.toThrow('"tx" is not an option');
   await expect(app.enqueue(job, undefined, { trx: pool } as never)).rejects.toThrow('as "tx"');
   await expect(app.cancel({ where: { type: 'job', tag: undefined } } as never)).rejects.toThrow(
     '"tag" is undefined',

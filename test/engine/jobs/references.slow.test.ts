@@ -273,7 +273,7 @@ test.each(WRITES)('%s says how to name a job', async (_name, { call }) => {
     { job, dedupKey: key, state: 'dead' },
     Promise.resolve(),
   ];
-  for (const ref of wrong) await expect(call(ref as never)).rejects.toThrow('Name the job by');
+  for (const ref of wrong) await expect(call(ref as never)).rejects.toThrow('Specify the job by');
   expect(await call('no id')).toMatchObject(NOT_FOUND);
 });
 
@@ -340,11 +340,11 @@ describe.each<[string, Stage, string, Many]>([
       [{}, {}, 'The filter is empty'],
       [{ type: job, tag: undefined }, {}, '"tag" is undefined'],
       [{ type: job, tag: null }, {}, 'tag must'],
-      [{ type: job, tags: ['a'] }, {}, '"tags" is no option'],
-      [{ type: job, limit: 1 }, {}, '"limit" is no option'],
-      [{ search: '""' }, {}, 'takes no "search"'],
+      [{ type: job, tags: ['a'] }, {}, '"tags" is not an option'],
+      [{ type: job, limit: 1 }, {}, '"limit" is not an option'],
+      [{ search: '""' }, {}, 'You cannot change jobs by "search"'],
       [{ queue: 'taks' }, {}, 'no queue "taks"'],
-      [{ type: job }, { dryrun: true }, '"dryrun" is no option'],
+      [{ type: job }, { dryrun: true }, '"dryrun" is not an option'],
     ] as const)
       await expect(call({ where } as never, options)).rejects.toThrow(message);
     await expect(call(added, { dryRun: true })).rejects.toThrow('need a filter');

@@ -99,10 +99,7 @@ const CALLERS: [string, Caller][] = [
 for (const [name, caller] of CALLERS) {
   describe.each([name])('%s', name === 'the client' ? { tags: 'slow' } : {}, () => {
     test.each([
-      [
-        'dead',
-        { code: 'card_declined', message: 'The job "troubled" has failed: The bank said no.' },
-      ],
+      ['dead', { code: 'card_declined', message: 'The job "troubled" failed: The bank said no.' }],
       ['escalated', { message: 'The job "troubled" needs a person: Is this Ada?' }],
       ['result_not_stored', { job: { state: 'succeeded' } }],
     ] as const)('throws why a job has no result: %s', async (reason, details) => {

@@ -264,8 +264,8 @@ test.for([
   ['llm' as never, 'from defineLimit'],
   [(() => llm) as never, 'from defineLimit'],
   [Promise.resolve(llm) as never, 'from defineLimit'],
-  [[llm, llm], 'each key once'],
-  [plan, 'holds a permit of "plan"'],
+  [[llm, llm], 'each key only once'],
+  [plan, 'holds the limit "plan"'],
   [plan.for('other'), 'List both in one place'],
 ] as const)('a limit that no wait can satisfy is an error: %#', async ([limit, message]) => {
   const wrong = job(
@@ -286,7 +286,7 @@ test.for([
 test('an undeclared or wrong limit fails before any job is stored', async () => {
   const mail = job('mail', () => api);
   await expect(createApp([mail], []).jobs.enqueue(mail, '')).rejects.toThrow('not declared');
-  expect(() => createApp([], [defineLimit({ name: 'empty' })])).toThrow('Give a "rate"');
+  expect(() => createApp([], [defineLimit({ name: 'empty' })])).toThrow('Specify a "rate"');
   expect(() => createApp([], [api, defineLimit({ name: 'api', concurrency: 1 })])).toThrow(
     'unique',
   );

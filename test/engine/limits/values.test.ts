@@ -61,7 +61,7 @@ test('a wrong call names its cure, and stores nothing', async () => {
   ])
     await expect(call()).rejects.toThrow('leasehold({ limits })');
   await expect(limits.set(api, own)).rejects.toThrow('declares only a rate');
-  await expect(limits.set(plan, {})).rejects.toThrow('Give a "rate"');
+  await expect(limits.set(plan, {})).rejects.toThrow('Specify a "rate"');
   await expect(limits.set(plan.for(undefined as never), own)).rejects.toThrow('key');
   expect(await select(`select id from leasehold.limits where id like '%:%'`)).toEqual([]);
 });

@@ -247,7 +247,9 @@ test('the test kit runs limits, and rejects what production would', async () => 
     });
   expect(await runOnce(using(api))).toMatchObject({ result: 1 });
   await rehearse(using(limit));
-  await expect(runOnce(using(plan.for('other')))).rejects.toThrow('permit of "plan". List both');
-  await expect(runOnce(using(api.for('', { cost: 2 })))).rejects.toThrow('at most 1, so 2');
+  await expect(runOnce(using(plan.for('other')))).rejects.toThrow('the limit "plan". List both');
+  await expect(runOnce(using(api.for('', { cost: 2 })))).rejects.toThrow(
+    'at most 1, so a cost of 2',
+  );
   await expect(runOnce(using(api.for(undefined as never)))).rejects.toThrow('needs .for(key)');
 });

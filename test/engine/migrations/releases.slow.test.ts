@@ -123,7 +123,7 @@ describe.for([
 test('a database with jobs gets no advice to drop its schema', async () => {
   await addJob(db.sql);
   await rows(`update leasehold.migrations set hash = 'other'`);
-  await expect(run(current)).rejects.toThrow(/0001_initial of this code differs.*later release\.$/);
+  await expect(run(current)).rejects.toThrow(/0001_initial in this code differs.*later release\.$/);
 });
 
 test('roles follow the routines of a release, and a grant by hand follows a new signature', async () => {

@@ -101,13 +101,13 @@ describe('schedules and limits in the code', () => {
     for (const [changes, message] of [
       [
         { schedules: [{ ...NIGHTLY, cron: '61 * * * *' }] },
-        'The cron of "nightly" has a wrong minute',
+        'The cron of "nightly" has an invalid minute',
       ],
       [{ schedules: [{ ...NIGHTLY, timeZone: 'Oslo' }] }, 'The timeZone of "nightly" must be'],
       [{ queues: { emails: { concurrency: 0 } } }, 'The concurrency of queue "emails" must be'],
       [
         { queues: { emails: { speed: 1 } as object } },
-        'The speed of queue "emails" is no setting: use lease, timeout,',
+        'The speed of queue "emails" is not a setting: use lease, timeout,',
       ],
       [
         { queues: { emails: { retention: 30 } as object } },

@@ -35,7 +35,7 @@ describe('invalid cron expressions are refused when the schedule is created', ()
     ['* 5/5 * * *', 'hour'],
     ['* * * * SUNDAY', 'day of week'],
   ])('%s has an invalid %s', (expression, field) => {
-    expect(cronProblem(expression)).toMatch(new RegExp(`^has a wrong ${field}: it takes `));
+    expect(cronProblem(expression)).toMatch(new RegExp(`^has an invalid ${field}: it accepts `));
   });
 
   test('six fields are refused, and the answer says why', () => {

@@ -137,7 +137,12 @@ test.each<[string, string, number, Script]>([
     0,
     (ctx) => ctx.finish(pool, () => ctx.enqueue('a', mail, 'a')),
   ],
-  ['a name in a step', 'Move it out', 0, (ctx) => ctx.step('a', () => ctx.enqueue('b', mail, 'a'))],
+  [
+    'a name in a step',
+    'Steps cannot be nested. Move the inner step out',
+    0,
+    (ctx) => ctx.step('a', () => ctx.enqueue('b', mail, 'a')),
+  ],
 ])('%s fails in its first run with the cure, as in `runOnce`', async (_, cure, mails, wrong) => {
   script = wrong;
   await expect(runOnce(flow)).rejects.toThrow(cure);

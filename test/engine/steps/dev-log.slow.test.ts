@@ -7,7 +7,7 @@ import { useDatabase } from '../../support/fixture.ts';
 
 const db = await useDatabase({ clock: 'running' });
 const POLLING = { timeout: 20_000 };
-const ADVICE = '\n  During a wait, put all that you await into steps.';
+const ADVICE = '\n  Anything else that you await during a wait must be inside a step.';
 
 test('under leasehold dev, late code and a stalled branch are printed as text, with advice', async () => {
   vi.stubEnv('LEASEHOLD_DEV', '1');

@@ -57,7 +57,7 @@ test('rehearse accepts random results, caught errors, parallel steps, signals an
 let mails = 0;
 test.each<[string, Script]>([
   [
-    'Cut off after "a", the step "b" gave 0 instead of 5',
+    'When interrupted after "a", the step "b" returned 0 instead of 5',
     async (ctx) => {
       let total = 0;
       await ctx.step('a', () => (total = 5));
@@ -83,9 +83,12 @@ test.each<[string, Script]>([
   ],
   ['"observed" was 2 instead of 1', (ctx) => ctx.sleep('a', `${(mails += 1)} days`)],
   ['"result" was', (ctx) => ctx.sleep('a', '1 day').then(() => ctx.fencingToken)],
-  ['Names must not depend on time or chance', (ctx) => ctx.step(String(Math.random()), () => 1)],
   [
-    'Cut off inside "a", the step "a" ran twice',
+    'Names must not depend on time or randomness',
+    (ctx) => ctx.step(String(Math.random()), () => 1),
+  ],
+  [
+    'When interrupted inside "a", the step "a" ran twice',
     (ctx) => ctx.step('a', () => 1, { check: () => null }),
   ],
 ])('rehearse reports: %s', async (message, script) => {
@@ -95,7 +98,7 @@ test.each<[string, Script]>([
 
 test.each<[string, Script]>([
   ['boom', (ctx) => ctx.step('a', () => Promise.reject(new Error('boom'))).catch(String)],
-  ['It would wait forever', (ctx) => ctx.waitFor('a')],
+  ['The job would wait forever', (ctx) => ctx.waitFor('a')],
 ])('runOnce throws what ends the attempt: %s', async (message, script) => {
   await expect(runOnce(jobOf(script))).rejects.toThrow(message);
 });
@@ -166,7 +169,7 @@ test(
     });
     const fakes = { reset: () => (refunds = 0), observe: () => refunds, queues };
     await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
-      'Cut off after "apologize", "observed" was 2 instead of 1',
+      'When interrupted after "apologize", "observed" was 2 instead of 1',
     );
   },
 );
@@ -242,7 +245,7 @@ test.each<[string, (ctx: JobContext, items: number[]) => unknown]>([
   });
   const fakes = { reset: () => (mails = 0), observe: () => mails };
   await expect(rehearse(job, undefined, fakes)).rejects.toThrow(
-    /^Cut off after "pages\/0", .* 4 instead of 6\..* iteration\.end\.$/,
+    /^When interrupted after "pages\/0", .* 4 instead of 6\..* iteration\.end\.$/,
   );
 });
 
@@ -304,7 +307,7 @@ for (const [wait, then, script] of BESIDE_WAITS) {
   test(`rehearse reports code outside of steps beside ${wait}`, group, async () => {
     await expect(
       rehearse(jobOf(script), undefined, { signals: [{ signal: 'go' }], queues }),
-    ).rejects.toThrow(`the job awaited something outside of steps, and then ${then}.`);
+    ).rejects.toThrow(`the job awaited something outside a step, and then ${then}.`);
   });
 }
 

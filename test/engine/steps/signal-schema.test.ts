@@ -42,5 +42,5 @@ test('a wait rejects an option that it would ignore', async () => {
     type: 'a',
     run: (_job, ctx) => ctx.waitFor('a', { match: 'id' } as object),
   });
-  await expect(runOnce(job)).rejects.toThrow('"match" is no option of waitFor');
+  await expect(runOnce(job)).rejects.toThrow('"match" is not an option of waitFor');
 });

@@ -19,9 +19,9 @@ describe('the answer of a driver', () => {
     ['no rows', undefined],
     ['no rows', { rowCount: 1 }],
     ['no rows', []],
-    ['a row of an unknown form', [7]],
-    ['a row of an unknown form', [value]],
-    ['a row of an unknown form', [{ n: 1 }]],
+    ['a row in an unknown format', [7]],
+    ['a row in an unknown format', [value]],
+    ['a row in an unknown format', [{ n: 1 }]],
   ])('%s is refused', (message, result) => {
     expect(() => readJson(result)).toThrow(message);
   });

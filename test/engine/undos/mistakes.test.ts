@@ -168,7 +168,7 @@ test('correct steps that need no key ask nobody', async () => {
 
 test('a step of a saga without its await does not run', async () => {
   const id = await start((ctx) => book(ctx, 'card').then(() => void issue(ctx)));
-  await expectError(id, 'escalated', 'Await it');
+  await expectError(id, 'escalated', 'Await this step');
   expect(await run()).toBe('+card');
 });
 

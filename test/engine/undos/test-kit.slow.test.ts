@@ -64,7 +64,7 @@ describe('rehearse', () => {
     expect(seen.slice(7, 10)).toEqual([
       '"ticket" fails before its effect: dead undefined',
       '"ticket" fails after its effect: succeeded ticket',
-      'a cancel comes during "ticket": cancelled ticket',
+      'the job is cancelled during "ticket": cancelled ticket',
     ]);
   });
 
@@ -72,7 +72,7 @@ describe('rehearse', () => {
     [
       'a forgotten pivot',
       trip(hotel, (ctx) => act(ctx, 'ticket', { check })),
-      'If a cancel comes during "ticket", the job is cancelled, and `verify` throws: Error: Kept: ticket',
+      'If the job is cancelled during "ticket", the job is cancelled, and `verify` throws: Error: Kept: ticket',
     ],
     [
       'a forgotten undo',
@@ -172,7 +172,7 @@ describe('rehearse', () => {
         verify: ({ name, state }) => (ends[name] = `${state} ${ledger.join(' ')}`),
       },
     );
-    expect(ends['a cancel comes during "rest"']).toBe('cancelled +a -a');
+    expect(ends['the job is cancelled during "rest"']).toBe('cancelled +a -a');
   });
 });
 

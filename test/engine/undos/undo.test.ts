@@ -196,7 +196,7 @@ describe('an unknown outcome', () => {
       trip((ctx) => ctx.step('ticket', timeOut, { pivot: true, check: timeOut })),
     );
     expect([await run('1 h'), await stateOf(id)]).toEqual(['+flight +hotel', 'escalated']);
-    expect((await jobs.get(id))?.error?.message).toMatch(/"ticket": Its check has failed.*Retry/);
+    expect((await jobs.get(id))?.error?.message).toMatch(/"ticket": Its check failed.*Retry/);
   });
 
   test.for([true, false])(

@@ -128,6 +128,6 @@ test('throws in the database of another environment, and for a wrong option', as
     'concurrency must be an integer',
   );
   expect(() => leasehold({ jobs: [], log: console } as never)).toThrow(
-    'log is no option of this leasehold()',
+    'log is not an option of this leasehold()',
   );
 });

@@ -121,7 +121,7 @@ test('a pool without a free connection is not taken for a database that is away'
       error: {
         code,
         message: expect.stringContaining(
-          `(ECONNREFUSED). Check that it runs at 127.0.0.1:${away.options.port}.`,
+          `(ECONNREFUSED). Check that it is running at 127.0.0.1:${away.options.port}.`,
         ) as string,
       },
       events: [code],
@@ -135,7 +135,7 @@ test('a wrong port is named with its host, without the login, and not over HTTP'
   const database = new pg.Pool({ connectionString: `postgres://ada:secret@${address}/shop` });
   const adding = leasehold({ jobs: [mail], database, logger: new RecordingLog() }).enqueue(mail);
   const error: unknown = await adding.catch((thrown: unknown) => thrown);
-  expect(String(error)).toContain(`runs at ${address}.`);
+  expect(String(error)).toContain(`is running at ${address}.`);
   expect(String(error)).not.toMatch(/ada|secret/);
   expect(await problemResponse(error, 'id').text()).not.toContain(address);
 });

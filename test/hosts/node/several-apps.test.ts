@@ -51,7 +51,7 @@ describe.for([
 
   test('a missing variable does not lead to DATABASE_URL', async () => {
     const app = leasehold({ jobs, database: (env) => env['DATABASE_URL_US'] });
-    await expect(app.enqueue(mail)).rejects.toThrow(/"database" has returned no/);
+    await expect(app.enqueue(mail)).rejects.toThrow(/"database" did not return a/);
   });
 });
 
@@ -87,7 +87,7 @@ test('a transaction of the other database adds nothing, in each of its forms', a
   ];
   await wrong.transaction(us.pool, async () => undefined);
   for (const add of forms) {
-    await expect(add(wrong)).rejects.toThrow(/in another database/);
+    await expect(add(wrong)).rejects.toThrow(/in a different database/);
     await add(right);
   }
   await tx.query('commit');

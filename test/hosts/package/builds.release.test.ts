@@ -115,7 +115,7 @@ try {
     for (const tsc of Object.values(COMPILERS))
       await app.run(tsc, [...STRICT, '--module', 'nodenext', '--noEmit', 'copies.ts']);
     expect(await app.run('node', ['copies.ts'], await createDatabase())).toMatch(
-      /^1 2 dead\n.*another version.*npm ls leasehold/m,
+      /^1 2 dead\n.*a different version.*npm ls leasehold/m,
     );
   });
 

@@ -60,5 +60,5 @@ test('the same code connects to any other Postgres, as on a laptop', async () =>
 
 test("Neon's own client is not taken for neonOverHttp", async () => {
   const jobs = leasehold({ jobs: [job], database: neon(db.pgUrl) as never });
-  await expect(jobs.enqueue(job)).rejects.toThrow('must be a Pool of pg');
+  await expect(jobs.enqueue(job)).rejects.toThrow('must be a pg Pool');
 });

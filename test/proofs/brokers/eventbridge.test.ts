@@ -122,7 +122,7 @@ describe('publishing to EventBridge', () => {
   test('for a missing bus, the error says what to check', async () => {
     service.answer(answer(400, { __type: 'ResourceNotFoundException' }));
     const outcome = await publisher.publish(publishedEvent(), { signal });
-    expect(JSON.stringify(outcome)).toContain('check the name of the bus');
+    expect(JSON.stringify(outcome)).toContain('check the bus name');
   });
 
   test('a request without a response is aborted by the signal of the relay', async () => {

@@ -73,7 +73,7 @@ export function findRejection({ state, code, message }: OpenJob): string | undef
 /** Any family may draw this form. Its rejection is right only if the program does run the two side by side. */
 export function findPivotBesideRace({ message }: OpenJob): string | undefined {
   const [, pivot = '', race = ''] =
-    /([^"/]+)": .*cannot run beside the race "(?:[^"]*\/)?([^"]+)"/.exec(message) ?? [];
+    /([^"/]+)": .*cannot run in parallel with the race "(?:[^"]*\/)?([^"]+)"/.exec(message) ?? [];
   const fork = findFork({ place: pivot }, { place: race });
   return /\dall$/.test(fork) ? 'a pivot beside an undecided race' : undefined;
 }

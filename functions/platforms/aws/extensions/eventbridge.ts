@@ -49,7 +49,7 @@ interface EventBridgePublisherOptions {
  */
 export function createEventBridgePublisher(options: EventBridgePublisherOptions): Publisher {
   const { client, bus, source } = options;
-  const remedy = 'check the name of the bus, the credentials and the permission events:PutEvents.';
+  const remedy = 'check the bus name, the credentials and the permission events:PutEvents.';
   return {
     publish: async (event, { signal }) => {
       const attributes = cloudEventAttributes(event, source);

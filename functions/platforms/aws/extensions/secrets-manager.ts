@@ -20,7 +20,7 @@ async function readSecret(id: string): Promise<Record<string, string>> {
     return z.record(z.string(), z.string()).parse(JSON.parse(text ?? ''));
   } catch {
     // The parser's own error could quote the secret.
-    const message = 'names a secret whose value is not a JSON object with text values';
+    const message = 'refers to a secret whose value is not a JSON object with string values';
     throw settingError('LEASEHOLD_SECRETS', message);
   }
 }

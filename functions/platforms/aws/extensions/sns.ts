@@ -54,7 +54,7 @@ interface SnsPublisherOptions {
  * `aggregatetype`. On a FIFO topic, the message group is the aggregate and the deduplication id is the event's id.
  */
 export function createSnsPublisher({ client, topicArn, source }: SnsPublisherOptions): Publisher {
-  const remedy = 'check the ARN of the topic, the credentials and the permission sns:Publish.';
+  const remedy = 'check the topic ARN, the credentials and the permission sns:Publish.';
   const fifo = topicArn.endsWith('.fifo');
   return {
     publish: async (event, { signal }) => {

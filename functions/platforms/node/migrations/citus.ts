@@ -21,7 +21,7 @@ export const JOIN_CLUSTER = `if to_regclass('pg_catalog.pg_dist_node') is not nu
   if v_is_cluster then
     if to_regclass('leasehold_citus.two_phase') is null then
       if not citus_is_coordinator() or not has_database_privilege(current_database(), 'create') then
-        raise exception 'Migrate the coordinator of this Citus cluster first, as a user who may create schemas. Nothing was changed.';
+        raise exception 'Migrate the coordinator of this Citus cluster first, as a user who can create schemas. Nothing was changed.';
       end if;
       set local citus.enable_ddl_propagation = on;
       create schema if not exists leasehold_citus;

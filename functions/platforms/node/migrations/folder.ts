@@ -10,9 +10,7 @@ export function migrationsFolder(): string {
   let top = dirname(fileURLToPath(import.meta.url));
   while (!existsSync(join(top, 'migrations', 'routines'))) {
     if (top === dirname(top)) {
-      throw new Error(
-        'The folder "migrations" of the package is missing. Install the package again.',
-      );
+      throw new Error('The package\'s "migrations" folder is missing. Reinstall the package.');
     }
     top = dirname(top);
   }

@@ -26,10 +26,10 @@ export const OLDEST_POSTGRES = 15;
 export const MIGRATE_LOCK_ID = "hashtextextended('leasehold.migrate', 0)";
 export const START_AGAIN =
   'This database has the tables of a development version of Leasehold, which cannot be upgraded. Nothing was changed. ' +
-  'If it is a development database, whose jobs you can lose, run "drop schema leasehold cascade;" and then "npx leasehold migrate".';
+  'If it is a development database and you can afford to lose its jobs, run "drop schema leasehold cascade;" and then "npx leasehold migrate".';
 const OTHER_MIGRATION =
-  'The migration % of this code differs from the one that the database has. Nothing was changed. ' +
-  'Use the version of Leasehold that has migrated it, or a later release.';
+  'The migration % in this code differs from the one applied to the database. Nothing was changed. ' +
+  'Use the version of Leasehold that migrated the database, or a later release.';
 
 const MIGRATION_FILE = /^\d{4}_[a-z0-9_]+\.sql$/;
 const CREATE_INDEX =
@@ -62,7 +62,7 @@ export const DROP_RETIRED = `declare
       begin
         execute format('drop function %s', v_retired);
       exception when dependent_objects_still_exist then
-        raise warning '% stays, because another object depends on it.', v_retired;
+        raise warning '% was not dropped, because another object depends on it.', v_retired;
       end;
     end loop;
   end;`;
@@ -85,7 +85,7 @@ const CHECK_OWNER = `for r in
     order by o.what desc
   loop
     raise exception '% owns %, and % does not. Nothing was changed. Migrate as the owner of the schema, if you trust that user. '
-      'Otherwise move the schema away: alter schema leasehold rename to not_leasehold;', r.owner, r.what, current_user;
+      'Otherwise rename the schema: alter schema leasehold rename to not_leasehold;', r.owner, r.what, current_user;
   end loop;`;
 
 /**
@@ -101,9 +101,9 @@ const CHECK_OTHERS = `for v_text in
     where pronamespace = to_regnamespace('leasehold')
     group by proname having not bool_and(is_ours) and (bool_or(is_ours) or proname <> all (v_routines))
   loop
-    raise exception 'The schema "leasehold" has the %, which does not belong to Leasehold. Nothing was changed. '
+    raise exception 'The schema "leasehold" contains the %, which does not belong to Leasehold. Nothing was changed. '
       'Leasehold needs a schema of its own: %.', v_text,
-      case when v_is_new then 'choose another name with --schema' else 'move that object to another one' end;
+      case when v_is_new then 'choose another name with --schema' else 'move that object to another schema' end;
   end loop;`;
 
 const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock comes first: there they wait without holding another table.
@@ -122,7 +122,7 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
         execute format('lock table %s in share update exclusive mode', v_table);
       exception when lock_not_available then
         raise lock_not_available using message = format(
-          'A vacuum or other maintenance of %s does not give way. Nothing was changed. Migrate again when it has ended.', v_table);
+          'A vacuum or other maintenance is holding a lock on %s. Nothing was changed. Migrate again when it has finished.', v_table);
       end;
     end loop;
     -- Calls do queue up behind an exclusive lock. So each try is short, and ends before Postgres would fail one as a deadlock.
@@ -136,9 +136,9 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
         exit;
       exception when lock_not_available or deadlock_detected then
         if v_try = 30 or v_lock_ms is not null and sqlstate = '55P03' then
-          raise lock_not_available using message = format('A long transaction holds %s. Nothing was changed. '
+          raise lock_not_available using message = format('A long transaction holds a lock on %s. Nothing was changed. '
             'Find and end it (select * from pg_stat_activity order by xact_start), then migrate again. '
-            'Or wait longer, while the calls of the app wait too: migrate --lock-timeout <seconds>', v_table);
+            'Or wait longer, which also blocks your app: migrate --lock-timeout <seconds>', v_table);
         end if;
         perform pg_sleep(0.1 + 0.2 * random());
       end;
@@ -172,7 +172,7 @@ export function buildStatement(
 ): string {
   checkSchemaName(schema);
   if (lockTimeoutSeconds !== undefined && !(lockTimeoutSeconds >= 1 && lockTimeoutSeconds <= 600))
-    throw new Error('lockTimeoutSeconds: give a number from 1 to 600.');
+    throw new Error('lockTimeoutSeconds: must be a number from 1 to 600.');
   const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
   // Writing a function moves its row in the catalogue. So those that have not moved are not part of this release.
   const retire = (condition: string): string => `for v_text in
@@ -256,7 +256,7 @@ begin
     raise exception '${OTHER_MIGRATION}%', r.name, case when (select environment from leasehold.installation) = 'development'
       or not exists (select from leasehold.jobs union all select from leasehold.outbox_events union all
         select from leasehold.installation where environment is not null)
-      then ' This looks like a development database. To start again, which deletes all its data of Leasehold, run "drop schema leasehold cascade;" and migrate.' else '' end;
+      then ' This looks like a development database. To start over, which deletes all of its Leasehold data, run "drop schema leasehold cascade;" and migrate.' else '' end;
   end loop;
   if v_version > ${version} then
     raise info 'the database has the newer schema %, so nothing was changed', v_version;

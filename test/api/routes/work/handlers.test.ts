@@ -61,7 +61,7 @@ describe('report.csv', () => {
       const { body } = await app.call('POST', '/v1/jobs', {
         body: { type: 'report.csv', payload },
       });
-      expect(body['detail']).toContain('does not fit its schema');
+      expect(body['detail']).toContain('does not match its schema');
     },
   );
 });
