@@ -84,7 +84,7 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
     );
     if (found && found.oldest > release.version) {
       throw new Error(
-        `The database needs code for schema ${found.oldest} or later, and this code has schema ${release.version}. Deploy a newer release.`,
+        `The database requires a release with schema ${found.oldest} or later, but this release has schema ${release.version}. Deploy a newer release.`,
       );
     }
     if (found?.version === release.version) {
@@ -135,11 +135,11 @@ function findProblem(facts: DatabaseFacts): string | undefined {
     return `This database runs Postgres ${version}. Leasehold needs Postgres ${OLDEST_POSTGRES} or later.`;
   }
   if (encoding !== 'UTF8') {
-    return `This database has the encoding ${encoding}, which cannot store every payload. Use one that was made like this: create database <name> template template0 encoding 'UTF8';`;
+    return `This database has the encoding ${encoding}, which cannot store every payload. Use a UTF8 database instead: create database <name> template template0 encoding 'UTF8';`;
   }
   if (facts.is_read_only) return getRemedy({ sqlState: READ_ONLY });
   if (facts.may_create || facts.has_schema) return undefined;
-  return `${user} may not create the schema "leasehold". As the owner of ${database}, run: create schema leasehold authorization ${user}; or: grant create on database ${database} to ${user};`;
+  return `${user} does not have permission to create the schema "leasehold". As the owner of ${database}, run: create schema leasehold authorization ${user}; or: grant create on database ${database} to ${user};`;
 }
 
 /** The app may connect as another user with other settings, so wrong ones do not fail the migration. */
@@ -223,7 +223,8 @@ async function buildIndexes(client: pg.Client, log: Log, { indexes }: Release): 
     // An index is also invalid while it is being built, and the build of a killed migrator goes on in the server.
     const builder = found.find((one) => one.builder !== null)?.builder;
     if (builder) {
-      if (builder !== reportedPid) log(`Waiting for process ${builder}, which builds an index.`);
+      if (builder !== reportedPid)
+        log(`Waiting for process ${builder}, which is building an index.`);
       reportedPid = builder;
       await pause(POLL_MS);
       continue;
@@ -258,7 +259,7 @@ async function dropRetired(client: pg.Client, log: Log): Promise<void> {
   const until = performance.now() + RETIRED_TIMEOUT_MS;
   while ((await read(client, `select from ${RETIRED}`)).length > 0) {
     if (performance.now() > until)
-      return log('Functions named retired_* are still in use. A later migration drops them.');
+      return log('Functions named retired_* are still in use. A later migration will drop them.');
     await pause(POLL_MS);
     await runLocked(client, log, `do $$ ${DROP_RETIRED} $$;`);
   }

@@ -24,7 +24,7 @@ declare
   v_secret constant text := (select decrypted_secret from vault.decrypted_secrets where name = 'leasehold_cron_secret');
 begin
   if v_secret is null then
-    raise exception 'The Vault has no leasehold_cron_secret, so no function can be woken.';
+    raise exception 'Leasehold cannot wake its function because leasehold_cron_secret is missing from the Vault.';
   end if;
   perform net.http_post(
     url := '{{url}}/cron',

@@ -165,11 +165,11 @@ export class MemoryJobs {
       if (holder.type !== job.type)
         throw new LeaseholdError(
           'invalid_request',
-          `dedup_key: a job of the type "${holder.type}" has this key in the same queue; put the type into the key, or give "${job.type}" its own queue`,
+          `dedup_key: a job of type "${holder.type}" in the same queue already has this key; include the type in the key, or give "${job.type}" its own queue`,
         );
       if (this.#ownKeys.has(keys[1]) && !(job.on_duplicate ?? job.debounce_key ?? job.origin))
         throw invalid(
-          "dedup_key: the running job has this key itself, so nothing would be added; pass onDuplicate: 'replace' to run the new job after it, or 'return' to add nothing",
+          "dedup_key: the running job already holds this key, so nothing would be added; pass onDuplicate: 'replace' to run the new job after it, or 'return' to add nothing",
         );
       if (job.on_duplicate !== 'replace' && job.debounce_key === undefined)
         return ['duplicate', holder];
@@ -228,9 +228,9 @@ export function checkNewJob(job: NewJob, now: number): void {
     if (issue) throw invalid(`${name}: ${issue.message}`);
   }
   if (getRunAt(job, now) > now + MAX_DELAY_SECONDS * 1000)
-    throw invalid(`${job.run_at ? 'run_at' : 'delay_ms'}: must be at most 10 years ahead`);
+    throw invalid(`${job.run_at ? 'run_at' : 'delay_ms'}: must be at most 10 years in the future`);
   if (job.debounce_key !== undefined && job.dedup_key !== undefined)
-    throw invalid('debounce_key: cannot be given together with dedup_key');
+    throw invalid('debounce_key: cannot be combined with dedup_key');
   if ((job.max_wait_seconds ?? Infinity) < (job.debounce_seconds ?? 0))
     throw invalid('max_wait_seconds: must be at least debounce_seconds');
 }

@@ -117,7 +117,7 @@ export class CliCommand extends Command {
       count += 1;
       const collects = typeof this.getOptionValue(option.attributeName()) === 'object';
       if (count > 1 && option.required && !collects)
-        throw usageError(`--${option.name()} takes one value, so give it only once.`);
+        throw usageError(`--${option.name()} can only be specified once.`);
     });
   }
 
@@ -141,14 +141,14 @@ export class CliCommand extends Command {
   }
 }
 
-export const JOB_HELP = `its id, or a key such as '{"type":"remind","dedup_key":"42"}'`;
+export const JOB_HELP = `a job id, or a key such as '{"type":"remind","dedup_key":"42"}'`;
 
 /** Reads a key, whose fields the service checks. Returns an id unchanged. */
 export function parseJob(text: string): string | Record<string, string> {
   try {
     return text.startsWith('{') ? (JSON.parse(text) as Record<string, string>) : text;
   } catch {
-    throw usageError(`The key is not JSON. Name a job by ${JOB_HELP}.`);
+    throw usageError(`The key is not valid JSON. Pass ${JOB_HELP}.`);
   }
 }
 
@@ -211,7 +211,7 @@ export async function wholeId(cli: Cli, text: string): Promise<string> {
   };
   const { items, cursor } = await readPages({ limit: 1, maxRequests: MAX_REQUESTS }, read);
   const [id] = items;
-  if (id === undefined) throw notFound(`job ${text}`, 'For an old job, use the whole id.');
+  if (id === undefined) throw notFound(`job ${text}`, 'For an old job, use the full id.');
   const older =
     cursor === null
       ? { items: [], cursor }
@@ -228,7 +228,7 @@ export async function wholeId(cli: Cli, text: string): Promise<string> {
 function explainRejection(error: unknown): never {
   if (!(error instanceof LeaseholdApiError)) throw error;
   if (error.code !== 'forbidden' && error.code !== 'invalid_request') throw error;
-  throw rejected('forbidden', 'This token cannot search for a short id. Use the whole id.');
+  throw rejected('forbidden', 'This token cannot search for a short id. Use the full id.');
 }
 
 interface NamedFilter {
@@ -259,7 +259,7 @@ export async function rejectTypos(cli: Cli, { queue, error }: NamedFilter): Prom
 }
 
 export const ERROR_HELP =
-  'its fingerprint from "leasehold api list-errors", or several words of its message';
+  'a fingerprint from "leasehold api list-errors", or a few words from the error message';
 
 /**
  * Returns the fingerprint that `--error` names. A single word is never taken for a part of a message: a script that
@@ -273,7 +273,7 @@ export async function findFingerprint(
 ): Promise<string | undefined> {
   if (error === 'handler_error') {
     throw usageError(
-      'All errors without a code have "handler_error". Choose one from: leasehold api list-errors',
+      '"handler_error" matches every error that has no code. Choose a specific error from: leasehold api list-errors',
     );
   }
   if (!error?.includes(' ')) return error;
@@ -291,6 +291,6 @@ export async function findFingerprint(
     .slice(0, 5)
     .map(([id, message]) => `${id} (${message.slice(0, 80)})`);
   throw usageError(
-    `"${error}" fits ${fitting.size} errors. Use one fingerprint: ${choices.join(', ')}`,
+    `"${error}" matches ${fitting.size} errors. Use one of these fingerprints: ${choices.join(', ')}`,
   );
 }

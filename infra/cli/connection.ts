@@ -39,7 +39,7 @@ export function findConnection(terminal: Terminal, options: ConnectionOptions): 
   const url = value === undefined ? local?.url : checkedUrl(value);
   if (url === undefined) {
     throw usageError(
-      'Set LEASEHOLD_URL to the address of Leasehold in your app, such as https://shop.example.com/leasehold.',
+      'Set LEASEHOLD_URL to the URL where your app serves Leasehold, such as https://shop.example.com/leasehold.',
     );
   }
   const token = readToken(terminal, options);
@@ -84,7 +84,7 @@ function checkedUrl(text: string): string {
     throw usageError('LEASEHOLD_URL must be an https:// URL.');
   }
   if (url.username !== '' || url.password !== '' || url.search !== '' || url.hash !== '') {
-    throw usageError('LEASEHOLD_URL must have no user, query or fragment.');
+    throw usageError('LEASEHOLD_URL must not include a username, query or fragment.');
   }
   if (!isSecureUrl(url)) {
     throw usageError(
@@ -115,7 +115,7 @@ export function readSettings({ env, folder }: Terminal, envFile: string | undefi
   try {
     return { ...env, ...parseEnv(readFileSync(path, 'utf8')) };
   } catch (error) {
-    throw usageError(`${path} cannot be read (${errorCode(error) ?? 'no text'}).`);
+    throw usageError(`${path} cannot be read (${errorCode(error) ?? 'unknown error'}).`);
   }
 }
 
@@ -128,7 +128,7 @@ export function signingSecret(env: Settings): string {
   const value = env['LEASEHOLD_AUTH_SECRET'] || readLocalSecret();
   if (value === undefined) {
     throw usageError(
-      'LEASEHOLD_AUTH_SECRET is not set. Set it to the same text here and in your app. To create one: openssl rand -hex 32',
+      'LEASEHOLD_AUTH_SECRET is not set. Set it to the same value here and in your app. To create one: openssl rand -hex 32',
     );
   }
   if (Buffer.byteLength(value) < MIN_AUTH_SECRET_BYTES) {

@@ -43,7 +43,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['type', job.type],
     ['problem', setbackText(job, terminal.now())],
     ['not starting', whyNotStarting(job, terminal.now())],
-    ['waits for', job.limit && describeLimit(job.limit)],
+    ['waiting for', job.limit && describeLimit(job.limit)],
     ['line', describeLine(job, terminal.now()).join('. ') || undefined],
     ['held up by', job.line?.holders.join(', ') || undefined],
     ['earlier job', job.wait_reason?.job_id],
@@ -64,7 +64,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['debounced until', when(job.debounce?.latest_at)],
     ['expires', when(job.expires_at)],
     ['tags', job.tags.length === 0 ? undefined : job.tags.join(', ')],
-    ['retried when dead', job.manual_retries || undefined],
+    ['manual retries', job.manual_retries || undefined],
     ['snoozes', job.snoozes || undefined],
     ['leased by', lease?.owner],
     ['lease ends', when(lease?.expires_at)],
@@ -105,7 +105,7 @@ function undosText({ undos }: Job): string {
 
 /** The `run_at` of these waits is only a time-out, by default in a year. */
 const DUE_AFTER: Readonly<Record<string, string>> = {
-  limit: 'at its turn',
+  limit: 'when its limit allows',
   join: 'after its children',
   signal: 'after a signal',
   question: 'after an answer',
@@ -114,19 +114,19 @@ const DUE_AFTER: Readonly<Record<string, string>> = {
 function retryText({ id, retry }: Job): string | undefined {
   if (retry === null) return undefined;
   if (retry.refused === 'undo_pending' || retry.refused === 'not_undone')
-    return `is refused. ${OUTCOME_TEXTS[retry.refused]}`;
+    return `would be rejected. ${OUTCOME_TEXTS[retry.refused]}`;
   if (retry.refused) {
     const why =
       retry.undone_by !== null
         ? UNDONE_BY[retry.undone_by]
-        : `the handler has gone on after the error of ${retry.failed_step}`;
+        : `the handler continued after ${retry.failed_step} failed`;
     const command = retry.undone_by === 'parent' ? 'retry --anyway' : 'rerun';
-    return `is refused, because ${why}. Use: leasehold ${command} ${id}`;
+    return `would be rejected, because ${why}. Use: leasehold ${command} ${id}`;
   }
   const parts = [
     retry.runs_again.length > 0 && `runs again: ${retry.runs_again.join(', ')}`,
-    retry.kept_errors.length > 0 && `keeps the error of: ${retry.kept_errors.join(', ')}`,
-    retry.on_dead && 'what onDead has undone stays undone',
+    retry.kept_errors.length > 0 && `keeps the error from: ${retry.kept_errors.join(', ')}`,
+    retry.on_dead && 'does not reverse the effects of onDead',
   ];
   return parts.filter(Boolean).join('; ') || undefined;
 }
@@ -225,7 +225,7 @@ function stepDetails(step: JobStep): string {
     step.question_id === null
       ? counts.map(([name, count]) => `${name} ${count}`).join(', ')
       : `question ${step.question_id}`,
-    step.limit && `waits for ${describeLimit(step.limit)}`,
+    step.limit && `waiting for ${describeLimit(step.limit)}`,
     state === 'open' && until !== null && `until ${until}`,
     state === 'retrying' && until !== null && `runs again ${until}`,
     step.result_problem !== null && `no result: ${step.result_problem}`,
@@ -236,7 +236,7 @@ function stepDetails(step: JobStep): string {
 function bodyText(job: Job, withPayload: boolean): string {
   if (!withPayload) {
     const kinds = ['payload', 'headers', ...(job.result === null ? [] : ['result'])];
-    if (job.steps.length > 0) kinds.push('results of steps');
+    if (job.steps.length > 0) kinds.push('step results');
     return `\nNot shown: ${kinds.join(', ')} (use --payload to show them)\n`;
   }
   const parts = { payload: job.payload, headers: job.headers, result: job.result };
@@ -291,7 +291,7 @@ function moreText(job: JobSummary): string | null {
     return lease.progress === null ? lease.owner : `${lease.owner}: ${lease.progress}`;
   }
   if (escalated !== null) return errorText(escalated.error) ?? describeStop(escalated.reason, job);
-  if (job.limit && job.state === 'waiting') return `waits for ${describeLimit(job.limit)}`;
+  if (job.limit && job.state === 'waiting') return `waiting for ${describeLimit(job.limit)}`;
   if (error !== null) {
     return error.code === withoutStep(error.fingerprint)
       ? `${error.code}: ${error.message}`

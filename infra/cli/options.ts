@@ -86,7 +86,7 @@ export function jsonValue(text: string): JsonValue {
 }
 
 export const TIME_HELP = '2h, 3d, today, yesterday, or 2030-01-31T12:00Z';
-export const SINCE_HELP = `from this time on: ${TIME_HELP}`;
+export const SINCE_HELP = `since this time: ${TIME_HELP}`;
 
 /**
  * Converts a duration ago, `today`, `yesterday`, a date or a time to an instant. Days start at local midnight.
@@ -126,7 +126,7 @@ export async function readJsonInput(
   const [first] = parsed.problems;
   const message =
     first?.path === '$'
-      ? `${name} cannot be sent as JSON. A text needs double quotes, such as '"yes"'.`
+      ? `${name} cannot be sent as JSON. A string needs double quotes, such as '"yes"'.`
       : `${name} cannot be sent as JSON: ${first?.path} ${first?.message}`;
   throw new CliError(message, EXIT.usage, 'invalid_json', parsed.problems);
 }

@@ -39,20 +39,20 @@ const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]
 ];
 
 const HELP = `
-For <job>, pass the whole id or its last 8 characters.
+For <job>, pass the full id or its last 8 characters.
 
 Environment
-  LEASEHOLD_URL    address of Leasehold in your app, such as https://shop.example.com/leasehold
+  LEASEHOLD_URL    URL where your app serves Leasehold, such as https://shop.example.com/leasehold
   LEASEHOLD_TOKEN  a bearer token; not needed in the folder where "leasehold dev" runs your app
-  NO_COLOR         if set, the output has no colours
+  NO_COLOR         if set, disables colored output
 
 Exit codes
-  ${EXIT.done} done   ${EXIT.failed} rejected or failed   ${EXIT.usage} wrong usage   ${EXIT.notFound} not found   ${EXIT.noResponse} no response, outcome unknown   ${EXIT.timeUp} --wait is over
+  ${EXIT.done} done   ${EXIT.failed} rejected or failed   ${EXIT.usage} usage error   ${EXIT.notFound} not found   ${EXIT.noResponse} no response, outcome unknown   ${EXIT.timeUp} --wait timed out
 
 Examples
   leasehold enqueue email.welcome '{"to":"ada@example.com"}' --wait 30
   leasehold list cus_4711 --state dead
-  leasehold retry --error gateway_auth --reason 'The key is renewed.'
+  leasehold retry --error gateway_auth --reason 'Renewed the API key.'
   leasehold api put-queue emails --concurrency 5`;
 
 /** Widest line of the help. Longer lines are hard to read. */
@@ -69,7 +69,7 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
   });
   // Commander takes the program's options from anywhere in the line, and `version` is also a field of the API.
   if (!own.includes('api')) {
-    program.version(readManifest().version, '--version', 'print the version of the package');
+    program.version(readManifest().version, '--version', 'print the package version');
   }
   try {
     await program.parseAsync([...args], { from: 'user' });
@@ -95,12 +95,12 @@ export function createProgram(
   endWith: (code: number) => void,
 ): CliCommand {
   const program = new CliCommand('leasehold', (options) => openCli(terminal, options, endWith))
-    .description('Background jobs in your Postgres: their jobs, queues and schedules.')
+    .description('Manage background jobs, queues and schedules in your Postgres database.')
     .usage('<command> [options]')
     .option('--json', 'print the result as JSON')
-    .option('--url <url>', 'instead of LEASEHOLD_URL')
-    .option('--token-file <file>', 'instead of LEASEHOLD_TOKEN: a file that contains the token')
-    .option('--no-color', 'no colours')
+    .option('--url <url>', 'overrides LEASEHOLD_URL')
+    .option('--token-file <file>', 'read the token from this file instead of LEASEHOLD_TOKEN')
+    .option('--no-color', 'disable colored output')
     .addHelpText('after', HELP)
     .configureHelp({ showGlobalOptions: true })
     .configureOutput({
@@ -127,7 +127,7 @@ export function createProgram(
 function apiCommand(program: CliCommand): void {
   const api = program
     .command('api')
-    .description('make any call of the HTTP API; without a call, list them')
+    .description('call any HTTP API endpoint; omit the call to list them all')
     .argument('[call]');
   program.hook('preSubcommand', async (_, command) => {
     if (command !== api) return;

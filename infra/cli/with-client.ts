@@ -19,7 +19,7 @@ export async function withClient<Result>(
   client.on('error', () => undefined);
   await client.connect().catch((error: unknown) => {
     const { host, pathname } = new URL(url);
-    const reason = (error instanceof Error && error.message) || errorCode(error) || 'no reason';
+    const reason = (error instanceof Error && error.message) || errorCode(error) || 'unknown error';
     throw new Error(`Cannot connect to ${host}${pathname}: ${createRedactor(url)(reason)}`);
   });
   try {

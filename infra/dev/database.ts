@@ -63,7 +63,7 @@ export async function openLocalDatabase(options: OpenOptions): Promise<LocalData
       url === undefined
         ? `See ${state.postgresLog}`
         : source
-          ? `Start that database, or correct ${source}. For an empty one instead, use "leasehold dev --built-in"`
+          ? `Start that database, or correct ${source}. To use an empty database instead, run "leasehold dev --built-in"`
           : 'Check the host, port, user, password and database name in DATABASE_URL, and whether the user may create a schema';
     const reason = errorMessage(error);
     throw new Error(`Migrating the database failed: ${reason}. ${hint}.`, { cause: error });

@@ -67,18 +67,20 @@ export async function dev(options: DevOptions): Promise<number> {
   const own = findAppDatabase(folder, env);
   for (const label of own.others)
     print(
-      `${label} is left as it is. Code that connects by it may use another database than your jobs.`,
+      `${label} was left unchanged. Code that connects with it may use a different database than your jobs.`,
     );
   const builtIn = { ...options, env: { ...env, DATABASE_URL: '' } };
   if (options.isFresh) return await runOnFreshDatabase(builtIn, own);
   if (options.isBuiltIn) return await runApp(builtIn, findWorkspace(folder), own);
   const host = URL.parse(env['DATABASE_URL'] ?? '')?.hostname;
   if (host !== undefined && !isLoopback(host)) {
-    print(`DATABASE_URL is on another machine (${host}). It is used as it is, and not migrated.`);
+    print(
+      `DATABASE_URL is on another machine (${host}). Using it as is, without running migrations.`,
+    );
     print('To use a local database instead, unset DATABASE_URL.');
     for (const { label, url } of own.names)
       if (url && url !== env['DATABASE_URL'])
-        print(`${label} has another URL, and is left as it is.`);
+        print(`${label} has a different URL and was left unchanged.`);
     print(`starting ${command.join(' ')}`);
     return await runCommand(options, new AbortController().signal);
   }
@@ -93,9 +95,11 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
     print(database.description);
     const replaced = own.names.filter(({ url }) => url && url !== env['DATABASE_URL']);
     if (replaced.length > 0)
-      print(`your command gets this database for ${replaced.map(({ label }) => label).join(', ')}`);
+      print(
+        `your command will use this database for ${replaced.map(({ label }) => label).join(', ')}`,
+      );
     if (database.dataFolder !== undefined && !isFresh)
-      print(`your data stays in ${database.dataFolder}`);
+      print(`your data is stored in ${database.dataFolder}`);
     // The token is stored, so that the browser stays signed in after a restart.
     const stored = readDevToken(stateIn);
     const token = stored ?? randomBytes(32).toString('base64url');
@@ -108,10 +112,9 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
       given && isLoopback(given.hostname)
         ? given.href.replace(/\/$/, '')
         : `${usesHttps(options) ? 'https' : 'http'}://localhost:${guessPort(options)}${path ?? '/leasehold'}`;
-    if (path === undefined && !given)
-      print('each app prints the link to its dashboard when it is loaded');
+    if (path === undefined && !given) print('each app prints its dashboard link when it loads');
     else printLink({ url, token, print });
-    print('if your app has another port, change it in the link');
+    print('if your app uses a different port, change it in the link');
     if (hidesDashboard(folder)) print(SINGLE_PAGE_ADVICE);
     print(`starting ${command.join(' ')}`);
     return {
@@ -147,7 +150,7 @@ async function runOnFreshDatabase(options: DevOptions, own: AppDatabase): Promis
 }
 
 const SINGLE_PAGE_ADVICE =
-  'your single-page app hides the dashboard. Add to "assets" in your wrangler file: "run_worker_first": ["/leasehold", "/leasehold/*"], with the paths of your own API';
+  'your single-page app hides the dashboard. Add to "assets" in your wrangler file: "run_worker_first": ["/leasehold", "/leasehold/*"], plus your own API paths';
 
 /** With this setting, Cloudflare gives a browser the app's page for every path, and never asks the Worker. */
 function hidesDashboard(folder: string): boolean {
@@ -201,7 +204,9 @@ export async function runWithDatabase(
     running.add('lock', () => lock.release());
     const first = env['DATABASE_URL'] ? undefined : lock.first;
     if (first)
-      print(`sharing the database of "leasehold dev" in process ${first.pid}, until that ends`);
+      print(
+        `sharing the database with another "leasehold dev" (process ${first.pid}) until that process exits`,
+      );
     const url = env['DATABASE_URL'] || first?.databaseUrl;
     const programs = url === undefined ? findOrInstallPostgres(folder, env, print) : undefined;
     const database = await openLocalDatabase({
@@ -216,7 +221,7 @@ export async function runWithDatabase(
     }).catch((cause: unknown) => {
       if (first === undefined) throw cause;
       throw new Error(
-        `The database of process ${first.pid} cannot be used. If that has just ended, run this again.`,
+        `Cannot use the database started by process ${first.pid}. If that process just exited, run this command again.`,
         { cause },
       );
     });

@@ -8,7 +8,7 @@ import { delimiter, join } from 'node:path';
 import { freePort, untilReady } from './processes.ts';
 
 export const NO_NATS_SERVER =
-  'The program nats-server is not installed. On Debian: apt-get install nats-server';
+  'nats-server is not installed. On Debian: apt-get install nats-server';
 
 export interface NatsServer {
   /** For `connect` over TCP: `127.0.0.1:<port>`. */

@@ -58,7 +58,7 @@ export function findOrInstallPostgres(
   print(`installing Postgres ${version} once for this user, in ${folder} (${SIZE})`);
   install(folder, `${NAME}@${version}`);
   const installed = findPostgres(folder);
-  if (installed === undefined) throw new Error(`There are no Postgres programs in ${folder}.`);
+  if (installed === undefined) throw new Error(`No Postgres binaries found in ${folder}.`);
   return installed;
 }
 
@@ -110,7 +110,7 @@ export function postgresBinaries(
 ): string {
   if (installed === undefined) {
     throw new Error(
-      'The Postgres programs are not installed. There may be none for this platform.',
+      'The Postgres binaries are not installed. They may not be available for this platform.',
     );
   }
   finishInstallation(installed.folder);

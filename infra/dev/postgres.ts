@@ -73,7 +73,7 @@ export async function startPostgres(options: PostgresOptions): Promise<Postgres>
   const cluster = clusterFolder(options.dataDir, user);
   const leftover = await stopLeftoverPostgres(cluster);
   if (leftover !== undefined)
-    options.log?.(`stopped Postgres (process ${leftover}) of an earlier run`);
+    options.log?.(`stopped Postgres (process ${leftover}) left over from an earlier run`);
   const locale = options.binaries === undefined ? BUILTIN_LOCALE : ['--locale=C'];
   const password = createCluster({ binaries, cluster, user, dataDir: options.dataDir, locale });
   const port = options.port ?? (await freePort());
@@ -200,6 +200,6 @@ export async function stopLeftoverPostgres(cluster: string): Promise<number | un
     await pause(STOP_POLL_MS);
   }
   throw new Error(
-    `Postgres (process ${pid}) from an earlier run does not stop. End this process and try again.`,
+    `Postgres (process ${pid}) from an earlier run did not stop. Kill that process and try again.`,
   );
 }

@@ -244,10 +244,10 @@ function banner(
   const authorization = `-H @${quoted(state.authorization)}`;
   // The link works only with a database on this machine.
   const signIn = isLoopback(new URL(database.url).hostname)
-    ? `Open the dashboard, signed in:\n\n  ${origin}${app.dashboard}/sign-in?token=${devToken}`
+    ? `Open the dashboard (this link signs you in):\n\n  ${origin}${app.dashboard}/sign-in?token=${devToken}`
     : `Open ${origin}${app.dashboard}, and sign in with the token in ${state.authorization}`;
   return `
-${app === SHOP ? 'A tea shop is at work. A few of its jobs fail, one order is rolled back, and one waits for you.' : 'Leasehold is ready.'}
+${app === SHOP ? 'A demo tea shop is running. A few of its jobs fail, one order is rolled back, and another is waiting for you.' : 'Leasehold is ready.'}
 
 ${signIn}
 ${workflow ? `\nThen watch a workflow with a retry, children, a limit and undos:\n\n  ${origin}${app.dashboard}/jobs/${workflow}\n` : ''}
@@ -258,7 +258,7 @@ ${app === SHOP ? `\n  AI chat   ${origin}\n  code      docs/examples/tea-shop/sh
   database  ${database.description}
   logs      ${state.workerLog}
 
-Ctrl-C stops everything. Your data stays in ${database.dataFolder ?? 'your database'}
+Ctrl-C stops everything. Your data is stored in ${database.dataFolder ?? 'your database'}
 `;
 }
 

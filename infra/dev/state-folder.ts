@@ -162,12 +162,14 @@ export function takeRunLock(file: string, print: (line: string) => void): RunLoc
     if (holder !== undefined && holder.pid !== process.pid && isRunning(holder)) {
       const where = holder.url === undefined ? '' : ` at ${holder.url}`;
       throw new LockedError(
-        `Leasehold already runs in this folder${where} (process ${holder.pid}). To stop it, press Ctrl-C there, or run: kill ${holder.pid}`,
+        `Leasehold is already running in this folder${where} (process ${holder.pid}). To stop it, press Ctrl-C there, or run: kill ${holder.pid}`,
       );
     }
     if (holder?.server !== undefined && isRunning(holder.server)) {
       signalTree(holder.server.pid, 'SIGKILL');
-      print(`stopped wrangler (process ${holder.server.pid}) of an earlier run that was killed`);
+      print(
+        `stopped wrangler (process ${holder.server.pid}) left over from an earlier run that was killed`,
+      );
     }
     rmSync(file, { force: true });
   }

@@ -120,10 +120,10 @@ function callApp(
 }
 
 function advise(queue: string, url: string, status: number | undefined): string {
-  const advice = `jobs of "${queue}" are due, but nobody takes them. Pass the job to leasehold({ jobs }). On a server, call jobs.start().`;
+  const advice = `jobs in "${queue}" are due, but no worker is claiming them. Pass the job definition to leasehold({ jobs }). On a server, call jobs.start().`;
   if (status === 202) return advice;
-  const elsewhere = `${url} gives ${status ?? 'no response'}: if your app has another address, set LEASEHOLD_URL.`;
-  return `${status === undefined ? 'unless your app is still starting: ' : ''}${advice} ${elsewhere}`;
+  const elsewhere = `${url} returned ${status ?? 'no response'}. If your app is at a different URL, set LEASEHOLD_URL.`;
+  return `${status === undefined ? '(ignore this if your app is still starting) ' : ''}${advice} ${elsewhere}`;
 }
 
 /**
@@ -136,7 +136,7 @@ export async function checkVariables(options: WatchOptions, ended: AbortSignal):
     const body = (await callApp(options, '/session', ended))?.body;
     if (body === undefined) continue;
     if (/"code":"(?:unauthenticated|config_invalid)"/.test(body))
-      print(`the app at ${url} does not accept the dashboard's link. ${FILTERED}`);
+      print(`the app at ${url} rejected the dashboard sign-in link. ${FILTERED}`);
     // Vite and others clear the terminal when they start, and the first link with it.
     else if (body.includes('"scopes"')) printLink(options);
     return;
@@ -149,4 +149,4 @@ export function printLink({ url, token, print }: Omit<WatchOptions, 'databaseUrl
 }
 
 const FILTERED =
-  'If a tool filters its variables, let DATABASE_URL and LEASEHOLD_* through (Turborepo: "passThroughEnv"; serverless-offline: --localEnvironment). NODE_ENV must not be "production".';
+  'If a tool filters environment variables, let DATABASE_URL and LEASEHOLD_* through (Turborepo: "passThroughEnv"; serverless-offline: --localEnvironment). NODE_ENV must not be "production".';

@@ -73,7 +73,7 @@ function install(why) {
   }
   if (!existsSync(node)) {
     stop(
-      "npm ci did not install the project's own Node. Are install scripts switched off (ignore-scripts)?",
+      "npm ci did not install the project's own Node. Are install scripts disabled (ignore-scripts)?",
     );
   }
 }

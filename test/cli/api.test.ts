@@ -139,10 +139,10 @@ test.each([
   ['put-queue q --body {"max_atempts":3}', 'Did you mean "max_attempts"?'],
   ['put-queue q --body [1]', '--body must be a JSON object.'],
   ['put-queue q --weight heavy', 'It must be a number.'],
-  ['signal-job --job 456789ab --name n --payload yes', 'A text needs double quotes'],
+  ['signal-job --job 456789ab --name n --payload yes', 'A string needs double quotes'],
   ['put-queue', "missing required argument 'queue'"],
   ['delete-queue ..', 'The queue must be 1 to 128 characters'],
-  ['signal-job --name paid', 'This call needs --job <job>.'],
+  ['signal-job --name paid', 'This call requires --job <job>.'],
 ])('"%s" is wrong usage, and no request is sent', async (line, message) => {
   const before = cli.requests.length;
   const { code, out, err } = await run(line);

@@ -93,7 +93,7 @@ test('the command gets the local database of .env, also in place of a real DIREC
   const [url = '', ...others] = readFileSync(join(folder, 'seen'), 'utf8').trim().split(' ');
   expect(new URL(url).pathname).toBe(new URL(db.pgUrl).pathname);
   expect(others).toEqual([url, url]);
-  expect(output).toContain('STATS in .env is left as it is');
+  expect(output).toContain('STATS in .env was left unchanged');
   expect(output).not.toMatch(/secret|DB_HOST/);
 });
 
@@ -122,7 +122,7 @@ test('dev links to a server with its own certificate, and wakes it', async () =>
 test.for([
   ["{ queues: { a: 1 }, path: '/admin/jobs' }", ':3000/admin/jobs/sign-in'],
   ["{ jobs }); route({ path: '/other' }", ':3000/leasehold/sign-in'],
-  ["{ name, path: '/leasehold/' + name }", 'each app prints the link'],
+  ["{ name, path: '/leasehold/' + name }", 'each app prints its dashboard link'],
 ])('for leasehold(%s), dev prints %s', async ([options, wanted]) => {
   const db = await createTestDatabase({ clock: 'real' });
   onTestFinished(() => db.drop());

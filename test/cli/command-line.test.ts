@@ -70,7 +70,7 @@ describe('every command', () => {
     'api put-queue q --weight 1 --weight 2',
   ])('rejects an option whose first value it would ignore: %s', async (line) => {
     const { code, err } = await cli.run(line.split(' '));
-    expect([code, err]).toEqual([EXIT.usage, expect.stringContaining('only once')]);
+    expect([code, err]).toEqual([EXIT.usage, expect.stringContaining('only be specified once')]);
   });
 
   test('has help', async () => {
@@ -125,7 +125,7 @@ describe('the URL and the token', () => {
   test.each([
     [{ LEASEHOLD_URL: 'http://jobs.example.com' }, /read the token/],
     [{ LEASEHOLD_URL: 'jobs.example.com' }, /https:\/\/ URL/],
-    [{ LEASEHOLD_URL: 'https://user:pass@jobs.example.com' }, /no user/],
+    [{ LEASEHOLD_URL: 'https://user:pass@jobs.example.com' }, /not include a username/],
     [{ LEASEHOLD_URL: 'https://jobs.example.com', LEASEHOLD_TOKEN: '' }, /LEASEHOLD_TOKEN/],
   ])('%j is refused before a request is sent', async (env, reason) => {
     const result = await cli.run(['list'], { env });

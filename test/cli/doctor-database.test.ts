@@ -36,7 +36,7 @@ test('warns of a time-out that cancels ordinary work', async () => {
     `alter database ${database} reset lock_timeout`,
   );
   expect(await findingsOf('database.timeouts')).toMatchObject([
-    { status: 'warn', found: 'lock_timeout can cancel ordinary work' },
+    { status: 'warn', found: 'lock_timeout may cancel normal queries' },
   ]);
 });
 

@@ -55,7 +55,7 @@ describe('the database user', () => {
     const { findings } = await doctorAsUser('reader');
     const own = findings.find(({ check }) => check === 'database.own_rights');
     expect(own).toMatchObject({ status: 'fail' });
-    expect(own?.found).toContain('lacks the role service');
+    expect(own?.found).toContain('lacks the service role');
   });
 
   test('an unreachable database is reported without the password', async () => {

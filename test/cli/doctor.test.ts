@@ -104,7 +104,7 @@ describe('doctor', () => {
       'database.space',
     );
     expect(space?.found).toMatch(
-      /^Leasehold takes \d+ kB of the database's \d+ [kM]B; largest: inbox_versions 1\d{3} kB, /,
+      /^Leasehold uses \d+ kB of the database's \d+ [kM]B; largest: inbox_versions 1\d{3} kB, /,
     );
   });
 
@@ -112,7 +112,7 @@ describe('doctor', () => {
     const env = { DATABASE_URL: '', LEASEHOLD_TOKEN: 'none' };
     const { code, out } = await cli.run(['doctor'], { env });
     expect(code).toBe(1);
-    expect(out).toMatch(/^ok +service\.reachable +http:\/\/127\.0\.0\.1:\d+ responds in \d+ ms$/m);
+    expect(out).toMatch(/^ok +service\.reachable +http:\/\/127\.0\.0\.1:\d+ responded in \d+ ms$/m);
     expect(out).toMatch(/^fail +service\.token .*\n +→ Create one: leasehold token --help$/m);
     expect(out).toMatch(/^skipped +database .*\n +→ To check the database, set DATABASE_URL/m);
   });
@@ -128,7 +128,7 @@ describe('doctor', () => {
     [
       'database.schema',
       'fail',
-      /Use code for schema 99/,
+      /Use a release that supports schema 99/,
       'update leasehold.migrations set version = 99, oldest_code = 99',
       `update leasehold.migrations set version = ${SCHEMA_VERSION}, oldest_code = 1`,
     ],
@@ -184,7 +184,7 @@ describe('doctor', () => {
     [
       'database.closed',
       'fail',
-      /revoke the right/,
+      /revoke any remaining privileges/,
       'grant select on leasehold.jobs to public',
       'revoke select on leasehold.jobs from public',
     ],
@@ -289,7 +289,7 @@ describe('doctor', () => {
       const snapshots = findings.find(({ check }) => check === 'database.old_snapshots');
       expect(snapshots?.status).toBe('warn');
       const dead = findings.find(({ check }) => check === 'database.dead_rows');
-      expect(dead?.found).toMatch(/queues has \d+ dead rows beside \d+ live ones/);
+      expect(dead?.found).toMatch(/queues has \d+ dead rows and \d+ live rows/);
       expect(dead?.todo).toContain('vacuum leasehold.queues;');
       expect(snapshots?.todo).toContain(`select pg_terminate_backend(${rows[0]?.pid});`);
     } finally {

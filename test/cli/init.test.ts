@@ -79,7 +79,7 @@ test.for(Object.entries(TEMPLATES))(
     });
     expect(output).toContain(`Recipe: ${name}\n`);
     expect(output).toContain(`curl localhost:${port}/`);
-    expect(output.match(/by hand/g) ?? []).toHaveLength(byHand ? 1 : 0);
+    expect(output.match(/by hand|Manual steps/g) ?? []).toHaveLength(byHand ? 1 : 0);
     expect(code).toBe(0);
     const after = app.read();
     for (const path of Object.keys(after).filter((one) => !(one in app.before)))
@@ -345,7 +345,7 @@ test('init follows a .env that has its own names for the database and the port',
     'web.js': 'const web = express();',
   });
   expect((await app.init()).output).toMatch(
-    /Beside DB_HOST in \.env,(?![^]*empty database)[^]*localhost:4100/,
+    /Next to DB_HOST in \.env,(?![^]*empty database)[^]*localhost:4100/,
   );
 });
 
@@ -367,7 +367,7 @@ else {
 }`,
     });
     const { output } = await app.init();
-    expect(output).toMatch(/in line 5, under the same conditions: app\.listen.*\n.*jobs\.start/);
+    expect(output).toMatch(/on line 5, under the same conditions: app\.listen.*\n.*jobs\.start/);
     expect(output.match(/jobs\.start/g)).toHaveLength(1);
     expect(output).toContain('localhost:1337');
   },
@@ -387,7 +387,7 @@ test("the new files pass the check of the app's Prettier, and its own files stay
   mkdirSync(join(app.folder, 'node_modules'));
   const prettier = join(app.folder, 'node_modules/prettier');
   symlinkSync(join(ROOT, 'node_modules/prettier'), prettier);
-  expect((await app.init()).output).toContain('Your Prettier formats the new files.');
+  expect((await app.init()).output).toContain('The new files will be formatted with Prettier.');
   const check = [join(prettier, 'bin/prettier.cjs'), '--list-different', 'src'];
   const { stdout } = spawnSync(process.execPath, check, { cwd: app.folder, encoding: 'utf8' });
   expect(stdout).toBe('src/app.module.ts\n');
@@ -398,7 +398,7 @@ test('a formatter that fails leaves the new files, and init says so', async () =
     'node_modules/prettier/package.json': '{ "bin": "missing.js" }',
   });
   const { code, output } = await app.init();
-  expect([code, output]).toEqual([0, expect.stringContaining('Prettier has failed')]);
+  expect([code, output]).toEqual([0, expect.stringContaining('Prettier failed')]);
   expect(app.read()).toHaveProperty(['lib/jobs.js']);
 });
 
@@ -476,7 +476,7 @@ test.for<[string, string[], Files, RegExp]>([
     'its own shutdown',
     ['express'],
     { 'app.js': "const app = express();\nprocess.on('SIGTERM', close);" },
-    /jobs\.start\(\);\n.*your own shutdown/,
+    /jobs\.start\(\);\n.*your shutdown handler/,
   ],
   ['no shutdown hooks', ['@nestjs/core'], {}, /app\.enableShutdownHooks/],
   [
@@ -527,7 +527,7 @@ export default {
   ],
   ['Inngest', ['next', 'inngest'], {}, /Queues or a cron on Vercel[^]*coming-from-inngest\.md/],
   ['cached pages', ['next'], { 'sync.ts': "revalidatePath('/')" }, /call them through a route/],
-  ['Neon over HTTP', ['next'], { 'db.ts': 'neon(url)' }, /in db\.ts:\n.*\n.*fetchEndpoint/],
+  ['Neon over HTTP', ['next'], { 'db.ts': 'neon(url)' }, /to db\.ts:\n.*\n.*fetchEndpoint/],
   ['only the API of Supabase', ['next', '@supabase/supabase-js'], {}, /need a connection string/],
   ['drizzle-kit without pg', ['next', 'drizzle-kit', 'postgres'], {}, /NODE_EXTRA_CA_CERTS/],
   ['a middleware', ['next'], { 'middleware.ts': '' }, /If middleware\.ts redirects/],
@@ -624,7 +624,7 @@ export default {
 export const Roles = (role) => SetMetadata('role', role);
 export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     },
-    /Also by hand:[^]*import \{ Public \} from '\.\/auth\/marks\.js';\n +@Public\(\)[^]*under "Also by hand"/,
+    /Manual steps:[^]*import \{ Public \} from '\.\/auth\/marks\.js';\n +@Public\(\)[^]*under "Manual steps"/,
   ],
   [
     'a port that a helper parses',
@@ -651,7 +651,7 @@ export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     'its own fetch, which only one command serves',
     ['@types/bun'],
     { 'src/cli.ts': 'if (serves)\n  Bun.serve({\n    fetch(req) {\n    },\n  });' },
-    /in line 2, under the same conditions: Bun\.serve.*\n.*jobs\.start/,
+    /on line 2, under the same conditions: Bun\.serve.*\n.*jobs\.start/,
   ],
   [
     'a rule against console',
@@ -683,7 +683,7 @@ export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     { 'nuxt.config.ts': 'defineNuxtConfig({ devServer: { port: 3863 } });' },
     /localhost:3863/,
   ],
-  ['a prefix on its parts', ['express'], { '.env': 'SHOP_DB_HOST=db' }, /Beside SHOP_DB_HOST in/],
+  ['a prefix on its parts', ['express'], { '.env': 'SHOP_DB_HOST=db' }, /Next to SHOP_DB_HOST in/],
   [
     'a dev server with HTTPS',
     [],
@@ -758,7 +758,7 @@ export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     'both an image and Vercel',
     ['express'],
     { Dockerfile: '', 'vercel.json': '{}' },
-    /because you have a Dockerfile\. If this server runs on Vercel/,
+    /Because you have a Dockerfile, this setup assumes a long-running server\. On Vercel/,
   ],
   ['ESLint', ['next', 'eslint'], {}, /npx eslint --fix lib\/jobs\.js .*'app\/leasehold\/\[/],
   ['a Next.js too old for a worker', ['next'], installed('next', '14.2.0'), /separate worker/],
@@ -822,8 +822,8 @@ test('init names each pool of pg that has no error listener, except in a Worker'
     'scripts/seed.ts': bare,
   };
   const { output } = await createFolder(['express'], files).init();
-  expect(output.match(/each pool in .* a listener/g)).toEqual([
-    'each pool in bare.ts, other.ts a listener',
+  expect(output.match(/listener to each pool in .*\.(?= You)/g)).toEqual([
+    'listener to each pool in bare.ts, other.ts.',
   ]);
   expect((await createFolder([], { ...files, ...WORKER }).init()).output).not.toContain(
     'each pool',
@@ -852,14 +852,14 @@ test.for(['next', 'koa'])('with %s, init names pages by the link to the package'
 test('init advises no migration, and prints no URL', async () => {
   const files = { '.env': 'DIRECT_URL=postgres://app:secret@db.example.com/shop' };
   const { output } = await createFolder(['next', 'prisma', '@prisma/client'], files).init();
-  expect(output).toContain('on another machine');
+  expect(output).toContain('a remote database');
   expect(output).not.toMatch(/prisma|secret/);
 });
 
 test('init writes nothing through a link that leaves the project', async () => {
   const [app, other] = [createFolder(['express']), createFolder([])];
   symlinkSync(other.folder, join(app.folder, 'src'));
-  expect((await app.init()).output).toContain('outside of this project');
+  expect((await app.init()).output).toContain('outside this project');
   expect(other.read()).toEqual(other.before);
 });
 
@@ -897,7 +897,7 @@ test.for([
   }).init();
   expect(output).not.toMatch(/function init|import \{ building/);
   expect(output).toMatch(/function startJobs\([^]*await startJobs\(\);/);
-  expect(output).toContain('jobs run only under "leasehold dev"');
+  expect(output).toContain('use "leasehold dev" to run jobs');
 });
 
 test('SvelteKit on Cloudflare keeps its handle', async () => {
@@ -935,6 +935,6 @@ test("the line for SvelteKit's handle lets the partial event of a test pass", as
 test('an app that names its database in parts gets the form of the URL, without its password', async () => {
   const files = { '.env': 'DB_HOST=localhost\nDB_PASSWORD=hunter2' };
   const { output } = await createFolder(['express', 'pg'], files).init();
-  expect(output).toMatch(/Beside DB_HOST in \.env[^]*DATABASE_URL=postgres:\/\/<user>/);
-  expect(output).not.toMatch(/Which is your|hunter2/);
+  expect(output).toMatch(/Next to DB_HOST in \.env[^]*DATABASE_URL=postgres:\/\/<user>/);
+  expect(output).not.toMatch(/which of these is your|hunter2/);
 });

@@ -61,7 +61,7 @@ describe('enqueue', () => {
     const id = uuidv7();
     expect(await add('repeat', '1', '--id', id)).toBe(id);
     const result = await cli.run(['enqueue', 'try', '1', '--queue', 'repeat', '--id', id]);
-    expect(result.out).toContain('existed already');
+    expect(result.out).toContain('already exists');
     const other = await cli.run(['enqueue', 'try', '2', '--queue', 'repeat', '--id', id]);
     expect(other).toMatchObject({ code: 1, out: '' });
     expect(other.err).toContain('code job_id_conflict, request ');
@@ -212,7 +212,7 @@ describe('list', () => {
     await cli.client.api.enqueueJobs({ jobs });
     const first = await cli.run(['list', '--queue', 'many', '--limit', '10']);
     expect(first.out.trimEnd().split('\n')).toHaveLength(11);
-    expect(first.err).toMatch(/^There are more: use --all, or --cursor [0-9a-f-]{36}\n$/);
+    expect(first.err).toMatch(/^To see more jobs, use --all, or --cursor [0-9a-f-]{36}\n$/);
     const page = await cli.json<JobPage>(['list', '--queue', 'many', '--limit', '210']);
     expect(page.jobs).toHaveLength(210);
     const rest = await cli.json<JobPage>([

@@ -121,7 +121,9 @@ describe('retry', () => {
       await dieAfterUndo(cli.app, 'undone'),
     ];
     const shown = await cli.run(['get', first]);
-    expect(shown.out).toMatch(/a retry +is refused.* ship\..*ship +step +failed \(caught\)/s);
+    expect(shown.out).toMatch(
+      /a retry +would be rejected.* ship failed\..*ship +step +failed \(caught\)/s,
+    );
     const refused = await cli.run(['retry', first, ...withReason]);
     expect(refused.code).toBe(1);
     expect(refused.out).toMatch(/error_handled.*leasehold rerun/s);
@@ -133,7 +135,7 @@ describe('retry', () => {
     });
     const { out } = await cli.run(['rerun', second.slice(-8), ...withReason]);
     const added = (await cli.client.api.getJob({ id: second }))?.replaced_by;
-    expect(out).toBe(`Added the job ${added}, which replaces ${second}.\n`);
+    expect(out).toBe(`Added job ${added}, which replaces ${second}.\n`);
   });
 
   test('a misspelt error code fails with a suggestion, although no job matches', async () => {

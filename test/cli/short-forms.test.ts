@@ -29,7 +29,7 @@ test('a short id is refused if the second job is on a later page of the search',
 test('if the token cannot search, the error asks for the whole id', async () => {
   const env = { LEASEHOLD_TOKEN: await signToken('read operate', { queues: ['a', 'b'] }) };
   for (const options of [{ env }, { scope: 'human' }]) {
-    expect((await cli.run(['cancel', 'abcdef03'], options)).err).toContain('Use the whole id');
+    expect((await cli.run(['cancel', 'abcdef03'], options)).err).toContain('Use the full id');
   }
 });
 

@@ -29,7 +29,7 @@ import { facts, printable, printableJson, table } from '../terminal.ts';
 import type { Terminal } from '../terminal.ts';
 
 const HELP = `
-"leasehold api <call> --help" shows the fields of a call. Pass them as options, or as JSON with --body. An option wins over the
+"leasehold api <call> --help" shows the fields of a call. Pass them as options, or as JSON with --body. An option overrides the
 same field in --body.
 
 Examples
@@ -67,7 +67,8 @@ function addCall(api: CliCommand, call: DescribedCall, fields: readonly Field[])
     command.addOption(option);
     if (option.isBoolean()) command.addOption(new Option(`--no-${dashed(name)}`).hideHelp());
   }
-  if (call.body !== undefined) command.option('--body <json>', `all fields at once: ${JSON_HELP}`);
+  if (call.body !== undefined)
+    command.option('--body <json>', `the entire request body: ${JSON_HELP}`);
   command.addHelpText('after', helpText(call, command));
   command.runs(async (cli, ...args: unknown[]) => {
     const path = Object.fromEntries(params.map((name, at) => [name, args[at]]));
@@ -92,7 +93,7 @@ function callTerm(command: Command): string {
 function helpText({ route, access, example }: DescribedCall, command: CliCommand): string {
   const isOpen = access === 'public' || access === 'any_token';
   const scope = isOpen ? '' : ` The token needs the scope ${[access].flat().join(' or ')}.`;
-  const text = `\nThis is ${route}.${scope}`;
+  const text = `\nCalls ${route}.${scope}`;
   if (example === undefined) return text;
   return `${text}\n\nExample\n  leasehold api ${callTerm(command)} --body '${JSON.stringify(example)}'`;
 }
@@ -155,10 +156,10 @@ function toKind({ type, format, items }: Schema, isQuery: boolean): Kind {
 
 /** What the help says about the value of a field. */
 function describe(name: string, kind: Kind, form: Schema): string | undefined {
-  if (kind === 'boolean') return `true; for false, use --no-${dashed(name)}`;
-  if (kind === 'texts') return 'repeat it for more';
+  if (kind === 'boolean') return `set to true; for false, use --no-${dashed(name)}`;
+  if (kind === 'texts') return 'repeatable';
   if (kind === 'job')
-    return 'its id, or a key as JSON, such as {"queue":"orders","dedup_key":"17"}';
+    return 'a job id, or a key as JSON, such as {"queue":"orders","dedup_key":"17"}';
   if (kind === 'time') return TIME_HELP;
   if (kind === 'json') {
     const names = Object.keys(form.properties ?? {});
@@ -190,15 +191,16 @@ async function readInput(
   const names = fields.map(({ name }) => name);
   const unknown = Object.keys(body).find((name) => !names.includes(name));
   if (unknown !== undefined) {
-    const remedy = didYouMean(unknown, names) || ` Its fields are: ${names.join(', ')}.`;
-    throw usageError(`--body has "${unknown}", which this call does not know.${remedy}`);
+    const remedy = didYouMean(unknown, names) || ` Valid fields: ${names.join(', ')}.`;
+    throw usageError(`--body has an unknown field "${unknown}".${remedy}`);
   }
   const input = { ...body };
   for (const field of fields) {
     const { name, option, isRequired } = field;
     const value = options[option.attributeName()];
     if (value !== undefined) input[name] = await toValue(terminal, field, value);
-    else if (isRequired && !(name in input)) throw usageError(`This call needs ${option.flags}.`);
+    else if (isRequired && !(name in input))
+      throw usageError(`This call requires ${option.flags}.`);
   }
   return input;
 }

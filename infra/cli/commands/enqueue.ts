@@ -45,23 +45,26 @@ type JobFields = { [Name in keyof typeof SCHEMAS]?: z.input<(typeof SCHEMAS)[Nam
 /** The name of each value and a description, for the help. A field without an entry gets a general text. */
 const HELP: Readonly<Record<string, readonly [value: string, description: string]>> = {
   priority: ['class', 'which jobs start first'],
-  max_attempts: ['n', "instead of the queue's setting"],
-  max_errors: ['n', 'attempts after unclassified errors'],
-  max_crashes: ['n', 'expired leases until the job stops'],
-  escalate_after: ['n', 'failures until the job needs a person, if the queue allows that'],
-  retry_for_seconds: ['duration', 'start no retry later than this after the first due time'],
+  max_attempts: ['n', "maximum attempts; overrides the queue's setting"],
+  max_errors: ['n', 'maximum attempts that may fail with an unclassified error'],
+  max_crashes: ['n', 'stop the job after this many expired leases'],
+  escalate_after: ['n', 'escalate to a person after this many failures, if the queue allows it'],
+  retry_for_seconds: ['duration', 'stop retrying this long after the job first became due'],
   schema_version: ['n', 'schema version of the payload'],
   ordering_key: ['key', 'jobs with the same key run one after another'],
   dedup_key: ['key', 'allow only one unfinished job with this key'],
   on_duplicate: ['what', 'what to do if there is a job with the same --dedup-key'],
   unique_key: ['key', 'add the job only once per type and key'],
-  debounce_key: ['key', 'replace the waiting job of this type with this key'],
-  debounce_seconds: ['duration', 'with --debounce-key: wait until it is quiet for this long'],
-  max_wait_seconds: ['duration', 'with --debounce-key: wait at most this long in all'],
-  expires_in_seconds: ['duration', 'cancel the job if it starts later than this after it is due'],
-  tags: ['tag', 'a tag to find the job by; repeat it for more'],
-  headers: ['name=value', 'a header of the job; repeat it for more'],
-  payload_types: ['json', 'values of the payload that are no plain JSON, such as {"at":"Date"}'],
+  debounce_key: ['key', 'replace any waiting job that has the same type and key'],
+  debounce_seconds: ['duration', 'with --debounce-key: wait this long after the last enqueue'],
+  max_wait_seconds: ['duration', 'with --debounce-key: wait at most this long in total'],
+  expires_in_seconds: [
+    'duration',
+    'cancel the job if it has not started this long after it is due',
+  ],
+  tags: ['tag', 'a tag to find the job by; repeatable'],
+  headers: ['name=value', 'a job header; repeatable'],
+  payload_types: ['json', 'types of payload values that are not plain JSON, such as {"at":"Date"}'],
 } satisfies { [Name in keyof JobFields]: readonly [string, string] };
 
 const OPTIONS = Object.entries(SCHEMAS).map(
@@ -74,11 +77,15 @@ export const enqueueCommand: Register = (program) => {
     .description('add a job')
     .argument('<type>')
     .argument('[payload]', 'JSON, @file, or - for standard input', 'null')
-    .option('--queue <queue>', 'default: the queue of the type')
+    .option('--queue <queue>', "default: the job type's queue")
     .option('--id <uuid>', 'the id of the new job, which makes the command idempotent')
-    .option('--delay <duration>', 'start after this time, such as 90s, 15m or 2h', seconds)
+    .option('--delay <duration>', 'start after this delay, such as 90s, 15m or 2h', seconds)
     .option('--run-at <time>', 'start at this time, such as 2030-01-31T12:00:00Z')
-    .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT))
+    .option(
+      '--wait <duration>',
+      'wait up to this long for the job to finish',
+      secondsWithin(1, MAX_WAIT),
+    )
     .addHelpText('after', EXAMPLES)
     .runs(enqueue);
   for (const [, option] of OPTIONS) command.addOption(option);
@@ -123,8 +130,8 @@ async function warnOfUnknownType(cli: Cli, type: string): Promise<void> {
 function storedText({ terminal }: Cli, job: ApiResult<'enqueueJob'>): string {
   const what = {
     created: 'created',
-    exists: 'existed already',
-    duplicate: 'not added, because this job has the same dedup key or unique key',
+    exists: 'already exists',
+    duplicate: 'not added, because this existing job has the same dedup key or unique key',
   }[job.outcome];
   return `${job.id}  ${what}; ${printable(job.queue)}, due ${relativeText(job.run_at, terminal.now())}\n`;
 }

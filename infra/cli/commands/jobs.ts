@@ -52,11 +52,15 @@ export const jobCommands: Register = (program) => {
     .description('show a job with its attempts and steps')
     .argument('<job>', JOB_HELP)
     .option('--payload', 'also show payload, headers and results')
-    .option('--wait <duration>', 'wait this long for the job to end', secondsWithin(1, MAX_WAIT))
+    .option(
+      '--wait <duration>',
+      'wait up to this long for the job to finish',
+      secondsWithin(1, MAX_WAIT),
+    )
     .addHelpText(
       'after',
       `
-Exit codes with --wait: ${EXIT.done} if the job succeeded, ${EXIT.failed} if it ended in another way or needs a person, ${EXIT.timeUp} if the time is up.
+Exit codes with --wait: ${EXIT.done} if the job succeeded, ${EXIT.failed} if it ended any other way or needs a person, ${EXIT.timeUp} if the wait timed out.
 
 Example
   leasehold get 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --wait 2m`,
@@ -70,7 +74,7 @@ Example
 
   program
     .command('list')
-    .description('list or search jobs, the newest first')
+    .description('list or search jobs, newest first')
     .argument(
       '[words...]',
       'a short id, part of a type or of an error message, a tag, a key, a payload value, or field:value',
@@ -89,14 +93,14 @@ Example
       `show at most this many (default: ${DEFAULT_PAGE_SIZE})`,
       wholeNumber(1, MAX_LIMIT),
     )
-    .option('--cursor <cursor>', 'continue an earlier list: its next_cursor')
+    .option('--cursor <cursor>', 'continue from the next_cursor of an earlier list')
     .option('--all', 'show everything')
     .addHelpText('after', LIST_EXAMPLES)
     .runs(listJobs);
 
   program
     .command('logs')
-    .description('show what a job has logged')
+    .description("show a job's logs")
     .argument('<job>', JOB_HELP)
     .runs(async (cli, id: string) => {
       const client = cli.client();
@@ -111,24 +115,27 @@ Example
 
   program
     .command('cancel')
-    .description('cancel a job and its descendants, or all jobs of a filter')
+    .description('cancel a job and its descendants, or all jobs that match a filter')
     .argument('[job]', JOB_HELP)
-    .option('--queue <name>', 'instead of one job: the unfinished jobs of this queue')
-    .option('--type <type>', 'those of this type')
-    .option('--tag <tag>', 'those with this tag')
+    .option('--queue <name>', 'filter: unfinished jobs in this queue')
+    .option('--type <type>', 'filter: jobs of this type')
+    .option('--tag <tag>', 'filter: jobs with this tag')
     .option(
       '--state <states>',
-      'those in these states; "dead" gives up dead jobs, also with an id',
+      'filter: jobs in these states; "dead" cancels dead jobs, and also works with a job id',
       addStates,
     )
     .option(
       '--expect <n>',
-      'with a filter: the exact number of jobs; required for dead ones',
+      'with a filter: the exact number of jobs that must match; required for dead jobs',
       wholeNumber(0, MAX_MATCHING_JOBS),
     )
     .option('--dry-run', 'with a filter: only count the matches')
-    .option('--reason <text>', 'the reason, for the log; required for dead jobs')
-    .option('--skip-undos', 'undo nothing, so the effects of steps stay; needs --reason')
+    .option('--reason <text>', 'reason to record in the log; required for dead jobs')
+    .option(
+      '--skip-undos',
+      'skip undos, leaving the effects of finished steps in place; requires --reason',
+    )
     .runs(cancel, { takesKey: true });
 };
 
@@ -148,14 +155,14 @@ interface CancelOptions extends Partial<Record<'queue' | 'type' | 'tag' | 'reaso
 
 const CANCELLED: Readonly<Record<string, string>> = {
   cancelled: 'Cancelled.',
-  cancel_requested: 'The job is running. It stops at its next write or heartbeat.',
-  descendants_cancelled: 'The job had ended. Its descendants are cancelled.',
+  cancel_requested: 'The job is running. It will stop at its next write or heartbeat.',
+  descendants_cancelled: 'The job had already ended. Its descendants were cancelled.',
 };
 
 async function cancel(cli: Cli, id: string | undefined, options: CancelOptions): Promise<void> {
   const { queue, type, tag, state, reason, expect: expected_count, dryRun: dry_run } = options;
   if ((id === undefined) === ((queue ?? type ?? tag) === undefined))
-    throw usageError('Give either the id of a job, or any of --queue, --type and --tag.');
+    throw usageError('Pass either a job id or a filter (--queue, --type or --tag).');
   const { api } = cli.client();
   const how = { reason, expected_count, dry_run, skip_undos: options.skipUndos };
   if (id !== undefined) {
@@ -183,7 +190,7 @@ function sagaText({ undos, pivot, preview }: ActionResponse): string {
   const passed =
     pivot === undefined
       ? ''
-      : ` It has passed the pivot "${printable(pivot)}", so the steps before that stay.`;
+      : ` The job is past its pivot step "${printable(pivot)}", so earlier steps will not be undone.`;
   return `This ${preview ? 'would start' : 'starts'} ${undos} ${undos === 1 ? 'undo' : 'undos'}.${passed}\n`;
 }
 
@@ -214,7 +221,7 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
   const page = { jobs: items, next_cursor: cursor, searched_back_to: backTo };
   cli.rows(page, jobColumns(cli), items, 'No jobs match.');
   if (cursor === null) return;
-  const start = isSearch ? `Searched back to ${backTo}. For older jobs,` : 'There are more:';
+  const start = isSearch ? `Searched back to ${backTo}. For older jobs,` : 'To see more jobs,';
   cli.note(`${start} use --all, or --cursor ${cursor}`);
 }
 

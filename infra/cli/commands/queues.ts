@@ -19,8 +19,8 @@ export const queueCommands: Register = (program) => {
     .addHelpText(
       'after',
       `
-A + means that there are more jobs than were counted. BLOCKED jobs wait for an earlier job with the same ordering key.
-FAILED 1H counts the failed attempts, expiries and caught errors of the last hour.
+A + means that there are more jobs than were counted. BLOCKED jobs are waiting for an earlier job with the same ordering key.
+FAILED 1H counts failed attempts, expirations and caught errors in the last hour.
 
 Example
   leasehold status --json | jq '.queues[] | select(.dead.count > 0) | .name'`,
@@ -43,14 +43,15 @@ Example
       }
       if (overview.left_out > 0) cli.note(`${overview.left_out} more queues are not shown.`);
       const { complete_until: until } = hour;
-      if (until !== null) cli.note(`Counted up to ${until}. Run the command again to count more.`);
+      if (until !== null)
+        cli.note(`Statistics only go up to ${until}. Run the command again to catch up.`);
     });
 
   program
     .command('pause')
     .description('pause a queue: no new jobs start, and running jobs finish')
     .argument('<queue>')
-    .option('--reason <text>', 'the reason, for the log')
+    .option('--reason <text>', 'reason to record in the log')
     .runs(async (cli, name: string, { reason }: SwitchOptions) => {
       const queue = await cli.client().api.pauseQueue({ queue: name, reason });
       cli.print(queue, () => switchText(queue, 'paused'));
@@ -60,7 +61,7 @@ Example
     .command('resume')
     .description('resume a paused queue')
     .argument('<queue>')
-    .option('--reason <text>', 'the reason, for the log')
+    .option('--reason <text>', 'reason to record in the log')
     .runs(async (cli, name: string, { reason }: SwitchOptions) => {
       const queue = await cli.client().api.resumeQueue({ queue: name, reason });
       cli.print(queue, () => switchText(queue, 'active'));

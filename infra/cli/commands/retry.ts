@@ -12,11 +12,11 @@ import { printable, table } from '../terminal.ts';
 import type { Column } from '../terminal.ts';
 
 const HELP = `
-Pass the ids of the jobs, or a filter. With a filter, nothing changes unless the number of matching jobs is exactly the one
-that you give with --expect or confirm when asked. --yes accepts the current number without asking.
+Pass job ids or a filter. With a filter, nothing changes unless the number of matching jobs equals the number
+that you pass to --expect or confirm at the prompt. --yes accepts the current number without asking.
 
-A failed step runs again only if the handler has called nothing since. If it has, as with a refund, the job stays dead as
-error_handled: use "leasehold rerun". "leasehold get <id>" shows beforehand what would run again.
+A failed step runs again only if the handler started no other step after it. If it did (a refund, for example), the job stays dead
+with the outcome error_handled. Use "leasehold rerun" instead. To preview what a retry would run, use "leasehold get <id>".
 
 Examples
   leasehold retry 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
@@ -24,15 +24,15 @@ Examples
   leasehold retry --queue emails --expect 42 --reason 'the mail server is back'`;
 
 const RERUN_HELP = `
-All steps run again, with new idempotency keys, so use it when the old job has undone its work. The new job takes over the
-dedup, unique and ordering keys. The old one ends as replaced.
+All steps run again, with new idempotency keys, so use rerun when the old job has undone its work. The new job takes over the
+dedup, unique and ordering keys. The old job is marked as replaced.
 
 Example
   leasehold rerun 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the parcel service is back'`;
 
 const HANDLED_ADVICE = `
-error_handled: the handler or the parent has gone on after the error, for example with a refund.
-Start again as a new job with "leasehold rerun <id>", or run only the failed step with --anyway.
+error_handled: the handler or the parent job continued after the error, for example by issuing a refund.
+Start over as a new job with "leasehold rerun <id>", or run only the failed step with --anyway.
 `;
 
 const ADVICE: Readonly<Record<string, string>> = {
@@ -45,9 +45,9 @@ export const retryCommands: Register = (program) => {
   program
     .command('retry')
     .description('retry dead or escalated jobs, with a full set of attempts')
-    .argument('[jobs...]', 'their ids or keys')
-    .option('--reason <text>', 'the reason, for the log; required except with --dry-run')
-    .option('--queue <queue>', 'filter: dead jobs of this queue')
+    .argument('[jobs...]', 'job ids or keys')
+    .option('--reason <text>', 'reason to record in the log; required except with --dry-run')
+    .option('--queue <queue>', 'filter: dead jobs in this queue')
     .option('--type <type>', 'filter: jobs of this type')
     .option('--tag <tag>', 'filter: jobs with this tag')
     .option('--error <error>', `filter: jobs with this error: ${ERROR_HELP}`)
@@ -55,7 +55,7 @@ export const retryCommands: Register = (program) => {
     .option('--until <time>', 'filter: jobs that died before this time')
     .option(
       '--expect <n>',
-      'with a filter: the exact number of jobs',
+      'with a filter: the exact number of jobs that must match',
       wholeNumber(0, MAX_MATCHING_JOBS),
     )
     .option('--dry-run', 'with a filter: only show which jobs match')
@@ -64,7 +64,7 @@ export const retryCommands: Register = (program) => {
       '--from-step <name>',
       'with ids: run this step and all later ones again, even finished ones',
     )
-    .option('--anyway', 'run the failed step again even after an undo, which stays done')
+    .option('--anyway', 'run the failed step again even after an undo; the undo is not reversed')
     .option(
       '--per-second <n>',
       'start at most this many jobs per second',
@@ -76,7 +76,7 @@ export const retryCommands: Register = (program) => {
     .command('rerun')
     .description('run a dead or escalated job again as a new job')
     .argument('<job>', JOB_HELP)
-    .option('--reason <text>', 'the reason, for the log; required')
+    .option('--reason <text>', 'reason to record in the log; required')
     .addHelpText('after', RERUN_HELP)
     .runs(rerun, { takesKey: true });
 };
@@ -164,15 +164,19 @@ async function rerun(cli: Cli, id: string, options: { readonly reason?: string }
   const { outcome = '' } = added;
   if (outcome === 'not_found') throw notFound(`job ${id}`);
   if (outcome !== 'added') throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);
-  cli.print(added, () => `Added the job ${added.id}, which replaces ${id}.\n`);
+  cli.print(added, () => `Added job ${added.id}, which replaces ${id}.\n`);
 }
 
 /** An ordinary retry replays the branch that the handler has taken. These two options can change it. */
 function warn(cli: Cli, { anyway, fromStep }: RetryOptions): void {
   if (anyway === true)
-    cli.note('Warning: with --anyway, steps after the error stay done. A refunded order may ship.');
+    cli.note(
+      'Warning: with --anyway, steps that ran after the error are not reversed. For example, a refunded order could still ship.',
+    );
   if (fromStep !== undefined)
-    cli.note('Warning: with --from-step, finished steps run again. A charge may happen twice.');
+    cli.note(
+      'Warning: with --from-step, finished steps run again. For example, a customer could be charged twice.',
+    );
 }
 
 /** The number of matching jobs, confirmed by the person or by `--yes`. */
@@ -184,12 +188,14 @@ async function agreedCount(
 ): Promise<number> {
   const { ask } = cli.terminal;
   if (yes !== true && ask === undefined) {
-    throw usageError('Not a terminal: use --expect <count> or --yes.');
+    throw usageError(
+      'Cannot ask for confirmation without a terminal. Use --expect <count> or --yes.',
+    );
   }
   const seen = await countMatching();
   if (seen.more) {
     throw usageError(
-      `More than ${seen.count} jobs match. That is too many for one command: use a narrower filter.`,
+      `More than ${seen.count} jobs match, which is too many for one command. Use a narrower filter.`,
     );
   }
   if (yes === true || seen.count === 0) return seen.count;
@@ -204,7 +210,7 @@ async function agreedCount(
 
 function requireReason({ reason }: RetryOptions): string {
   if (reason === undefined)
-    throw usageError('Use --reason to say why. The reason goes into the log.');
+    throw usageError('Use --reason to say why. The reason is recorded in the log.');
   return reason;
 }
 

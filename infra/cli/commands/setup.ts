@@ -29,7 +29,7 @@ import { paintState, printable } from '../terminal.ts';
 
 const DEFAULT_TOKEN_DAYS = 30;
 const MAX_TOKEN_DAYS = 3650;
-const SCHEMA_HELP = 'the option "schema" of your app; default: leasehold';
+const SCHEMA_HELP = 'your app\'s "schema" option; default: leasehold';
 
 interface DatabaseOptions {
   readonly envFile?: string;
@@ -39,13 +39,13 @@ interface DatabaseOptions {
 export const setupCommands: Register = (program) => {
   program
     .command('init')
-    .description('add a first job to your app')
-    .option('--yes', 'do not ask')
+    .description('set up Leasehold in your app with an example job')
+    .option('--yes', 'do not ask for confirmation')
     .addHelpText(
       'after',
       `
-It detects your stack, shows the files of its recipe, and asks before it writes them. It overwrites no file. On Cloudflare, it
-also adds to wrangler.jsonc, and points "main" to a new file that imports yours. A second run changes nothing.
+Detects your stack, shows the files it will create, and asks before writing them. It never overwrites a file. On Cloudflare, it
+also adds settings to wrangler.jsonc and points "main" to a new file that imports your Worker. Running it again changes nothing.
 
 Example
   leasehold init`,
@@ -60,19 +60,22 @@ Example
     .description('run your dev server with a local database')
     .argument('<command...>', 'the command that starts your dev server')
     .option('--fresh', 'use an empty database, and delete it afterwards; for tests')
-    .option('--built-in', 'use the built-in Postgres, although your app names a local database')
+    .option(
+      '--built-in',
+      'use the built-in Postgres even if your app is configured with a local database',
+    )
     .option(
       '--schema <name>',
-      `${SCHEMA_HELP}; repeat it for more apps`,
+      `${SCHEMA_HELP}; repeat for multiple apps`,
       (name, earlier?: readonly string[]) => several(schemaName(name), earlier),
     )
     .usage('[--fresh | --built-in] [--schema <name>] -- <command...>')
     .addHelpText(
       'after',
       `
-It starts Postgres on this machine, creates the tables, and sets DATABASE_URL for your command. Your data stays in .leasehold/.
-If your shell sets DATABASE_URL, or your .env or wrangler file names a database on this machine, that one is used instead.
-It prints a link that signs you in to the dashboard.
+Starts Postgres on this machine, creates the tables, and sets DATABASE_URL for your command. Your data is stored in .leasehold/.
+If your shell sets DATABASE_URL, or your .env or wrangler file points to a local database, that database is used instead.
+The command also prints a link that signs you in to the dashboard.
 
 Examples
   leasehold dev -- next dev
@@ -110,16 +113,16 @@ Examples
 
   program
     .command('dashboard')
-    .description('open the dashboard for a database, on this machine')
+    .description('run the dashboard locally against a database')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .option('--port <n>', 'default: any free port', wholeNumber(1, 65_535))
-    .option('--read-only', 'allow no changes')
+    .option('--read-only', 'do not allow changes')
     .option('--schema <name>', SCHEMA_HELP, schemaName)
     .addHelpText(
       'after',
       `
-It needs only DATABASE_URL, and runs no jobs. A job that you add or retry starts with the next wake-up of your app. To wake
-the app at once, also set LEASEHOLD_URL and LEASEHOLD_AUTH_SECRET. Stop it with Ctrl-C.
+Requires only DATABASE_URL and does not run jobs. A job that you add or retry starts the next time your app wakes up. To wake
+the app immediately, also set LEASEHOLD_URL and LEASEHOLD_AUTH_SECRET. Press Ctrl-C to stop.
 
 Example
   leasehold dashboard --env-file .env.production --read-only`,
@@ -137,9 +140,7 @@ Example
         app: url && secret ? { url, secret } : undefined,
       }).catch((error: unknown) => {
         if (errorCode(error) !== 'EADDRINUSE') throw error;
-        throw usageError(
-          `Port ${options.port} is in use. Choose another one, or leave --port out.`,
-        );
+        throw usageError(`Port ${options.port} is in use. Choose another one, or omit --port.`);
       });
       cli.print(
         { link },
@@ -153,20 +154,20 @@ Example
     .command('migrate')
     .description('create or update the tables in your database')
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
-    .option('--print', 'change nothing, and print the SQL for a migration tool of your own')
+    .option('--print', 'print the SQL for your own migration tool instead of running it')
     .option('--schema <name>', SCHEMA_HELP, schemaName)
     .option(
       '--lock-timeout <seconds>',
-      'wait this long for open transactions, while the app waits too',
+      'how long to wait for open transactions; your app is blocked during the wait',
       wholeNumber(1, 600),
     )
     .addHelpText(
       'after',
       `
-Everything is in the schema "leasehold", or in the one of --schema; your own tables stay as they are. Run it after each update of
+Changes only the "leasehold" schema (or the one set with --schema), never your own tables. Run it each time you update
 the package, before you deploy. You can run it again at any time. DATABASE_URL may be a pooled connection.
 
-With --print it needs no database. The SQL installs the schema, or updates it from any earlier version, with the grants.
+--print does not need a database. The printed SQL installs the schema or updates it from any earlier version, including grants.
 
 Examples
   leasehold migrate --env-file .env
@@ -184,7 +185,7 @@ Examples
       const log = (line: string): void => (json ? terminal.err : terminal.out)(`${line}\n`);
       try {
         const { applied } = await migrate({ connectionString, schema, log, lockTimeoutSeconds });
-        cli.print({ applied }, () => 'The tables of Leasehold are up to date.\n');
+        cli.print({ applied }, () => 'The Leasehold tables are up to date.\n');
       } catch (error) {
         // An error of the driver can contain the connection string.
         const failure = new DatabaseFailure(error, { redact: createRedactor(connectionString) });
@@ -197,14 +198,14 @@ Examples
 
   program
     .command('supabase')
-    .description('print the SQL by which a database at Supabase wakes your function')
-    .argument('<url>', 'address of the function')
+    .description('print the SQL that lets a Supabase database wake your function')
+    .argument('<url>', 'URL of the function')
     .option('--schema <name>', SCHEMA_HELP, schemaName)
     .addHelpText(
       'after',
       `
-The database then calls the function after an insert, and from pg_cron when something is due. Run the SQL after that of
-"leasehold migrate". It holds no secret.
+The database then calls the function after an insert, and from pg_cron when something is due. Run this SQL after
+"leasehold migrate". It contains no secrets.
 
 Example
   leasehold supabase https://abc.supabase.co/functions/v1/leasehold > supabase/migrations/20270101000001_wake.sql`,
@@ -213,12 +214,12 @@ Example
       // The address becomes a literal in SQL, so it may only have plain characters.
       if (!/^https?:\/\/[\w.-]+(?::\d+)?(?:\/[\w.~-]+)+\/?$/.test(url))
         throw usageError(
-          'Pass the address of the function, such as https://abc.supabase.co/functions/v1/leasehold.',
+          'Pass the URL of the function, such as https://abc.supabase.co/functions/v1/leasehold.',
         );
       // The request has the secret. Plain http is only for the names of a local Supabase.
       if (/^http:\/\/(?!(?:127\.0\.0\.1|localhost|host\.docker\.internal|kong)[:/])/.test(url))
         throw usageError(
-          'The address must begin with https://, because each request has your CRON_SECRET.',
+          'The URL must begin with https://, because each request carries your CRON_SECRET.',
         );
       const text = await readFile(join(ROOT, 'infra/supabase.sql'), 'utf8');
       const sql = inSchema(text, schema)
@@ -229,17 +230,17 @@ Example
 
   program
     .command('adopt')
-    .description('give a copy of your database to another environment, such as a preview')
+    .description('assign a copy of your database to another environment, such as a preview')
     .argument('<environment>', 'name of the environment whose app uses this database')
     .option('--discard', 'cancel unfinished jobs, skip unsent events and delete schedules')
-    .option('--keep', 'keep them; the app then does this work')
-    .option('--force', 'also if the database is not a copy')
+    .option('--keep', 'keep the jobs, events and schedules, and let the app process them')
+    .option('--force', 'adopt the database even if it is not a copy')
     .option('--schema <name>', SCHEMA_HELP, schemaName)
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .addHelpText(
       'after',
       `
-DATABASE_URL names the copy, with the user that runs the migrations. If the database belongs to this environment already,
+Point DATABASE_URL at the copy, as the user that runs the migrations. If the database already belongs to this environment,
 nothing changes. Otherwise it also gets a new app id, so earlier signal URLs, watch tokens and sessions no longer work in it.
 If the command is interrupted, run it again.
 
@@ -249,7 +250,7 @@ Example
     .runs(async (cli, environment: string, options: AdoptOptions) => {
       if (options.keep === options.discard) {
         throw usageError(
-          'Pass either --discard or --keep. With --keep, the app runs the jobs and publishes the events that the database has now.',
+          'Pass either --discard or --keep. With --keep, the app runs the jobs and publishes the events that are already in the database.',
         );
       }
       const url = readSettings(cli.terminal, options.envFile)['DATABASE_URL'];
@@ -258,28 +259,28 @@ Example
       if (done.outcome === 'in_use') {
         throw rejected(
           'database_in_use',
-          `This database is not a fresh copy: ${done.previous === null ? 'an app' : `"${done.previous}"`} has worked on it. Nothing has changed. Check DATABASE_URL. To take the database anyway, add --force.`,
+          `This database is not a fresh copy: ${done.previous === null ? 'an app' : `"${done.previous}"`} has already used it. Nothing has changed. Check DATABASE_URL. To adopt the database anyway, add --force.`,
         );
       }
       cli.print({ environment, ...done }, () => {
         if (done.outcome === 'unchanged')
-          return `The database belongs to "${environment}" already.\n`;
+          return `The database already belongs to "${environment}".\n`;
         const discarded = `Discarded: jobs ${done.jobs}, events ${done.events}, schedules ${done.schedules}.`;
-        return `The database belongs to "${environment}" now. ${options.discard ? discarded : 'Its work was kept.'}\n`;
+        return `The database now belongs to "${environment}". ${options.discard ? discarded : 'Its jobs, events and schedules were kept.'}\n`;
       });
     });
 
   program
     .command('rename-app')
-    .description('give the job types and schedules of an app to its new name')
-    .argument('<old>', 'the option "name" that the app had, or "" if it had none')
-    .argument('<new>', 'the name that it has now')
+    .description("transfer an app's job types and schedules to its new name")
+    .argument('<old>', 'the app\'s previous "name" option, or "" if it had none')
+    .argument('<new>', "the app's new name")
     .option('--schema <name>', SCHEMA_HELP, schemaName)
     .option('--env-file <file>', 'file that sets DATABASE_URL, such as .env')
     .addHelpText(
       'after',
       `
-Run it when you deploy the new name, with the user that runs the migrations. Code with the old name then stops running jobs. For a
+Run it when you deploy the new name, as the user that runs the migrations. Code with the old name then stops running jobs. For a
 rollback, run it again with the names swapped.
 
 Example
@@ -289,17 +290,17 @@ Example
 
   program
     .command('token')
-    .description('create a bearer token, and print nothing else')
-    .option('--scope <scope>', `${SCOPES.join(', ')}; repeat it for more`, several)
+    .description('create and print a bearer token')
+    .option('--scope <scope>', `${SCOPES.join(', ')}; repeatable`, several)
     .option('--actor <name>', 'name of the user or worker in the event log')
-    .option('--queue <queue>', 'allow only this queue; repeat it for more', several)
+    .option('--queue <queue>', 'allow only this queue; repeatable', several)
     .option(
       '--all-queues',
-      'allow all queues, also future ones. The default, except with enqueue or work',
+      'allow all queues, including future ones (the default, unless a scope is enqueue or work)',
     )
     .option(
       '--app <app>',
-      'allow only the app with this name or id; repeat it for more. Default: all apps with this secret',
+      'allow only the app with this name or id; repeatable. Default: all apps with this secret',
       several,
     )
     .option(
@@ -311,7 +312,7 @@ Example
     .addHelpText(
       'after',
       `
-This machine signs the token, without a request to your app. LEASEHOLD_AUTH_SECRET must be the same here and in your app.
+The token is signed locally, without contacting your app. LEASEHOLD_AUTH_SECRET must be the same here and in your app.
 
 Example
   leasehold token --scope work --scope read --actor agent-7 --queue emails`,
@@ -320,15 +321,18 @@ Example
 
   program
     .command('doctor')
-    .description('check a deployment and say what to do')
-    .option('--env-file <file>', 'file with the variables of the deployment, such as .dev.vars')
+    .description('check a deployment and suggest fixes')
+    .option(
+      '--env-file <file>',
+      "file with the deployment's environment variables, such as .dev.vars",
+    )
     .option('--schema <name>', SCHEMA_HELP, schemaName)
-    .option('--strict', `exit with ${EXIT.failed} also for warnings`)
+    .option('--strict', `exit with ${EXIT.failed} on warnings too`)
     .addHelpText(
       'after',
       `
-It checks the variables of the deployment, the service (LEASEHOLD_URL, LEASEHOLD_TOKEN) and the database (DATABASE_URL): schema,
-settings, roles, replication, restores, clocks, query plans, dead rows, old snapshots and waiting jobs. It changes nothing, but wakes a database that sleeps.
+Checks the environment variables, the service (LEASEHOLD_URL, LEASEHOLD_TOKEN) and the database (DATABASE_URL): schema,
+settings, roles, replication, restores, clocks, query plans, dead rows, old snapshots and waiting jobs. It changes nothing, but does wake a suspended database.
 
 Examples
   leasehold doctor
@@ -351,7 +355,7 @@ function getDatabaseUrl(settings: Settings, command: string): string {
   const url = settings['DATABASE_URL'];
   if (!url) {
     throw usageError(
-      `DATABASE_URL is not set. Set it to the connection string of your database, or name a file that does: leasehold ${command} --env-file .env`,
+      `DATABASE_URL is not set. Set it to your database connection string, or pass a file that sets it: leasehold ${command} --env-file .env`,
     );
   }
   if (/^postgres(ql)?:\/\//.test(url)) return url;
@@ -422,7 +426,7 @@ const MIGRATE = 'This database has no Leasehold tables, or old ones. Run: npx le
 const REMEDIES: Readonly<Record<string, string>> = {
   '3F000': MIGRATE,
   '42883': MIGRATE,
-  '42501': 'Only the owner of the tables may do this. Use the user that runs the migrations.',
+  '42501': 'Only the table owner may do this. Connect as the user that runs the migrations.',
 };
 
 interface TokenOptions {
@@ -453,7 +457,7 @@ async function createToken(cli: Cli, options: TokenOptions): Promise<void> {
   if (queues && options.allQueues) throw usageError('Use either --queue or --all-queues.');
   if (!queues && !options.allQueues && needsQueues(scopes)) {
     throw usageError(
-      'The scopes enqueue and work need their queues. Use --queue for each, or --all-queues, which includes future ones.',
+      'The enqueue and work scopes require a list of queues. Pass --queue for each queue, or --all-queues to allow all current and future queues.',
     );
   }
   const secret = signingSecret(cli.terminal.env);

@@ -7,19 +7,19 @@ const IS_OURS = `objid in (select objid from pg_depend where refobjid = 'leaseho
 
 const PROBLEMS = {
   is_shared: [
-    'Citus manages tables of Leasehold, but each node needs its own',
+    'Citus is managing some Leasehold tables, but they must be local to each node',
     'On the coordinator, call undistribute_table for each of them.',
   ],
   is_copied: [
-    'Citus copies this schema, so a drop or a rename on the coordinator would reach the jobs of every node',
+    'Citus propagates this schema, so dropping or renaming it on the coordinator would affect the jobs on every node',
     `Drop your views and "begin atomic" functions that use it. Then run this on each node, as a superuser: delete from pg_dist_object where ${IS_OURS}`,
   ],
   is_one_phase: [
-    'two-phase commits are not forced, so a crash can keep your rows and lose their job',
+    'two-phase commit is not enforced, so a crash could commit your rows but lose the job enqueued with them',
     'Run "npx leasehold migrate" on the coordinator, and then on this node.',
   ],
   never_recovers: [
-    'Citus does not finish the commits that a crash has interrupted',
+    'Citus will not recover two-phase commits interrupted by a crash',
     'Reset citus.recover_2pc_interval.',
   ],
 } as const;

@@ -33,7 +33,7 @@ export async function runChecks(
   const isLocal = typeof connection !== 'string' && connection.isLocal;
   const service =
     typeof connection === 'string'
-      ? [skipped('service', 'the service or the token is not set', connection)]
+      ? [skipped('service', 'the service URL or the token is not set', connection)]
       : await guarded('service', checkService(connection, terminal.now));
   const url = settings['DATABASE_URL'] || (isLocal ? localDatabaseUrl() : undefined);
   const database = await databaseFindings(url, settings, terminal.now, schema);
@@ -65,7 +65,9 @@ async function databaseFindings(
     ];
   }
   if (!/^postgres(?:ql)?:\/\//.test(url)) {
-    return [fail(check, 'DATABASE_URL is no URL of a Postgres', 'Start it with postgres://.')];
+    return [
+      fail(check, 'DATABASE_URL is not a Postgres URL', 'The URL must start with postgres://.'),
+    ];
   }
   let database: DoctorDatabase;
   try {
@@ -114,7 +116,7 @@ async function guarded(check: string, result: Promise<Finding | Finding[]>): Pro
   try {
     return [await result].flat();
   } catch (error) {
-    const todo = 'Solve the problem that the message names, and run the doctor again.';
+    const todo = 'Fix this error, then run "leasehold doctor" again.';
     return [fail(check, `the check failed: ${errorMessage(error)}`, todo)];
   }
 }
@@ -135,14 +137,14 @@ function checkConfig(settings: Settings): Finding[] {
     return [
       skipped(
         'config',
-        'the variables of the deployment are not set here',
+        "the deployment's environment variables are not set here",
         'To check them, pass a file: leasehold doctor --env-file .dev.vars',
       ),
     ];
   }
   try {
     parseConfig(settings);
-    return [ok('config', 'the variables of Leasehold are valid')];
+    return [ok('config', 'the Leasehold environment variables are valid')];
   } catch (error) {
     if (!(error instanceof LeaseholdError)) throw error;
     return error.problems.map(({ path, message }) =>
@@ -157,22 +159,22 @@ async function checkEnvironment(query: Query, settings: Settings): Promise<Findi
   const canRead = await query(
     `select where has_table_privilege('leasehold.installation', 'select')`,
   );
-  if (canRead.length === 0) return skipped(check, 'only the owner of the tables can read it');
+  if (canRead.length === 0) return skipped(check, 'only the table owner can run this check');
   const [row] = await query<{ name: string | null; rejected: string | null; is_used: boolean }>(
     `select environment as name, used_on = leasehold.database_instance() as is_used,
        case when rejected_at > now() - interval '2 hours' then rejected end as rejected
      from leasehold.installation`,
   );
   if (!row?.name) {
-    return ok(check, 'it belongs to no environment yet, so its copies are not noticed');
+    return ok(check, 'the database has no environment yet, so copies of it cannot be detected');
   }
   // NODE_ENV is left out, because it describes the shell of the doctor and not the app.
   const stated =
     settings['LEASEHOLD_ENVIRONMENT'] || settings['VERCEL_TARGET_ENV'] || settings['VERCEL_ENV'];
   const other = stated && stated !== row.name ? stated : row.rejected;
-  if (other === null) return ok(check, `it belongs to "${row.name}"`);
-  const found = `it belongs to "${row.name}", so the app "${other}" runs no jobs and publishes no events here`;
-  const correct = 'DATABASE_URL or LEASEHOLD_ENVIRONMENT of that app.';
+  if (other === null) return ok(check, `the database belongs to "${row.name}"`);
+  const found = `the database belongs to "${row.name}", so the app "${other}" runs no jobs and publishes no events here`;
+  const correct = 'DATABASE_URL or LEASEHOLD_ENVIRONMENT in that app.';
   if (row.is_used && other !== stated) return warn(check, found, `Correct ${correct}`);
   const adopt = `If this is a copy, run: npx leasehold adopt ${other} --discard (or --keep).`;
   return fail(check, found, `${adopt} Otherwise correct ${correct}`);

@@ -47,7 +47,7 @@ export async function checkSchema(query: Query): Promise<Finding[]> {
     return [
       fail(
         'database.schema',
-        `${server.user} has no access to the schema, so the functions cannot run with this DATABASE_URL`,
+        `${server.user} has no access to the schema, so your app cannot run with this DATABASE_URL`,
         grantService(server.user),
       ),
     ];
@@ -58,10 +58,14 @@ export async function checkSchema(query: Query): Promise<Finding[]> {
   } catch (error) {
     if (getSqlState(error) !== WRONG_SETTING) throw error;
     const { message } = error as Error;
-    return [fail('database.settings', 'no job can run with the settings of this user', message)];
+    return [
+      fail('database.settings', "jobs cannot run with this database user's settings", message),
+    ];
   }
   if (found?.routines_hash === undefined)
-    return [fail('database.schema', 'it belongs to no release', START_AGAIN)];
+    return [
+      fail('database.schema', 'the schema does not match any Leasehold release', START_AGAIN),
+    ];
   const release = readRelease();
   // A newer release may have removed routines and indexes that this code knows.
   const isNewer = found.version > release.version;
@@ -94,7 +98,7 @@ async function settingsFinding(query: Query): Promise<Finding> {
     return fail(check, 'no job can be added or run', getRemedy({ sqlState: READ_ONLY }) ?? '');
   }
   const lossy = row?.lossy ? `. With ${row.lossy} off, a crash can lose committed jobs` : '';
-  return ok(check, `DateStyle, isolation level and encoding fit${lossy}`);
+  return ok(check, `DateStyle, isolation level and encoding are correct${lossy}`);
 }
 
 /** What docs/run/database-requirements.md advises. The defaults of Postgres work, so they get a remark, and no warning. */
@@ -113,9 +117,9 @@ async function operationFindings(query: Query): Promise<Finding[]> {
   );
   const remark =
     unset.length > 0
-      ? `. Without ${unset.join(' and ')}, a client that vanishes can hold locks for hours`
+      ? `. Without ${unset.join(' and ')}, an unresponsive client can hold locks for hours`
       : '';
-  const connections = `${get('in_use')} of ${get('max_connections')} are in use`;
+  const connections = `${get('in_use')} of ${get('max_connections')} connections are in use`;
   const waitsForStandby =
     settings.get('synchronous_standby_names') !== '' &&
     !/^(off|local)$/.test(settings.get('synchronous_commit') ?? '');
@@ -123,10 +127,10 @@ async function operationFindings(query: Query): Promise<Finding[]> {
     short.length > 0
       ? warn(
           'database.timeouts',
-          `${short.join(' and ')} can cancel ordinary work`,
+          `${short.join(' and ')} may cancel normal queries`,
           'Allow at least 5 s.',
         )
-      : ok('database.timeouts', `none is too short${remark}`),
+      : ok('database.timeouts', `no timeout is too short${remark}`),
     get('in_use') >= 0.9 * get('max_connections')
       ? warn(
           'database.connections',
@@ -138,7 +142,7 @@ async function operationFindings(query: Query): Promise<Finding[]> {
       'database.failover',
       waitsForStandby
         ? 'commits wait for a standby'
-        : `commits wait for none of ${get('standbys')} standbys. Unless the storage is replicated, a failover can lose the last ones`,
+        : `commits do not wait for a standby (${get('standbys')} connected). Unless the storage is replicated, a failover can lose the latest commits`,
     ),
   ];
 }
@@ -148,8 +152,8 @@ function versionFinding({ version, oldest_code: oldest }: Installed, wanted: num
   if (oldest > wanted) {
     return fail(
       check,
-      `the database has schema ${version}, but this code only knows schema ${wanted}`,
-      `Use code for schema ${oldest} or later.`,
+      `the database has schema ${version}, but this code only supports schema ${wanted}`,
+      `Use a release that supports schema ${oldest} or later.`,
     );
   }
   if (version < wanted) {
@@ -159,7 +163,7 @@ function versionFinding({ version, oldest_code: oldest }: Installed, wanted: num
       MIGRATE,
     );
   }
-  return ok(check, `schema ${version} fits this code`);
+  return ok(check, `schema ${version} is compatible with this code`);
 }
 
 async function routineFinding(query: Query, found: Installed, release?: Release): Promise<Finding> {
@@ -172,11 +176,11 @@ async function routineFinding(query: Query, found: Installed, release?: Release)
   const missing = wanted.filter((name) => !there.has(name));
   if (missing.length > 0) return fail(check, `missing: ${missing.join(', ')}`, MIGRATE);
   if (release && release.hash !== found.routines_hash)
-    return fail(check, 'the SQL functions are outdated: they are not those of this code', MIGRATE);
+    return fail(check, 'the SQL functions are outdated and do not match this release', MIGRATE);
   const [now] = await query<{ hash: string }>(`select ${CATALOG_HASH} as hash`);
   return now?.hash === found.catalog_hash
-    ? ok(check, `the SQL functions are those of schema ${found.version}`)
-    : warn(check, 'SQL functions were changed, by hand or by an upgrade of Postgres', MIGRATE);
+    ? ok(check, `the SQL functions match schema ${found.version}`)
+    : warn(check, 'SQL functions were changed, either manually or by a Postgres upgrade', MIGRATE);
 }
 
 /** An index may be missing after a manual repair, or invalid because building it concurrently was interrupted. */
@@ -215,12 +219,12 @@ async function logFinding(query: Query): Promise<Finding> {
   if (rows.length === 0) return ok(check, 'the triggers that protect the event log are on');
   return fail(
     check,
-    `can be changed: ${rows.map(({ name }) => name).join(', ')}`,
-    'The triggers are switched off. Switch them on: alter table leasehold.<name> enable trigger all;',
+    `not protected against changes: ${rows.map(({ name }) => name).join(', ')}`,
+    'The triggers are disabled. Enable them: alter table leasehold.<name> enable trigger all;',
   );
 }
 
-const RESTORE_RIGHTS = 'Run "npx leasehold migrate". It restores the rights of each role.';
+const RESTORE_RIGHTS = 'Run "npx leasehold migrate". It restores the privileges of each role.';
 
 /** The same as `leasehold.role_holders` and `leasehold.role_grants`, which only the owner may call. */
 const ROLE_GRANTS = `holders as (
@@ -264,7 +268,7 @@ async function rolesFinding(query: Query): Promise<Finding> {
   if (incomplete.length > 0)
     return fail(
       check,
-      `may not call all functions of their roles: ${incomplete.join(', ')}`,
+      `these users cannot call some functions that their roles should allow: ${incomplete.join(', ')}`,
       RESTORE_RIGHTS,
     );
   return ok(check, rows.map(({ name, rights }) => `${name} (${rights})`).join(', '));
@@ -297,9 +301,9 @@ async function closedFinding(query: Query): Promise<Finding> {
       `select quote_ident(current_database()) as name where has_database_privilege('public', current_database(), 'connect')`,
     );
     const note = shared
-      ? `. Any user of the server may connect, and hold up jobs with a lock. If you don't trust all, grant connect to yours, and: revoke connect on database ${shared.name} from public`
+      ? `. Any user on this server can connect and block jobs by taking a lock. If you don't trust them all, grant connect to your own users, then run: revoke connect on database ${shared.name} from public`
       : '';
-    return ok(check, `only the owner was granted rights on the tables${note}`);
+    return ok(check, `only the owner has privileges on the tables${note}`);
   }
   const rights = open.map(
     ({ who, what }) =>
@@ -308,8 +312,8 @@ async function closedFinding(query: Query): Promise<Finding> {
   // Somebody may have granted a right to their own role on purpose.
   return (open.some(({ is_mistake }) => is_mistake) ? fail : warn)(
     check,
-    `too many rights: ${rights.join(', ')}`,
-    'Run "npx leasehold migrate". If a right stays, and you did not mean it, revoke the right.',
+    `unexpected privileges: ${rights.join(', ')}`,
+    'Run "npx leasehold migrate". Then revoke any remaining privileges that you did not intend to grant.',
   );
 }
 
@@ -329,7 +333,7 @@ async function ownFinding(query: Query): Promise<Finding> {
   if (!may) {
     return fail(
       check,
-      `${name} lacks the role service, so the functions could not run with this DATABASE_URL`,
+      `${name} lacks the service role, so your app cannot run with this DATABASE_URL`,
       grantService(name),
     );
   }
@@ -337,7 +341,7 @@ async function ownFinding(query: Query): Promise<Finding> {
     ? 'a superuser'
     : row.owner
       ? 'the owner of the schema'
-      : 'a user with the role service';
+      : 'a user with the service role';
   return ok(check, `${name} is ${as}`);
 }
 
@@ -358,7 +362,7 @@ export async function checkReplication(query: Query): Promise<Finding> {
   const names = tables.map(({ name }) => name);
   return (tables.some(({ is_published }) => is_published) ? fail : warn)(
     check,
-    `no replica identity, so a publication stops updates and deletes: ${names.join(', ')}`,
+    `no replica identity, so a publication would block updates and deletes: ${names.join(', ')}`,
     names.map((name) => `alter table leasehold.${name} replica identity full;`).join(' '),
   );
 }
@@ -369,7 +373,7 @@ export async function checkRestore(query: Query): Promise<Finding[]> {
   const canRead = await query(
     `select where has_function_privilege('leasehold.log_offset()', 'execute')`,
   );
-  if (canRead.length === 0) return [skipped(check, 'only the owner of the tables can check it')];
+  if (canRead.length === 0) return [skipped(check, 'only the table owner can run this check')];
   const ahead = await query(
     `select where pg_snapshot_xmax(leasehold.log_snapshot()) <= greatest(
        leasehold.log_end()::xid8,
@@ -395,16 +399,18 @@ export async function checkRestore(query: Query): Promise<Finding[]> {
       fail(
         check,
         'stored transaction ids are ahead of this server, so the history and the outbox feed skip events',
-        'Stop the app, and run: update leasehold.installation set generation = generation + 1; update leasehold.migrations set catalog_hash = null; Then run "npx leasehold migrate". If the app has run here already, start your readers again without a cursor.',
+        'Stop the app, and run: update leasehold.installation set generation = generation + 1; update leasehold.migrations set catalog_hash = null; Then run "npx leasehold migrate". If the app has already run on this server, restart your feed readers without a cursor.',
       ),
     ),
     ...behind.map(({ name, stored }) =>
       fail(
         check,
         `the sequence leasehold.${name} is behind its table`,
-        `Copy the values of all sequences of the schema "leasehold" from the old server. This one needs at least: select setval('leasehold.${name}', ${stored});`,
+        `Copy the values of all sequences in the "leasehold" schema from the old server. At a minimum, run: select setval('leasehold.${name}', ${stored});`,
       ),
     ),
   ];
-  return findings.length > 0 ? findings : [ok(check, 'new events come after the stored ones')];
+  return findings.length > 0
+    ? findings
+    : [ok(check, 'new events will be ordered after existing events')];
 }

@@ -31,19 +31,15 @@ export async function checkService(
   const began = now();
   const health = await tryFetch(`${url}/v1/health`, {});
   if (health === undefined || health.status !== 200) {
-    const seen = health === undefined ? 'does not respond' : `responds with ${health.status}`;
+    const seen = health === undefined ? 'did not respond' : `responded with ${health.status}`;
     return [
-      fail(
-        HEALTH,
-        `${url} ${seen}`,
-        'Check LEASEHOLD_URL, and whether the functions are deployed there.',
-      ),
+      fail(HEALTH, `${url} ${seen}`, 'Check LEASEHOLD_URL, and that your app is deployed there.'),
     ];
   }
   const tookMs = now() - began;
   const bearer = await token?.();
   return [
-    ok(HEALTH, `${url} responds in ${tookMs} ms`),
+    ok(HEALTH, `${url} responded in ${tookMs} ms`),
     bearer === undefined || isDev === true
       ? skipped(TOKEN, 'LEASEHOLD_TOKEN is not needed in the folder where "leasehold dev" runs')
       : tokenFinding(bearer, now()),
@@ -67,7 +63,7 @@ function tokenFinding(token: string, nowMs: number): Finding {
     return fail(
       TOKEN,
       `${who}, without an expiry time`,
-      'The service rejects such a token. Create a new one: leasehold token --help',
+      'The service rejects tokens that never expire. Create a new one: leasehold token --help',
     );
   const leftMs = exp * 1000 - nowMs;
   if (leftMs <= 0) {
@@ -86,7 +82,7 @@ function tokenFinding(token: string, nowMs: number): Finding {
 
 function dateFinding(response: Response, sentMs: number, tookMs: number): Finding {
   const date = Date.parse(response.headers.get('date') ?? '');
-  if (Number.isNaN(date)) return skipped(CLOCK, 'the response has no date');
+  if (Number.isNaN(date)) return skipped(CLOCK, 'the response has no Date header');
   // HTTP dates are rounded down to whole seconds, so on average they are half a second behind.
   return clockFinding(
     CLOCK,
@@ -110,11 +106,17 @@ async function readyFindings(
     const queues = await tryFetch(`${url}/v1/overview`, headers);
     const seen = overview.safeParse(await queues?.json().catch(() => undefined)).data;
     return [
-      ok(READY, `the code fits its database, schema ${schema}`),
+      ok(READY, `the code is compatible with its database, schema ${schema}`),
       checkTick('service.tick', tick, now()),
       ...(seen
         ? toFindings('service.health', seen)
-        : [fail('service.health', 'the service returns no overview', 'Read the log of the app.')]),
+        : [
+            fail(
+              'service.health',
+              'the service did not return an overview',
+              "Check your app's logs.",
+            ),
+          ]),
     ];
   }
   const { detail, code } = parseProblem(body);
@@ -122,8 +124,8 @@ async function readyFindings(
     return [
       fail(
         READY,
-        `the service rejects the token: ${detail}`,
-        'The token must be signed for this deployment and have the scope read.',
+        `the service rejected the token: ${detail}`,
+        'The token must be signed for this deployment and have the read scope.',
       ),
     ];
   }
@@ -134,7 +136,7 @@ async function readyFindings(
 function parseProblem(body: unknown): { readonly detail: string; readonly code: string } {
   const { detail, code } = (body ?? {}) as { readonly detail?: unknown; readonly code?: unknown };
   return {
-    detail: typeof detail === 'string' ? detail : 'this is not a response of Leasehold',
+    detail: typeof detail === 'string' ? detail : 'the response did not come from Leasehold',
     code: typeof code === 'string' ? code : 'unexpected_response',
   };
 }
@@ -214,15 +216,15 @@ function checkTick(check: string, lastAt: string | null, nowMs: number): Finding
   return warn(
     check,
     found,
-    'Check that the deployment has its cron or schedule, and read its logs. If LEASEHOLD_SAFETY_SWEEP_MINUTES is longer than this, all is well.',
+    'Check that the deployment has its cron or schedule, and read its logs. If LEASEHOLD_SAFETY_SWEEP_MINUTES is longer than this, you can ignore this warning.',
   );
 }
 
 const WARN_MS = 5000;
 const FAIL_MS = SIGNATURE_TOLERANCE_SECONDS * 1000;
 const REMEDY =
-  'Synchronise the clock of this machine with NTP. If it is wrong by five minutes, signatures are rejected. ' +
-  'If it is wrong by a day, job ids are rejected.';
+  "Synchronize this machine's clock with NTP. If it is off by five minutes, signatures are rejected. " +
+  'If it is off by a day, job ids are rejected.';
 
 /**
  * Compares another clock with the clock of this machine.

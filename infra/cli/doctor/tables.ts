@@ -20,13 +20,13 @@ const SMALL_TABLE_ROWS = 5000;
 /** Samples of the reads that become slow in long queues without an index. Each comes with its index. */
 const SAMPLES: readonly (readonly [what: string, index: string, statement: string])[] = [
   [
-    'a sample of a claim',
+    'a sample claim query',
     'job_state_claim',
     `select s.run_at from leasehold.job_state s
      where s.queue = $1 and s.lane = 2 and s.run_at <= now() order by s.run_at limit 2`,
   ],
   [
-    'the head of an ordering key',
+    'the query for the first job with an ordering key',
     'job_state_ordering_key',
     `select s.job_id from leasehold.job_state s
      where s.queue = $1 and s.ordering_key = 'k' and s.lane = 9 order by s.key_seq limit 1`,
@@ -47,7 +47,7 @@ export async function checkPlans(query: Query): Promise<Finding> {
   if (lost.length > 0) {
     return fail(
       CHECK,
-      `the function leasehold.claim has lost its settings ${lost.join(', ')}`,
+      `the function leasehold.claim is missing the settings ${lost.join(', ')}`,
       'Run: npx leasehold migrate',
     );
   }
@@ -71,7 +71,7 @@ export async function checkPlans(query: Query): Promise<Finding> {
     if (getSqlState(error) === NO_PARAMETER) {
       return skipped(
         CHECK,
-        'Postgres 15 cannot explain a statement without its values',
+        'Postgres 15 cannot explain a statement without parameter values',
         'To check plans, upgrade to Postgres 16 or later.',
       );
     }
@@ -136,7 +136,7 @@ async function deadRows(query: Query, many: number): Promise<Finding> {
   const texts = rows.map(({ name, dead, live, seconds }) => {
     const last =
       seconds === null ? 'never vacuumed' : `vacuumed ${durationText(seconds * 1000)} ago`;
-    return `${name} has ${dead} dead rows beside ${live} live ones, ${last}`;
+    return `${name} has ${dead} dead rows and ${live} live rows, ${last}`;
   });
   const all = rows.map(({ name }) => `vacuum leasehold.${name};`).join(' ');
   return warn(
@@ -241,14 +241,14 @@ export async function checkRetention(query: Query): Promise<Finding> {
     `select kind, date_part('epoch', now() - since) * 1000 as ms
      from leasehold.retention_backlog() order by since`,
   );
-  if (backlog.length === 0) return ok(check, 'no expired data waits to be deleted');
+  if (backlog.length === 0) return ok(check, 'no expired data is waiting to be deleted');
   const ages = backlog.map(({ kind, ms }) => `${kind} for ${durationText(ms)}`);
-  const found = `expired data waits to be deleted: ${ages.join(', ')}`;
+  const found = `expired data is waiting to be deleted: ${ages.join(', ')}`;
   if (backlog.every(({ ms }) => ms <= LATE_MS)) return ok(check, found);
   return warn(
     check,
     found,
-    'Check that ticks run, and search their log for maintenance_failed with the part "retain". Then check database.quarantine. If you have just shortened a retention time, wait for the next tick.',
+    'Check that ticks are running, and search the logs for maintenance_failed with part "retain". Then check database.quarantine. If you have just shortened a retention period, wait for the next tick.',
   );
 }
 
@@ -264,6 +264,6 @@ export async function checkSpace(query: Query): Promise<Finding> {
   );
   const largest = tables.map(({ name, size }) => `${name} ${size}`).join(', ');
   const { total, database } = tables[0] ?? {};
-  const found = `Leasehold takes ${total} of the database's ${database}; largest: ${largest}`;
+  const found = `Leasehold uses ${total} of the database's ${database}; largest: ${largest}`;
   return ok('database.space', found);
 }

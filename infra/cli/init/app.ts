@@ -125,19 +125,19 @@ export function listPrerequisites(draft: Draft): string[] {
     ([name, oldest]) => getRange(draft, name) && isOlder(draft, name, oldest),
   ).map(
     ([name, oldest, path]) =>
-      `Only ${path} needs a newer "${name}" (${oldest}). Your jobs can use the one that you have.`,
+      `Only ${path} needs a newer "${name}" (${oldest}). Your jobs can use the version you already have.`,
   );
   const { names, local, others, hasRemote } = findAppDatabase(draft.folder, {});
   const [host = '', place = 'your shell'] = others[0]?.split(' in ') ?? [];
   const isInParts = names.length === 0 && others.length === 1 && HOST_NAME.test(host);
   if (isInParts)
     notes.push(
-      `Your app names its database in parts, and jobs need one URL. Beside ${host} in ${place}, add this line with the same values. Special characters in the password must be %-encoded. Your colleagues and your deployment need it too.
+      `Your app configures its database with separate variables, but Leasehold needs a single URL. Next to ${host} in ${place}, add this line with the same values. Special characters in the password must be %-encoded. Your teammates and your deployment need this variable too.
     DATABASE_URL=postgres://<user>:<password>@<host>:<port>/<database>`,
     );
   else if (names.length === 0 && others.length > 0)
     notes.push(
-      `Which is your database: ${others.join(', ')}? Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
+      `Could not tell which of these is your database: ${others.join(', ')}. Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
     );
   // Many servers load only .env, so they would miss the URL when started without "leasehold dev".
   const file =
@@ -153,7 +153,7 @@ export function listPrerequisites(draft: Draft): string[] {
   // We can't know where a migration tool takes its URL from, so we never name a command.
   if (hasRemote)
     notes.push(
-      'Your settings name a database on another machine. A script that prefers its files to the environment still reaches it under "leasehold dev".',
+      'Your settings point to a remote database. If a script lets its config files override environment variables, it will still connect to that database under "leasehold dev".',
     );
   return notes;
 }

@@ -16,7 +16,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
   const { folder, env, ask, out, err } = cli.terminal;
   const plan = planInit(folder);
   if ('setUpIn' in plan) {
-    const text = `Leasehold is set up already, in ${printable(plan.setUpIn)}. Nothing has changed.\n`;
+    const text = `Leasehold is already set up in ${printable(plan.setUpIn)}. Nothing has changed.\n`;
     return cli.print({ changes: [] }, () => text);
   }
 
@@ -28,15 +28,19 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
   // Among the other notes, people overlook those that ask for an edit.
   const edits = notes.filter((note) => note.includes('\n'));
   shown.push(...notes.filter((note) => !edits.includes(note)));
-  if (edits.length > 0) shown.push('', cli.paint('Also by hand:', 'yellow'), ...edits);
+  if (edits.length > 0) shown.push('', cli.paint('Manual steps:', 'yellow'), ...edits);
   (cli.json ? err : out)([`Recipe: ${stack}\n`, ...shown, '', ''].join('\n'));
   if (!yes) {
-    if (ask === undefined) throw usageError('Nothing has changed. To write this, add --yes.');
+    if (ask === undefined)
+      throw usageError('Nothing has changed. To apply these changes, add --yes.');
     // Ctrl-C gives an empty answer too, so that can't mean yes.
-    if (!/^y(?:es)?$/i.test((await ask('Write this? [y/N] ')).trim()))
+    if (!/^y(?:es)?$/i.test((await ask('Apply these changes? [y/N] ')).trim()))
       throw rejected('declined', 'Nothing has changed.');
     if (JSON.stringify(planInit(folder)) !== JSON.stringify(plan))
-      throw rejected('app_changed', 'Your files have changed meanwhile. Run the command again.');
+      throw rejected(
+        'app_changed',
+        'Your files changed while init was waiting. Run the command again.',
+      );
   }
 
   for (const { action, path, text } of changes) {
@@ -46,25 +50,25 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
   }
   const created = changes.filter(({ action }) => action === 'create').map(({ path }) => path);
   if (formatter && created.length > 0 && !format(folder, formatter, created))
-    err(`${formatter.name} has failed, so format the new files yourself.\n`);
+    err(`${formatter.name} failed, so format the new files yourself.\n`);
 
   const server = { command: command.split(' -- ')[1]?.split(' ') ?? [], folder, env };
   const signUp = `curl ${usesHttps(server) ? '-k https://' : ''}localhost:${guessPort(server)}${route} -H 'content-type: application/json' -d '{"email":"ada@example.com"}'`;
   const byHand = changes.filter(({ action }) => action === 'by hand').map(({ path }) => path);
   const tasks = [
     ...(byHand.length > 0 ? [`Merge the lines above into your ${byHand.join(' and ')}.`] : []),
-    ...(edits.length > 0 ? ['Make the edits under "Also by hand".'] : []),
+    ...(edits.length > 0 ? ['Make the edits under "Manual steps".'] : []),
   ];
   if (formatter && tasks.length > 0) tasks.push(`Run ${formatter.name} on the code that you edit.`);
   cli.print(
     { stack, changes, commands: [command, signUp] },
     () => `${tasks.length === 0 ? 'Done. Start' : `${tasks.join(' ')} Then start`} your app:
   ${command}
-Add a job, in a second terminal. If your app reports another port, use that one:
+In a second terminal, add a job (change the port if your app uses a different one):
   ${signUp}
-If it does not answer "Check your inbox.", add -i to see why. A redirect, 401 or 403 means that your login must let ${route} pass.
-After "Welcome", the job sleeps. Stop your app with Ctrl-C, and start it again: the job goes on.
-${lintCommand ? `Before you commit, fit the new code to your rules of style${formatter ? `, and run ${formatter.name} after that` : ''}:\n  ${lintCommand}\n` : ''}`,
+If the response is not "Check your inbox.", add -i to see why. A redirect, 401 or 403 means that your auth check is blocking ${route}.
+The job prints "Welcome" and then sleeps. Stop your app with Ctrl-C and restart it, and the job resumes.
+${lintCommand ? `Before you commit, apply your lint rules to the new code${formatter ? `, and run ${formatter.name} after that` : ''}:\n  ${lintCommand}\n` : ''}`,
   );
 }
 

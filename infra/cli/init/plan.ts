@@ -72,9 +72,7 @@ const OLDEST = { '@tanstack/react-start': '1.132', '@solidjs/start': '2', next: 
  */
 export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (!existsSync(join(folder, 'package.json')))
-    throw usageError(
-      'There is no package.json here. In the folder of your app, run: npm i leasehold',
-    );
+    throw usageError("There is no package.json here. In your app's folder, run: npm i leasehold");
   const manifest = JSON.parse(read(folder, 'package.json')) as Manifest;
   const sources = listSources(folder).map((path) => ({ path, text: read(folder, path) }));
   const setUpIn = sources.find(({ text }) => CREATES_JOBS.test(text))?.path;
@@ -86,7 +84,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     throw noRecipe(
       { folder, page },
       isOnlyWorkspace(folder)
-        ? 'This is the top of a monorepo. Run init in the folder of the app that has the jobs.'
+        ? 'This is the root of a monorepo. Run init in the folder of the app that will define the jobs.'
         : undefined,
     );
   const recipes = [undefined, ...stack.headings].map((heading) => findRecipe(page, heading));
@@ -108,7 +106,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   };
   for (const [sign, oldest] of Object.entries(OLDEST))
     if (sign === stack.sign && isOlder(draft, sign, oldest))
-      throw noRecipe(draft, `The recipe needs ${sign} ${oldest} or later.`);
+      throw noRecipe(draft, `Automatic setup needs ${sign} ${oldest} or later.`);
   checkTypeScript(draft);
   if (stack.note) draft.notes.push(stack.note);
   if (command.endsWith(' src/server.js')) fitServer(draft);
@@ -150,7 +148,7 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     command: draft.command.replace('npx', findRunner(draft)),
     route: fullRoute,
     notes: [
-      ...(formatter ? [`Your ${formatter.name} formats the new files.`] : []),
+      ...(formatter ? [`The new files will be formatted with ${formatter.name}.`] : []),
       ...listPrerequisites(draft),
       ...draft.notes,
       ...listResolverNotes(draft),
@@ -170,7 +168,7 @@ function checkTypeScript(draft: Draft): void {
   if (isOlder(draft, 'typescript', '5.4'))
     throw rejected(
       'no_recipe',
-      `Leasehold's types need TypeScript 5.4 or later. Nothing has changed. Run "${findManager(draft)} add -D typescript@~5.4", and then init again.`,
+      `Leasehold's types need TypeScript 5.4 or later. Nothing has changed. Run "${findManager(draft)} add -D typescript@~5.4", then run init again.`,
     );
   if (isOlder(draft, 'typescript', '5.7') && !/^[^/\n]*"skipLibCheck":\s*true/m.test(config))
     draft.notes.push(
@@ -188,7 +186,7 @@ function fitCommand(draft: Draft): void {
   if (script) draft.command = `npx leasehold dev -- ${findManager(draft)} run ${script}`;
   else if (scripts['dev'])
     draft.notes.push(
-      `Your script "dev" does not name ${emulator}. If it starts that, put it after "leasehold dev --" instead.`,
+      `Your "dev" script does not mention ${emulator}. If it starts ${emulator} indirectly, put that script after "leasehold dev --" instead.`,
     );
 }
 
@@ -222,7 +220,7 @@ function fitSchema(draft: Draft): void {
       hasTypedJobs(draft) ? 'unchecked<{ to: string }>()' : 'unchecked()',
     );
     draft.notes.push(
-      'The example does not check its payload. For that, "schema" takes zod from 3.24, valibot or arktype.',
+      'The example does not validate its payload. To add validation, set "schema" to a zod (3.24 or later), valibot or arktype schema.',
     );
   }
 }
@@ -298,7 +296,7 @@ function fitConsoleRule(draft: Draft): void {
     path,
     text:
       CREATES_JOBS.test(text) && !text.startsWith('/* eslint-disable')
-        ? `/* eslint-disable no-console -- the example prints its mails */\n${text}`
+        ? `/* eslint-disable no-console -- the example prints its emails */\n${text}`
         : text,
   }));
 }
@@ -311,7 +309,7 @@ function listResolverNotes(draft: Draft): string[] {
   )
     return [];
   return [
-    `If ESLint reports import/no-unresolved for Leasehold, its resolver ignores "exports". Then add this to the "rules" of your ESLint configuration:
+    `If ESLint reports import/no-unresolved for Leasehold, its resolver ignores "exports". In that case, add this to the "rules" of your ESLint configuration:
     'import/no-unresolved': ['error', { ignore: ['^leasehold/'] }],`,
   ];
 }
@@ -349,14 +347,14 @@ function fitSvelteKit(draft: Draft, route: string): void {
     const isTested = draft.sources.some(({ text }) => /\/hooks\.server(?:\.[jt]s)?['"]/.test(text));
     const pathname = `event.url${isTested ? '?' : ''}.pathname`;
     draft.notes.push(
-      `In ${hooks}, begin your "handle" (the first, in a sequence) with this line. /leasehold checks access itself.
+      `In ${hooks}, add this line at the top of your "handle" (the first one, if you use sequence). /leasehold does its own authentication.
     if (${pathname}.startsWith('/leasehold')) return jobs.fetch(event.request);
-If a "handle" redirects or asks for a login, begin that one with this line, which lets the example pass:
+If a "handle" redirects or requires a login, add this line at the top of it to let the example route through:
     if (${pathname} === '${route}') return resolve(event);`,
     );
   }
   draft.notes.push(
-    'SvelteKit does not put .env into process.env. So in development, unless your script does, jobs run only under "leasehold dev". Without it, Leasehold reports that its database is not set, and the rest of your app works as before.',
+    'SvelteKit does not load .env into process.env. Unless your dev script loads it, use "leasehold dev" to run jobs in development. Otherwise Leasehold reports that its database is not set, and the rest of your app works as before.',
   );
   if (draft.stack === 'SvelteKit on Vercel')
     draft.notes.push(
@@ -366,12 +364,15 @@ If a "handle" redirects or asks for a login, begin that one with this line, whic
   if (!draft.files.some(({ text }) => text.includes('function init('))) return;
   if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
   if (isOlder(draft, '@sveltejs/kit', '2.10.1'))
-    draft.notes.push('Update @sveltejs/kit to 2.10.1 or later. Yours never calls the hook "init".');
+    draft.notes.push(
+      'Update @sveltejs/kit to 2.10.1 or later. Your version never calls the "init" hook.',
+    );
   if (/^import \{[^}]*\bbuilding\s*[,}]/m.test(own))
     replace(draft, /^import \{ building \}.*\n/gm, '');
   if (/^export (?:(?:const|let|(?:async )?function) init\b|\{[^}]*\binit\s*[,}])/m.test(own)) {
     replace(draft, /export async function init\(/g, 'async function startJobs(');
-    draft.notes.push(`In ${hooks}, end your "init" with this line, and make it async if it is not.
+    draft.notes
+      .push(`In ${hooks}, add this line at the end of your "init" function, and make sure the function is async.
     await startJobs();`);
   }
 }
@@ -399,7 +400,7 @@ function fitAstro(draft: Draft, route: string): void {
     replace(draft, /let running/g, "let running: import('leasehold/node').Running | undefined");
   }
   draft.notes.push(
-    `In ${own.path}, export onRequest = sequence(startJobs, yours), with sequence from 'astro:middleware'. Let yours pass ${route} and /leasehold, which checks access itself.`,
+    `In ${own.path}, export onRequest = sequence(startJobs, yours), with sequence from 'astro:middleware'. Your middleware must let ${route} and /leasehold through. /leasehold does its own authentication.`,
   );
 }
 
@@ -424,7 +425,7 @@ function fitReactRouter(draft: Draft): void {
   }
   if (/\bprerender\b/.test(config) && isOlder(draft, '@react-router/dev', '7.5.2'))
     draft.notes.push(
-      'Update React Router to 7.5.2 or later, or your build runs jobs while it prerenders.',
+      'Update React Router to 7.5.2 or later, or your build will run jobs while prerendering.',
     );
 }
 
@@ -437,7 +438,7 @@ function fitNuxt(draft: Draft): void {
       `(?:^(?: {0,2}|\\t)|Config\\(\\{\\s*)${key}\\b(?::\\s*['"]([\\w./-]+)['"])?`,
       'm',
     ).exec(config);
-    if (match && !match[1]) throw noRecipe(draft, `The ${key} of this app is no plain path.`);
+    if (match && !match[1]) throw noRecipe(draft, `This app's ${key} is not a literal path.`);
     return match?.[1];
   };
   const isInSource = isOlder(draft, 'nuxt', '4') && !/compatibilityVersion:\s*4/.test(config);
@@ -458,7 +459,7 @@ function fitNitro(draft: Draft): void {
   if (!vite.includes('nitro/vite') || !server || !routes)
     throw noRecipe(
       draft,
-      'The recipe for Nitro needs its Vite plugin, and plain paths as serverDir and routesDir.',
+      'Automatic setup for Nitro needs its Vite plugin, and literal paths for serverDir and routesDir.',
     );
   move(draft, (path) =>
     posix.join(server, posix.relative('server', path).replace(/^routes/, routes)),
@@ -478,7 +479,7 @@ function fitNest(draft: Draft): void {
     );
   }
   if (!listAppSources(draft).some(({ text }) => /enableShutdownHooks|SIGTERM/.test(text)))
-    draft.notes.push(`So that running steps finish at SIGTERM, add this before app.listen():
+    draft.notes.push(`To let running steps finish on SIGTERM, add this before app.listen():
     app.enableShutdownHooks();`);
   if (listAppSources(draft).some(({ text }) => /APP_GUARD|useGlobalGuards/.test(text)))
     draft.notes.push(toGuardNote(draft, style && `.${style}`));
@@ -495,11 +496,11 @@ function toGuardNote(draft: Draft, extension: string): string {
       .relative('src', path)
       .replace(/^(?!\.\.\/)/, './')
       .replace(/\.ts$/, extension);
-    return `To let the example pass your global guard, add this import to the new module, and the decorator above its @Post:
+    return `To let the example through your global guard, add this import to the new module, and the decorator above its @Post:
     import { ${name} } from '${from}';
     @${name}()`;
   }
-  return 'Your global guard also applies to the example route. If it asks for a login, mark that route as you mark your public ones.';
+  return 'Your global guard also applies to the example route. If the guard requires a login, mark that route as public.';
 }
 
 /** Returns what NestJS puts before each route. Empty if there is no such prefix, or it is not a literal. */
@@ -519,7 +520,7 @@ function checkInside(draft: Draft, path: string): void {
   while (!existsSync(existing)) existing = dirname(existing);
   const inner = relative(realpathSync(folder), realpathSync(existing));
   if (isAbsolute(inner) || /^(?:\.\.|node_modules)(?:[\\/]|$)/.test(inner))
-    throw noRecipe(draft, `${path} would lie outside of this project.`);
+    throw noRecipe(draft, `${path} would be outside this project.`);
 }
 
 /** The app's own code will import the jobs. Without `allowJs`, they would have no types there. */
@@ -552,12 +553,12 @@ function fitNext(draft: Draft, route: string): void {
   // Yarn installs the newest pg for us, even if that of the app would do.
   if (readInstalled(draft.folder, 'leasehold/node_modules/pg/package.json'))
     draft.notes.push(
-      `Leasehold has got a second copy of pg, so Turbopack may warn that pg "can't be external". Jobs run all the same. To keep one copy, update your pg, or dedupe it with ${findManager(draft)}.`,
+      `Leasehold installed a second copy of pg, so Turbopack may warn that pg "can't be external". Jobs will still run. To keep one copy, update your pg, or dedupe it with ${findManager(draft)}.`,
     );
   for (const { path } of draft.sources) {
     if (/^(?:src\/)?(?:middleware|proxy)\.[jt]s$/.test(path))
       draft.notes.push(
-        `If ${path} redirects, rewrites or asks for a login, let it pass the example route and /leasehold, which checks access itself. Leave both out of its matcher, or begin its function with this line, under your name for the request:
+        `If ${path} redirects, rewrites or requires a login, it must skip the example route and /leasehold, which does its own authentication. Exclude both from its matcher, or add this line at the top of its function (rename "request" to match your parameter):
     if (/^\\/(leasehold|${route.slice(1)})(\\/|$)/.test(request.nextUrl.pathname)) return NextResponse.next(); // from 'next/server'`,
       );
     if (/^(?:src\/)?instrumentation\.[jt]s$/.test(path) && draft.stack === 'Next.js')
@@ -572,7 +573,7 @@ function fitNext(draft: Draft, route: string): void {
     );
   for (const key of new Set(readConfig(draft, 'next').match(/\b(?:basePath|pageExtensions)\b/g)))
     draft.notes.push(
-      `Your next.config sets ${key}. Check that the new routes and their URLs fit it.`,
+      `Your next.config sets ${key}. Check that the new routes and their URLs work with that setting.`,
     );
   if (has('tsconfig.json')) {
     typeRequestBody(draft);
@@ -619,7 +620,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   if (isOlder(draft, 'wrangler', OLDEST_WRANGLER))
     throw rejected(
       'old_wrangler',
-      `Leasehold needs wrangler ${OLDEST_WRANGLER} or later. Nothing has changed. Run "${findManager(draft)} add -D wrangler@4", and then init again.`,
+      `Leasehold needs wrangler ${OLDEST_WRANGLER} or later. Nothing has changed. Run "${findManager(draft)} add -D wrangler@4", then run init again.`,
     );
   const schema = readInstalled(folder, 'wrangler/config-schema.json');
   const hasPreviews = schema === '' || schema.includes('"previews"');
@@ -658,7 +659,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
       if (stage.main === undefined) continue;
       if (posix.normalize(stage.main) === posix.normalize(own.main ?? ''))
         add(['env', name, 'main'], wrapper);
-      else notes.push(`env.${name} has another main file. Wrap it as ${wrapper} does.`);
+      else notes.push(`env.${name} has a different main file. Wrap it as ${wrapper} does.`);
     }
   }
 
@@ -703,12 +704,12 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
         first,
       );
       notes.push(
-        `Only the paths in ${keys.join('.')} reach your Worker. Add those of your own API.`,
+        `Only the paths in ${keys.join('.')} reach your Worker. Add your own API paths there.`,
       );
     }
   }
   notes.push(
-    'The timer is a Durable Object. With it, your Worker has no version URLs: use "wrangler preview".',
+    'The Leasehold timer is a Durable Object, so your Worker will not get version URLs. Use "wrangler preview" instead.',
   );
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
@@ -718,7 +719,7 @@ function wrapMain(draft: Draft, wrapper: string, main: string | undefined): stri
   const { folder } = draft;
   const code = main !== undefined && existsSync(join(folder, main)) ? read(folder, main) : '';
   if (main === undefined || !/^export default (?!class\b)/m.test(code))
-    throw noRecipe(draft, 'The main file of this Worker exports no object as its default.');
+    throw noRecipe(draft, "The default export of this Worker's main file is not an object.");
   const toPath = (path: string): string => posix.join(posix.dirname(main), posix.basename(path));
   const isTyped = /\.tsx?$/.test(main);
   replace(draft, /\.\/index\.js/g, `./${posix.basename(main)}`);
@@ -731,7 +732,11 @@ function toChange(draft: Draft, { path, text }: SourceFile): Change {
   const taken = findFile(draft.folder, path);
   if (taken === undefined) return { action: 'create', path, text };
   // All other files would import the wrong one.
-  if (CREATES_JOBS.test(text)) throw noRecipe(draft, `The recipe needs the name of your ${taken}.`);
+  if (CREATES_JOBS.test(text))
+    throw noRecipe(
+      draft,
+      `Automatic setup needs to create ${taken}, but that file already exists.`,
+    );
   return { action: 'by hand', path: taken, text };
 }
 
@@ -781,10 +786,10 @@ function read(folder: string, path: string): string {
 
 function noRecipe(
   { folder, page }: Pick<Draft, 'folder' | 'page'>,
-  reason = 'No recipe fits this app.',
+  reason = 'Automatic setup does not support this app.',
 ): Error {
   return rejected(
     'no_recipe',
-    `${reason} Nothing has changed. To set it up by hand, read ${findPage(folder, page)}`,
+    `${reason} Nothing has changed. To set up Leasehold manually, read ${findPage(folder, page)}`,
   );
 }

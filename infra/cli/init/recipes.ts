@@ -104,7 +104,7 @@ export interface Manifest {
 }
 
 const IMAGE_OR_VERCEL =
-  'This recipe is for a server that stays up, because you have a Dockerfile. If this server runs on Vercel instead, its jobs would stop between requests: follow docs/run/deploy-serverless.md in the package.';
+  'Because you have a Dockerfile, this setup assumes a long-running server. On Vercel, its jobs would stop between requests, so if you deploy there, follow docs/run/deploy-serverless.md in the package.';
 
 /** Returns the stack of an app, or else only the page to read. */
 export function detectStack(folder: string, manifest: Manifest): Stack | { readonly page: string } {

@@ -61,7 +61,7 @@ export function fitServer(draft: Draft): void {
     const example = sources.find((one) => /^examples?\//.test(one.path) && LISTENS.test(one.text));
     if (example && !listener)
       draft.notes.push(
-        `Only ${example.path} opens a port. If your script "${script}" starts no server, run that file after "leasehold dev --" instead.`,
+        `Only ${example.path} opens a port. If your "${script}" script does not start a server, run that file after "leasehold dev --" instead.`,
       );
   } else {
     draft.command = draft.command.replace('src/server.js', () => (own && listener?.path) ?? path);
@@ -77,7 +77,7 @@ export function fitServer(draft: Draft): void {
   else server = server.replace('3000', guessPort({ command: [], folder: draft.folder, env: {} }));
   if (!own && hasServer)
     draft.notes.push(
-      `${path} is a server of its own. Later, let yours pass /leasehold to jobs.handler(req, res) or jobs.fetch(request), and call jobs.start().`,
+      `${path} is a standalone server. To use your own server instead, route /leasehold to jobs.handler(req, res) or jobs.fetch(request), and call jobs.start().`,
     );
   // Express 4 ignores a rejected handler, so one invalid request would end the process.
   if (draft.stack === 'Express' && isOlder(draft, 'express', '5'))
@@ -147,7 +147,7 @@ function findStartPlace({ text }: SourceFile): string | undefined {
   const index = lines.findIndex((line) => LISTENS.test(line) && !/^\s*[/*]/.test(line));
   const line = lines[index] ?? '';
   if (!/^(?:\s|if\b)/.test(line)) return undefined;
-  return `Before the statement in line ${index + 1}, under the same conditions: ${printable(line.trim())}`;
+  return `Before the statement on line ${index + 1}, under the same conditions: ${printable(line.trim())}`;
 }
 
 function toModules(sources: readonly SourceFile[]): Modules {
@@ -204,7 +204,7 @@ function toStartLine(draft: Draft): string {
   const start = `if (${conditions.join(' && ')}) void jobs.start()`;
   // With two handlers, the first to exit would cut the other one short.
   return listAppSources(draft).some(({ text }) => HANDLES_SIGTERM.test(text))
-    ? `${start};\n// Begin your own shutdown with this, so that running steps finish: await (await jobs.start()).stop();`
+    ? `${start};\n// Call this first in your shutdown handler, so that running steps finish: await (await jobs.start()).stop();`
     : `${start}.then((running) => {\n  process.on('SIGTERM', () => void running.stop().then(() => process.exit())); // lets running steps finish\n});`;
 }
 
@@ -253,7 +253,7 @@ function toAddedLines(draft: Draft, { text }: SourceFile, start: string): string
   return `// At the top:
 ${imports}
 
-// After the statement in line ${text.slice(0, match.index).split('\n').length}: ${printable(statement)}
+// After the statement on line ${text.slice(0, match.index).split('\n').length}: ${printable(statement)}
 ${lines.replaceAll(/^app\b/gm, name)}${start}`;
 }
 

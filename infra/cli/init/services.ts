@@ -30,21 +30,21 @@ export function listServiceNotes(draft: Draft): string[] {
   const neonFiles = find(/\bneon\(|\bdrizzle\b.*['"]drizzle-orm\/neon-http['"]/);
   if (neonFiles.length > 0 && find(/\bfetchEndpoint\b/).length === 0)
     notes.push(
-      `Neon's HTTP driver reaches a local database only if its URL has a password, and with these lines in ${neonFiles.map(({ path }) => path).join(', ')}:
+      `Neon's HTTP driver can reach a local database only if the URL has a password and you add these lines to ${neonFiles.map(({ path }) => path).join(', ')}:
     import { neonConfig } from '@neondatabase/serverless';
     if (process.env['LEASEHOLD_DEV']) neonConfig.fetchEndpoint = (host, port) => \`http://\${host}:\${port}/sql\`;`,
     );
   // drizzle-kit takes the first driver that it can import, and tries pg first. So our install changes its driver.
   if (getRange(draft, 'drizzle-kit') && !getRange(draft, 'pg'))
     notes.push(
-      `Leasehold brings pg along, which drizzle-kit prefers to your driver. With sslmode=require, pg also checks the server's certificate. If your provider signs its own, as Supabase and RDS do, run drizzle-kit and your jobs with NODE_EXTRA_CA_CERTS=<the file of its CA>.`,
+      `Leasehold installs pg, and drizzle-kit will use it instead of your driver. With sslmode=require, pg also checks the server's certificate. If your provider uses its own CA, as Supabase and RDS do, run drizzle-kit and your jobs with NODE_EXTRA_CA_CERTS=<CA certificate file>.`,
     );
   if (
     getRange(draft, '@supabase/supabase-js') &&
     findAppDatabase(draft.folder, {}).names.length === 0
   )
     notes.push(
-      `Jobs need a connection string, and not Supabase's API key. Set DATABASE_URL in .env.local to the one that "supabase status" prints. Until then, "leasehold dev" keeps them in a database of its own.`,
+      `Jobs need a connection string, not a Supabase API key. Set DATABASE_URL in .env.local to the one that "supabase status" prints. Until then, "leasehold dev" stores jobs in a separate database.`,
     );
   return notes;
 }
@@ -73,7 +73,7 @@ export function listPoolNotes(draft: Draft): string[] {
     .map(({ path }) => path);
   if (paths.length === 0) return [];
   return [
-    `A lost database connection can end the process that runs your jobs. To prevent that, give each pool in ${paths.join(', ')} a listener. Append it to the call, which still gives the pool:
+    `A lost database connection can crash the process that runs your jobs. To prevent that, add an error listener to each pool in ${paths.join(', ')}. You can chain the call, because .on() returns the pool:
     new Pool(…).on('error', (error) => console.error(error.message))`,
   ];
 }

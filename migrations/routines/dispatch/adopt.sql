@@ -26,7 +26,7 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
   v_actor constant text := 'adopt';
-  v_reason constant text := 'Inherited from the database of another environment.';
+  v_reason constant text := 'Inherited from another environment''s database.';
   v_ids uuid[];
   v_id uuid;
   e leasehold.installation;

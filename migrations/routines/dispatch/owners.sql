@@ -22,7 +22,7 @@ begin
     returning t.type, t.app
   )
   select jsonb_agg(jsonb_build_array('app_conflict', jsonb_build_object('type', r.type, 'owner', r.app, 'advice', format(
-    'Another app owns this type, so this app runs no jobs. Give each app its own "schema", or remove the handler from one. '
+    'Another app owns this job type, so this app runs no jobs. Give each app its own "schema", or remove the handler from one of them. '
     'If this app has replaced the owner, run: npx leasehold rename-app "%s" "%s"', r.app, p_app
   ))) order by r.type)
   into v_warnings
@@ -46,7 +46,7 @@ begin
   perform leasehold.reject_if(case
     when p_from = p_to then 'to: must differ from the old name'
     when not exists (select from leasehold.code_versions v where v.app = p_from) then format(
-      'from: no app is named "%s"; this database knows %s', p_from,
+      'from: no app is named "%s"; known apps: %s', p_from,
       (select coalesce(string_agg(distinct '"' || v.app || '"', ', '), 'none') from leasehold.code_versions v)
     )
   end);

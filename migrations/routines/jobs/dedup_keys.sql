@@ -147,16 +147,16 @@ declare
 begin
   -- One of the two would never run, and its caller would get the result of the other.
   if v_type <> n.type then
-    return format('dedup_key: a job of the type "%s" has this key in the same queue; put the type into the key, or give "%s" its own queue', v_type, n.type);
+    return format('dedup_key: a job of type "%s" in the same queue already has this key; include the type in the key, or give "%s" its own queue', v_type, n.type);
   end if;
   -- A job that adds its own next run would run only once. Children and listeners have an origin, and cannot choose "replace".
   -- shared/jobs/enqueue.ts knows this error by its text.
   if n.added_by in (r.job_id, r.after_job_id) and n.on_duplicate is null and n.origin is null then
-    return 'dedup_key: the running job has this key itself, so nothing would be added; pass onDuplicate: ''replace'' to run the new job after it, or ''return'' to add nothing';
+    return 'dedup_key: the running job already holds this key, so nothing would be added; pass onDuplicate: ''replace'' to run the new job after it, or ''return'' to add nothing';
   end if;
   if n.by_token and n.on_duplicate = 'replace' then
     if exists (select from leasehold.children c where c.awaited_id = r.job_id) then
-      return 'on_duplicate: the job with this key is a child, which only the code of the app may replace; wait for its end, or cancel it';
+      return 'on_duplicate: the job with this key is a child job, which only the app itself may replace; wait for it to finish, or cancel it';
     end if;
   end if;
   return null;

@@ -69,7 +69,7 @@ begin
     when leasehold.types_problem(i.payload_types, i.payload, 1048576) is not null
       then 'payload_types: ' || leasehold.types_problem(i.payload_types, i.payload, 1048576)
     when i.delay_ms not between 0 and 316224000000 then 'delay_ms: must be between 0 and 316224000000'
-    when i.run_at > p_now + interval '3660 days' then 'run_at: must be at most 10 years ahead'
+    when i.run_at > p_now + interval '3660 days' then 'run_at: must be at most 10 years in the future'
     when i.priority is not null and leasehold.priority_lane(i.priority) is null
       then 'priority: must be urgent, high, normal or low'
     when i.max_attempts not between 1 and 100 then 'max_attempts: must be between 1 and 100'
@@ -82,17 +82,17 @@ begin
       then 'headers: must be an object of at most 8192 bytes'
     when i.schema_version not between 1 and 1000000 then 'schema_version: must be between 1 and 1000000'
     when char_length(i.ordering_key) not between 1 and 200 or i.ordering_key ~ '[[:cntrl:]]'
-      then 'ordering_key: give 1 to 200 characters, no control characters'
+      then 'ordering_key: must be 1 to 200 characters, with no control characters'
     when char_length(i.dedup_key) not between 1 and 200 or i.dedup_key ~ '[[:cntrl:]]'
-      then 'dedup_key: give 1 to 200 characters, no control characters'
+      then 'dedup_key: must be 1 to 200 characters, with no control characters'
     when i.on_duplicate not in ('return', 'replace') then 'on_duplicate: must be return or replace'
-    when char_length(i.unique_key) not between 1 and 200 then 'unique_key: give 1 to 200 characters'
+    when char_length(i.unique_key) not between 1 and 200 then 'unique_key: must be 1 to 200 characters'
     when i.expires_in_seconds not between 0.001 and 316224000 then 'expires_in_seconds: must be between 0.001 and 316224000'
     when num_nonnulls(i.debounce_key, i.debounce_seconds, i.max_wait_seconds) > 0 and leasehold.debounce_problem(i) is not null
       then leasehold.debounce_problem(i)
     when i.tags is not null and leasehold.tags_problem(i.tags) is not null then leasehold.tags_problem(i.tags)
     when i.cancel_on is not null and leasehold.tags_problem(to_jsonb(leasehold.short_topics(i.cancel_on))) is not null
-      then 'cancel_on: give at most 20 topics without control characters'
+      then 'cancel_on: must have at most 20 topics, with no control characters'
   end;
 end
 $$;
@@ -171,10 +171,10 @@ as $$
 begin
   return case
     when i.debounce_key is null or char_length(i.debounce_key) not between 1 and 200 or i.debounce_key ~ '[[:cntrl:]]'
-      then 'debounce_key: to debounce, give 1 to 200 characters, no control characters'
-    when i.dedup_key is not null then 'debounce_key: cannot be given together with dedup_key'
+      then 'debounce_key: is required for debouncing and must be 1 to 200 characters, with no control characters'
+    when i.dedup_key is not null then 'debounce_key: cannot be combined with dedup_key'
     when i.debounce_seconds is null or i.debounce_seconds not between 0.001 and 316224000
-      then 'debounce_seconds: to debounce, give a wait between 0.001 and 316224000'
+      then 'debounce_seconds: is required for debouncing and must be between 0.001 and 316224000'
     when i.max_wait_seconds not between i.debounce_seconds and 316224000
       then 'max_wait_seconds: must be between debounce_seconds and 316224000'
   end;
@@ -199,14 +199,14 @@ create or replace function leasehold.tags_problem(p_tags jsonb) returns text
 language sql
 immutable
 return case
-  when jsonb_typeof(p_tags) <> 'array' or jsonb_array_length(p_tags) > 20 then 'tags: give an array of at most 20 tags'
+  when jsonb_typeof(p_tags) <> 'array' or jsonb_array_length(p_tags) > 20 then 'tags: must be an array of at most 20 tags'
   when exists (
     select 1
     from jsonb_array_elements(p_tags) t (tag)
     where jsonb_typeof(t.tag) <> 'string'
       or char_length(t.tag #>> '{}') not between 1 and 100
       or t.tag #>> '{}' ~ '[[:cntrl:]]'
-  ) then 'tags: each must be a text of 1 to 100 characters, no control characters'
+  ) then 'tags: each tag must be a string of 1 to 100 characters, with no control characters'
 end;
 
 -- leasehold.with_defaults: a payload with the values that its schema has filled in. Internal.

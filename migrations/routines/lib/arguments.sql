@@ -29,6 +29,6 @@ language sql
 stable
 as $$
   select leasehold.reject_if(
-    case when p_text is null or char_length(p_text) not between 1 and p_max then format('%s: give 1 to %s characters', p_field, p_max) end
+    case when p_text is null or char_length(p_text) not between 1 and p_max then format('%s: must be 1 to %s characters', p_field, p_max) end
   )
 $$;

@@ -30,7 +30,7 @@ return case
   when p_name is null or char_length(p_name) not between 1 and 128 or p_name ~ '[[:cntrl:]]' or p_name ~ e'^\\s|\\s$'
     or p_name in ('.', '..')
     then p_field
-      || ': give 1 to 128 characters, no control characters, no white space at either end, not "." or ".."'
+      || ': must be 1 to 128 characters, with no control characters or surrounding whitespace, and cannot be "." or ".."'
 end;
 
 -- leasehold.json_problem: the rule that a payload or result breaks, or null. Null for null. Internal.
@@ -42,7 +42,7 @@ stable
 as $$
   select case
     when octet_length(p_value::text) > p_max_bytes and leasehold.json_bytes(p_value) > p_max_bytes
-      then 'must be at most ' || p_max_bytes::text || ' bytes as JSON text (where 1e308 has 309 digits)'
+      then 'must be at most ' || p_max_bytes::text || ' bytes as JSON text (numbers are written out, so 1e308 counts as 309 digits)'
     -- Each level takes 8 bytes as jsonb, so a small value needs no search.
     when pg_column_size(p_value) > 400 and p_value @? 'strict $.**{60} ? (@.type() == "array" || @.type() == "object")'
       then 'is nested deeper than 60 levels'
@@ -59,7 +59,7 @@ as $$
   select case
     when p_types is null then null
     when leasehold.json_problem(p_types, p_max_bytes - coalesce(leasehold.json_bytes(p_value), 0)) is not null
-      then 'must have at most 60 levels, and together with their value at most ' || p_max_bytes::text || ' bytes as JSON text'
+      then 'must be at most 60 levels deep and, combined with the value they describe, at most ' || p_max_bytes::text || ' bytes as JSON text'
   end
 $$;
 

@@ -134,8 +134,8 @@ begin
   if found then
     raise exception using
       errcode = 'LH002',
-      message = format('jobs[%s].id: this id already belongs to a job with another queue, type or payload', v_index),
-      hint = 'Use a new id for a new job. To repeat an enqueue, send exactly the same content.';
+      message = format('jobs[%s].id: this id already belongs to a job with a different queue, type or payload', v_index),
+      hint = 'Use a new id for a new job. To retry an enqueue, send exactly the same content.';
   end if;
 
   return query

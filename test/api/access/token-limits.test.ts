@@ -120,7 +120,7 @@ test('neither a schedule nor a deployment without the definition drops a key', a
   const job = { type: 'bonus', queue: 'bonus', payload: '9' };
   expect(await send('PUT schedules/new', { ...DAILY, ...job })).toContain('despite its uniqueKey');
   for (const answer of await addInEachWay(job, []))
-    expect(answer).toContain('list that definition');
+    expect(answer).toContain('add the definition to');
 });
 
 test.each([
@@ -170,7 +170,7 @@ test(
   'a dedup key of another type fails at once with the cure, also in the test kit',
   { tags: 'slow' },
   async () => {
-    const cure = 'put the type into the key';
+    const cure = 'include the type in the key';
     await jobs.enqueue(mail, '42');
     await expect(jobs.enqueue(fraud, '42')).rejects.toThrow(cure);
     expect(await send('POST jobs', REPLACE)).toContain(cure);
@@ -207,7 +207,7 @@ test.each([
   await attack();
   const parent = await jobs.get(await runParent(child));
   expect(parent?.state).toBe('dead');
-  expect(JSON.stringify(parent)).toContain('the code of the app has not added it');
+  expect(JSON.stringify(parent)).toContain('was added from outside the app');
 });
 
 test('a token replaces no child, and the parent follows no replacement of its successor', async () => {

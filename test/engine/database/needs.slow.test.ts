@@ -148,7 +148,7 @@ describe('names the cause and the remedy', () => {
     const { pool } = appAt(urlWithSettings('default_transaction_isolation=repeatable\\ read'));
     await expect(
       pool.query(`select leasehold.claim('one', 'w', gen_random_uuid())`),
-    ).rejects.toThrow('needs the isolation level read committed');
+    ).rejects.toThrow('requires the read committed isolation level');
   });
 
   test('for another encoding than UTF8, before migrate creates anything', async () => {

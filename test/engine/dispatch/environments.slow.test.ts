@@ -63,7 +63,10 @@ test('a copy runs, schedules and publishes nothing until it is adopted', async (
 
   expect(await adopt(copy, 'preview', '--keep')).toMatchObject({ code: 0 });
   await expect.poll(() => effects.toSorted(), POLLING).toEqual(ALL_EFFECTS);
-  expect(await finding(copy)).toMatchObject({ status: 'ok', found: 'it belongs to "preview"' });
+  expect(await finding(copy)).toMatchObject({
+    status: 'ok',
+    found: 'the database belongs to "preview"',
+  });
 });
 
 test('no claim over HTTP gets a job of a copy, and no wake-up publishes its events', async () => {
@@ -104,7 +107,7 @@ test('discarding ends all inherited work, and only the first time', async () => 
     select leasehold.escalate(c.job_id, 'w', c.fencing_token, 'Why?') from leasehold.claim('keyed', 'w', gen_random_uuid()) c;
     select from leasehold.claim('pulled', 'w', gen_random_uuid(), 600)`);
   expect((await adopt(copy, 'preview', '--discard')).out).toBe(
-    'The database belongs to "preview" now. Discarded: jobs 214, events 1, schedules 1.\n',
+    'The database now belongs to "preview". Discarded: jobs 214, events 1, schedules 1.\n',
   );
   expect(
     await copy.value(`select array[
@@ -141,7 +144,7 @@ test('a preview that points at the database of production cannot take it', async
   const refused = await adopt(database, 'preview', '--discard');
   expect(refused).toMatchObject({
     code: 1,
-    err: expect.stringMatching(/not a fresh copy: "production" has worked/) as string,
+    err: expect.stringMatching(/not a fresh copy: "production" has already used it/) as string,
   });
   await expect.poll(() => effects.toSorted(), POLLING).toEqual(ALL_EFFECTS);
   expect(await finding(database)).toMatchObject({

@@ -206,7 +206,7 @@ describe('rename-app', () => {
     await withMail('shop').runDue();
     const { code, err } = await rename('shpo', 'store');
     expect(code).not.toBe(0);
-    expect(err).toContain('this database knows "shop"');
+    expect(err).toContain('known apps: "shop"');
   });
 });
 

@@ -301,10 +301,12 @@ test('in the test kit too, onDead and onCancel take no limit of their job', asyn
 test('a limit and a pull queue exclude each other, whichever comes first', async () => {
   const makePull = `select leasehold.configure_queue($1, '{"delivery": "pull"}')`;
   const { jobs } = await createSpent();
-  await expect(select(makePull, 'plain')).rejects.toThrow('would skip the limit of "plain"');
+  await expect(select(makePull, 'plain')).rejects.toThrow('would bypass the limit on "plain"');
   await select(makePull, 'remote');
   const remote = defineJob({ type: 'remote', limit: api });
-  await expect(jobs.enqueue(remote)).rejects.toThrow('cannot hold in the pull queue "remote"');
+  await expect(jobs.enqueue(remote)).rejects.toThrow(
+    'cannot be enforced in the pull queue "remote"',
+  );
 });
 
 test('a queue cannot be deleted while running code declares its settings', async () => {

@@ -183,7 +183,7 @@ describe('npm run migrate', () => {
     );
     const refused = await runMigration('old-code');
     expect(refused.exit).toBe(1);
-    expect(refused.output).toContain('needs code for schema 9999 or later');
+    expect(refused.output).toContain('requires a release with schema 9999 or later');
     expect(await query(url, 'select leasehold.iso(now()) as iso')).toEqual([{ iso: 'newer' }]);
   });
 

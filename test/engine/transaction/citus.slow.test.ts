@@ -188,7 +188,7 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
       `begin; insert into pg_dist_partition (logicalrelid, partmethod) values ('leasehold.stats'::regclass, 'n')`,
     );
     const findings = await checkCitus(async (text) => (await tx.query<never>(text)).rows);
-    expect(findings.map(({ found }) => found).join()).toContain('each node needs its own');
+    expect(findings.map(({ found }) => found).join()).toContain('must be local to each node');
   });
 
   test('the doctor reports a schema that Citus copies, and its advice ends that', async () => {
@@ -202,7 +202,7 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
     await other.admin.query(
       'set local citus.enable_ddl_propagation = off; drop schema leasehold cascade',
     );
-    expect(finding?.found).toContain('Citus copies this schema');
+    expect(finding?.found).toContain('Citus propagates this schema');
     for (const node of [coordinator, home])
       expect(await askDoctor(node)).toMatchObject([{ status: 'ok' }]);
   });

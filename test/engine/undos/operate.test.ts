@@ -125,7 +125,7 @@ describe('a cancel', () => {
     expect(await statesOf(id)).toBe('dropped dropped passed held');
     expect((await fixture.stored(id))?.on_cancel).toEqual({ undos: 1, pivot: 'ticket' });
     expect((await cli.run(['cancel', id])).out).toContain(
-      'starts 1 undo. It has passed the pivot "ticket"',
+      'starts 1 undo. The job is past its pivot step "ticket"',
     );
     expect(await eventsOf(id, 'cancelled')).toMatchObject([{ undos: 1, pivot: 'ticket' }]);
   });
@@ -237,11 +237,11 @@ describe('a person', () => {
         const undo = await undoJobOf(id);
         await expect(
           queryAs('worker', `select leasehold.claim('blind', 'w', gen_random_uuid())`),
-        ).rejects.toThrow('role service');
+        ).rejects.toThrow('service role');
         await run('61 s');
         await expect(
           queryAs('worker', `select leasehold.complete($1, 'w', 1)`, [undo]),
-        ).rejects.toThrow('role service');
+        ).rejects.toThrow('service role');
         const lease = await claim(undo);
         expect(
           (await post(`jobs/${undo}/resolve-step`, { name: '/outcome', ...outcome }, 'human'))

@@ -132,7 +132,7 @@ test('migrate creates the tables', { timeout: LONG_MS }, async () => {
     await database.pool.query('drop schema leasehold cascade');
     const run = start(['migrate'], { DATABASE_URL: database.pgUrl });
     expect(await run.exit).toBe(0);
-    expect(run.output()).toContain('The tables of Leasehold are up to date.');
+    expect(run.output()).toContain('The Leasehold tables are up to date.');
     const { rows } = await database.pool.query('select * from leasehold.schema_version()');
     expect(rows).toHaveLength(1);
   } finally {
@@ -182,7 +182,7 @@ describe('dev', { timeout: LONG_MS }, () => {
     await run.until('call jobs.start().\n');
     run.signal('SIGTERM');
     await run.exit;
-    expect(run.output().match(/(?<=jobs of ")\w+/g)).toEqual(['mail']);
+    expect(run.output().match(/(?<=jobs in ")\w+/g)).toEqual(['mail']);
   });
 
   test('a due schedule wakes an app that has had no request', async () => {
@@ -192,7 +192,7 @@ describe('dev', { timeout: LONG_MS }, () => {
     await run.until('the report has run');
     run.signal('SIGTERM');
     await run.exit;
-    expect(run.output()).not.toContain('nobody takes');
+    expect(run.output()).not.toContain('no worker is claiming');
   });
 
   test('the printed link and the command line get in, and nobody else does', async () => {
@@ -220,7 +220,7 @@ describe('dev', { timeout: LONG_MS }, () => {
       const run = start(['dev', '--', 'env', '-u', name, 'node', 'dashboard.js'], {
         PORT: String(await freePort()),
       });
-      await run.until("does not accept the dashboard's link");
+      await run.until('rejected the dashboard sign-in link');
       run.signal('SIGTERM');
       await run.exit;
       expect(run.output()).toContain('let DATABASE_URL and LEASEHOLD_* through');

@@ -86,7 +86,7 @@ test.for(Object.entries(APPS))('%s: init needs no guess', async ([, template], c
   const printed = await app.run('npx', ['leasehold', 'init', '--yes']);
   expect(printed.match(/^create: .*/gm)).toEqual([expect.stringMatching(/\/jobs\.ts$/)]);
   const [, path = '', top = '', line, added = ''] =
-    /by hand: (\S+)\n.*At the top:\n(.*)\n\n.*statement in line (\d+).*\n((?: {4}.*\n)+)/.exec(
+    /by hand: (\S+)\n.*At the top:\n(.*)\n\n.*statement on line (\d+).*\n((?: {4}.*\n)+)/.exec(
       printed,
     ) ?? [];
   const lines = readFileSync(join(app.folder, path), 'utf8').split('\n');
@@ -108,7 +108,7 @@ test.for(Object.entries(APPS))('%s: init needs no guess', async ([, template], c
   await expectPrinted(server, 'Tips for ada@example.com.');
   await expectDashboard(url, headers);
   expect(await (await fetch(url)).text()).toContain('Shop');
-  expect(server.output()).not.toContain('does not accept');
+  expect(server.output()).not.toContain('rejected the dashboard');
 });
 
 const HOVER = `import ts from 'typescript';

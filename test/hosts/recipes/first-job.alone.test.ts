@@ -151,7 +151,7 @@ export async function GET() {
       });
     }
     await interrupt(atTop);
-    expect(atTop.output()).not.toMatch(/does not accept|job_not_listed/);
+    expect(atTop.output()).not.toMatch(/rejected the dashboard|job_not_listed/);
 
     const inEachApp = start('pnpm --parallel -F web -F worker exec leasehold dev -- pnpm dev');
     await signIn(inEachApp);

@@ -74,7 +74,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
 
     const second = npmStart(checkout.path);
     expect(await second.exit).not.toBe(0);
-    expect(second.output()).toContain('already runs in this folder');
+    expect(second.output()).toContain('already running in this folder');
     expect(await readState()).toBe('succeeded');
 
     run.signal('SIGINT');
@@ -95,7 +95,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
 
     const run = start(['--empty']);
     await run.until(READY);
-    expect(run.output()).toContain('of an earlier run that was killed');
+    expect(run.output()).toContain('from an earlier run that was killed');
     const after = await signIn(run);
     expect(after.query).toBe(before.query);
     for (const session of [before, after])

@@ -34,12 +34,12 @@ describe('leasehold.name_problem, tags_problem, and the rules of settings', () =
   test('return the field and its rule, or null', async () => {
     expect(await value(`select leasehold.name_problem('queue', 'emails')`)).toBeNull();
     expect(await value(`select leasehold.name_problem('queue', null)`)).toMatch(
-      /^queue: give 1 to 128/,
+      /^queue: must be 1 to 128/,
     );
     expect(await value(`select leasehold.tags_problem('["a", "b"]')`)).toBeNull();
-    expect(await value(`select leasehold.tags_problem('"a"')`)).toMatch(/^tags: give an array/);
+    expect(await value(`select leasehold.tags_problem('"a"')`)).toMatch(/^tags: must be an array/);
     expect(await value(`select leasehold.tags_problem('[1]')`)).toMatch(
-      /^tags: each must be a text/,
+      /^tags: each tag must be a string/,
     );
     const tags = JSON.stringify(Array.from({ length: 21 }, (_, i) => `t${i}`));
     expect(await value('select leasehold.tags_problem($1)', [tags])).toMatch(/at most 20/);
@@ -71,7 +71,7 @@ describe('leasehold.name_problem, tags_problem, and the rules of settings', () =
     ['{"delivery": 1}', /^delivery: must be handler or pull$/],
     ['{"paused_at": null}', /^paused_at: /],
     ['{"name": "other"}', /^name: is not a queue setting$/],
-    ['[]', /^settings: give an object$/],
+    ['[]', /^settings: must be an object$/],
   ])('settings %s are refused', async (settings, rule) => {
     await expect(
       db.pool.query('select leasehold.configure_queue($1, $2)', ['bad', settings]),
@@ -99,7 +99,7 @@ test.each([
     'on_duplicate: must be return or replace',
   ],
   [`retry('["x"]', 'r', 'a')`, 'job_ids: each id must be a UUID'],
-  [`retry('"x"', 'r', 'a')`, 'job_ids: give an array'],
+  [`retry('"x"', 'r', 'a')`, 'job_ids: must be an array'],
   [`cancel_dead(jsonb_build_array(gen_random_uuid()), null, 'a')`, 'reason: '],
   [`cancel_dead(jsonb_build_array(gen_random_uuid()), 'r', null)`, 'actor: '],
 ])('leasehold.%s names the field that is wrong', async (call, problem) => {

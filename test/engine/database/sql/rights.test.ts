@@ -441,7 +441,7 @@ test.each([
   },
 );
 
-const REFUSED = /needs the role service.*grant_role/;
+const REFUSED = /needs the service role.*grant_role/;
 
 function classify(result: string, row: Row): string {
   if (result.startsWith('error: permission denied')) return 'denied';

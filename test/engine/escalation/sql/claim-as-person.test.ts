@@ -121,7 +121,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
         tryClaimAsPerson(db.sql, { owner: 'tom', claim_id: uuidv7(), lease_seconds: leaseSeconds }),
       ).rejects.toThrow(/lease_seconds: must be between 1 and 86400/);
     }
-    await expect(take('')).rejects.toThrow(/owner: give 1 to 200/);
+    await expect(take('')).rejects.toThrow(/owner: must be 1 to 200/);
   });
 
   test('a claim id cannot be used for another job, or for queues that the token does not allow', async () => {
@@ -132,7 +132,7 @@ describe('leasehold.claim_as_person, with leasehold.start_leases and leasehold.c
     await tryClaimAsPerson(db.sql, { ...input, job_id: jobId });
     for (const wish of [{ queues: ['narrow'] }, { job_id: other }]) {
       await expect(tryClaimAsPerson(db.sql, { ...input, ...wish })).rejects.toThrow(
-        /claim_id: is in use/,
+        /claim_id: is already in use/,
       );
     }
     for (const wish of [{ queues: ['wide'] }, { job_id: jobId }, {}]) {

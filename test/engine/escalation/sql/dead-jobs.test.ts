@@ -194,10 +194,10 @@ describe('leasehold.retry and leasehold.lock_dedup_keys', () => {
     const jobId = await addDeadJob('checked');
     await expect(
       callSql(db.sql, 'retry', { job_ids: [jobId], reason: '', actor: 'm' }),
-    ).rejects.toThrow(/reason: give a text/);
+    ).rejects.toThrow(/reason: must be a non-empty string/);
     await expect(
       callSql(db.sql, 'retry', { job_ids: [], reason: 'r', actor: 'm' }),
-    ).rejects.toThrow(/job_ids: give/);
+    ).rejects.toThrow(/job_ids: must be an array/);
     const tooMany = Array.from({ length: 1001 }, () => jobId);
     await expect(
       callSql(db.sql, 'retry', { job_ids: tooMany, reason: 'r', actor: 'm' }),

@@ -128,7 +128,7 @@ describe('how a person ends a lease, and leasehold.revive', () => {
   test('a job is not sent back without a note', async () => {
     const lease = { job_id: uuidv7(), owner: 'maria', fencing_token: '1' };
     await expect(decide(lease, { action: 'send_back', note: '' })).rejects.toThrow(
-      /note: give a text/,
+      /note: must be a non-empty string/,
     );
   });
 });

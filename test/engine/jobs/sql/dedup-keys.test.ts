@@ -251,7 +251,7 @@ describe('a dedup key', () => {
     ['a\u0001', 'dedup_key'],
   ])('refuses an invalid key and names the field', async (dedupKey, field) => {
     await expect(add('bad', { dedup_key: dedupKey })).rejects.toThrow(
-      new RegExp(`${field}: give 1 to 200`),
+      new RegExp(`${field}: must be 1 to 200`),
     );
   });
 

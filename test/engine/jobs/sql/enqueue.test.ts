@@ -102,7 +102,7 @@ describe('leasehold.enqueue_batch', () => {
       }
       const tooMany = `select leasehold.enqueue_batch(to_jsonb(array_fill(1, '{100001}')), 'shop')`;
       await expect(db.sql.query(tooMany, [])).rejects.toMatchObject({
-        message: 'jobs: give an array of 1 to 100000 jobs',
+        message: 'jobs: must be an array of 1 to 100000 jobs',
         code: 'invalid_request',
       });
       await expect(enqueueBatch(db.sql, { jobs: [], actor: 'shop' })).rejects.toMatchObject({
@@ -123,7 +123,7 @@ describe('leasehold.enqueue_batch', () => {
     ['id', { id: '6ba7b810-9dad-71d1-c0b4-00c04fd430c8' }, /version 7/],
     ['id', { id: uuidv7().replace(/^.{8}/, '01000000') }, /within a day/],
     ['queue', { queue: '' }, /1 to 128/],
-    ['queue', { queue: ' x' }, /white space/],
+    ['queue', { queue: ' x' }, /whitespace/],
     ['queue', { queue: '..' }, /"\.\."/],
     ['queue', { queue: 'q'.repeat(129) }, /1 to 128/],
     ['type', { type: 'a\u0007' }, /control/],

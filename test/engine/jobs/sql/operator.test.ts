@@ -299,7 +299,7 @@ describe('leasehold.edit_job', () => {
     const editAs = (actor: string | null) =>
       db.pool.query(`select leasehold.edit_job($1, null, 'high', $2)`, [jobId, actor]);
     for (const actor of [null, '', 'm'.repeat(201)])
-      await expect(editAs(actor)).rejects.toThrow('actor: give 1 to 200 characters');
+      await expect(editAs(actor)).rejects.toThrow('actor: must be 1 to 200 characters');
     await editAs('m'.repeat(200));
   });
 });

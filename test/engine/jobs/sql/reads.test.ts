@@ -241,7 +241,7 @@ describe('leasehold.configure_queue', () => {
     }
     await expect(
       callValue(db.sql, 'configure_queue', { queue: '', settings: {}, actor: 'test' }),
-    ).rejects.toThrow(/^queue: give 1 to 128/);
+    ).rejects.toThrow(/^queue: must be 1 to 128/);
   });
 });
 

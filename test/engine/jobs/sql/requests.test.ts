@@ -65,7 +65,7 @@ describe('leasehold.begin_request and leasehold.end_request', () => {
 
   test('a key is 1 to 255 characters', async () => {
     for (const key of ['', 'k'.repeat(256)])
-      await expect(begin(key)).rejects.toThrow(/idempotency_key: give/);
+      await expect(begin(key)).rejects.toThrow(/idempotency_key: must be 1 to/);
     expect(await begin('k'.repeat(255))).toMatchObject({ outcome: 'new' });
   });
 });

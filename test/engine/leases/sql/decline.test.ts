@@ -61,7 +61,7 @@ describe('leasehold.decline', () => {
         error: {
           code: 'unknown_type',
           message:
-            'No handler for the type "invoice.send". For 7 days, no worker could run the job.',
+            'No handler for the type "invoice.send". No worker has been able to run the job for 7 days.',
         },
       },
     });
@@ -142,7 +142,7 @@ describe('leasehold.decline', () => {
     const long = 'x'.repeat(8192);
     for (const invalid of [{ code: 'c' }, { message: 'M.' }, { ...error, message: long }])
       await expect(callRow(db.sql, 'decline', { ...lease, error: invalid })).rejects.toThrow(
-        'error: give an object with code and message, up to 8 KiB',
+        'error: must be an object with code and message, up to 8 KiB',
       );
     const problems = [{ path: 'to', message: long }];
     expect(

@@ -18,7 +18,7 @@ describe('a question', () => {
   test('no worker gets a question, whatever its person does', async () => {
     const { question } = await askAndClaim({ forever: true });
     await expect(callRow(db.sql, 'send_back', { ...question, note: 'You.' })).rejects.toThrow(
-      /a question cannot go to a worker/,
+      /a question, so it cannot be sent back to a worker/,
     );
     expect((await scene.kill(question)).outcome).toBe('lease_lost');
     await expireLease(db.pool, question.job_id);

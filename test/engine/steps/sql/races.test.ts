@@ -197,7 +197,7 @@ test('an answer that commits during the timeout is not lost', async () => {
 
 test('leasehold.require_job: a transaction in the wrong database fails with the remedy', async () => {
   const job = { ...(await scene.start()), job_id: uuidv7() };
-  const remedy = /open the transaction in the database of its queue/;
+  const remedy = /open the transaction in the database that holds its queue/;
   for (const { text, values } of [
     completeStatement(toContextLease(job)),
     stepStatement(toContextLease(job), 'book'),

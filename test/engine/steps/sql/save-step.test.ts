@@ -146,12 +146,14 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
   test('a result has at most 4 MiB, all results 32 MiB, and a name 500 characters', async () => {
     const job = await scene.start();
     const large = JSON.stringify('x'.repeat(2 ** 22 - 2));
-    await expect(scene.save(job, 'a', 'done', `${large} `)).rejects.toThrow(/result: give at most/);
+    await expect(scene.save(job, 'a', 'done', `${large} `)).rejects.toThrow(
+      /result: must be at most/,
+    );
     for (const name of '12345678')
       expect((await scene.save(job, name, 'done', large)).outcome).toBe('saved');
     expect((await scene.save(job, 'e')).outcome).toBe('too_many_steps');
     for (const name of ['', 'k'.repeat(501), 'a\u0001'])
-      await expect(scene.save(job, name)).rejects.toThrow(/name: give/);
+      await expect(scene.save(job, name)).rejects.toThrow(/name: must be 1 to/);
   });
 });
 

@@ -29,7 +29,7 @@ test('only signals that the job itself has not taken count towards its 1,000', a
   );
   const id = uuidv7();
   expect(await scene.signal(job, { id })).toBe('buffered');
-  await expect(scene.signal(job)).rejects.toThrow(/1000 signals/);
+  await expect(scene.signal(job)).rejects.toThrow(/1000 unconsumed signals/);
   expect(await scene.signal(job, { id })).toBe('buffered');
   expect(await scene.signal(other)).toBe('buffered');
 });

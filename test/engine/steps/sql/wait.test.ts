@@ -203,7 +203,9 @@ describe('signals, and leasehold.decide_wait', () => {
     await db.pool.query(`select leasehold.signal($1, 'other') from generate_series(1, 1000)`, [
       job.job_id,
     ]);
-    await expect(scene.signal(job, { name: 'other' })).rejects.toThrow(/has 1000 signals/);
+    await expect(scene.signal(job, { name: 'other' })).rejects.toThrow(
+      /has 1000 unconsumed signals/,
+    );
     expect(await scene.signal(job)).toBe('buffered');
     expect((await scene.waitFor(job)).result).toContain('go');
   });
