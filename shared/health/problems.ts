@@ -12,6 +12,7 @@ export const PROBLEM_KINDS = [
   'unknown_type',
   'app_conflict',
   'stuck_relay',
+  'inbox_gap',
   'quarantined',
   'stuck_undo',
   'blocked_key',
@@ -42,7 +43,7 @@ export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
   /** `critical`: most work of a type or queue fails or stands still, or an `sla` or an expected success is missed. */
   readonly severity: 'warning' | 'critical';
-  /** Null for the relay, for a failed check, and for a full pool. */
+  /** Null for the relay and the inbox, for a failed check, and for a full pool. */
   readonly queue: string | null;
   /** When the problem started, in ISO 8601. It can change while the problem lasts, for example if the oldest job is cancelled. */
   readonly since: string;
@@ -140,6 +141,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
       return `Two apps define ${typeInQueue}, so the second runs no jobs. Give each its own "schema". If you renamed the app, run the command in its log (npx leasehold rename-app)`;
     case 'stuck_relay':
       return `${some('event is', 'events are')} unpublished, the oldest for ${age}`;
+    case 'inbox_gap':
+      return `${some('received event is', 'received events are')} waiting for an earlier version, the oldest for ${age} (${key})`;
     case 'quarantined':
       return `${some('job has', 'jobs have')} broken rows in ${queue}`;
     case 'dead_undo':
@@ -176,6 +179,8 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   unknown_type: 'Deploy a worker that handles the type and its schema version, or cancel its jobs',
   app_conflict: "The second app's log shows which app owns the type, and the full rename command",
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
+  inbox_gap:
+    'Deliver the missing version, or pass a placeholder for it to processInOrder (docs/guides/outbox.md#missing-versions)',
   quarantined: 'Repair the rows that "leasehold doctor" lists, or cancel the jobs',
   stuck_undo:
     'Retry any dead undos. If an undo does not start, check that it is listed in "jobs", and read the Postgres log',
@@ -192,7 +197,8 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
 /** Returns the page on which a person can act, as a path after the dashboard's address, such as `/errors?queue=emails`. */
 export function toDashboardPath({ kind, queue, job_id }: Problem): string {
   if (kind === 'check_failed') return '/';
-  if (queue === null) return kind === 'stuck_relay' ? '/outbox' : '/workers';
+  if (queue === null)
+    return kind === 'stuck_relay' || kind === 'inbox_gap' ? '/outbox' : '/workers';
   if (job_id !== undefined) return `/jobs/${job_id}`;
   const name = encodeURIComponent(queue);
   if (kind === 'failing' || kind === 'dead') return `/errors?queue=${name}`;

@@ -2,6 +2,7 @@
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
+import { processInOrder } from '../../../functions/inbox.ts';
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 import type { Alert, Job, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
@@ -117,6 +118,19 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
         `select leasehold.append_event(leasehold.new_job_id(), 'order', '1', 'order.paid', '{}')`,
       );
       return run;
+    },
+  },
+  inbox_gap: {
+    words: /1 received event is waiting for an earlier version/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      await app.deploy([mail]);
+      const deliver = (version: number) => {
+        const event = { id: `e${version}`, aggregateType: 'account', aggregateId: '7', version };
+        return processInOrder(app.pool, { consumer: 'ledger', event }, async () => undefined);
+      };
+      await deliver(2);
+      return () => deliver(1);
     },
   },
   quarantined: {

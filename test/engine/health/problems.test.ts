@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 
+import { processInOrder } from '../../../functions/inbox.ts';
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { NewJob } from '../../../shared/jobs/options.ts';
 import type { Duration } from '../../../shared/lib/time.ts';
@@ -280,6 +281,22 @@ test('the relay is stuck after four minutes, which a caller with some queues doe
   await pass('2 s');
   expect(await ofRelay()).toMatchObject([{ kind: 'stuck_relay', count: 1 }]);
   expect(await kinds()).toEqual([]);
+});
+
+test('a gap in the inbox is a problem after four minutes, until a placeholder fills it', async () => {
+  const read = async () => (await readProblems(db.sql)).problems;
+  const deliver = (version: number) => {
+    const event = { id: `e${version}`, aggregateType: 'account', aggregateId: '7', version };
+    return processInOrder(db.pool, { consumer: 'ledger', event }, async () => undefined);
+  };
+  await deliver(2);
+  await pass('239 s');
+  expect(await read()).toEqual([]);
+  await pass('2 s');
+  expect(await read()).toMatchObject([{ kind: 'inbox_gap', count: 1, key: 'ledger/account/7' }]);
+  expect(await kinds()).toEqual([]);
+  await deliver(1);
+  expect(await read()).toEqual([]);
 });
 
 test.for([

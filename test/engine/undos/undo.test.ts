@@ -38,6 +38,36 @@ describe('the end of a job', () => {
     expect([await run(), await stateOf(id)]).toEqual([`${UNDONE} +flight +hotel`, 'succeeded']);
   });
 
+  test('a retry after a rollback checks a finished step before it repeats it', async () => {
+    let wires = 0;
+    const last = failOnce();
+    const id = await start(
+      trip(async (ctx) => {
+        await ctx.step('wire', () => (wires += 1), { check: () => wires || undefined });
+        await last(ctx);
+      }),
+    );
+    expect([await run(), await retry(id)]).toEqual([UNDONE, 'retried']);
+    expect([await run(), await stateOf(id), wires]).toEqual([
+      `${UNDONE} +flight +hotel`,
+      'succeeded',
+      1,
+    ]);
+  });
+
+  test.for([
+    ['a check', { check: () => undefined }, {}, 'not_undone'],
+    ['a unique key', {}, { uniqueKey: 'order-1' }, 'not_undone'],
+    ['neither', {}, {}, 'retried'],
+  ] as const)(
+    'a retry replaces a half-done child only if it may run twice: %s',
+    async ([, ofStep, ofChild, outcome]) => {
+      scripts.child = async (ctx) => [await ctx.step('wire', () => 1, ofStep), await refuse()];
+      const id = await start(trip((ctx) => ctx.call('payout', child, undefined, ofChild)));
+      expect([await run(), await retry(id)]).toEqual([UNDONE, outcome]);
+    },
+  );
+
   test('a permanent error of the handler undoes, and a bug only after a cancel', async () => {
     await start(trip(refuse));
     const id = await start(trip(() => JSON.parse('')));
