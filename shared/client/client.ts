@@ -1,6 +1,6 @@
 /**
- * The client. `createClient` here is that of `leasehold/client`, which has at most 5 KB and so knows only plain JSON.
- * full-client.ts passes other `Parts` to the same `buildClient`, for `leasehold/pull`.
+ * The HTTP client. This file's `createClient` is exported from `leasehold/client`, which must stay within 5 KB and therefore
+ * supports only plain JSON. full-client.ts builds the `leasehold/pull` client by passing different `Parts` to `buildClient`.
  */
 import { PUBLIC_CALLS } from '../api/routes.ts';
 import type { Job } from '../handlers/define-job.ts';
@@ -36,14 +36,14 @@ import type {
 } from './connection.ts';
 
 /**
- * Adds jobs and follows them from another service, as `jobs` does within the app. Functions such as `work` and `followLog` take
- * the client as their first argument.
+ * Lets another service add and track jobs, the way `jobs` does inside the app. Functions such as `work` and `followLog` take the
+ * client as their first argument.
  *
- * @template Values `'json'`: payloads and results are plain JSON. `'stored'`: they may hold a `Date` and the like
+ * @template Values `'json'` if payloads and results are plain JSON, or `'stored'` if they can also contain types such as `Date`
  */
 export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends Connected {
   /**
-   * Adds up to 10,000 jobs, or 4 MiB, atomically in one request. The results are in the same order.
+   * Atomically adds up to 10,000 jobs (at most 4 MiB) in one request. Returns the results in input order.
    *
    * @example await client.enqueue([{ type: 'email.welcome', payload: { to }, delay: '10 min' }]);
    */
@@ -61,7 +61,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   /**
    * Reads a job with its state, attempts, progress and result. Returns undefined if there is no such job.
    *
-   * @param options.wait waits for the job to end, but at most this long, up to `'20 s'`
+   * @param options.wait how long to wait for the job to finish before returning, up to `'20 s'`. Default: doesn't wait
    */
   get<Type extends JobType<App>>(
     job: TypedKey<Type>,
@@ -76,7 +76,7 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     id: string,
     options?: { readonly wait?: Duration },
   ): Promise<Status<JobResult<JobOfType<AppJob<App>, Type>>, Values> | undefined>;
-  /** Cancels a job or a list, with their descendants. Running ones are asked to stop. `api.cancelJobs` also takes a filter. */
+  /** Cancels one or more jobs and their descendants. Running jobs are asked to stop. To cancel by filter, use `api.cancelJobs`. */
   cancel(job: ClientJobRef<App>, options?: CancelOptions): Promise<SingleResult<CancelOutcome>>;
   cancel(
     jobs: readonly ClientJobRef<App>[],
@@ -94,9 +94,9 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
     payload?: Payload & Sendable<Payload, Values>,
     options?: { readonly id?: string },
   ): Promise<SingleResult<SignalOutcome>>;
-  /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
+  /** Starts all jobs that are due. If you add jobs in plain SQL, call this after you commit. */
   wake(): Promise<void>;
-  /** Every call of the HTTP API, except those that are marked as internal. */
+  /** A method for each public operation of the HTTP API. */
   readonly api: ApiClient;
 }
 
@@ -106,8 +106,8 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
  * Payloads and results are plain JSON. For a `Date`, `BigInt`, `Map`, `Set` or bytes, and for `result` and middleware, import
  * `createFullClient` from `leasehold/pull`.
  *
- * When a request gets no response, the client retries it with backoff and jitter. Writes are idempotent: the service recognises
- * a retry by a job id, a claim id, a fencing token or an `Idempotency-Key`.
+ * When a request gets no response, the client retries it with backoff and jitter. Writes are safe to retry, because the service
+ * deduplicates them by job id, claim id, fencing token or `Idempotency-Key`.
  *
  * @example
  * import type { jobs } from '@shop/jobs';
@@ -122,11 +122,11 @@ export function createClient<App = AnyApp>(options: ClientOptions): Client<App> 
   });
 }
 
-/** What differs between the two clients. */
+/** The functions that `createClient` and `createFullClient` implement differently. */
 interface Parts {
   readonly encode: (payload: unknown) => PayloadFields;
   readonly toStatus: (job: ApiResult<'getJob'>) => JobStatus;
-  /** Calls `store` once, with all jobs. */
+  /** Adds the jobs by passing all of them to a single `store` call. */
   readonly add: <Added>(
     jobs: readonly NewJob[],
     store: (jobs: readonly NewJob[]) => Promise<Added>,
@@ -138,7 +138,7 @@ export function buildClient<App, Values extends ValueKind>(
   { encode, toStatus, add }: Parts,
 ): Client<App, Values> {
   const { send, ids } = connection;
-  /** The id is new for each job, so that a repeated request adds the job only once. */
+  /** Builds a job's request body. The client generates the job id, so that a retried request can't add a duplicate. */
   const toNewJob = ({ type, payload, ...options }: Request): NewJob => {
     const { id = ids.uuidv7(), delay_ms: delayMs, ...fields } = toJobFields(options);
     return {
@@ -170,7 +170,7 @@ export function buildClient<App, Values extends ValueKind>(
       const id = isTyped ? second : await findId(connection, job);
       const seconds = toSeconds((isTyped ? third : second)?.wait);
       const found = isUuid(id) && (await readJob(connection, id, seconds));
-      // A job of another type counts as missing, because the type of its result would be wrong.
+      // Treat a job of a different type as not found, because its result wouldn't match the declared return type.
       return (found && (!isTyped || found.type === job) ? toStatus(found) : undefined) as never;
     },
     cancel: async (
@@ -200,7 +200,7 @@ export function buildClient<App, Values extends ValueKind>(
   };
 }
 
-/** @internal Returns the id that a reference stands for, or `''` if no job has the key. */
+/** @internal Resolves a job reference to a job id. Returns `''` if no job has the given key. */
 export async function findId(
   { send }: Connection,
   job: Ref,
@@ -211,7 +211,7 @@ export async function findId(
   return (await orOn('not_found', undefined, send('findJob', ref, { signal })))?.value.id ?? '';
 }
 
-/** @internal Reads a job. The server waits up to `seconds` for its end. */
+/** @internal Fetches a job. The server waits up to `seconds` for the job to finish before it responds. */
 export async function readJob(
   { send }: Connection,
   id: string,
@@ -222,7 +222,7 @@ export async function readJob(
   return (await orOn('not_found', undefined, send('getJob', { id, wait }, { signal })))?.value;
 }
 
-/** Like `JobRef`, but a key gives the job's type as a string, because a client has no job definitions. */
+/** Refers to a job by id or by key, like `JobRef`. The job's type is a string here, because a client has no job definitions. */
 export type ClientJobRef<App, J = unknown> =
   | string
   | Pick<Enqueued<J>, 'id' | '~job'>
@@ -240,7 +240,8 @@ export type Ref =
 function toRef(ref: Ref): ApiInput<'signalJob'>['job'] {
   if (typeof ref === 'string') return ref;
   if (isIdRef(ref)) return ref.id;
-  // The API rejects unknown and empty fields, so it gets all of them. JSON would drop an undefined one.
+  // Send every field, so that the API can reject unknown or empty ones. An undefined value becomes '', because JSON would
+  // silently drop it.
   return Object.fromEntries(
     Object.entries(ref).map(([name, value]) => [
       name === 'job' ? 'type' : name.replace('Key', '_key'),
@@ -249,7 +250,7 @@ function toRef(ref: Ref): ApiInput<'signalJob'>['job'] {
   );
 }
 
-/** In code, a missing id is undefined. */
+/** Converts the response's nulls to undefined, which is how the TypeScript API represents a missing id. */
 function toResult({ value }: { readonly value: ApiResult<'signalJob'> }): never {
   return JSON.parse(JSON.stringify(value), (_key, field: unknown) => field ?? undefined) as never;
 }
@@ -258,7 +259,10 @@ type GetOptions = { readonly wait?: Duration };
 type NewJob = ApiInput<'enqueueJob'>;
 type Request = UntypedOptions & { readonly type: string; readonly payload?: unknown };
 
-/** JSON would silently empty a `Map` or a `Set`. These have a tag, as bytes and a `BigInt` do, and plain values have none. */
+/**
+ * Rejects values that JSON can't represent, such as a `Map` or `Set`, which would silently become `{}`. Maps, sets, bytes and
+ * `BigInt`s are detected by their `Symbol.toStringTag`, which plain values don't have.
+ */
 function encodeJson(payload: unknown): PayloadFields {
   JSON.stringify(payload, (_key, value?: { [Symbol.toStringTag]?: string } | null) => {
     const tag =
@@ -275,14 +279,14 @@ function toEnqueued<J>({ id, outcome, run_at: runAt }: ApiResult<'enqueueJob'>):
   return { id, outcome, runAt: new Date(runAt) };
 }
 
-/** The type argument of `createClient`: `typeof jobs`. */
+/** The default type argument of `createClient`. Pass `typeof jobs` instead to get your app's job types. */
 export interface AnyApp {
   readonly '~jobs'?: readonly Job[];
 }
 
 /** The options for adding a job without a typed definition. */
 export interface UntypedOptions extends EnqueueOptions {
-  /** Default: the queue of the job's definition in the deployment, otherwise a queue with the name of the type. */
+  /** The queue to add the job to. Default: the queue in the deployed job definition, or else a queue named after the job's type. */
   readonly queue?: string;
 }
 
@@ -292,7 +296,7 @@ export type AppJob<App> = App extends { readonly '~jobs'?: infer List }
     : never
   : never;
 
-/** The types of an app's jobs, such as `'email.welcome'`. */
+/** The names of an app's job types, such as `'email.welcome'`. */
 export type JobType<App> = AppJob<App>['type'];
 
 export type JobOfType<J extends Job, Type> = J extends Job
@@ -322,7 +326,10 @@ export type JsonOnly<Value> = Value extends JsonValue
         ? { [Key in keyof Value]: JsonOnly<Value[Key]> }
         : Value;
 
-/** Payload and options of one job. Without definitions, it accepts any payload that the client can send. */
+/**
+ * The payload and options arguments of `enqueue`. If the job has no typed definition, any payload that the client can send is
+ * accepted.
+ */
 export type EnqueueArgs<App, Type, Values = 'json', Payload = unknown> =
   IsAny<JobInput<JobOfType<AppJob<App>, Type>>> extends true
     ? [payload?: Payload & Sendable<Payload, Values>, options?: UntypedOptions]
@@ -336,11 +343,14 @@ type RequestFor<J extends Job, Values> = J extends Job
         : { readonly payload: Sendable<JobInput<J>, Values> } & EnqueueOptions)
   : never;
 
-/** The compiler shows this name if a call lacks its payload, because only the form with a list has one argument. */
+/**
+ * This name is a hint in compiler errors. An `enqueue` call that is missing its payload has one argument, so the compiler checks
+ * it against the list overload and shows this name.
+ */
 type ListOfJobsOrTypeWithPayload<App, Values extends ValueKind> = readonly ClientJobRequest<
   App,
   Values
 >[];
 
-/** One job for the list of an `enqueue`: its type, its payload and its options. */
+/** An item in the list that you pass to `enqueue`, with the job's type, payload and options. */
 export type ClientJobRequest<App, Values = 'json'> = RequestFor<AppJob<App>, Values>;

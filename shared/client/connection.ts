@@ -1,15 +1,15 @@
 /**
- * How the client talks to the HTTP API. Everything else in `shared/client/` calls `send`.
+ * The client's HTTP transport. Everything else in `shared/client/` calls the API through `send`.
  *
- * `send` takes the name of a call and one object with its fields. `CALLS` says which method and path that is. Then:
+ * `send` takes an operation's name and an object with its fields, and looks up the method and path in `CALLS`. Then:
  *
  * 1. A POST gets an `Idempotency-Key`, unless an id in its body already makes it idempotent.
- * 2. Each attempt sends the same request, and has a time limit.
- * 3. After a temporary failure, it retries with exponential backoff and jitter, up to 5 attempts and 60 seconds. While an
- *    earlier attempt still holds the key, it goes on until that hold must have ended.
- * 4. Any other failure is a `LeaseholdApiError`. Callers turn the expected ones into values with `orOn`.
+ * 2. Each attempt sends the same request, with a timeout.
+ * 3. Transient failures are retried with exponential backoff and jitter, for up to 5 attempts and 60 seconds. If an earlier
+ *    attempt is still holding the idempotency key, retries continue until that reservation has expired.
+ * 4. Any other failure throws a `LeaseholdApiError`. Callers use `orOn` to turn expected errors into return values.
  *
- * The client must stay small, so it has no schemas: it takes only its types from the API.
+ * To stay small, the client imports only types from the API, and no validation schemas.
  */
 import { fillRoute } from '../api/calls.ts';
 import type { CallName, CallRequest } from '../api/calls.ts';
@@ -30,28 +30,28 @@ import type { TraceContext } from '../lib/tracing.ts';
 import { createIds, webClock, webRandom, webTimer } from '../lib/web-ports.ts';
 
 export interface ClientOptions {
-  /** Where the dashboard and the API are, such as `https://shop.example.com/leasehold`. */
+  /** The base URL of the dashboard and the API, such as `https://shop.example.com/leasehold`. */
   readonly url: string;
   /**
-   * A bearer token, or a function that returns a fresh one. Its subject owns the leases of the jobs that you take with it.
-   * Default: none, for apps whose `access` recognises you by something else that your `fetch` sends.
+   * A bearer token, or a function that returns a fresh one. When you claim a job, the token's subject becomes the lease's owner.
+   * You can omit the token if your `fetch` sends other credentials that the app's `access` option accepts.
    */
   readonly token?: string | (() => string | Promise<string>) | undefined;
-  /** Default: the global `fetch`. */
+  /** The function that sends requests. Default: the global `fetch`. */
   readonly fetch?: (request: Request) => Promise<Response>;
   /** @internal Replaces the clock, timer, random numbers or ids in tests. */
   readonly ports?: Partial<Pick<Connection, 'clock' | 'timer' | 'random' | 'ids'>>;
 }
 
-/** What the functions around a client share, such as `work` and `followLog`. */
+/** A client's connection to the API. Used by functions that take a client, such as `work` and `followLog`. */
 export interface Connection {
   /** The base URL, without a trailing slash. */
   readonly url: string;
-  /** @internal The header with the token. */
+  /** @internal Returns the `Authorization` header, if there is a token. */
   readonly authorization: () => Promise<Readonly<Record<string, string>>>;
   /** @internal */
   readonly fetch: (request: Request) => Promise<Response>;
-  /** @internal Only the client of `leasehold/pull` has middleware. */
+  /** @internal The client's middleware. Only set by the `leasehold/pull` client. */
   readonly use?: readonly Middleware[] | undefined;
   /** @internal */
   readonly send: Send;
@@ -65,7 +65,7 @@ export interface Connection {
   readonly ids: Ids;
 }
 
-/** Any client, whatever jobs it knows. */
+/** Any client, regardless of its job types. */
 export interface Connected {
   /** @hidden */
   readonly '~connection': Connection;
@@ -75,7 +75,7 @@ export function connect(options: ClientOptions): Connection {
   return connectWith(options, CALLS);
 }
 
-/** @internal A connection that can send only these calls. */
+/** @internal Creates a connection that supports only the operations in `calls`. */
 export function connectWith(options: ClientOptions, calls: Record<string, string>): Connection {
   const { url, token, ports } = options;
   const clock = ports?.clock ?? webClock;
@@ -96,23 +96,29 @@ export function connectWith(options: ClientOptions, calls: Record<string, string
   return connection;
 }
 
-/** The job has ended, or another worker may have it. Stop working, and send no more reports. */
+/**
+ * Returned when you no longer hold the lease: the job has ended, or another worker may have claimed it. Stop working on the job,
+ * and don't report an outcome.
+ */
 export interface LeaseLost {
   readonly outcome: 'lease_lost';
 }
 
-/** The input of a call, by its name. */
+/** The input type of the API operation `Name`. */
 export type ApiInput<Name extends CallName> = object & CallInput<Contract[Name]>;
-/** The result of a call, by its name. */
+/** The result type of the API operation `Name`. */
 export type ApiResult<Name extends CallName> = ResponseBody<Contract[Name]>;
 type ErrorCodes<Op> = Op extends { errors: readonly (infer Code)[] } ? Code : never;
-/** Whether a path ends with a parameter, as `/v1/jobs/:id` does. Such a path names one resource. */
+/** Whether a path identifies a single resource, meaning that it ends with a parameter, like `/v1/jobs/:id`. */
 type NamesOne<Path> = Path extends `${string}/:${infer Rest}`
   ? Rest extends `${string}/${string}`
     ? NamesOne<`/${Rest}`>
     : true
   : false;
-/** Errors that are returned as values: a lost lease, and a resource to read or delete that does not exist. */
+/**
+ * The values returned in place of expected errors: `LeaseLost` for a lost lease, and undefined if a GET or DELETE doesn't find
+ * its resource.
+ */
 type Instead<Name extends CallName> =
   | ('lease_lost' extends ErrorCodes<Contract[Name]> ? LeaseLost : never)
   | ((typeof CALLS)[Name] extends `${'GET' | 'DELETE'} ${infer Path}`
@@ -122,7 +128,7 @@ type Instead<Name extends CallName> =
       : never);
 
 /**
- * Every public call of the API as a method. All fields of path, query and body go into one object.
+ * Has a method for each public API operation. Each method takes the path, query and body fields in a single object.
  *
  * @example await client.api.pauseQueue({ queue: 'emails', reason: 'provider is down' });
  */
@@ -139,7 +145,7 @@ export function createApi<Names extends CallName>(
   calls: Record<Names, string>,
 ): ApiClient<Names> {
   const call = async (name: Names, input: never, options?: SendOptions): Promise<unknown> => {
-    // JSON would drop the field, and the write would reach more jobs.
+    // Reject undefined filter values. JSON would drop them, and the write would affect more jobs than intended.
     if (Object.values(input?.['filter'] ?? {}).includes(undefined))
       throw new TypeError('A filter value is undefined.');
     const response = send<CallName>(name, input, options).then(({ value }) => value);
@@ -176,7 +182,7 @@ export interface SendOptions extends CallOptions {
   readonly maxAttempts?: number;
   /** Set this if your code may repeat a POST after an error. Default: a new key, which covers only the client's own retries. */
   readonly idempotencyKey?: string | undefined;
-  /** The trace to which the request belongs. */
+  /** The trace context to send with the request. */
   readonly trace?: TraceContext | undefined;
 }
 
@@ -187,29 +193,32 @@ type Send = <Name extends CallName>(
 ) => Promise<Received<ApiResult<Name>>>;
 
 interface KeyedOptions extends SendOptions {
-  /** False if ids in the body make the call idempotent. An `Idempotency-Key` costs two more statements. */
+  /**
+   * Set to false if ids in the body already make the call idempotent. This omits the `Idempotency-Key`, which costs two extra SQL
+   * statements.
+   */
   readonly keyed?: boolean;
 }
 
 interface Received<Value> {
   readonly value: Value;
-  /** When the successful request was sent, in milliseconds of the local clock. */
+  /** When the successful request was sent, in milliseconds on the local clock. */
   readonly sentAt: number;
 }
 
-/** How often one call is sent, including the first time. */
+/** The default limit on attempts per call, including the first attempt. */
 export const MAX_SEND_ATTEMPTS = 5;
-/** Time limit of one attempt. If the call has a `wait`, that time is added. */
+/** The timeout for each attempt. It's extended by the call's `wait`, if any. */
 const ATTEMPT_TIMEOUT_MS = 30_000;
-/** No attempt starts later than this after the call began. */
+/** Retries stop once this much time has passed since the call began. */
 const RETRY_BUDGET_MS = 60_000;
-/** How long `leasehold.begin_request` reserves a key. */
+/** How long `leasehold.begin_request` reserves an idempotency key. */
 const KEY_HOLD_MS = 60_000;
 
 /**
- * Sends a call until there is a response. Every attempt is the same request, so it does not matter which one succeeds.
+ * Sends an API call and retries transient failures. All attempts are identical, so it doesn't matter which one succeeds.
  *
- * @throws {LeaseholdApiError} the rejection, or the last error when all attempts failed
+ * @throws {LeaseholdApiError} if the API rejects the call, or with the last error if every attempt fails
  */
 async function send<Name extends CallName>(
   connection: Connection,
@@ -241,8 +250,8 @@ async function send<Name extends CallName>(
     const result = parseResponse(response);
     if (!(result instanceof LeaseholdApiError)) return { value: result as ApiResult<Name>, sentAt };
     const pause = pauseMs(result, attempt, random);
-    // A function that was cut off holds the key until that expires. A caller who got an error now would repeat the call with a
-    // new key, and might do the work twice.
+    // If the server was killed mid-request, the idempotency key stays reserved until it expires, so keep retrying until then. If
+    // we threw now, the caller would retry with a new key and might do the work twice.
     const isHeld = result.code === 'idempotency_key_in_flight';
     if (
       !isRetryable(result) ||
@@ -256,7 +265,7 @@ async function send<Name extends CallName>(
   }
 }
 
-/** A claim id, a signal id or a fencing token makes a POST idempotent without a key. */
+/** Returns true for a POST, unless a claim id, signal id or fencing token already makes it idempotent. */
 function needsIdempotencyKey({ method, body = {} }: CallRequest): boolean {
   const hasId = 'claim_id' in body || body['signal_id'] !== undefined || 'fencing_token' in body;
   return method === 'POST' && !hasId;
@@ -283,7 +292,7 @@ async function fetchOnce(
       ...headers,
     },
     ...(body && { body: JSON.stringify(body) }),
-    // Following a redirect would send the payloads to another server.
+    // Don't follow redirects, because that could send job payloads to another server.
     redirect: 'manual',
     signal,
   });
@@ -291,7 +300,10 @@ async function fetchOnce(
   return { status: response.status, headers: response.headers, text: await response.text() };
 }
 
-/** Checks only that the body is a JSON object. A response from another server, such as an error page of a proxy, is not. */
+/**
+ * Returns the response body or an error. The only validation is that the body is a JSON object, which is enough to catch
+ * responses from other servers, such as a proxy's error page.
+ */
 function parseResponse(
   response: WaitOutcome<RawResponse>,
 ): JsonValue | undefined | LeaseholdApiError {
@@ -322,7 +334,7 @@ function parseObject(text: string): JsonObject | undefined {
 const PAUSE_BASE_MS = 200;
 const PAUSE_CAP_MS = 5000;
 
-/** Errors of the service that last until an operator repairs it. */
+/** Server errors that aren't worth retrying, because they persist until an operator fixes the cause. */
 const PERMANENT_CODES = [
   'database_error',
   'response_too_large',
@@ -332,8 +344,8 @@ const PERMANENT_CODES = [
 ];
 
 /**
- * Whether the same request may succeed later. This is so without a response, after a temporary error or a garbled response, and
- * while the first request with the same `Idempotency-Key` is still running.
+ * Returns true if a retry may succeed: there was no response, the error was transient, the response was garbled, or an earlier
+ * request with the same `Idempotency-Key` is still in flight.
  */
 export function isRetryable({ status, code }: LeaseholdApiError): boolean {
   if (code === 'no_response' || code === 'idempotency_key_in_flight') return true;
@@ -342,10 +354,10 @@ export function isRetryable({ status, code }: LeaseholdApiError): boolean {
 }
 
 /**
- * The backoff before the next attempt. It has jitter, so that clients that failed together do not all return at once. It is never
- * shorter than the service asked for.
+ * Returns the backoff before the next attempt, which is at least the server's `Retry-After`. Jitter keeps clients that failed
+ * together from all retrying at the same time.
  *
- * @param attempts number of attempts so far, from 1
+ * @param attempts the number of attempts so far, starting at 1
  */
 export function pauseMs(
   { retryAfterSeconds }: Pick<LeaseholdApiError, 'retryAfterSeconds'>,
@@ -359,7 +371,7 @@ export function pauseMs(
 type ApiErrorDetails = Pick<LeaseholdApiError, 'status' | 'code'> & Partial<LeaseholdApiError>;
 
 /**
- * A call that failed after all its attempts. Expected outcomes, such as a lost lease, are return values and not errors.
+ * Thrown when an API call fails, after any retries. Expected outcomes, such as a lost lease, are returned rather than thrown.
  *
  * @example if (error instanceof LeaseholdApiError && error.code === 'job_id_conflict') …
  */
@@ -368,18 +380,18 @@ export class LeaseholdApiError extends Error {
   /** HTTP status, or 0 when there was no response. */
   declare readonly status: number;
   /**
-   * A code from docs/reference/errors.md, or one of two codes of the client. `no_response`: the request may or may not have been
-   * carried out. `unexpected_response`: the response does not come from this API.
+   * An error code from docs/reference/errors.md, or one of two client-side codes. `no_response` means that the request may or may
+   * not have taken effect. `unexpected_response` means that the response didn't come from the Leasehold API.
    */
   declare readonly code: string;
-  /** What to do about it, in a sentence. */
+  /** A sentence that explains how to fix the error. */
   declare readonly remedy: string | undefined;
-  /** The invalid fields of the request. */
+  /** The request fields that failed validation. */
   declare readonly problems: readonly FieldProblem[];
-  /** Identifies the request in the log of the service. */
+  /** Identifies the request in the service's logs. */
   declare readonly requestId: string | undefined;
   declare readonly retryAfterSeconds: number | undefined;
-  /** Values for your program, such as `actual_count`. */
+  /** Machine-readable details about the error, such as `actual_count`. */
   declare readonly facts: ErrorFacts;
 
   constructor(message: string, details: ApiErrorDetails) {
@@ -388,7 +400,7 @@ export class LeaseholdApiError extends Error {
   }
 }
 
-/** The fields of every problem document. All other fields are facts. */
+/** The standard fields of an error response. Any other fields go into the error's `facts`. */
 const KNOWN = ['type', 'title', 'status', 'detail', 'code', 'remedy', 'problems', 'request_id'];
 
 /** Converts an unsuccessful or garbled response to an error. A proxy may have sent the response, so its body can be anything. */

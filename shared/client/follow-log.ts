@@ -8,9 +8,9 @@ import { toApiError, isRetryable, LeaseholdApiError, pauseMs } from './connectio
 import type { Connected, Connection } from './connection.ts';
 
 export interface FollowOptions {
-  /** Only this queue. */
+  /** Yields only events from this queue. Default: all queues. */
   readonly queue?: string | undefined;
-  /** Starts after this event. Default: starts now. */
+  /** Resumes after the event with this cursor. By default, only new events are yielded. */
   readonly cursor?: string | undefined;
   readonly signal?: AbortSignal | undefined;
   /**
@@ -25,20 +25,21 @@ export type Followed =
   | { readonly kind: 'connected'; readonly cursor: string | undefined }
   | ({ readonly kind: 'change' } & LogChanges)
   | { readonly kind: 'overview'; readonly overview: Overview }
-  /** The service cannot continue from the cursor. Read everything again. */
+  /** The service can't resume from the cursor, so you need to reload the current state. */
   | { readonly kind: 'reset' }
-  /** The connection is lost. The client connects again by itself. */
+  /** The connection was lost. The client reconnects automatically. */
   | { readonly kind: 'cut' };
 
-/** After this long without data, the connection counts as lost. The service sends heartbeats three times as often. */
+/** The connection is considered lost after this long without data. This is three times the server's heartbeat interval. */
 export const SILENCE_MS = 45_000;
-/** How many early events are remembered, to recognise them when they come again. */
+/** An event can arrive early, without a cursor, and again later. We keep up to this many ids to deduplicate those events. */
 const MAX_EARLY_IDS = 10_000;
 
 /**
- * Follows the event log until the signal fires. It yields each event once, including events that happened while it was disconnected.
+ * Follows the event log until `signal` is aborted. Yields each event once, including events that happened while the client was
+ * disconnected.
  *
- * @throws {LeaseholdApiError} when connecting again cannot help: the token has expired, or may not read the log
+ * @throws {LeaseholdApiError} if reconnecting wouldn't help, because the token has expired or isn't allowed to read the log
  * @example for await (const message of followLog(client, { queue: 'emails', signal })) …
  */
 export async function* followLog(
@@ -143,12 +144,12 @@ function toFollowed(message: StreamMessage, early: Set<string>): Followed | unde
   }
 }
 
-/** Reads the signal again on each call, because it can fire during an `await`. */
+/** Checks whether the signal is aborted. Callers check repeatedly, because it can abort during any `await`. */
 function hasFired(signal: AbortSignal | undefined): boolean {
   return signal?.aborted === true;
 }
 
-/** An event without a cursor comes again later, with one. This skips the second time. */
+/** Returns false for a duplicate. An event that arrives without a cursor is sent again once it has a cursor. */
 function isNew({ id, cursor }: LogEvent, early: Set<string>): boolean {
   if (cursor !== null) return !early.delete(id);
   if (early.has(id)) return false;

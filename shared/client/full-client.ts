@@ -1,4 +1,4 @@
-/** The client of `leasehold/pull`: that of client.ts, with the parts that do not fit into its 5 KB. */
+/** The `leasehold/pull` client. It extends client.ts with the features that don't fit in that client's 5 KB budget. */
 import type { Middleware } from '../handlers/context.ts';
 import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
 import { addThrough, pickChain } from '../jobs/middleware.ts';
@@ -22,19 +22,26 @@ import { connect } from './connection.ts';
 import type { ClientOptions } from './connection.ts';
 
 export interface FullClientOptions extends ClientOptions {
-  /** Middleware, outermost first. `enqueue` hooks see each new job, and `run` hooks the jobs of `work`. */
+  /** Middleware, outermost first. `enqueue` hooks are called for each new job, and `run` hooks for each job that `work` runs. */
   readonly use?: readonly Middleware[];
-  /** A logger, such as `console`, for errors that an `enqueue` hook throws after its job was written. Default: no log. */
+  /**
+   * A logger, such as `console`, for errors that an `enqueue` hook throws after the job was stored. By default, nothing is
+   * logged.
+   */
   readonly logger?: Logger;
 }
 
-/** A client that also waits for results. Its payloads and results may hold a `Date`, `BigInt`, `Map`, `Set` or `Uint8Array`. */
+/**
+ * A client that can also wait for a job's result. Payloads and results can contain a `Date`, `BigInt`, `Map`, `Set` or
+ * `Uint8Array`.
+ */
 export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
   /**
-   * Waits for a job to finish, and returns its result. The token needs the scope `read`.
+   * Waits for a job to finish and returns its result. The token needs the `read` scope.
    *
    * @param job the return value of `enqueue`, a key or an id. To get a typed result for an id, pass the job's type first
-   * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} as `jobs.result` does. Import them from `leasehold`
+   * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} in the same cases as `jobs.result`. Import these classes from
+   * `leasehold`
    * @example const { url } = await client.result(await client.enqueue('report.build', { month }), { timeout: '20 s' });
    */
   result<Type extends JobType<App>>(

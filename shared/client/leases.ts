@@ -14,11 +14,13 @@ import type {
 /** Identifies a lease by job id and fencing token. You can also pass the whole leased job. */
 export type LeaseName = Pick<LeasedJob, 'id' | 'fencing_token'> & { readonly claim_id?: string };
 
-/** The fields of a report without those of the lease. */
+/** A report's request fields, minus the fields that identify the lease. */
 type Report<Name extends CallName> = Omit<ApiInput<Name>, keyof LeaseName>;
 type ClaimRequest = Omit<ApiInput<'claimFromQueue'>, 'queue'>;
 
-/** When the successful request was sent, in milliseconds of the local clock. The lease time is counted from here. */
+/**
+ * Records when the successful request was sent, in milliseconds on the local clock. Measure the lease's duration from this time.
+ */
 export interface Sent {
   readonly sentAt: number;
 }
@@ -26,7 +28,7 @@ export interface Sent {
 const LEASE_LOST: LeaseLost = { outcome: 'lease_lost' };
 
 /**
- * Takes one job from a queue. Returns undefined if no job is due.
+ * Claims one job from a queue. Returns undefined if no job is due.
  *
  * @example const job = await claim(client, 'emails', { wait: 20 });
  */
@@ -38,7 +40,7 @@ export async function claim(
   return (await claimBatch(client, queue, { ...options, limit: 1 })).jobs[0];
 }
 
-/** @internal Takes up to `limit` jobs from a queue. The list is empty when none is due. */
+/** @internal Claims up to `limit` jobs from a queue. The returned list is empty if no jobs are due. */
 export async function claimBatch(
   { '~connection': { ids, send } }: Connected,
   queue: string,
@@ -46,12 +48,12 @@ export async function claimBatch(
 ): Promise<ApiResult<'claimFromQueue'> & Sent> {
   const input = { claim_id: ids.uuidv7(), ...request, queue };
   const { value, sentAt } = await send('claimFromQueue', input, { signal });
-  // Reports send it back, so that they cannot hit the lease of another claim after a failover.
+  // Attach the claim id so that reports include it. Otherwise, after a failover, a report could match another claim's lease.
   const jobs = value.jobs.map((job) => ({ ...job, claim_id: value.claim_id }));
   return { ...value, jobs, sentAt };
 }
 
-/** Renews a lease. Prove progress with a higher `step` or a new `progress`, or the lease is not extended. */
+/** Renews a lease. The lease is only extended if you show progress by passing a higher `step` or a new `progress`. */
 export async function heartbeat(
   client: Connected,
   lease: LeaseName,
@@ -61,7 +63,7 @@ export async function heartbeat(
   return await report(client, 'heartbeatLease', lease, beat, options);
 }
 
-/** Reports success. */
+/** Reports that the job succeeded. */
 export async function complete(
   client: Connected,
   lease: LeaseName,
@@ -78,12 +80,12 @@ export async function fail(
   failure: Report<'failLease'>,
   options?: SendOptions,
 ): Promise<ApiResult<'failLease'> | LeaseLost> {
-  // The service shortens errors too, but rejects a body of more than 4 MiB.
+  // Truncate the error here. The service truncates errors too, but it would reject a body over 4 MiB first.
   const body = { ...failure, error: attemptError(failure.error) };
   return await report(client, 'failLease', lease, body, options);
 }
 
-/** Ends the attempt and asks a person. `question` has 1 to 4,000 characters. */
+/** Ends the attempt and hands the job to a person. `question` must be 1 to 4,000 characters long. */
 export async function escalate(
   client: Connected,
   lease: LeaseName,
@@ -93,7 +95,7 @@ export async function escalate(
   return await report(client, 'escalateLease', lease, { question }, options);
 }
 
-/** Releases the job, so that another worker can take it. */
+/** Returns the job to its queue, so that another worker can claim it. */
 export async function release(
   client: Connected,
   lease: LeaseName,
@@ -112,7 +114,10 @@ export async function snooze(
   return await report(client, 'snoozeLease', lease, pause, options);
 }
 
-/** Reports are idempotent by their fencing token. An `Idempotency-Key` would only double their cost. */
+/**
+ * Sends a report for a lease. The fencing token makes it idempotent, so we omit the `Idempotency-Key`, which would double its
+ * cost.
+ */
 async function report<Name extends CallName>(
   { '~connection': { send } }: Connected,
   name: Name,

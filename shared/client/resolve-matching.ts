@@ -1,12 +1,13 @@
-/** The loop behind a write by a filter, for the dashboard and the command line. */
+/** Pages through a bulk action on the jobs that match a filter. Used by the dashboard and the command line. */
 import type { ActionResponse, DryRun } from '../api/actions.ts';
 
 /**
- * One call of `retryJobs` or `cancelJobs` changes a limited number of jobs. This repeats it until all are done.
+ * Calls `retryJobs` or `cancelJobs` repeatedly until all matching jobs are processed, because each call changes only a limited
+ * number of jobs.
  *
- * @param total receives the sum and the cursor. After an error, pass it again to continue with the part that failed
- * @param send makes one call, and chooses its idempotency key
- * @param shouldContinue is called between two parts
+ * @param total accumulates the results and the cursor. After an error, pass the same object again to resume from the failed page
+ * @param send requests one page, and is responsible for the request's idempotency key
+ * @param shouldContinue called between pages. Return false to stop
  */
 export async function resolveMatching(
   total: ActionResponse,

@@ -1,4 +1,4 @@
-/** Follows one job with a watch token, in a browser or anywhere else. shared/output/reader.ts is the other end. */
+/** Follows a job using a watch token, in a browser or any other runtime. The server side is shared/output/reader.ts. */
 import type { JobProgress, JobResult } from '../jobs/job-status.ts';
 import { decode } from '../lib/values.ts';
 import { webRandom, webTimer } from '../lib/web-ports.ts';
@@ -9,43 +9,46 @@ import type { WatchToken } from '../output/tokens.ts';
 export interface WatchedJob<Result = unknown> {
   /** The job's state. No updates follow `succeeded`, `cancelled` or `dead`. */
   readonly state: WatchUpdate['state'];
-  /** What a pending job waits for, such as `question`, `signal`, `sleep`, or `time` before a retry. */
+  /** What the job is waiting for, if it's pending: for example `question`, `signal`, `sleep`, or `time` before a retry. */
   readonly waitingFor: WatchUpdate['waiting_for'];
-  /** The last value of `ctx.progress`. */
+  /** The most recent value passed to `ctx.progress`. */
   readonly progress: JobProgress | null;
-  /** All strings from `ctx.stream(text)`, joined. If a step runs again, its earlier text is removed. */
+  /** All strings passed to `ctx.stream(text)`, concatenated. If a step runs again, its earlier text is removed. */
   readonly text: string;
-  /** The joined strings from `ctx.stream(text, name)`, by name. */
+  /** The strings passed to `ctx.stream(text, name)`, concatenated and keyed by stream name. */
   readonly texts: Readonly<Partial<Record<string, string>>>;
-  /** The values of `ctx.stream(value, name)` that aren't strings, by name, as JSON. */
+  /** The non-string values passed to `ctx.stream(value, name)`, in their JSON form and keyed by stream name. */
   readonly streams: Readonly<Partial<Record<string, readonly unknown[]>>>;
-  /** Whether something was dropped: the job has streamed more than 4 MiB, or a value that cannot be stored. */
+  /** True if output was dropped, because the job streamed more than 4 MiB or a value that can't be stored. */
   readonly truncated: boolean;
-  /** What `run` returned. Undefined until the job has succeeded. */
+  /** The return value of `run`. Undefined until the job has succeeded. */
   readonly result: Result | undefined;
 }
 
 export interface WatchOptions {
   /**
-   * The address of Leasehold, such as `https://shop.example.com/leasehold`. Default: its path on the origin of this page. The
-   * app must name any other origin in `watchOrigins`.
+   * Leasehold's base URL, such as `https://shop.example.com/leasehold`. Default: Leasehold's path on the current page's origin.
+   * To watch from a different origin, list the page's origin in the app's `watchOrigins`.
    */
   readonly url?: string | undefined;
   /** Fetches a new token for this job from your app when the current token expires. Without this function, an expired token is an error. */
   readonly refresh?: (() => Promise<WatchToken>) | undefined;
-  /** Ends the iteration, but not the job. */
+  /** Stops watching when aborted. This doesn't cancel the job. */
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Why a job cannot be watched. */
+/** The error thrown when a job can't be watched. */
 export interface WatchError extends Error {
-  /** 401: the token is not valid, or has expired. 404: the job does not exist, or the address is wrong. */
+  /** 401 if the token is invalid or has expired. 404 if the job doesn't exist or the URL is wrong. */
   readonly status: number;
 }
 
-/** A response lasts at most 25 s. After this silence, its connection counts as lost. */
+/** The connection is considered lost after this long without data, because a response lasts at most 25 s. */
 const SILENCE_MS = 40_000;
-/** The first event is sent at once. If it takes longer, a proxy holds responses back until they end, so we ask for short ones. */
+/**
+ * The server sends the first event immediately. If it doesn't arrive within this time, we assume that a proxy is buffering the
+ * response, and ask the server for short responses instead.
+ */
 const FIRST_EVENT_MS = 5000;
 
 /** See `watch` in lazy-watch.ts. */
@@ -59,7 +62,7 @@ export async function* watch<J>(
   let wake: (() => void) | undefined;
   const onReturn = (): void => wake?.();
   signal?.addEventListener('abort', () => (request.abort(), onReturn()), stop);
-  // People come back to a tab when they expect news, so that ends a long pause.
+  // Reconnect immediately when the user returns to the tab or comes back online, because they expect fresh data.
   for (const event of ['focus', 'online'])
     (globalThis as Partial<EventTarget>).addEventListener?.(event, onReturn, stop);
 
@@ -89,7 +92,8 @@ export async function* watch<J>(
         const { status, body } = response;
         if (status === 401 && refresh && !isNew) {
           const renewed = await refresh().catch(toFinal);
-          // The cursor would not fit another job. With the old token, the next request ends in an error.
+          // Ignore a token for a different job, because our cursor wouldn't be valid there. The next request then fails with the
+          // old token.
           if (renewed?.jobId === jobId) token = renewed.token;
           isNew = true;
           continue;
@@ -124,7 +128,7 @@ export async function* watch<J>(
           }
         }
       } catch (error) {
-        // A lost connection is no error. The next request continues at the cursor.
+        // Ignore lost connections, which have no status. The next request resumes from the cursor.
         if ((error as Partial<WatchError>).status) throw error;
       } finally {
         request.abort();
@@ -138,14 +142,20 @@ export async function* watch<J>(
   }
 }
 
-/** Outside of a browser, a path alone would fail like a lost connection, and be tried for ever. */
+/**
+ * Builds the watch URL. Throws on a relative URL outside a browser, where the failed request would look like a lost connection
+ * and be retried forever.
+ */
 function getAddress(url: string): URL {
   const page = (globalThis as { location?: { href: string } }).location?.href;
   if (!page && !/^https?:/.test(url)) throw new TypeError('Outside of a browser, pass the "url".');
   return new URL(`${url.replace(/\/$/, '')}/v1/watch`, page);
 }
 
-/** `fetch` throws a `TypeError` without a network, and then `refresh` is tried again. Its other errors end the watching. */
+/**
+ * Turns an error from `refresh` into a fatal one that stops the watch. A `TypeError` stays retryable, because that is what
+ * `fetch` throws when the network is down.
+ */
 function toFinal(cause: unknown): never {
   if (cause instanceof TypeError) throw cause;
   throw Object.assign(new Error('"refresh" failed.', { cause }), { status: 401 });
@@ -161,7 +171,7 @@ export function toWatchedJob(output: Output, update: WatchUpdate): WatchedJob<ne
   return { state, waitingFor, progress, ...output, result };
 }
 
-/** Copies what changes, so that React notices. */
+/** Applies an update to the output. Changed objects are copied rather than mutated, so that React re-renders. */
 export function append(before: Output, { reset, chunks }: WatchUpdate): Output {
   let { text, texts, streams, truncated } = reset ? NO_OUTPUT : before;
   const added = new Map<string, unknown[]>();

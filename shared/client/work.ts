@@ -1,4 +1,4 @@
-/** The worker of `shared/worker/` over the HTTP API. */
+/** The pull worker, which runs the worker from `shared/worker/` over the HTTP API. */
 import type { LeasedJob } from '../api/claims.ts';
 import type { AttemptContext, HandlerJob } from '../handlers/context.ts';
 import type { JobDefinition } from '../handlers/define-job.ts';
@@ -22,58 +22,64 @@ import type { ApiInput, Connected } from './connection.ts';
 import { claimBatch, escalate, fail, heartbeat, release, snooze } from './leases.ts';
 import type { LeaseName } from './leases.ts';
 
-/** The pause after a claim that failed, and after one that did not wait and found no job. */
+/** How long to pause after a claim fails, or comes back empty without long polling. */
 const LONG_PAUSE_MS = 5000;
-/** The pause after a claim that waited and found no job. */
+/** How long to pause after a long poll comes back empty. */
 const SHORT_PAUSE_MS = 250;
-/** How long a claim may take before a stop aborts it. */
+/** A shutdown aborts a claim only after the claim has been in flight for this long. */
 const CLAIM_GRACE_MS = 1000;
-/** However short `stopTimeout` is, reports and releases have this long. */
+/** The minimum time allowed for reporting and releasing jobs during shutdown, even if `stopTimeout` is shorter. */
 const MIN_STOP_MS = 5000;
 const MAX_CONCURRENCY = 100;
 
-/** The context of a pull worker's handler. It lacks steps, and the other parts that need the database or the deployment. */
+/**
+ * The context passed to a pull worker's handler. It doesn't include steps or other features that need direct access to the
+ * database or the deployment.
+ */
 export type PullContext = Omit<AttemptContext, 'lease' | 'fetch'>;
 
-/** Runs one job. The return value is stored as the result. An error ends the attempt, as in other handlers. */
+/** Runs one job. The return value is stored as the job's result. Throwing an error ends the attempt, as in any handler. */
 export type PullHandler = (job: HandlerJob<unknown>, context: PullContext) => unknown;
 
 export interface WorkOptions {
-  /** Starts a graceful shutdown: the worker takes no more jobs, and waits for the running ones. */
+  /** Abort this signal to shut down gracefully. The worker stops claiming jobs and waits for the running ones. */
   readonly signal: AbortSignal;
   /** How many handlers run at the same time, 1 to 100. Default: 1. */
   readonly concurrency?: number;
-  /** The most jobs that one request takes, 1 to 100. With 1, the worker prefetches no job. Default: 100. */
+  /** The maximum number of jobs to claim per request, 1 to 100. Set it to 1 to disable prefetching. Default: 100. */
   readonly batchSize?: number;
-  /** How long one attempt may run. Default and maximum: the setting of the queue. */
+  /** How long one attempt may run. Defaults to the queue's setting, which is also the maximum. */
   readonly timeout?: Duration;
   /** Stops stuck attempts. If the handler doesn't call `progress` with a new value for this long, its lease is no longer renewed, and the attempt is stopped when the lease expires. Default: no such limit. */
   readonly progressEvery?: Duration;
-  /** How long a job stays reserved if this worker crashes. Default: the setting of the queue, 30 s. */
+  /** How long a job stays reserved if this worker crashes. Default: the queue's setting, otherwise 30 s. */
   readonly lease?: Duration;
-  /** How long one request waits for a job. Default and maximum: `'20 s'`. */
+  /** How long each request waits for a job to become available (long polling). Default and maximum: `'20 s'`. */
   readonly wait?: Duration;
   /**
-   * How long running jobs may continue after `signal` fires. Each job's own signal fires one second before the end. If its handler stops
-   * in time, the job returns to the queue. Default: `'10 s'`.
+   * How long running jobs may continue after `signal` is aborted. Each handler's signal is aborted one second before this
+   * deadline. If the handler stops in time, its job returns to the queue. Default: `'10 s'`.
    */
   readonly stopTimeout?: Duration;
   readonly logger?: Logger;
-  /** Called after each job, even one that was released. If it throws or rejects, the worker stops as with `signal`, and `work` throws the error. */
+  /**
+   * Called after each attempt, even if the job was returned to the queue. If this callback throws or rejects, the worker shuts
+   * down gracefully and `work` throws the error.
+   */
   readonly onEnd?: (job: HandlerJob<unknown>, outcome: ReportResult) => unknown;
 }
 
-/** Shared by all calls of `work`, because several may serve one queue. */
+/** The jobs whose handlers are running in this process. Shared across `work` calls, because several may serve the same queue. */
 const liveJobs: LiveJobs = new Map();
 
 /**
- * Takes jobs from one queue and runs them until `signal` fires. While a job runs, its lease is renewed. The signal of a job fires
- * when its lease is lost, its time is up or the job is cancelled.
+ * Claims jobs from one queue and runs them until `signal` is aborted. A job's lease is renewed automatically while the job runs.
+ * The handler's signal is aborted if the lease is lost, the attempt times out or the job is cancelled.
  *
- * The return value of the handler is stored as the result. An error ends the attempt. Throw `PermanentError`, `TransientError`,
- * `RetryAfter`, `Snooze` or `Escalate` to choose what happens next.
+ * The handler's return value is stored as the job's result. Throwing an error ends the attempt. Throw `PermanentError`,
+ * `TransientError`, `RetryAfter`, `Snooze` or `Escalate` to choose what happens next.
  *
- * @throws {LeaseholdApiError} when the service rejects the worker because of its token, scope or request
+ * @throws {LeaseholdApiError} if the service rejects a claim because of an invalid token, a missing scope or an invalid request
  * @throws {RangeError} when `concurrency` or `batchSize` is out of range
  * @throws the first error that `onEnd` threw
  * @example
@@ -92,12 +98,12 @@ export async function work(
   checkRange('concurrency', concurrency, MAX_CONCURRENCY);
   checkRange('batchSize', batchSize, MAX_CLAIM_BATCH);
   const { lease, progressEvery, timeout } = options;
-  toSeconds(progressEvery); // Throws now, and not in the first attempt, if it is not a duration.
+  toSeconds(progressEvery); // Fail fast on an invalid duration.
   const stopMs = milliseconds(options.stopTimeout ?? '10 s');
   const connection = client['~connection'];
   const fault = new AbortController();
   const stop = AbortSignal.any([options.signal, fault.signal]);
-  // One built-in job runs all types.
+  // A single built-in job definition handles every job type.
   const definition: JobDefinition = {
     type: 'leasehold.pull',
     ...defined({ lease, progressEvery, timeout }),
@@ -113,7 +119,7 @@ export async function work(
     timeoutSeconds: toSeconds(timeout),
     batchSize,
   };
-  // One timer for all claims. With one for each, every wake-up of several claims would multiply them.
+  // All claims share one wake-up timer. A wake-up can start several claims, so per-claim timers would keep multiplying.
   let cancelWake: (() => void) | undefined;
   const wakeAfter = (pauseMs: number): void => {
     cancelWake?.();
@@ -148,7 +154,7 @@ export async function work(
   );
   if (stop.aborted) return;
   worker.wake(queue);
-  // Stop within the event, so that no job begins after it.
+  // Stop the worker synchronously in the abort listener, so that no job can start after the abort.
   await new Promise((resolve) =>
     stop.addEventListener('abort', () => resolve(worker.stop(stopMs))),
   );
@@ -162,10 +168,10 @@ function checkRange(name: string, value: number, most: number): void {
   throw new RangeError(`${name} must be an integer from 1 to ${most}`);
 }
 
-/** Each report is sent only once, because the worker repeats it by itself, for as long as the lease lasts. */
+/** Disables the client's retries for reports, because the worker already retries them until the lease expires. */
 const ONCE = { maxAttempts: 1 };
 
-/** @param wakeAfter after a short claim: when to claim again */
+/** @param wakeAfter schedules the next claim. Called when a claim returns fewer jobs than requested */
 function createStore(
   client: Connected,
   fullWaitMs: number,
@@ -173,13 +179,15 @@ function createStore(
 ): Store {
   const { clock, timer, send } = client['~connection'];
   return {
-    owner: 'the subject of the token', // The service reads it from the token.
+    owner: 'the subject of the token', // A placeholder. The service uses the token.
     claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
       const fields = { claim_id, limit, lease_seconds, seconds_per_job, recovered };
       const request = fields as { claim_id: string };
-      // A claim that can't take all recovered jobs must not keep the next one waiting.
+      // If this claim excludes some jobs recovered from expired leases, poll only briefly. A long poll would delay the next
+      // claim, which may be able to take them.
       const waitMs = recovered === 'any' ? fullWaitMs : Math.min(fullWaitMs, SHORT_PAUSE_MS);
-      // A claim that has just been sent could arrive after its repeat, and take jobs that nobody releases. So it may end first.
+      // On shutdown, give a just-sent claim time to finish before aborting it. Otherwise it could reach the server after the
+      // retry below, and lease jobs that we would never release.
       const aborted = new AbortController();
       const { signal } = aborted;
       const abort = (): void => aborted.abort(stop.reason);
@@ -197,11 +205,13 @@ function createStore(
         })
         .catch(async (error: unknown) => {
           if (!signal.aborted) throw error;
-          // The aborted claim may have taken jobs. The same id returns them, so that the worker can release them.
+          // The aborted claim may already have leased jobs. Retry with the same claim id to fetch them, so that the worker can
+          // release them.
           const again = claimBatch(client, queue, { ...request, wait: 0 });
           return await again.catch(() => ({ jobs: [], sentAt: 0 }));
         });
-      // When too many claims wait, the service responds at once. The worker then pauses here, so that it does not spin.
+      // If too many claims are long polling, the service responds immediately. Make up for that with a pause here, so that the
+      // worker doesn't spin.
       const wantedMs = Math.min(waitMs || LONG_PAUSE_MS, LONG_PAUSE_MS);
       if (jobs.length === 0) wakeAfter(Math.max(SHORT_PAUSE_MS, wantedMs - (clock.now() - sentAt)));
       else if (jobs.length !== limit) wakeAfter(0);
@@ -237,13 +247,14 @@ function createStore(
         snooze: () => snooze(client, lease, { delay_seconds: row.delay_ms / 1000, reason }, ONCE),
         release: () => release(client, lease, { reason }),
       };
-      // A pull worker has one handler for all types, and no steps. So it never declines or pauses.
+      // The other reports aren't needed. A pull worker handles every job type and has no steps, so it never declines or pauses a
+      // job.
       return (await toRow(send[name as keyof typeof send]())) as Reported;
     },
   };
 }
 
-/** The arguments of all reports. Each has only its own. */
+/** The combined fields of all report types. Each report uses only some of them. */
 type ReportFields = Record<
   'job_id' | 'fencing_token' | 'claim_id' | 'reason' | 'question',
   string
@@ -266,7 +277,7 @@ function toClaimedJob(leased: LeasedJob): ClaimedJob {
   };
 }
 
-/** A response of the API has the columns of its SQL function, but its times are text. */
+/** Converts an API response to the row that its SQL function returns, by parsing the timestamp strings into dates. */
 async function toRow(call: Promise<object>): Promise<object> {
   const fields = Object.entries(await call.catch(markRejection));
   return Object.fromEntries(
@@ -274,7 +285,7 @@ async function toRow(call: Promise<object>): Promise<object> {
   );
 }
 
-/** Turns a final rejection into `invalid_request`, so that the worker does not repeat the report. */
+/** Rethrows a non-retryable API error as `invalid_request`, so that the worker doesn't retry the report. */
 function markRejection(error: unknown): never {
   throw isRejected(error)
     ? new LeaseholdError('invalid_request', error.message, { cause: error })

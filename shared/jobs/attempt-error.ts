@@ -1,6 +1,7 @@
 /**
- * The error of an attempt, as the database stores it. `describeError` reads what a handler threw, and `attemptError` cuts
- * such a description to size. Neither ever throws, because a job must fail with its own error.
+ * Converts an attempt's error to the form stored in the database. `describeError` describes whatever a handler threw, and
+ * `attemptError` truncates a description to the size limit. Neither function throws, because that would mask the job's real
+ * error.
  */
 import { isKind } from '../lib/errors.ts';
 import { jsonTextBytes, safeText } from '../lib/json.ts';
@@ -19,7 +20,7 @@ const MAX_INNER_MESSAGE_CHARS = 300;
 const MAX_NAME_CHARS = 100;
 const MAX_STACK_CHARS = 2000;
 
-/** Describes why an attempt failed. It is small JSON and must not contain secrets or the payload. */
+/** A small JSON object that describes why an attempt failed. It must not contain secrets or the job's payload. */
 export type AttemptError = JsonObject & {
   /** The code of a `PermanentError` or a `TransientError`, or one of Leasehold's own codes. Any other error has `handler_error`. */
   code: string;
@@ -29,12 +30,12 @@ export type AttemptError = JsonObject & {
 };
 
 /**
- * Turns any thrown value into an error that can be stored. JavaScript code can throw null, symbols, hostile proxies, and
- * errors that are their own cause. So each property is read once, inside `try`, and every loop has a limit. `toJSON` is
- * never called.
+ * Converts any thrown value to an error that can be stored. JavaScript code can throw null, symbols, hostile proxies, and errors
+ * that are their own cause. To be safe, we read each property only once and inside a `try`, bound every loop, and never call
+ * `toJSON`.
  *
- * @returns at most `MAX_ERROR_BYTES` of JSON. The message is the original one, cut to `MAX_ERROR_MESSAGE_CHARS`, and never
- *   empty. The code is `handler_error`, unless a `ClassedError` has its own.
+ * @returns at most `MAX_ERROR_BYTES` of JSON. The message is truncated to `MAX_ERROR_MESSAGE_CHARS` and is never empty. The code
+ *   is `handler_error`, unless the value is a `ClassedError` that specifies a code.
  * @example describeError(new Error('boom')) // { code: 'handler_error', name: 'Error', message: 'boom', … }
  */
 export function describeError(thrown: unknown): AttemptError {
@@ -50,8 +51,8 @@ export function describeError(thrown: unknown): AttemptError {
 }
 
 /**
- * Errors are grouped by `code`. A library's code is too coarse for that: every service that is down gives `ECONNRESET`. So it
- * is stored as `own_code`, and such errors are grouped by their message.
+ * Picks the `code` that errors are grouped by. Library codes are too coarse for grouping, since any service that is down can
+ * cause `ECONNRESET`. We store those as `own_code` instead, and group the errors by message.
  */
 function readCodes(thrown: unknown): { code: string; own_code?: string | number } {
   if (!isObject(thrown)) return { code: NO_CODE };
@@ -97,7 +98,7 @@ function describeCauses(thrown: unknown): JsonValue[] {
   return causes;
 }
 
-/** The number of errors in an AggregateError, and the first few of them. */
+/** Returns the first few errors of an `AggregateError`, and their total count. */
 function describeMembers(thrown: unknown): { errors?: JsonValue[]; error_count?: number } {
   const members = read(thrown, 'errors');
   if (!isArray(members)) return {};
@@ -126,7 +127,7 @@ function isArray(value: unknown): value is readonly unknown[] {
   }
 }
 
-/** A getter or a proxy may throw. Then the property counts as missing. */
+/** Reads a property, and returns undefined if a getter or proxy throws. */
 function read(value: unknown, key: string | symbol): unknown {
   try {
     return isObject(value) ? Reflect.get(value, key) : undefined;
@@ -136,8 +137,8 @@ function read(value: unknown, key: string | symbol): unknown {
 }
 
 /**
- * Turns any error that a worker reported into one that can be stored. It accepts every value: a missing code or message
- * gets a default, and texts are cleaned. If the JSON is larger than `MAX_ERROR_BYTES`, the last members are cut or dropped.
+ * Normalizes an error reported by a worker so that it can be stored. Any value is accepted: a missing code or message gets a
+ * default, and strings are sanitized. If the JSON would exceed `MAX_ERROR_BYTES`, the last properties are truncated or dropped.
  *
  * @example attemptError('boom') // { code: 'unknown', message: 'boom' }
  */
@@ -151,16 +152,16 @@ export function attemptError(reported: unknown): AttemptError {
       room,
     ),
   };
-  // `code` and `message` come last, because a detail may have the same name after cleaning and would replace them.
+  // Spread `code` and `message` last, so that another property whose name sanitizes to one of these can't overwrite them.
   return { ...fittingMembers(details, room, 1), ...required };
 }
 
-/** Bytes of JSON that are still free. Each stored value uses some, so that even a circular value comes to an end. */
+/** The remaining JSON size budget. Every stored value uses some of it, so the recursion ends even for circular values. */
 interface Room {
   bytes: number;
 }
 
-/** Keeps as much of a value as there is room for; undefined if there is none, or if the value is not JSON. */
+/** Truncates a value to fit the remaining budget. Returns undefined if nothing fits, or if the value isn't JSON. */
 function fitting(value: unknown, room: Room, depth: number): JsonValue | undefined {
   if (typeof value === 'string') {
     return room.bytes < 8 ? undefined : fittingText(safeText(value, room.bytes), room);
@@ -188,13 +189,13 @@ function fittingMembers(object: object, room: Room, depth: number): JsonObject {
   const fitted: [string, JsonValue][] = [];
   for (const [name, member] of Object.entries(object)) {
     const key = safeText(name, MAX_ERROR_CODE_CHARS);
-    const bytes = jsonTextBytes(key) + 2; // with a colon and a comma
+    const bytes = jsonTextBytes(key) + 2; // 2 for the colon and the comma
     if (!take(room, bytes)) break;
     const value = fitting(member, room, depth);
     if (value === undefined) room.bytes += bytes;
     else fitted.push([key, value]);
   }
-  // `fromEntries` creates own properties, even for the name `__proto__`.
+  // Use `fromEntries` because it always creates own properties, even for a key named `__proto__`.
   return Object.fromEntries(fitted);
 }
 

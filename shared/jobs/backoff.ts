@@ -1,11 +1,14 @@
-/** The pause before a retry. Jobs, queues and steps take the same option, and `leasehold.backoff` has the same formula. */
+/**
+ * Computes the delay before a retry. Jobs, queues and steps all take the same `backoff` option. `leasehold.backoff` implements
+ * the same formula in SQL.
+ */
 import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
 /**
- * The pause before a retry. A duration alone is a fixed pause. An object is exponential backoff with jitter: after the n-th error,
- * the pause is `min(initial * factor ** (n - 1), max) * (1 - jitter * random())`. Source: "Exponential Backoff And Jitter", AWS
- * Architecture Blog, 2015.
+ * The delay before a retry. Pass a duration for a fixed delay, or an object for exponential backoff with jitter. With an object,
+ * the delay after the nth error is `min(initial * factor ** (n - 1), max) * (1 - jitter * random())`. Source: "Exponential
+ * Backoff And Jitter", AWS Architecture Blog, 2015.
  *
  * @example backoff: '10 s'
  * @example backoff: { initial: '8 s', jitter: 0 } // 8 s, 16 s, 32 s, …
@@ -13,17 +16,17 @@ import type { Duration } from '../lib/time.ts';
 export type Backoff =
   | Duration
   | {
-      /** The pause before the first retry. */
+      /** The delay before the first retry. */
       readonly initial: Duration;
-      /** The longest pause. Default: 1 hour, or `initial` if that is longer. */
+      /** The maximum delay. Default: 1 hour, or `initial` if that is longer. */
       readonly max?: Duration;
-      /** What the pause is multiplied by after each error, from 1 to 100. Default: 2. */
+      /** The multiplier applied to the delay after each error, from 1 to 100. Default: 2. */
       readonly factor?: number;
-      /** The share of each pause that is random, from 0 to 1. Default: 1, so a pause may be close to zero. */
+      /** The fraction of each delay that is randomized, from 0 to 1. Default: 1, so a delay can be close to zero. */
       readonly jitter?: number;
     };
 
-/** A backoff as a queue stores it. */
+/** A `Backoff` in the form stored in a queue's settings. */
 export type BackoffSettings = Record<
   `backoff_${'initial_ms' | 'max_ms' | 'factor' | 'jitter'}`,
   number
@@ -32,7 +35,7 @@ export type BackoffSettings = Record<
 const HOUR_MS = 3_600_000;
 export const MAX_BACKOFF_MS = 30 * 24 * HOUR_MS;
 
-/** @param reject creates the error for an option, such as `backoff.max`, and the rule that it breaks */
+/** @param reject builds the error to throw, given the invalid option (such as `backoff.max`) and the rule it violates */
 export function parseBackoff(
   backoff: Backoff,
   reject: (option: string, rule: string) => Error,
@@ -50,7 +53,7 @@ export function parseBackoff(
       const ms = milliseconds(duration);
       if (ms <= MAX_BACKOFF_MS) return ms;
     } catch {
-      // The error below names the option.
+      // Ignore the parse error, because the error thrown below says which option is invalid.
     }
     throw reject(
       isFixed ? 'backoff' : `backoff.${member}`,
@@ -76,8 +79,8 @@ export function parseBackoff(
 }
 
 /**
- * @param random from 0 to 1
- * @param retryAfterMs the least pause that the error has asked for. It counts up to an hour, or up to a longer `max`
+ * @param random a random number from 0 to 1
+ * @param retryAfterMs the minimum delay requested by the error. Capped at an hour or the backoff's `max`, whichever is longer
  */
 export function getPauseMs(
   backoff: BackoffSettings,

@@ -3,15 +3,18 @@ import { utf8Bytes } from '../lib/json.ts';
 import { MAX_COMMIT_BYTES, MAX_COMMIT_JOBS } from '../lib/limits.ts';
 import { createNonce } from '../lib/web-ports.ts';
 
-/** A UTF-16 code unit takes at most this many bytes in UTF-8. So only a long text needs the exact count. */
+/** The maximum UTF-8 size of one UTF-16 code unit. This bound lets us skip the exact byte count for short strings. */
 const MAX_UNIT_BYTES = 3;
-/** From this size on, a batch sends what its jobs share only once. Otherwise 100,000 jobs would not fit into a request to Neon. */
+/**
+ * Batches with at least this many jobs send their common fields only once. Otherwise 100,000 jobs would exceed Neon's request
+ * size limit.
+ */
 const SHARED_FROM = 10_000;
 
 /**
- * Returns the jobs or events of one statement as JSON text.
+ * Serializes a batch of jobs or events to JSON, for use in a single statement.
  *
- * @throws {LeaseholdError} `invalid_request` if they are too many or too large
+ * @throws {LeaseholdError} `invalid_request` if the batch has too many items or is too large
  */
 export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
   const tooMuch = (rule: string) =>
@@ -24,7 +27,10 @@ export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
   return text;
 }
 
-/** Adds a nonce to each job, so that the database can tell a retry by the driver (`created`) from a second call (`exists`). */
+/**
+ * Serializes jobs with a nonce, which lets the database distinguish a driver retry (outcome `created`) from a second call with
+ * the same job id (outcome `exists`).
+ */
 export function toJobsJson(jobs: readonly object[]): string {
   if (jobs.length < SHARED_FROM)
     return toBatchJson(jobs.map((job) => ({ nonce: createNonce(), ...job })));

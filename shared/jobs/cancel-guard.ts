@@ -1,11 +1,11 @@
-/** This is not in `cancel.ts`, because every cold start loads it, while that file loads on first use. */
+/** This code is needed on every cold start, so it's kept out of `shared/actions/cancel.ts`, which is loaded lazily. */
 import type { Sql, SqlOptions, SqlRow, SqlValue } from '../lib/ports.ts';
 
 /**
- * Wraps the database for a running job that adds jobs, so that a statement runs only if that job was not cancelled. Each
- * statement must return a row, because an empty result is taken to mean a cancel.
+ * Wraps `sql` so that statements run only if the job `jobId` hasn't been cancelled. Used when a running job adds other jobs. Each
+ * statement must return at least one row, because an empty result is treated as a cancellation.
  *
- * @param onCancelled throws
+ * @param onCancelled called if the job was cancelled. Must throw
  */
 export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => never): Sql {
   return {
@@ -15,7 +15,8 @@ export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => neve
       values: readonly SqlValue[],
       options?: SqlOptions,
     ) => {
-      // Postgres evaluates a condition without columns before it reads any row, so after a cancel the statement never runs.
+      // This condition references no columns, so Postgres evaluates it first, and skips the inner statement if the job was
+      // cancelled.
       const check = `(select leasehold.check_cancelled($${values.length + 1}::uuid))`;
       const guarded = `select * from (${text}) added where not ${check}`;
       const rows = await sql.query<Row>(guarded, [...values, jobId], options);

@@ -1,22 +1,25 @@
 import type { EnqueuedJob } from './enqueue.ts';
 
-/** What a commit changed, as far as wake-ups need it. */
+/** The changes in a committed transaction that may require a wake-up. */
 export interface Changed {
-  /** Jobs that were added. Repeated requests count too, because the first wake-up may have been lost. */
+  /** The jobs that were added. Includes jobs from retried requests, because the original wake-up may have been lost. */
   readonly added?: readonly EnqueuedJob[];
-  /** Queues in which one job may start now. */
+  /** Queues that now have a job ready to start. */
   readonly queues?: Iterable<string>;
-  /** Times when a delay, a backoff, a schedule's slot or a lease ends. */
+  /** Times when work becomes due, because a delay, backoff or lease ends, or a schedule fires. */
   readonly runAt?: readonly Date[];
-  /** Runs the dispatcher now, because only the database knows what is due. */
+  /** True if the dispatcher should run now, because the caller can't tell what became due without querying the database. */
   readonly dispatch?: boolean;
-  /** The outbox has new events for the relay. */
+  /** True if the outbox has new events to relay. */
   readonly relay?: boolean;
-  /** From `armDuringEnqueue`. The pokes wait for it, and tell their workers its time. */
+  /**
+   * Resolves to the due time of the fallback timer that `armDuringEnqueue` set. Pokes await it and pass that time to their
+   * workers.
+   */
   readonly watchdog?: Promise<number | undefined> | undefined;
 }
 
-/** Merges what the calls of one transaction have changed. */
+/** Merges the changes from all calls in a transaction. */
 export function mergeChanges(all: readonly Changed[]): Changed {
   return {
     added: all.flatMap(({ added = [] }) => added),

@@ -1,18 +1,27 @@
-/** Tells `jobs.enqueue` and `jobs.publish` which job calls them, and whether a replay would repeat them (`shared/worker/adders.ts`). */
+/**
+ * Lets `jobs.enqueue` and `jobs.publish` find out which job is calling them, and whether a replay would repeat the call. See
+ * `shared/worker/adders.ts`.
+ */
 import { createAsyncScope } from '../lib/web-ports.ts';
 import { pickChain } from './middleware.ts';
 import type { Chain } from './middleware.ts';
 
-/** Returns what the caller gets instead, if the call must not run. */
+/** Returns undefined if the call may proceed. Otherwise it returns a promise to give the caller in place of the result. */
 type Check = (verb: 'enqueue' | 'publish', args: unknown[]) => Promise<never> | undefined;
 
-/** Set in the code of a handler. A step has no `check`, because it is not replayed. Hooks and other jobs run in `exit`. */
+/**
+ * The async context of the running handler. `check` is unset inside a step, because a finished step isn't rerun on replay. Hooks
+ * and other jobs run outside this context, using `exit`.
+ */
 export const currentHandler = /* @__PURE__ */ createAsyncScope<{
   readonly jobId: string;
   readonly check?: Check;
 }>();
 
-/** Returns the `enqueue` hooks of an app, which may add jobs of their own whoever has caused them to run. */
+/**
+ * Returns the app's `enqueue` hooks, wrapped to run outside the handler's context. This lets a hook add jobs no matter what code
+ * triggered it.
+ */
 export function pickEnqueueHooks(use: Chain['hooks']): Chain['hooks'] {
   return pickChain(use, 'enqueue')?.map((one) => ({
     enqueue: (job, next) => currentHandler.exit(() => one.enqueue?.(job, next)),

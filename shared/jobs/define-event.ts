@@ -1,10 +1,11 @@
 /**
- * Events: an app says what has happened, and need not know who cares.
+ * Events let an app announce that something happened without knowing who is listening.
  *
- * `defineEvent` names an event and its data. A job listens with `on: [event]`. `publish` adds one job per listener among the app's
- * `jobs`, in one statement (publish.ts). An event with `outbox` also goes to other services (shared/outbox/events.ts). One with
- * `key` is stored, and wakes and cancels jobs (migrations/routines/steps/keyed_events.sql). Any other
- * event has no row of its own: its jobs name it in their headers, and share a tag.
+ * `defineEvent` declares an event's name and data, and a job subscribes with `on: [event]`. `publish` adds a job for each
+ * listener in the app's `jobs`, in a single statement (shared/transaction/publish.ts). An event with `outbox` is also sent to
+ * other services (shared/outbox/events.ts). An event with `key` is stored, and can wake or cancel jobs
+ * (migrations/routines/steps/keyed_events.sql). Other events aren't stored as rows. Their jobs refer to the event in `origin`,
+ * and share a tag.
  */
 import type { TxOption } from '../database/adapters.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
@@ -15,11 +16,11 @@ export interface EventOptions<Type extends string, Input, Output> {
   readonly type: Type;
   /** Validates the data. Use zod, valibot, arktype or any other Standard Schema library. Default: no data. */
   readonly schema?: StandardSchema<Input, Output>;
-  /** Returns the key that `ctx.waitFor` and `cancelOn` match on, such as an order's id. The type and the key may have up to 92 characters in total. */
+  /** Returns the key that `ctx.waitFor` and `cancelOn` match on, such as an order's id. */
   readonly key?: (data: Output) => string;
   /**
-   * Also sends the event to other services (docs/guides/outbox.md). Events about the same aggregate, such as order 42, go out
-   * in order. `schemaVersion` tells receivers the version of the data. Default: the event stays in the app.
+   * Also sends the event to other services (docs/guides/outbox.md). Events for the same aggregate, such as order 42, are sent in
+   * order. `schemaVersion` tells receivers which format the data has. By default, the event stays inside the app.
    */
   readonly outbox?: {
     readonly aggregateType: string;
@@ -30,25 +31,31 @@ export interface EventOptions<Type extends string, Input, Output> {
 
 /** The options for publishing an event. */
 export interface PublishOptions {
-  /** UUID version 7, at most a day old. If you publish again with the same id, nothing is added twice. Default: a new id. */
+  /**
+   * The event's id, a version 7 UUID that is at most a day old. Publishing again with the same id creates no duplicates. Default:
+   * a new id.
+   */
   readonly id?: string;
-  /** Up to 19 tags for each listener's job. Deleting jobs by one of these tags also deletes the event. */
+  /** Up to 19 tags to add to each listener's job. Deleting jobs by one of these tags also deletes the event. */
   readonly tags?: readonly string[];
-  /** Short strings that each job and the outbox store beside the data, such as `traceparent`. */
+  /** Short metadata strings, such as `traceparent`. They are stored with each listener's job and in the outbox. */
   readonly headers?: Readonly<Record<string, string>>;
-  /** For the outbox: the version of the aggregate after this event. It is rejected unless it is the next in sequence. Default: the next version. */
+  /**
+   * For outbox events, the aggregate's version after this event. The event is rejected unless this is the next version in
+   * sequence. Default: the next version.
+   */
   readonly version?: number;
-  /** For the outbox: when it happened. Default: now. */
+  /** For outbox events, the time when the event happened. Default: now. */
   readonly occurredAt?: Date;
 }
 
-/** One kind of event: what its data looks like. */
+/** An event type and the shape of its data, as returned by `defineEvent`. */
 // oxlint-disable-next-line typescript/no-explicit-any -- a list may hold events with any data
 export interface EventDefinition<Type extends string = string, Input = any, Output = any> {
   readonly type: Type;
   /** Pairs this event with its data, without publishing it yet. Pass the result in a list to `publish` or `transaction`. */
   event(...args: DataArgs<Input>): EventRequest;
-  /** @hidden Only a type. */
+  /** @hidden Carries the data's types. Never set at runtime. */
   readonly '~data'?: { readonly input: Input; readonly output: Output };
   /** @hidden */
   readonly '~options': EventOptions<Type, Input, Output>;
@@ -80,7 +87,7 @@ export type Publish = <Event extends EventDefinition | readonly EventRequest[]>(
     : [options?: TxOption]
 ) => Promise<Event extends readonly unknown[] ? Published[] : Published>;
 
-/** `Publish` as a step of the running job. */
+/** Like `Publish`, but runs as a named step of the current job. */
 export type PublishAsStep = <Event extends EventDefinition | readonly EventRequest[]>(
   name: string,
   event: Event,
@@ -90,14 +97,14 @@ export type PublishAsStep = <Event extends EventDefinition | readonly EventReque
 /** The result of publishing an event. */
 export interface Published {
   readonly id: string;
-  /** One per listener, in the order of `jobs` in `leasehold()`. */
+  /** The job added for each listener, in the order that the listeners appear in `leasehold({ jobs })`. */
   readonly jobs: readonly (Enqueued & { readonly type: string })[];
-  /** Only for an event with `outbox`. */
+  /** The result of writing the event to the outbox. Only set if the event's definition has `outbox`. */
   readonly outbox?: { readonly outcome: 'appended' | 'exists'; readonly version: number };
 }
 
 /**
- * Defines one kind of event. Jobs name it in `on`, and `publish` adds a job for each of them.
+ * Defines an event type. Jobs subscribe by listing the event in `on`, and `publish` adds a job for each subscriber.
  *
  * @example
  * export const userSignedUp = defineEvent({ type: 'user.signed_up', schema: z.object({ email: z.email() }) });

@@ -1,30 +1,39 @@
 /**
- * Limits that jobs and steps share. A new job needs their definitions, so these are here. `shared/limits/` checks them at start-up,
- * and has the worker's side. The rules are in `migrations/routines/limits/`.
+ * Defines the limits that jobs and steps share. This file is in `shared/jobs/` because adding a job needs these definitions.
+ * `shared/limits/` has the startup validation and the worker code, and `migrations/routines/limits/` enforces the limits.
  */
 import { PermanentError } from './errors.ts';
 import type { Duration } from '../lib/time.ts';
 
-/** What a limit allows for each of its keys. It needs a rate, a concurrency or both. */
+/** A limit's settings, which apply to each key separately. Specify `rate`, `concurrency` or both. */
 export interface LimitValues {
-  /** A token bucket that refills by `units` every `per`. In any period, work can spend at most the refill plus `burst`. */
+  /**
+   * A token bucket that refills at a rate of `units` every `per`. Usage over any period is at most the amount refilled in that
+   * period plus `burst`.
+   */
   readonly rate?: {
-    /** How many units are allowed per period, above 0. A unit is whatever the other service counts, such as calls or tokens. */
+    /**
+     * How many units are allowed per period. Must be greater than 0. A unit is whatever the service you call counts, such as
+     * requests or tokens.
+     */
     readonly units: number;
-    /** 10 ms to 31 days. */
+    /** The length of the period, from 10 ms to 31 days. */
     readonly per: Duration;
     /**
-     * How many units may be spent at once after an idle period. No single run can cost more. Default: work is spread evenly. The default
-     * burst is a fifth of a second's worth of units, or a single run that costs up to `units`.
+     * How many units can be spent at once after an idle period. A single run can't cost more than this. By default, work is
+     * spread evenly: a burst is limited to 200 ms worth of units, or to a single run that costs up to `units`.
      */
     readonly burst?: number;
   };
-  /** How many jobs or steps may run at the same time, 1 to 10,000. Each takes one permit, whatever its cost. */
+  /** How many jobs or steps may run at the same time, 1 to 10,000. Each counts as one, regardless of its cost. */
   readonly concurrency?: number;
 }
 
 export interface LimitOptions extends LimitValues {
-  /** Names the limit in the database, for all apps that use it: 1 to 100 letters, digits, dots, dashes or underscores. */
+  /**
+   * The limit's name, 1 to 100 letters, digits, dots, dashes or underscores. All apps in a database that use this name share the
+   * limit.
+   */
   readonly name: string;
 }
 
@@ -33,13 +42,14 @@ export interface LimitCost<Result> {
   /** How many units the run uses, or an estimate. 0 or more, rounded down to millionths. Default: 1. */
   readonly cost?: number | undefined;
   /**
-   * Computes the real cost from the result. Return undefined to keep the estimate. The difference is refunded or charged. An extra
-   * charge can put the key in debt, but only by as much as the rate refills in an hour, or in the queue's longest backoff.
+   * Computes the actual cost from the result. The difference from `cost` is then refunded or charged. Return undefined to keep
+   * the estimate. An extra charge can overdraw the key's bucket, but only by the amount that refills in an hour, or during the
+   * queue's maximum backoff.
    */
   readonly actual?: ((result: Result) => number | undefined) | undefined;
 }
 
-/** One key of a limit, with a cost. */
+/** A limit applied to a specific key, with the cost of one run. Returned by `limit.for`. */
 // oxlint-disable-next-line typescript/no-explicit-any -- without `actual`, it fits any result
 export interface LimitUse<Result = any> extends LimitCost<Result> {
   readonly name: string;
@@ -55,7 +65,7 @@ export interface Limit extends LimitUse {
   /**
    * Applies this limit to one key, such as a tenant or a model. Each key has its own bucket and permits.
    *
-   * @param args the key, of up to 200 characters, and the cost
+   * @param args the key (up to 200 characters), and optionally the cost
    * @example llm.for(model, { cost: 2000, actual: (answer) => answer.usage.totalTokens })
    */
   // oxlint-disable-next-line typescript/no-explicit-any -- where TypeScript cannot infer the result
@@ -81,9 +91,10 @@ export function defineLimit(options: LimitOptions): Limit {
   return {
     name,
     key: '',
-    // A missing tenant must not pass for the empty key.
+    // Only a call with no arguments gets the empty key. An undefined key, such as a missing tenant, is kept so that it fails
+    // validation.
     for: (...args) => ({
-      // Spreading would lose a bare number, which `toStoredUses` must reject.
+      // Spreading would silently drop a cost passed as a bare number, so keep it for `toStoredUses` to reject.
       ...(typeof args[1] === 'number' ? { bare: args[1] } : args[1]),
       name,
       key: args.length > 0 ? (args[0] as string) : '',
@@ -93,13 +104,13 @@ export function defineLimit(options: LimitOptions): Limit {
   };
 }
 
-/** A use as the database takes it. */
+/** A `LimitUse` in the form that the database expects. */
 export interface StoredUse {
   readonly key_id: string;
   readonly cost: number;
 }
 
-/** @throws {PermanentError} `invalid_limit` */
+/** @throws {PermanentError} `invalid_limit` if a limit, key or cost is invalid */
 export function toStoredUses(uses: LimitUses | undefined): StoredUse[] {
   const ids = new Set<string>();
   return [uses ?? []].flat().map((use) => {
@@ -130,7 +141,10 @@ export function isCost(value: unknown): value is number {
   return typeof value === 'number' && value >= 0 && value <= 1e12;
 }
 
-/** Postgres raises an error when a number underflows or overflows. Rounding down keeps a cost within its burst. */
+/**
+ * Caps and rounds a cost, to avoid overflow and underflow errors in Postgres. It rounds down so that rounding can't push the cost
+ * above the burst.
+ */
 export function roundCost(cost: number): number {
   return Math.floor(Math.min(cost, 1e12) * 1e6) / 1e6;
 }

@@ -1,6 +1,6 @@
 /**
- * The options that the definition of a job decides for each new job. Every entry point that knows the definition calls
- * `withDefinedOptions`: the app's code, `spawn`, events, the HTTP API and schedules. Plain SQL does not know it.
+ * Applies a job definition's options to each new job. `withDefinedOptions` is called by every entry point that has the
+ * definition: app code, `spawn`, events, the HTTP API and schedules. Jobs added in plain SQL don't get these options.
  */
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -11,20 +11,27 @@ import { exactSeconds } from './options.ts';
 import type { AppOptionName, Debounce, NewJob, Priority } from './options.ts';
 import { formatTopic } from './topic.ts';
 
-/** Returns a key of 1 to 200 characters for a payload, or undefined for a job without this key. */
+/** Computes a key of 1 to 200 characters from a job's payload. Return undefined if the job shouldn't have the key. */
 export type KeyFunction<Payload> = (payload: Payload) => string | undefined;
 
 /** The options of `defineJob` that apply to each new job, unless the call that adds the job overrides them. */
 export interface DefinedOptions<Payload> {
   /** Jobs with a higher priority usually start first. May be a function of the payload. Default: `'normal'`. */
   readonly priority?: Priority | ((payload: Payload) => Priority | undefined);
-  /** How many attempts the job gets before it is dead, 1 to 100. All errors and crashes count. Default: the queue's setting, otherwise 15. */
+  /**
+   * How many attempts the job gets before it fails permanently, 1 to 100. All errors and crashes count. Default: the queue's
+   * setting, otherwise 15.
+   */
   readonly maxAttempts?: number;
-  /** A job is dead after this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't count. Default: the queue's setting, otherwise no limit. */
+  /**
+   * The job fails permanently after this many errors (1 to 100), even if it has attempts left. Crashes, timeouts,
+   * `TransientError` and `RetryAfter` don't count. Default: the queue's setting, otherwise no limit.
+   */
   readonly maxErrors?: number;
   /**
-   * A job is dead after this many crashes (expired leases), 1 to 100, even with attempts left. With 1, it doesn't run again after a
-   * crash. A saga goes to a person instead. Default: the queue's setting, otherwise no limit.
+   * The job fails permanently after this many crashes (1 to 100), even if it has attempts left. Every expired lease counts as a
+   * crash. Set this to 1 if the job must never run again after a crash. A saga is escalated to a person instead of failing.
+   * Default: the queue's setting, otherwise no limit.
    */
   readonly maxCrashes?: number;
   /** Returns a key of 1 to 200 characters. Jobs with the same key run one after another, in the order in which you add them. If you need a cap per customer but no order, use `fairShare`. */
@@ -33,7 +40,10 @@ export interface DefinedOptions<Payload> {
   readonly dedupKey?: KeyFunction<Payload>;
   /** Returns a key of 1 to 200 characters. The job is added only once per key. Adding it again returns the existing job, even if that job has finished. */
   readonly uniqueKey?: KeyFunction<Payload>;
-  /** Runs only the last of a series of jobs with the same `key`, which is a function of the payload. It starts once no new job has been added for `wait`, or after `maxWait` at the latest. */
+  /**
+   * Runs only the last of a series of jobs with the same `key`, which is computed from the payload. That job starts after a quiet
+   * period of `wait`, or after `maxWait` at the latest.
+   */
   readonly debounce?: Debounce<KeyFunction<Payload>>;
   /** A deadline for starting, counted from when the job first became due. After that, the job is cancelled instead of being started or retried. */
   readonly expiresIn?: Duration;
@@ -56,7 +66,7 @@ export interface DefinedOptions<Payload> {
   }[];
 }
 
-/** Whether a definition computes any key from the payload. */
+/** Returns true if the definition computes any key from the payload. */
 export function hasKeys(job: DefinedOptions<never>): true | undefined {
   return (
     (job.uniqueKey ?? job.dedupKey ?? job.debounce ?? job.orderingKey ?? job.fairShare) && true
@@ -66,16 +76,16 @@ export function hasKeys(job: DefinedOptions<never>): true | undefined {
 /** The options of `enqueue` that `defineJob` does not have. */
 type CallOnly = 'on_duplicate' | 'tags' | 'headers';
 
-/** The options of a new job, by their SQL names. */
+/** A new job's options, using their SQL names. */
 export type JobFields = {
   readonly [Name in Exclude<keyof NewJob, 'payload'>]?: NewJob[Name] | undefined;
 };
 
 /**
- * Returns the options of a call, with those of the definition where the call has none.
+ * Merges the caller's options with the definition's. The caller's options take precedence.
  *
- * @param payload what the handler will get
- * @throws {LeaseholdError} `invalid_request` if a key function throws or returns no text
+ * @param payload the parsed payload, as the handler will receive it
+ * @throws {LeaseholdError} `invalid_request` if a key function throws or returns an invalid key
  */
 export function withDefinedOptions(
   definition: DefinedOptions<never> & { readonly type: string },
@@ -90,7 +100,7 @@ export function withDefinedOptions(
     let cause: unknown;
     try {
       const value: unknown = getKey?.(payload as never);
-      // Postgres can't store U+0000 or half of a surrogate pair.
+      // Check the characters here, because Postgres can't store U+0000 or a lone surrogate.
       if (value === undefined || (typeof value === 'string' && !invalid.test(value))) return value;
     } catch (error) {
       cause = error;
@@ -98,8 +108,8 @@ export function withDefinedOptions(
     const message = `The ${option} of "${definition.type}" must return a string without control characters.`;
     throw new LeaseholdError('invalid_request', message, { cause });
   };
-  // A debounce key is stored as the dedup key, so a job cannot have both. If the call sets one, the definition's other is
-  // ignored.
+  // A job can't have both a debounce key and a dedup key, because they're stored in the same column. If the caller sets either
+  // one, ignore the other one in the definition.
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;
@@ -141,7 +151,7 @@ export function withDefinedOptions(
   >);
 }
 
-/** The limits in whose wait list a new job begins. Its worker computes them again. */
+/** Computes a new job's limits, so that the job can join their wait lists when it's added. The worker recomputes them later. */
 function getLimits({ limit, fairShare }: DefinedOptions<never>, payload: unknown) {
   if (!limit) return undefined;
   try {

@@ -1,6 +1,6 @@
 /**
- * Jobs that a process adds to one queue in the same turn of its event loop share a statement. None waits for an earlier statement.
- * If the database rejects one job, the batcher sends each alone.
+ * Batches enqueues into one statement if they target the same queue in the same event loop iteration. A batch never waits for an
+ * earlier statement to finish. If the database rejects a job, the batcher resends each job separately.
  */
 import { createBatcher, MAX_SHARED_BYTES } from '../lib/batcher.ts';
 import type { Batcher } from '../lib/batcher.ts';
@@ -10,18 +10,27 @@ import { APP, enqueue, enqueueBatch } from './enqueue.ts';
 import type { EnqueuedJob } from './enqueue.ts';
 import type { NewJob } from './options.ts';
 
-/** Not batched: a wait for a key's lock would delay the other jobs, and a batch shifts each `run_at` by microseconds. */
+/**
+ * Jobs with any of these options aren't batched. Waiting for a key's lock would delay the rest of the batch, and batching shifts
+ * each `run_at` by a few microseconds.
+ */
 const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_at'] as const;
 
-/** Adds a job as `enqueue` does. Its id must be new, because an open transaction with the same id would block the batch. */
+/**
+ * Like `enqueue`, but batched. The job's id must be freshly generated, because an open transaction that added the same id would
+ * block the whole batch.
+ */
 export type EnqueueTogether = (job: NewJob) => Promise<EnqueuedJob>;
 
-/** @param defer runs a function after all that is ready to run now */
+/** @param defer schedules a callback to run after the tasks that are already queued on the event loop */
 export function createEnqueueTogether(
   { sql, timer }: { readonly sql: Sql; readonly timer: Timer },
   defer: (run: () => void) => void,
 ): EnqueueTogether {
-  /** One batch per queue, because the first job of a queue waits for any open transaction that is creating that queue too. */
+  /**
+   * Each queue is batched separately, because a new queue's first job blocks while another open transaction is creating the same
+   * queue.
+   */
   const batchers = new Map<string, Batcher<NewJob, EnqueuedJob>>();
   const endTurn = (flush: () => void): void =>
     defer(() => {

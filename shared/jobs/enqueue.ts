@@ -1,14 +1,15 @@
 /**
- * Adding a job.
+ * The code path for adding jobs.
  *
- * An app calls `jobs.enqueue(job, payload, options)`. `createNewJob` checks the payload and converts the options (options.ts).
- * Another service calls `POST /v1/jobs` (shared/api/jobs.ts), whose body has the SQL names already. Both get a `NewJob`.
+ * There are two entry points, and both produce a `NewJob`. An app calls `jobs.enqueue(job, payload, options)`, and `createNewJob`
+ * validates the payload and converts the options (options.ts). Other services call `POST /v1/jobs` (shared/api/jobs.ts), whose
+ * body already uses the SQL field names.
  *
- * `leasehold.enqueue_batch` stores the jobs, and returns an `EnqueuedJob` for each. This file calls it in a transaction of its
- * own, and transaction.ts in the app's transaction. After the commit, `afterCommit` starts workers for the rows. The app gets an
- * `Enqueued`.
+ * `leasehold.enqueue_batch` stores the jobs and returns an `EnqueuedJob` for each. This file calls it in a separate transaction,
+ * while transaction.ts calls it in the app's transaction. After the commit, `afterCommit` starts workers for the new jobs, and
+ * the app receives an `Enqueued`.
  *
- * The caller creates the id of a job, which makes the call idempotent: it can be retried after a lost response.
+ * The caller generates the job id. This makes the call idempotent, so it's safe to retry after a lost response.
  */
 import { toEventError } from '../database/errors.ts';
 import { errorWithState } from '../database/adapters.ts';
@@ -21,22 +22,25 @@ import { PermanentError } from './errors.ts';
 import { checkRequest } from './new-job.ts';
 import type { EnqueueOptions, NewJob, Priority } from './options.ts';
 
-/** The actor in the log for everything that the app's own code does. */
+/** The actor recorded in the history for actions taken by app code. */
 export const APP = { actor: 'app' };
 
 /** The result of adding a job. */
 export interface Enqueued<J = unknown> {
   readonly id: string;
-  /** `created`: the job is new. `exists`: this same job was added before. `duplicate`: another job has the same `uniqueKey` or `dedupKey`, and `id` is that job's id. */
+  /**
+   * `created` if the job is new, or `exists` if this same job was already added. `duplicate` if another job has the same
+   * `uniqueKey` or `dedupKey`, in which case `id` is the other job's id.
+   */
   readonly outcome: 'created' | 'exists' | 'duplicate';
   readonly runAt: Date;
-  /** @hidden Only a type, for `jobs.result`. */
+  /** @hidden Carries the job's type for `jobs.result`. Never set at runtime. */
   readonly '~job'?: J;
 }
 
 /**
- * Jobs without a payload need no argument. `any` takes that branch too, so it says `Input` and not `undefined`. Otherwise jobs
- * from another copy of the package would not be assignable.
+ * The payload and options arguments. The payload is optional if the job doesn't take one. That branch also matches `any`, so it
+ * types the payload as `Input` rather than `undefined`. Otherwise jobs from another copy of the package wouldn't be assignable.
  */
 export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [undefined]
   ? [payload?: Input, options?: Options & NoTimeout]
@@ -50,14 +54,17 @@ interface NoTimeout {
 
 export type JobInput<J> = J extends { readonly '~input'?: infer Input } ? Input : never;
 
-/** What the `run` of a job returns, before it is stored. */
+/** The return type of a job's `run`, before the value is serialized. */
 export type Returned<J> = J extends { readonly '~run'?: (...args: never) => infer Value }
   ? unknown extends Awaited<Value>
     ? unknown
     : Awaited<Value>
   : unknown;
 
-/** Adds one job, or a list. It has no overloads, so that a type error points at the invalid field of a payload. */
+/**
+ * Adds a job or a list of jobs. This is one signature rather than overloads, so that type errors point at the invalid payload
+ * field.
+ */
 export type Enqueue = <const J extends AnyJob | readonly JobRequest[]>(
   job: J,
   ...args: [J] extends [AnyJob]
@@ -65,27 +72,27 @@ export type Enqueue = <const J extends AnyJob | readonly JobRequest[]>(
     : [options?: TxOption]
 ) => Promise<EnqueueResult<J>>;
 
-/** `Enqueue` as a step of the running job. */
+/** Like `Enqueue`, but runs as a named step of the current job. */
 export type EnqueueAsStep = <const J extends AnyJob | readonly JobRequest[]>(
   name: string,
   job: J,
   ...args: [J] extends [AnyJob] ? PayloadArgs<JobInput<J>> : []
 ) => Promise<EnqueueResult<J>>;
 
-/** For a list, one result per job, in the same order. */
+/** The result of `enqueue`. A list of jobs produces one result per job, in input order. */
 type EnqueueResult<J> = J extends readonly unknown[]
   ? { -readonly [At in keyof J]: J[At] extends JobRequest<infer One> ? Enqueued<One> : never }
   : Enqueued<J>;
 
 /** A job with its payload, ready to be added. */
 export interface JobRequest<J = unknown, Undone = never> {
-  /** @hidden Only a type: see `Undo`. */
+  /** @hidden Used only for type checking. See `Undo`. */
   readonly '~undoes'?: (whatTheUndoNeeds: Undone) => void;
-  /** @hidden Only a type, for `jobs.result`. */
+  /** @hidden Carries the job's type for `jobs.result`. Never set at runtime. */
   readonly '~job'?: J;
-  /** @hidden Its definition. */
+  /** @hidden The job's definition. */
   readonly '~options': object;
-  /** @hidden For `checkRequest`. */
+  /** @hidden The raw arguments, which `checkRequest` validates. */
   readonly '~args': readonly [payload: unknown, options: EnqueueOptions];
 }
 
@@ -94,7 +101,7 @@ export interface AnyJob {
   job(...args: never): JobRequest;
 }
 
-/** Checks the arguments of `enqueue` for one job or a list, without `tx`, and returns the jobs for the database. */
+/** Validates the `enqueue` arguments for a job or a list, and returns the jobs to store. The caller has already removed `tx`. */
 export async function createNewJobs(
   what: unknown,
   payload: unknown,
@@ -110,7 +117,8 @@ export function checkList(
   mark: '~args' | '~event',
   options: object,
 ): void {
-  // With `tx` in place of `{ tx }`, or under another name, the jobs would silently survive a rollback.
+  // Reject unknown options. If a transaction were passed as `tx` instead of `{ tx }`, or under the wrong name, it would be
+  // ignored and the jobs would survive a rollback.
   checkKnownOptions('a list', options, ['tx']);
   if (!list.every((entry) => mark in Object(entry)))
     throw new LeaseholdError(
@@ -119,19 +127,19 @@ export function checkList(
     );
 }
 
-/** Returns the payload and the options among the arguments after `what`. A list has only options. */
+/** Splits the arguments that follow `what` into a payload and options. If `what` is a list, there is no payload. */
 export function splitArgs(what: unknown, args: readonly unknown[]): [unknown, TxOption] {
   return Array.isArray(what) ? [undefined, args[0] ?? {}] : [args[0], args[1] ?? {}];
 }
 
-/** Checks the arguments of `enqueue`, and returns the job for the database. */
+/** Validates the `enqueue` arguments for one job, and returns the job to store. */
 export async function createNewJob(job: AnyJob, args: readonly unknown[]): Promise<NewJob> {
   const problem = findProblem(job, args[1] ?? {});
   if (problem !== undefined) throw new LeaseholdError('invalid_request', problem);
   return await checkRequest(job.job(...(args as never)));
 }
 
-/** Mistakes in JavaScript that the database would never see, because JSON drops them. */
+/** Returns an error message for mistakes that the database can't catch, because they disappear in JSON serialization. */
 function findProblem(job: AnyJob, options: EnqueueOptions): string | undefined {
   if (job === undefined)
     return 'The job is undefined. Check its import, or restart your dev server.';
@@ -154,7 +162,7 @@ export function toEnqueued<J>({ job_id, outcome, run_at }: EnqueuedJob): Enqueue
   return { id: job_id, outcome, runAt: run_at };
 }
 
-/** The row of `leasehold.enqueue_batch` for one job. */
+/** The row that `leasehold.enqueue_batch` returns for each job. */
 export type EnqueuedJob<Time = Date> = {
   readonly job_id: string;
   readonly outcome: Enqueued['outcome'];
@@ -162,17 +170,18 @@ export type EnqueuedJob<Time = Date> = {
   readonly type: string;
   readonly priority: Priority;
   readonly max_attempts: number;
-  /** When it is first due. */
+  /** When the job first becomes due. */
   readonly run_at: Time;
   readonly created_at: Time;
-  /** Not a column: see `withExpiries`. */
+  /** When the job expires. Added by `withExpiries`, not returned by the database. */
   readonly expires_at?: Date;
 };
 
 /**
- * Adds one job. Safe to repeat with the same job id.
+ * Adds one job. Safe to retry with the same job id.
  *
- * @throws {LeaseholdError} `invalid_request` naming the rule; `job_id_conflict` when the id belongs to another job
+ * @throws {LeaseholdError} `invalid_request` with the rule that was violated, or `job_id_conflict` if the id belongs to a
+ * different job
  */
 export async function enqueue(
   sql: Sql,
@@ -186,7 +195,7 @@ export async function enqueue(
   return added;
 }
 
-/** The SQL function takes a list, so its errors say `jobs[0]`. Remove that, because this caller sent a single job. */
+/** Strips the `jobs[0]` prefix from an error. The SQL function always takes a list, but our caller passed a single job. */
 function withoutListPath(error: unknown): unknown {
   if (!(error instanceof LeaseholdError) || error.problems.length === 0) return error;
   const problems = error.problems.map(({ path, message }) => ({
@@ -200,11 +209,13 @@ function withoutListPath(error: unknown): unknown {
 }
 
 /**
- * Adds 1 to 100,000 jobs, all or none, in one round trip. The rows have the order of the jobs. Safe to repeat with the same ids.
+ * Atomically adds 1 to 100,000 jobs in one round trip, and returns their rows in input order. Safe to retry with the same ids.
  *
- * It does not use `callSql`, because it reads times as ISO text: the pool may be the app's, with any `DateStyle`.
+ * This bypasses `callSql` in order to read timestamps as ISO strings, because the pool may belong to the app and use any
+ * `DateStyle`.
  *
- * @throws {LeaseholdError} `invalid_request` naming the job and the rule; `job_id_conflict` when an id belongs to another job
+ * @throws {LeaseholdError} `invalid_request` with the invalid job and the rule it violates, or `job_id_conflict` if an id belongs
+ * to a different job
  */
 export async function enqueueBatch(
   sql: Sql,
@@ -219,7 +230,7 @@ export async function enqueueBatch(
   return withExpiries(jobs, readGroups(groups));
 }
 
-/** Adds to the rows of these jobs when they expire, so that `afterCommit` can set a wake-up for that. */
+/** Adds `expires_at` to the rows of jobs that can expire, so that `afterCommit` can schedule a wake-up for that time. */
 export function withExpiries(jobs: readonly NewJob[], rows: readonly EnqueuedJob[]): EnqueuedJob[] {
   return rows.map((row, at) => {
     const seconds = row.outcome !== 'duplicate' && jobs[at]?.expires_in_seconds;
@@ -229,14 +240,14 @@ export function withExpiries(jobs: readonly NewJob[], rows: readonly EnqueuedJob
 
 const CALL = 'leasehold.enqueue_batch($1::jsonb, $2::text)';
 
-/** Times are ISO text, so that the app's `DateStyle` and the parsers of its driver do not matter. */
+/** Selects a timestamp as an ISO string, so that it doesn't depend on the app's `DateStyle` or its driver's type parsers. */
 const toIso = (time: string) => `(to_json(${time} at time zone 'UTC') #>> '{}') || 'Z' as ${time}`;
 export const UNGROUPED = `select job_id, outcome, queue, type, priority, max_attempts, ${toIso('run_at')}, ${toIso('created_at')} from ${CALL}`;
 
 /**
- * In a large batch, most rows differ only in id and times, and parsing them takes a fifth of the whole time. So we group them
- * by the other columns, which also lets 100,000 fit into a response of Neon. For a small batch, planning this statement would
- * cost more than it saves.
+ * Batches with at least this many jobs use the `GROUPED` statement. Most rows in a large batch differ only in id and timestamps,
+ * and parsing them takes a fifth of the total time, so we group them by the other columns. This also keeps 100,000 jobs within
+ * Neon's response size limit. For a small batch, the extra planning time would outweigh the savings.
  */
 const GROUPED_FROM = 20;
 const toMs = (time: string) =>
@@ -249,7 +260,7 @@ export type EnqueuedGroup = Omit<EnqueuedJob, 'job_id' | 'run_at' | 'created_at'
   jobs: [index: number, id: string, runAt: number, createdAt: number][];
 };
 
-/** Reads the rows of `GROUPED`, in the order of the jobs. */
+/** Expands the result of `GROUPED` into one row per job, in input order. */
 export function readGroups(groups: readonly EnqueuedGroup[]): EnqueuedJob[] {
   const added: EnqueuedJob[] = [];
   for (const { jobs, ...same } of groups) {
@@ -259,7 +270,7 @@ export function readGroups(groups: readonly EnqueuedGroup[]): EnqueuedJob[] {
   return added;
 }
 
-/** Reads a row of `UNGROUPED`. */
+/** Parses the timestamps in a row returned by `UNGROUPED`. */
 export function parseTimes(row: EnqueuedJob<string>): EnqueuedJob {
   return { ...row, run_at: new Date(row.run_at), created_at: new Date(row.created_at) };
 }
@@ -267,7 +278,7 @@ export function parseTimes(row: EnqueuedJob<string>): EnqueuedJob {
 /** SQLSTATEs for a missing schema, function and table. */
 const MISSING = ['3F000', '42883', '42P01'];
 
-/** Replaces the database's error when the tables of Leasehold are missing or old, so that the message says what to do. */
+/** Awaits a write. If it fails because Leasehold's tables are missing or outdated, throws an error that explains the fix. */
 export async function explainMissingTables<Value>(
   writing: PromiseLike<Value>,
   { schema }: Pick<Sql, 'schema'>,
@@ -287,20 +298,26 @@ export async function explainMissingTables<Value>(
   }
 }
 
-/** A job that adds its own dedup key (`leasehold.dedup_problem`) would do so in each attempt, so that error is permanent. */
+/**
+ * Rethrows an enqueue error. If a running job tried to add a job with its own dedup key (see `leasehold.dedup_problem`), the
+ * error becomes permanent, because every retry would fail the same way.
+ */
 export function throwEnqueueError(error: unknown): never {
   if (error instanceof LeaseholdError && error.message.includes('dedup_key: the running job'))
     throw new PermanentError(error.message, { code: error.code });
   throw error;
 }
 
-/** In the app's transaction, our SQL errors come from the app's driver. Converts them to the errors that our driver throws. */
+/**
+ * Converts an error raised by our SQL into a `LeaseholdError`. Our driver normally does this, but statements in the app's
+ * transaction go through the app's driver.
+ */
 function toOwnError(error: unknown): unknown {
   const invalid = errorWithState(error, 'LH001');
   const found = (invalid ?? errorWithState(error, 'LH002')) as Error | undefined;
   if (found === undefined || error instanceof LeaseholdError) return error;
   const code = invalid === undefined ? 'job_id_conflict' : 'invalid_request';
-  // Knex puts the statement in front of the message.
+  // Strip the SQL statement that Knex prepends to the message.
   const message = found.message.replace(/^select .*? - /s, '');
   const own = new LeaseholdError(code, message, { cause: error });
   return message.startsWith('jobs[') ? own : toEventError(own);
@@ -308,7 +325,7 @@ function toOwnError(error: unknown): unknown {
 
 function isMissing(error: unknown, schema = 'leasehold'): boolean {
   if (error instanceof LeaseholdError) return MISSING.includes(error.sqlState ?? '');
-  // The app's own tables can be missing too, so the message must name ours.
+  // Check that the message mentions our schema, because the missing table could also be one of the app's.
   return MISSING.some((state) =>
     new RegExp(`\\b${schema}${state === '3F000' ? '\\b' : '\\.'}`).test(
       (errorWithState(error, state) as Error | undefined)?.message ?? '',

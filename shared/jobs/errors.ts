@@ -1,7 +1,7 @@
 /**
- * The errors with which a handler says how its attempt ends. `shared/leases/handler-result.ts` reads them.
+ * The errors that a handler throws to control how its attempt ends. `shared/leases/handler-result.ts` interprets them.
  *
- * An app may load two copies of this package. So we recognise an error by `ERROR_KIND`, and not with `instanceof`.
+ * We identify these errors by `ERROR_KIND` rather than `instanceof`, because an app may load two copies of this package.
  */
 import { ERROR_KIND, LeaseholdError } from '../lib/errors.ts';
 import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
@@ -9,24 +9,30 @@ import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
 /**
- * Whether a retry can help. After a `permanent` error, the job is dead immediately. After a `transient` one, such as a timeout or a
- * 5xx, it is retried. Any other error is `unknown`: the job is retried too, but `maxErrors` can give it fewer attempts.
+ * Classifies errors by whether a retry can help. A `permanent` error fails the job immediately. A `transient` error, such as a
+ * timeout or a 5xx, is retried. Any other error is `unknown` and is also retried, but `maxErrors` can limit those retries.
  */
 export const FAILURE_CLASSES = ['permanent', 'transient', 'unknown'] as const;
 export type FailureClass = (typeof FAILURE_CLASSES)[number];
 
 export interface HandlerErrorOptions {
-  /** Up to 100 letters, digits and `_ - . : /`. The code is logged, so keep job data out of it. Default: `handler_error`. */
+  /**
+   * An error code of up to 100 letters, digits and `_ - . : /`. The code is logged, so keep job data out of it. Default:
+   * `handler_error`.
+   */
   readonly code?: string | undefined;
   readonly cause?: unknown;
 }
 
 /**
- * Base class of errors that say whether a retry can help. Throw a `PermanentError` or a `TransientError`. Any other error
- * has the class `unknown` and is retried too.
+ * The base class for errors that indicate whether a retry can help. Throw one of its subclasses, `PermanentError` or
+ * `TransientError`. Any other error is classified as `unknown` and is retried.
  */
 export abstract class ClassedError extends Error {
-  /** Up to 100 letters, digits and `_ - . : /`, such as `card_declined` or `Stripe.Declined`. It is stored, counted and logged. */
+  /**
+   * The error code, such as `card_declined` or `Stripe.Declined`. Up to 100 letters, digits and `_ - . : /`. It appears in the
+   * job's history, in metrics and in logs.
+   */
   readonly code: string;
   abstract readonly failureClass: Exclude<FailureClass, 'unknown'>;
 
@@ -46,24 +52,29 @@ export abstract class ClassedError extends Error {
   }
 }
 
-/** Stands for the code of an error that has none. */
+/** The default code for errors that don't specify one. */
 export const NO_CODE = 'handler_error';
 
-/** Codes go into logs and metrics. Spaces are rejected, so that a message passed by mistake cannot leak job data there. */
+/**
+ * Validates an error code. Spaces aren't allowed, so that a message passed by mistake can't leak job data into logs and metrics.
+ */
 export function isErrorCode(code: unknown): code is string {
   return (
     typeof code === 'string' && code.length <= MAX_ERROR_CODE_CHARS && /^[\w.:/-]+$/.test(code)
   );
 }
 
-/** The key under which the recorded error of a step has its stored code. Its `code` may be that of a library's error. */
+/**
+ * The property that holds the stored error code on a step's recorded error. It's separate from `code`, which may hold a library's
+ * original code.
+ */
 export const RECORDED_CODE = Symbol.for('leasehold.v1.recordedCode');
 
-/** The key under which the recorded error of a step lists the subclasses of `PermanentError` that it had, by name. */
+/** The property on a step's recorded error that lists the names of the original error's `PermanentError` subclasses. */
 export const RECORDED_CLASSES = Symbol.for('leasehold.v1.recordedClasses');
 
 /**
- * Throw this when a retry can't help. The job is dead immediately.
+ * Throw this when a retry can't help. The job fails immediately and becomes `dead`.
  *
  * @param message a readable explanation, which is stored with the attempt but never logged
  * @throws {LeaseholdError} `invalid_request` for an invalid `code`
@@ -74,8 +85,8 @@ export class PermanentError extends ClassedError {
   readonly failureClass = 'permanent';
 
   /**
-   * A replayed error is rebuilt from JSON, which has only the names of its classes. We first see the app's subclass when the
-   * app uses `instanceof`, so this is where the error gets its prototype back.
+   * Makes `instanceof` work for replayed errors, which are rebuilt from JSON and have only their class names. We don't have the
+   * app's subclass until the app uses it in `instanceof`, so the error's prototype is restored here.
    */
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (super[Symbol.hasInstance](value)) return true;
@@ -88,7 +99,7 @@ export class PermanentError extends ClassedError {
 /**
  * Throw this for a temporary problem, such as a timeout, a 429 or a 5xx. The job is retried after the queue's backoff.
  *
- * @throws {LeaseholdError} `invalid_request` for a code that `PermanentError` would reject
+ * @throws {LeaseholdError} `invalid_request` for an invalid `code`
  * @example throw new TransientError('The bank did not respond.', { code: 'bank_unreachable', cause })
  */
 export class TransientError extends ClassedError {
@@ -99,11 +110,11 @@ export class TransientError extends ClassedError {
 }
 
 /**
- * Throw this for a temporary problem when you know how long to wait. The retry never comes earlier than the queue's backoff. `after`
- * is capped at an hour, or at the queue's longest backoff if that is longer.
+ * Throw this for a temporary problem when you know how long to wait. The job still waits at least as long as the queue's backoff.
+ * `after` is capped at an hour or the queue's maximum backoff, whichever is longer.
  *
- * @param after a duration, a date, or the text of a `Retry-After` header: seconds or an HTTP date. Without a header, or with a
- *   date in the past, the backoff decides
+ * @param after a duration, a date, or a `Retry-After` header value (seconds or an HTTP date). If the header is missing or the
+ *   date is in the past, the normal backoff applies
  * @throws {LeaseholdError} `invalid_request` if `after` is not a duration or a valid date, or for an invalid `code`
  * @example throw new RetryAfter('2 min', 'The mail service is busy.')
  * @example throw new RetryAfter(response.headers.get('retry-after'))
@@ -122,7 +133,10 @@ export class RetryAfter extends TransientError {
   }
 }
 
-/** Smaller than `parseRetryAfter`, because the bundle of `leasehold` has a size limit. The oldest form of date omits its zone. */
+/**
+ * Parses a `Retry-After` header with less code than `parseRetryAfter`, to keep the `leasehold` bundle within its size limit.
+ * Appends "GMT" to dates in the legacy asctime format, which has no time zone.
+ */
 function fromHeader(after: string | Date): Duration | Date {
   if (typeof after !== 'string') return after;
   if (after.includes(':')) return new Date(after.replace(/ \d{4}$/, '$& GMT'));
@@ -133,7 +147,7 @@ function fromHeader(after: string | Date): Duration | Date {
  * Throw this to postpone the job without spending an attempt, for example because a shop is closed or a quota is used up. A job can
  * snooze up to the queue's `maxSnoozes` times (1,000 by default). After that, each snooze counts as a failed attempt.
  *
- * @param after how long from now, or a date; the shortest wait is 1 second, the longest 10 years
+ * @param after a duration from now, or a date. The job waits at least 1 second and at most 10 years
  * @param reason an explanation for the job's history. The first 1,000 characters are stored
  * @throws {LeaseholdError} `invalid_request` if `after` is not a duration or a valid date
  * @example throw new Snooze('1 hour', 'The shop opens at nine.')
@@ -176,9 +190,9 @@ export class Escalate extends Error {
 }
 
 /**
- * Converts a duration or a date to milliseconds from now. A time in the past gives 0.
+ * Converts a duration or a date to milliseconds from now. Returns 0 for a time in the past.
  *
- * @throws {LeaseholdError} `invalid_request` when it is not a duration or a valid date
+ * @throws {LeaseholdError} `invalid_request` if `after` isn't a duration or a valid date
  */
 export function millisecondsUntil(after: Duration | Date, nowMs: number): number {
   if (typeof after !== 'object') return delayMilliseconds(after);
@@ -192,29 +206,32 @@ function checkTime(after: Duration | Date): Duration | Date {
   return after;
 }
 
-/** Why a handler must stop before it is done. */
+/** The reason that a handler is being asked to stop early. */
 export type StopReason =
-  /** The database said that the lease is lost. Another worker may hold the job. */
+  /** The database reported that this worker no longer holds the lease. Another worker may be running the job. */
   | 'lease_lost'
-  /** No heartbeat got a response in time, so we must assume that the lease has ended. */
+  /** The worker didn't get a heartbeat response in time, so it has to assume that the lease has expired. */
   | 'lease_expired'
   /** The handler reported no new progress within its `progressEvery`, so the lease was not renewed. */
   | 'no_progress'
-  /** The attempt has reached the time limit of the queue, the handler or the invocation. */
+  /** The attempt reached the queue's, the handler's or the serverless invocation's time limit. */
   | 'run_deadline_exceeded'
-  /** The database said that the job was cancelled. */
+  /** The job was cancelled. */
   | 'cancelled'
   /** The process is shutting down, and the grace period for its jobs is almost over. */
   | 'shutdown';
 
 /**
- * The abort reason of a handler's signal. It says why the handler must stop, and is a `DOMException` named `AbortError`, as
- * usual for an abort.
+ * The abort reason on a handler's signal, which tells you why the handler must stop. Like a standard abort reason, it's a
+ * `DOMException` named `AbortError`.
  *
  * @example if (signal.reason?.why === 'cancelled') await undo();
  */
 export class JobStopped extends DOMException {
-  /** Why the signal fired. `interrupted` means that a step ended the attempt, because the job is waiting, paused or failed. */
+  /**
+   * Why the signal was aborted. `interrupted` means that a step ended the attempt, because the job is waiting, was paused or has
+   * failed.
+   */
   readonly why: StopReason | 'interrupted';
 
   constructor(why: JobStopped['why']) {

@@ -6,7 +6,7 @@ import type { JobState } from './states.ts';
 
 /** The progress that a handler reported with `ctx.progress`. */
 export interface JobProgress {
-  /** From 0 to 1. */
+  /** How much of the work is done, from 0 to 1. */
   readonly fraction: number | null;
   readonly text: string | null;
   /** The object that was passed to `ctx.progress`, if any, as plain JSON. */
@@ -14,8 +14,8 @@ export interface JobProgress {
 }
 
 /**
- * The type of a job's stored result: what `run` returns, except that null becomes undefined. It is `unknown` without `run` or
- * `returns`.
+ * The type of a job's stored result. This is the return type of `run`, except that null becomes undefined. It's `unknown` if the
+ * definition has neither `run` nor `returns`.
  *
  * @example type Report = JobResult<typeof buildReport>;
  */
@@ -24,9 +24,9 @@ export type JobResult<J> = NullAsUndefined<Stored<Returned<J>>>;
 type NullAsUndefined<Value> = Value extends null ? undefined : Value;
 
 export interface ResultOptions {
-  /** How long to wait, up to 1 day. Keep it below the time limit of your function. Default: 30 s. */
+  /** How long to wait, up to 1 day. Keep it below your serverless function's time limit. Default: 30 s. */
   readonly timeout?: Duration;
-  /** Stops the waiting, but not the job. */
+  /** Stops waiting when aborted. This doesn't cancel the job. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -36,61 +36,72 @@ export interface JobStatus<Result = unknown> {
   readonly type: string;
   readonly queue: string;
   /**
-   * Before and between its attempts, it is `scheduled`, `queued`, `waiting` or `retrying`. `escalated`: it needs a person.
-   * A job in `askPerson` is `waiting`. Its question is an `escalated` job of the type `leasehold.question`, in the same queue.
+   * The job's state. Before and between attempts, a job is `scheduled`, `queued`, `waiting` or `retrying`. It's `escalated` if it
+   * needs a person's decision. A job that called `askPerson` is `waiting`, and its question appears in the same queue as a
+   * separate `escalated` job of type `leasehold.question`.
    */
   readonly state: JobState;
   /** The number of attempts so far, including one that is running. */
   readonly attempts: number;
-  /** What `run` returned, in its stored form (see `Stored`). Undefined until the job has succeeded. */
+  /** The return value of `run`, in its stored form (see `Stored`). Undefined until the job has succeeded. */
   readonly result: Result | undefined;
-  /** The last value of `ctx.progress`. */
+  /** The most recent value passed to `ctx.progress`. */
   readonly progress: JobProgress | undefined;
-  /** Why the last attempt failed, or what it asked a person. Undefined after a success. */
+  /** The last attempt's error, or its question if it escalated to a person. Undefined if the attempt succeeded. */
   readonly error: { readonly code: string; readonly message: string } | undefined;
   readonly createdAt: Date;
   /** The earliest time at which the job can start. */
   readonly runAt: Date;
-  /** Set while the job, or the named `step`, is waiting for a limit. `runAt` is then the time when the wait began. */
+  /**
+   * The limit that the job or one of its steps is waiting for, if any. While this is set, `runAt` is the time when the wait
+   * began.
+   */
   readonly limit?: { readonly name: string; readonly key: string; readonly step: string | null };
   /** When the job succeeded or was cancelled. Undefined for unfinished and dead jobs. */
   readonly finishedAt: Date | undefined;
 }
 
-/** What `get` returns. The `job` of an error is only a `JobStatus`, because apps log errors, and payloads may be private. */
+/**
+ * A job's status and data, as returned by `get`. An error's `job` property holds only a `JobStatus`, because errors get logged
+ * and payloads may be private.
+ */
 export interface JobDetails<Result = unknown, Payload = unknown> extends JobStatus<Result> {
   /** The payload that the job was added with, with its schema's defaults filled in. */
   readonly payload: Payload;
   readonly tags: readonly string[];
   readonly headers: Job['headers'];
-  /** Only for a dead job: whether it is a saga that gave up on purpose and is fully undone. */
+  /** True if the job is a saga that deliberately gave up and has been fully undone. Only set for dead jobs. */
   readonly settled?: boolean;
-  /** Up to 1,000 undos and pivots of its steps, the oldest first. */
+  /** The undos and pivots (points of no return) of the job's steps, oldest first. Up to 1,000 are listed. */
   readonly undos: readonly {
     readonly step: string;
     readonly isPivot: boolean;
     /**
-     * An undo is `held` until it is `owed`, or `dropped` by a pivot. `stuck`: its job is dead or needs a person. `not_needed`: the step
-     * had not happened. `skipped`: the effect may stand. A pivot is `open` or `passed`, or a person is `asked`.
+     * An undo starts as `held`. It becomes `owed` when it has to run, or `dropped` when the job passes a pivot. It's `stuck` if
+     * the undo job is dead or needs a person, and `not_needed` if the step never took effect. If it's `skipped`, the step's
+     * effect may remain. A pivot is `open`, `passed`, or `asked` while a person is deciding.
      */
     readonly state: Job['undos'][number]['state'];
-    /** The job of the undo, or the question about the pivot, once there is one. */
+    /** The id of the undo job or, for a pivot, of the question sent to a person. Undefined until that job exists. */
     readonly undoJobId: string | undefined;
   }[];
-  /** The results of its finished steps, by name. Waits, children and the past iterations of a loop are left out. */
+  /** The results of the job's finished steps, keyed by step name. Excludes waits, child jobs and past loop iterations. */
   readonly stepResults: Readonly<Record<string, unknown>>;
-  /** The finished steps that are missing from `stepResults`, either because it holds only the newest 1 MiB or because their result could not be stored. */
+  /**
+   * The names of finished steps that are missing from `stepResults`. A step is omitted if its result couldn't be stored, or falls
+   * outside the newest 1 MiB of results.
+   */
   readonly omittedSteps: readonly string[];
 }
 
-/** What a call such as `cancel` or `retry` did to one job. */
+/** The outcome of an action such as `cancel` or `retry` for one job. */
 export interface JobOutcome<Outcome> {
   /** The job's id, or undefined if no job has the given key. */
   readonly id: string | undefined;
   readonly outcome: Outcome;
-  /** When you cancel a saga: how many undos this starts, including in its descendants. */
+  /** The number of undos started by cancelling this saga, including undos in its descendants. */
   readonly undos?: number | undefined;
-  /** The pivot that a cancelled saga has passed. The steps before it are not undone. */
+  /** The pivot step that the cancelled saga had already passed. Steps before the pivot aren't undone. */
   readonly pivot?: string | undefined;
 }
 
@@ -100,11 +111,11 @@ export interface ActionResult<Outcome> {
   readonly count: number;
   /** One entry for each job that you passed, in the same order. With a filter, it lists up to 1,000 matching jobs that were not changed. */
   readonly results: readonly JobOutcome<Outcome>[];
-  /** When you cancel sagas: the total number of undos that this starts, or would start in a dry run. */
+  /** The total number of undos started by cancelling sagas. In a dry run, the number that would start. */
   readonly undos?: number | undefined;
 }
 
-/** If you pass a single job, the result also has that job's `outcome` and `id` at the top level. */
+/** The result of an action on a single job. It includes the job's `outcome` and `id` at the top level. */
 export interface SingleResult<Outcome> extends ActionResult<Outcome>, JobOutcome<Outcome> {}
 
 export interface CancelOptions {
@@ -112,19 +123,24 @@ export interface CancelOptions {
   readonly state?: 'dead';
   /** The reason to record in the history. Up to 1,000 characters. */
   readonly reason?: string;
-  /** If the job is running or has recorded a step or a wait, neither it nor its descendants are cancelled. Default: false. */
+  /**
+   * If true, a job that has already started isn't cancelled, and neither are its descendants. A job has started if it's running,
+   * or has recorded a step or a wait. Default: false.
+   */
   readonly unlessStarted?: boolean;
   /** Skips any undos that haven't started, so the effects of their steps remain. Requires a `reason`. Default: false. */
   readonly skipUndos?: boolean;
 }
 
 /**
- * - `cancelled`: the job has ended. It was pending or waiting for a person, or the person who held it cancelled it.
+ * - `cancelled`: the job ended immediately. It was pending, was waiting for a person, or was cancelled by the person who had
+ *   claimed it.
  * - `cancel_requested`: the job is running, and finds out at its next write or heartbeat (within 10 seconds by default). The job then
  *   ends as cancelled, even if the worker reports success. With `{ tx }`, you also get this outcome for a job that has started, has a
  *   parent or `cancelOn`, or needs a person.
- * - `descendants_cancelled`: the job had ended, but some of its descendants had not.
- * - `already_ended`: the job had succeeded, was cancelled or is dead. To give up a dead job, pass `state: 'dead'`.
+ * - `descendants_cancelled`: the job had already ended, but it had unfinished descendants to cancel.
+ * - `already_ended`: the job had already succeeded, been cancelled or failed permanently. To cancel a dead job, pass
+ *   `state: 'dead'`.
  * - `not_dead`: you passed `state: 'dead'`, but the job isn't dead.
  * - `already_started`: you passed `unlessStarted`, and the job had already started.
  */
@@ -138,8 +154,9 @@ export type CancelOutcome =
   | 'not_found';
 
 /**
- * Whether an object names a job by its `id` alone. Other fields are allowed only in what we have returned: a whole job, an ended
- * child, or the result of a write. Anywhere else, as in `{ id, tag }`, they read like conditions, which nothing would check.
+ * Returns true if an object refers to a job by `id` alone. Extra fields are allowed only on objects that Leasehold returned: a
+ * full job, a finished child, or a write's result. Something like `{ id, tag }` is rejected, because `tag` looks like a condition
+ * but would never be checked.
  */
 export function isIdRef(ref: object): ref is { readonly id: string } {
   const isJob =
@@ -156,10 +173,10 @@ export function isIdRef(ref: object): ref is { readonly id: string } {
   );
 }
 
-/** Restores dates and other types. `leasehold/client` leaves values as plain JSON. */
+/** Restores dates and other non-JSON types. In `leasehold/client` this is a no-op, so values stay plain JSON. */
 type Decode = (value: unknown, types: unknown) => unknown;
 
-/** Picks from the document of a job what an app needs. */
+/** Converts the API's full job document to the `JobStatus` that apps see. */
 export function toJobStatus(job: Job, decode: Decode): JobStatus {
   const { id, type, queue, state } = job;
   const error = job.attempts.at(-1)?.error as JobStatus['error'] | null;

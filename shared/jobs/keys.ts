@@ -1,4 +1,4 @@
-/** References to jobs: how code names a job, and how its id is found. */
+/** Parses job references (ids and keys) and resolves them to job ids. */
 import { callSql } from '../database/call-sql.ts';
 import { invalid, LeaseholdError } from '../lib/errors.ts';
 import { isUuid } from '../lib/names.ts';
@@ -27,7 +27,7 @@ export type JobRef<J = unknown> =
   | (Pick<Enqueued<J>, 'id' | '~job'> & { readonly where?: never; readonly tag?: never })
   | JobKey<J>;
 
-/** A key by the names of `leasehold.find_by_key`. */
+/** A job key, using the parameter names of `leasehold.find_by_key`. */
 export type Key = { readonly queue: string; readonly only_queues?: readonly string[] } & {
   readonly [Field in 'type' | 'dedup_key' | 'debounce_key' | 'unique_key']?: string | undefined;
 };
@@ -39,7 +39,7 @@ type Fields = Partial<Record<'queue' | 'dedupKey' | 'debounceKey' | 'uniqueKey',
   readonly job?: Definition;
 };
 
-/** @throws {LeaseholdError} `invalid_request` unless it has an id or exactly one key, and no other field */
+/** @throws {LeaseholdError} `invalid_request` if the reference isn't an id or exactly one key, or has extra fields */
 export function parseRef(given: unknown): Ref {
   if (typeof given === 'string') return given;
   const ref = Object(given) as Fields;
@@ -70,11 +70,11 @@ export function parseRef(given: unknown): Ref {
   };
 }
 
-/** What the code of an app knows about its unique keys. */
+/** Uses the app's job definitions to decide where a unique key applies. */
 export interface KeyScope {
   /**
-   * Returns the app's name if its code gives this type this queue, so that unique keys also count in the type's former queue.
-   * Undefined for a job without a unique key.
+   * Returns the app's name if the app's code assigns the job's type to the job's queue. The database then also checks the unique
+   * key in the queue that the type used before. Returns undefined if the job has no unique key.
    */
   getApp?(job: Partial<Key>): string | undefined;
 }
@@ -84,18 +84,21 @@ export interface KeyPorts {
   readonly declared?: KeyScope;
 }
 
-/** Returns the ids that a reference stands for, the newest first. A key has two while a job waits to replace one that has begun. */
+/**
+ * Resolves a reference to job ids, newest first. A key matches two jobs while a replacement is waiting for a job that has already
+ * started.
+ */
 export async function findIds({ sql, declared }: KeyPorts, ref: Ref): Promise<string[]> {
   if (typeof ref === 'string') return isUuid(ref) ? [ref.toLowerCase()] : [];
   const rows = await callSql<'find_by_key', { job_id: string; type: string }>(sql, 'find_by_key', {
     ...ref,
     app: declared?.getApp?.(ref),
   });
-  // A dedup key is unique per queue, so a job of another type may hold it.
+  // Filter by type, because dedup keys are scoped to the queue, so the key may belong to a job of another type.
   return rows.filter(({ type }) => type === (ref.type ?? type)).map((row) => row.job_id);
 }
 
-/** The error of a call that cannot do without its job. */
+/** Creates the `not_found` error for calls that require the job to exist. */
 export function noSuchJob({ type }: { readonly type?: string | undefined } = {}): LeaseholdError {
   return new LeaseholdError(
     'not_found',

@@ -1,7 +1,10 @@
-/** Tells `jobs.result` that a worker of the same process has ended an attempt of its job. It is only a hint: the polls go on. */
+/**
+ * Listeners that tell `jobs.result` when a worker in this process finishes an attempt, keyed by job id. This is best effort, so
+ * `jobs.result` also keeps polling.
+ */
 const LISTENERS = new Map<string, Set<() => void>>();
 
-/** Returns the function that removes the listener. */
+/** Calls `listener` whenever this process finishes an attempt of the job. Returns a function that unsubscribes. */
 export function onLocalEnd(jobId: string, listener: () => void): () => void {
   const ofJob = (LISTENERS.get(jobId) ?? new Set()).add(listener);
   LISTENERS.set(jobId, ofJob);

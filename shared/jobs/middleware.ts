@@ -1,19 +1,19 @@
 /**
- * Middleware: the app's own code around adding a job, and around each attempt. It usually carries something from a request to
- * the handler, such as a tenant or a trace, in the headers of the job.
+ * Middleware is app code that wraps each enqueue and each attempt. It typically uses job headers to pass context, such as a
+ * tenant or a trace, from a request to the handler.
  *
- * Every way to add a job from code calls `addThrough`. `shared/worker/run-hooks.ts` has the other half, and
- * `shared/handlers/context.ts` the type `Middleware`.
+ * This file runs the `enqueue` hooks, and every code path that adds a job goes through `addThrough`. The hooks around attempts
+ * are in `shared/worker/run-hooks.ts`, and the `Middleware` type is in `shared/handlers/context.ts`.
  */
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Logger } from '../lib/ports.ts';
 
-/** The half of a `Middleware` that sees new jobs. */
+/** The part of a `Middleware` that runs when a job is added. */
 export interface EnqueueMiddleware {
   /**
-   * Wraps the adding of each job by your code. Set headers, then call `next` to write the job. If you throw first or never call `next`,
-   * none of the jobs in that call are added. A list is written once the hook has called `next` for every job in it. If you throw after
-   * the job is written, the error is only logged.
+   * Called for each job that your code adds. Set headers, then call `next` to write the job. If you throw before calling `next`,
+   * or never call it, none of the jobs in that call are added. A list is written once the hook has called `next` for every job in
+   * it. If you throw after the job is written, the error is only logged.
    */
   enqueue?(job: AddingJob, next: () => Promise<void>): unknown;
 }
@@ -22,11 +22,11 @@ export interface EnqueueMiddleware {
 export interface AddingJob {
   readonly id: string;
   readonly type: string;
-  /** Undefined only in a client, if the deployment chooses the queue. */
+  /** The job's queue. Undefined only when an HTTP client adds the job and lets the server choose the queue. */
   readonly queue: string | undefined;
   /** The payload as JSON, so a `Date` is a string. */
   readonly payload: unknown;
-  /** Starts with the caller's own headers. Up to 8 KiB as JSON. Undefined values are left out. */
+  /** The job's headers, initially the ones that the caller passed. Up to 8 KiB as JSON. Undefined values are dropped. */
   readonly headers: Record<string, string | undefined>;
 }
 
@@ -38,17 +38,17 @@ interface Addable {
   readonly headers?: object | undefined;
 }
 
-/** What a new job goes through. */
+/** The processing applied to each new job before it's stored. */
 export interface Chain {
   /** The middleware with an `enqueue` hook, outermost first. */
   readonly hooks: readonly EnqueueMiddleware[] | undefined;
-  /** Gets what a hook throws after its job is written. */
+  /** Logs errors that a hook throws after the job was written. */
   readonly log?: Logger | undefined;
-  /** Adds what the app sends with each job. */
+  /** Adds the app's metadata, such as its build, to each job. */
   readonly stamp?: <Job extends Addable>(job: Job) => Job;
 }
 
-/** Returns the entries of `use` that have this hook, or undefined if none has. */
+/** Returns the middleware in `use` that implements `hook`, or undefined if there is none. */
 export function pickChain<Entry>(
   use: readonly Entry[] | undefined,
   hook: keyof Entry,
@@ -88,18 +88,18 @@ async function addWithHooks<Job extends Addable, Stored>(
           let inner: Promise<void> | undefined;
           try {
             await chain[at]?.enqueue?.(adding, () => {
-              // A hook may not await it, and an unhandled rejection would end the process.
+              // The hook might not await this promise, so mark it as handled. An unhandled rejection would crash the process.
               (inner ??= enter(at + 1)).catch(() => undefined);
               return inner;
             });
           } catch (error) {
             const isWritten = await inner?.then(() => true).catch(() => false);
             if (!isWritten) throw error;
-            // The job is written, so only log the error. A caller that got it would add the job again.
+            // The job is already written, so just log the error. If we threw, the caller would add the job again.
             log?.warn('middleware_failed', { job_id: id, type, ...errorFields(error) });
           }
           if (inner === undefined) throw missingNext('enqueue');
-          // If the write failed and the hook caught the error, the caller must still get it.
+          // Propagate a failed write to the caller, even if the hook caught the error.
           await inner;
         };
         const running = enter(0);
@@ -107,7 +107,8 @@ async function addWithHooks<Job extends Addable, Stored>(
         hooks.push(running);
       }),
   );
-  // All jobs share one write. It starts here, so that it has the caller's async context, and not that of one job's hooks.
+  // All jobs are stored in one write. Start it here so that it runs in the caller's async context, rather than inside one job's
+  // hooks.
   const stored: Promise<Stored> = Promise.all(arrivals).then(store);
   await Promise.allSettled([stored, ...hooks]);
   await Promise.all(hooks);

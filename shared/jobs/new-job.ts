@@ -7,13 +7,16 @@ import type { EnqueueOptions, NewJob } from './options.ts';
 import { checkStorable, encodePayload, newestVersion, parseNewPayload } from './payload.ts';
 import type { PayloadRules } from './payload.ts';
 
-/** What a `JobRequest` holds. */
+/** The runtime fields of a `JobRequest`. */
 interface RequestFields {
   readonly '~options': object;
   readonly '~args': readonly [payload: unknown, options: EnqueueOptions];
 }
 
-/** Checks a request, and returns the job for the database. It is no method, so code that only defines jobs does not load it. */
+/**
+ * Validates a `JobRequest` and returns the job to store. This is a function rather than a method, so that code that only defines
+ * jobs doesn't have to load it.
+ */
 export async function checkRequest(request: RequestFields): Promise<NewJob> {
   const options = request['~options'] as PayloadRules & { readonly queue?: string };
   const { type, queue = type, fairShare } = options;

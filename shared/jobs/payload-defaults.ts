@@ -1,4 +1,7 @@
-/** Finds the defaults that a schema adds to a payload (docs/internals/jobs.md). This loads when a schema first changes a payload. */
+/**
+ * Finds the defaults that a schema adds to a payload (docs/internals/jobs.md). Loaded lazily, the first time a schema changes a
+ * payload.
+ */
 import type { FieldProblem } from '../lib/errors.ts';
 import { formatJsonPath, valueAt } from '../lib/json.ts';
 import type { JsonPath, JsonValue } from '../lib/json.ts';
@@ -7,26 +10,26 @@ import { webClock } from '../lib/web-ports.ts';
 import type { PayloadDefault } from './options.ts';
 
 interface SchemaRun {
-  /** What the schema has returned. */
+  /** The schema's output. */
   readonly value: unknown;
   /** Returns a new copy of the input. */
   readonly copy: () => unknown;
-  /** Returns the JSON of the schema's output, or undefined if the input does not fit. */
+  /** Runs the schema on `input`. Returns the output as JSON, or undefined if the input is invalid. */
   readonly runAgain: (input: unknown) => Promise<string | undefined>;
-  /** Creates the error for a field that would differ in each attempt. */
+  /** Creates the error to throw if a field's value would change between attempts. */
   readonly reject: (problem: FieldProblem) => Error;
-  /** The path of the payload in the request. */
+  /** The payload's path within the request, for error messages. */
   readonly inside: JsonPath;
 }
 
-/** A default as the schema returns it, so its value need not be JSON. */
+/** A default before serialization, so its value may be a non-JSON type such as `Date`. */
 type Default = Pick<PayloadDefault, 'path'> & { readonly value: unknown };
 type Fields = Record<string, unknown>;
 
-/** Each name costs a run of the schema, and a record may have any number of names. */
+/** Limits how many field names we test individually. Each test runs the schema, and a record can have any number of keys. */
 const MAX_DEFAULT_NAMES = 100;
 
-/** Returns the payload with its defaults, or undefined if it needs none. */
+/** Returns the payload with its defaults filled in, or undefined if no defaults need to be stored. */
 export async function findDefaults({
   value,
   copy,
@@ -44,13 +47,15 @@ export async function findDefaults({
   const all = [...found];
   const stored = (defaults: Default[]) => ({
     payload: withDefaults(copy(), defaults),
-    // The database compares these with the stored payload, so they need the same escapes for what `jsonb` cannot hold.
+    // The database compares the defaults with the stored payload, so characters that `jsonb` can't hold must be escaped the same
+    // way in both.
     defaults: JSON.parse(encode(defaults.map(toJsonDefault))[0] as string) as PayloadDefault[],
   });
   if (all.length > 0 && (await runWith(all)) === first) return stored(all);
 
-  // A constant default need not be a valid input, as in `z.string().transform(Number).default(0)`. Then store the valid ones.
-  // Two runs can't tell which are constant, because both may read the same time.
+  // A constant default isn't always valid input, as in `z.string().transform(Number).default(0)`, so fall back to storing only
+  // the valid defaults. We can't identify constants by comparing two runs, because a clock-based default may return the same time
+  // twice.
   const valid: Default[] = [];
   for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
     let named = all.filter(({ path }) => path.at(-1) === name);
@@ -72,8 +77,8 @@ export async function findDefaults({
   }
   if (valid.length > 0 && (await runWith(valid)) === first) return stored(valid);
   const second = await runAgain(copy());
-  // No default explains the output, so the schema must be deterministic. The time may have changed between two runs, so a
-  // third one decides.
+  // Stored defaults can't reproduce the output, so we require the schema to be deterministic. If two runs differ, try a third,
+  // because the clock may just have ticked between them.
   if (second === first || second === (await runAgain(copy()))) return undefined;
   throw reject({
     path: formatJsonPath(inside),
@@ -83,10 +88,11 @@ export async function findDefaults({
 }
 
 /**
- * Adds a getter to `probe` for each field that only the output has. A field that the schema then reads is a default, and goes
- * into `found`. The others come from a transform, and are not stored: they may be large or secret.
+ * Adds a getter to `probe` for each field that appears only in the schema's output. If the schema later reads that field, it's a
+ * default and is added to `found`. Unread fields come from a transform, and we don't store them because they may be large or
+ * secret.
  *
- * @returns whether the output has a value that the input lacks
+ * @returns true if the output contains a value that isn't in the input
  */
 function offerNewFields(
   probe: unknown,
@@ -121,7 +127,7 @@ function withDefaults(payload: unknown, defaults: readonly Default[]): unknown {
   return payload;
 }
 
-/** Defaults are looked for in objects and arrays, but not in a `Map` or a `Set`. */
+/** Returns true for objects and arrays, which we search for defaults. We don't search a `Map` or a `Set`. */
 function isContainer(value: unknown): value is Fields {
   return Array.isArray(value) || Object.prototype.toString.call(value) === '[object Object]';
 }

@@ -1,9 +1,9 @@
 /**
- * The JSON that goes into a job and comes out of it: its payload and its result.
+ * Validates and serializes job payloads and results.
  *
- * A payload is stored as the input of its schema, and the schema runs again in each attempt. So a transform may return a
- * value that is not JSON. For each attempt to get the same value, the defaults are stored too (docs/internals/jobs.md).
- * Dates and the other types that JSON lacks are stored as JSON with annotations beside it (`shared/lib/values.ts`).
+ * We store the schema's input rather than its output, and run the schema again on each attempt. This lets a transform return
+ * non-JSON values. Defaults are stored with the input, so that every attempt gets the same value (docs/internals/jobs.md). Dates
+ * and other non-JSON types are stored as JSON plus separate type annotations (`shared/lib/values.ts`).
  */
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -21,29 +21,29 @@ import type { DefinedOptions, JobFields } from './defined-options.ts';
 import type { PayloadDefault } from './options.ts';
 import type { findDefaults as FindDefaults } from './payload-defaults.ts';
 
-/** A payload as it is stored and sent. */
+/** A serialized payload, as stored in the database and sent over HTTP. */
 interface StoredPayload {
   readonly payload: JsonValue;
-  /** Its `TypeAnnotations`. Null or undefined: it is plain JSON. */
+  /** The payload's `TypeAnnotations`. Null or undefined if the payload is plain JSON. */
   readonly payload_types?: JsonValue | undefined;
 }
 
-/** What to store: the payload with its defaults. */
+/** A validated payload with its defaults filled in, ready to be stored. */
 export interface NewPayload extends StoredPayload {
   readonly payload_types?: JsonValue;
-  /** The fields that the schema has added. Undefined: none. */
+  /** The defaults that the schema filled in, if any. */
   readonly defaults?: readonly PayloadDefault[];
-  /** What the handler will get. */
+  /** The schema's output, which is the value that the handler will receive. */
   readonly value: unknown;
 }
 
 interface DefinedPayload extends Omit<NewPayload, 'value'> {
   readonly schemaVersion: number | undefined;
-  /** The options of the call, and those that the definition adds. */
+  /** The caller's options, merged with the definition's. */
   readonly options: JobFields;
 }
 
-/** What the definition of a job says about its payload. */
+/** The parts of a job definition that apply to its payload. */
 export interface PayloadRules extends DefinedOptions<never> {
   readonly type: string;
   readonly schema?: Schema;
@@ -57,15 +57,16 @@ type Schema = StandardSchema<unknown, unknown> | undefined;
 let findDefaults: typeof FindDefaults | undefined;
 
 /**
- * Writes what an app gives as the payload of a job or a signal: its JSON text, and its type annotations.
+ * Serializes a job's or a signal's payload to JSON text and type annotations.
  *
- * @param name the type of the job, or the name of the signal
- * @throws {LeaseholdError} `invalid_request`, such as with the path of a cycle
+ * @param name the job type or signal name, for error messages
+ * @throws {LeaseholdError} `invalid_request` if the payload can't be serialized. For a circular reference, the message includes
+ * its path
  */
 export function encodePayload(name: string, payload: unknown): EncodedPayload {
   try {
     const [text, types] = encode(payload ?? null, 'payload');
-    // For a function or a symbol, `text` is undefined. Then `trim` throws, which gives the error below.
+    // `text` is undefined if the payload is a function or a symbol. Calling `trim` makes that case throw into the catch below.
     return [(text as string).trim(), types];
   } catch (error) {
     const message = `The payload of "${name}" cannot be written as JSON${explainUnstorable(error)}.`;
@@ -73,12 +74,12 @@ export function encodePayload(name: string, payload: unknown): EncodedPayload {
   }
 }
 
-/** The payload of a job or a schedule, with its dates and other types. */
+/** Deserializes a job's or a schedule's payload, restoring dates and other non-JSON types. */
 export function readPayload({ payload, payload_types: types }: StoredPayload): unknown {
   return decode(payload, types);
 }
 
-/** Checks a payload as it is read from storage. Without a schema, there is nothing to check. */
+/** Validates a deserialized payload against the schema. If there is no schema, any payload is valid. */
 export async function checkPayload(
   schema: Schema,
   stored: unknown,
@@ -87,17 +88,17 @@ export async function checkPayload(
   if (schema === undefined) return { ok: true, value: stored ?? undefined };
   const checked = await schema['~standard'].validate(stored);
   if (checked.issues === undefined) return { ok: true, value: checked.value };
-  // Only an invalid payload needs this code, so it is kept out of the bundle that defines jobs.
+  // Only invalid payloads need this code, so import it lazily to keep it out of the bundle that defines jobs.
   const { toFieldProblems } = await import('../lib/parse.ts');
   return { ok: false, problems: toFieldProblems(checked.issues, inside) };
 }
 
 /**
- * Checks the payload of a new job, and fills in its defaults. Every entry point that knows the schema calls this.
+ * Validates a new job's payload and fills in its defaults. Called by every entry point that has the job's schema.
  *
- * @param encoded from `encodePayload`. Each run of the schema gets a copy of its own, because a schema may change its input
- * @param inside the path of the payload in the request
- * @throws {LeaseholdError} `invalid_request` if the payload does not fit, or if each attempt would get another value
+ * @param encoded the result of `encodePayload`. It's decoded afresh for each schema run, because a schema may mutate its input
+ * @param inside the payload's path within the request, for error messages
+ * @throws {LeaseholdError} `invalid_request` if the payload doesn't match the schema, or would parse differently on each attempt
  */
 export async function parseNewPayload(
   { type, schema }: PayloadRules,
@@ -125,12 +126,13 @@ export async function parseNewPayload(
 }
 
 /**
- * Checks a job that arrives as JSON, such as over HTTP, and adds what its definition decides. A type without a definition passes
- * as it is. So does a version that is newer than the definition's, because only newer code knows its schema.
+ * Validates a job that arrived as JSON, for example over HTTP, and applies its definition's options. The payload isn't validated
+ * if the type has no definition, or if its schema version is newer than the definition's, since only newer code has that schema.
  *
- * @param inside the path of the job in the request
- * @param call its options, which win over those of the definition
- * @throws {LeaseholdError} `invalid_request` as `parseNewPayload`, and for an old version that the definition has dropped
+ * @param inside the job's path within the request, for error messages
+ * @param call the caller's options, which override the definition's
+ * @throws {LeaseholdError} `invalid_request` in the same cases as `parseNewPayload`, or if the definition no longer supports the
+ * schema version
  */
 export async function applyDefinition(
   definition: { readonly '~options': PayloadRules } | undefined,
@@ -143,7 +145,7 @@ export async function applyDefinition(
   const schemaVersion = job.schema_version ?? newest;
   const types = job.payload_types ?? undefined;
   if (rules === undefined || (schemaVersion ?? 1) > (newest ?? 1)) {
-    // This code cannot read the payload, so only the options that don't depend on it apply.
+    // We don't have this payload's schema, so apply only the options that don't depend on the payload.
     const always = defined({
       type: '',
       priority: typeof rules?.priority === 'function' ? undefined : rules?.priority,
@@ -169,17 +171,17 @@ export async function applyDefinition(
   return { ...stored, schemaVersion, options: withDefinedOptions(rules, value, call) };
 }
 
-/** The version of the payloads that this code adds: the newest that it understands. Undefined: the definition names none. */
+/** Returns the schema version to use for new jobs, which is the highest in `schemaVersions`. Undefined if that option isn't set. */
 export function newestVersion({ schemaVersions }: PayloadRules): number | undefined {
   return schemaVersions && Math.max(...schemaVersions);
 }
 
 /**
- * Rejects arguments that Postgres could not even parse, because its error would be a bare SQLSTATE. The SQL functions check the
- * other rules, and name them.
+ * Rejects arguments that Postgres would fail to parse, because the caller would get only a bare SQLSTATE. All other validation is
+ * left to the SQL functions, which raise descriptive errors.
  *
- * @param fields by the names that the caller knows; undefined ones pass
- * @throws {LeaseholdError} `invalid_request` naming the field
+ * @param fields the values to check, keyed by their user-facing names. Undefined values are skipped
+ * @throws {LeaseholdError} `invalid_request` with the name of the invalid field
  */
 export function checkStorable(fields: object): void {
   for (const [path, value] of Object.entries(fields)) {
@@ -219,7 +221,7 @@ function invalidPayload(type: string, fault: string, problems: readonly FieldPro
   });
 }
 
-/** The result as plain JSON, or the reason why it cannot be stored. Neither if the handler returned nothing. */
+/** A handler's result as plain JSON, or the reason it can't be stored. All fields are unset if the handler returned nothing. */
 interface StorableResult {
   readonly result?: JsonValue;
   readonly resultTypes?: JsonValue;
@@ -227,10 +229,10 @@ interface StorableResult {
 }
 
 /**
- * Converts a handler's return value to JSON for storage. It never throws: the work is done, and must not run again only
- * because its result cannot be stored. Then `resultProblem` says why.
+ * Converts a handler's return value to JSON for storage. If that fails, it returns the reason in `resultProblem` instead of
+ * throwing, because finished work shouldn't run again just because its result can't be stored.
  *
- * @param returned any value
+ * @param returned the handler's return value, which can be anything
  * @example toStorableResult({ total: 3 }) // { result: { total: 3 } }
  * @example toStorableResult(10n) // { result: '10', resultTypes: 'BigInt' }
  */

@@ -1,15 +1,18 @@
-/** Takes a stored error apart, so that the dashboard and the command line can show it like a stack trace. */
+/** Parses a stored error, so that the dashboard and the command line can display it like a stack trace. */
 
 export interface ReadableError {
-  /** Name and message, such as `TypeError: fetch failed`. */
+  /** The error's name and message, such as `TypeError: fetch failed`. */
   readonly title: string;
-  /** The fields of a payload that do not fit its schema, each with its rule. */
+  /** The payload fields that failed schema validation, each with its error message. */
   readonly problems: readonly string[];
-  /** The stack, in runs of frames. `isApp` is false for those of packages, such as Leasehold, and of the runtime. */
+  /**
+   * The stack trace, split into groups of consecutive frames. `isApp` is false for frames from the runtime or from packages such
+   * as Leasehold.
+   */
   readonly stack: readonly { readonly isApp: boolean; readonly frames: readonly string[] }[];
-  /** The titles of its causes, and of the members of an `AggregateError`. */
+  /** The titles of the error's causes, and of the nested errors in an `AggregateError`. */
   readonly causes: readonly string[];
-  /** Whatever else the worker has reported. */
+  /** Any other fields that the worker reported. */
   readonly details: Readonly<Record<string, unknown>>;
 }
 
@@ -18,7 +21,8 @@ const NOT_THE_APP =
   /node_modules[\\/]|[ (](?:node|ext|cloudflare(?:-internal)?):|[\\/]npm[\\/]|\/var\/runtime\/|\((?:<anonymous>|native|index \d+)\)/;
 
 /**
- * Accepts any value, because workers in other languages report what they like. A stack in another format stays whole.
+ * Parses a stored error. Accepts any value, because workers written in other languages can report errors in any shape. A stack
+ * trace in an unrecognized format is kept as a single group.
  *
  * @example readError({ name: 'TypeError', message: 'fetch failed' }).title // 'TypeError: fetch failed'
  */

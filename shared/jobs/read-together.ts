@@ -1,6 +1,7 @@
 /**
- * Those who wait for a job or watch it poll. In one process, their reads of one kind share a statement, and only two such
- * statements run at once. So a crowd of readers slows down its own polls, and nothing else.
+ * Batches the polling reads of callers that are waiting for a job or watching it. Within a process, reads of the same kind share
+ * a statement, and at most two of those statements run at a time. As a result, a large number of readers only slow each other
+ * down, and don't affect other queries.
  */
 import { callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
@@ -14,10 +15,10 @@ export interface ReadPorts extends KeyPorts {
   readonly platform?: { readonly sharesPromises?: boolean };
 }
 
-/** A statement reads no further job once its response has this size. */
+/** A batch stops reading jobs once its response reaches this size. */
 const MAX_RESPONSE_BYTES = 1024 * 1024;
 
-/** The arguments of each routine after the job's id, from the request `r`. */
+/** The SQL for each routine's arguments after the job id. `r` is the request, as JSON. */
 const ARGUMENTS = {
   job_status: '',
   get_job: `, (r ->> 'explain')::boolean`,
@@ -28,7 +29,10 @@ type Read = { readonly value: unknown } | 'left_out';
 
 const BATCHERS = new WeakMap<Sql, Partial<Record<Routine, Batcher<object, Read>>>>();
 
-/** `callValue` for a read of one job. Its statement starts after this call, so it sees all earlier commits. */
+/**
+ * Reads one job like `callValue`, but batched. The read never joins a statement that is already running, so it sees everything
+ * committed before this call.
+ */
 export async function readTogether<Name extends Routine>(
   { sql, timer, platform }: ReadPorts,
   routine: Name,
@@ -50,7 +54,7 @@ export async function readTogether<Name extends Routine>(
   return read.value;
 }
 
-/** Returns the responses to the first requests, at least one. */
+/** Runs a batch of reads in order. It may stop early to limit the response size, but always returns at least one result. */
 async function readBatch(sql: Sql, routine: Routine, requests: object[]): Promise<readonly Read[]> {
   const text = `with recursive reads (n, value, bytes) as (
       select 0, null::jsonb, 0

@@ -1,14 +1,16 @@
-/** What `jobs.result` throws. They stand apart from result.ts, so that an app can import them without the code that waits. */
+/**
+ * The errors that `jobs.result` throws. They're separate from result.ts so that an app can import them without the polling code.
+ */
 import type { JobStatus } from './job-status.ts';
 
 /**
  * Why a job has no result.
  *
- * - `dead`: it has failed, and has no attempt left. A person can still retry it.
- * - `escalated`: it needs a person, and may go on after their decision.
- * - `cancelled`: someone cancelled it, or a job of another type replaced it.
- * - `expired`: it did not start in time.
- * - `result_not_stored`: it has succeeded, but its result is too large, or cannot be stored.
+ * - `dead`: the job failed permanently. You can still retry it manually.
+ * - `escalated`: the job needs a person's decision, and may continue afterward.
+ * - `cancelled`: the job was cancelled, or was replaced by a job of a different type.
+ * - `expired`: the job didn't start in time.
+ * - `result_not_stored`: the job succeeded, but its result was too large or couldn't be serialized.
  */
 export type NoResultReason = 'dead' | 'escalated' | 'cancelled' | 'expired' | 'result_not_stored';
 
@@ -21,7 +23,7 @@ export type NoResultReason = 'dead' | 'escalated' | 'cancelled' | 'expired' | 'r
 export class JobFailedError extends Error {
   override readonly name = 'JobFailedError';
   readonly reason: NoResultReason;
-  /** For a job that is dead or needs a person, the code of its error, such as `card_declined`. Otherwise the same as `reason`. */
+  /** The job's error code, such as `card_declined`, if the job is dead or escalated. Otherwise the same as `reason`. */
   readonly code: string;
   readonly job: JobStatus;
 
@@ -33,7 +35,7 @@ export class JobFailedError extends Error {
   }
 }
 
-/** Thrown by `jobs.result` when its timeout passes. The job continues, and you can wait for it again. */
+/** Thrown when `jobs.result` times out. The job isn't affected, and you can wait for it again. */
 export class ResultTimeoutError extends Error {
   override readonly name = 'ResultTimeoutError';
   /** The job's last known status. Undefined if the timeout came before the first read finished. */

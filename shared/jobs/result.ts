@@ -1,8 +1,9 @@
 /**
- * `get` and `result` of the app, and `result` of the client. The app loads this file on first use.
+ * Implements `jobs.get`, `jobs.result` and the client's `result`. The app loads this file on first use.
  *
- * Waiting is polling, and holds no connection between two reads. The app reads the database. The client sends requests that
- * wait on the server. The pauses grow, so a short job is seen soon, and a long wait fits into the 50 subrequests of a Worker.
+ * We wait for a result by polling, without holding a connection between polls. The app queries the database, and the client
+ * long-polls the server. The poll interval grows over time, so that short jobs return quickly and long waits stay within a
+ * Cloudflare Worker's limit of 50 subrequests.
  */
 import { MAX_POLL_MS, pollUntil, waitAtMost } from '../lib/async.ts';
 import { checkKnownOptions, invalid, LeaseholdError } from '../lib/errors.ts';
@@ -24,12 +25,12 @@ import { isPending } from './states.ts';
 const DEFAULT_TIMEOUT = '30 s';
 const MAX_TIMEOUT_MS = 86_400_000;
 const FIRST_PAUSE_MS = 100;
-/** The longest pause is this part of the time-out. So a wait of a day has fewer than 40 reads. */
+/** The maximum poll interval, as a fraction of the timeout. With this value, even a day-long wait takes fewer than 40 reads. */
 const LONGEST_PAUSE_SHARE = 1 / 10;
-/** How long the last read may take after the time-out. */
+/** How long the final read may run past the timeout. */
 const LAST_READ_MS = 5000;
 
-/** Reads a job. It may wait up to `waitMs` for the job's end. */
+/** Reads a job. An implementation may first wait up to `waitMs` for the job to finish. */
 export type ReadJob = (
   id: string,
   waitMs: number,
@@ -38,12 +39,12 @@ export type ReadJob = (
 
 interface Target {
   readonly id: string;
-  /** Undefined: any. */
+  /** The expected job type, or undefined to accept any type. */
   readonly type: string | undefined;
   readonly options: ResultOptions;
 }
 
-/** @param args those of `get` */
+/** @param args the arguments passed to `jobs.get` */
 export async function getDetails(
   ports: ReadPorts,
   args: readonly unknown[],
@@ -55,12 +56,12 @@ export async function getDetails(
   if (Object.keys(target.options).length > 0)
     throw invalid('get takes no options or conditions. Check the job that it returns.');
   const job = await findJob(read, target, 0);
-  // A newer job has taken the key between the two reads, so return that one.
+  // If the job was replaced after we looked up its key, return the replacement, which now holds the key.
   if (named !== args && job?.replaced_by) return await getDetails(ports, [job.replaced_by]);
   return job && toJobDetails(job);
 }
 
-/** @param args those of `result` */
+/** @param args the arguments passed to `jobs.result` */
 export async function getResult(
   ports: ReadPorts & { readonly clock: Clock },
   args: readonly unknown[],
@@ -70,7 +71,7 @@ export async function getResult(
   return await waitForResult(ports, read, await replaceKey(ports, args));
 }
 
-/** If the arguments of a read begin with a key, this puts the id of its job there. Otherwise it returns the same list. */
+/** If the first argument is a job key, returns a copy of `args` with the job's id in its place. Otherwise returns `args` itself. */
 async function replaceKey(ports: ReadPorts, args: readonly unknown[]): Promise<readonly unknown[]> {
   const [first, ...rest] = args;
   if (typeof first !== 'object' || first === null || '~options' in first) return args;
@@ -106,10 +107,11 @@ export function toJobDetails(job: Job): JobDetails {
 }
 
 /**
- * Waits until a job has stopped, and returns its result. It follows a job to the one that has replaced it, and changes nothing.
+ * Waits for a job to finish and returns its result. If the job is replaced, waits for the replacement instead. This function only
+ * reads.
  *
- * @param args those of `result`
- * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} or the reason of the signal
+ * @param args the arguments passed to `result`
+ * @throws {JobFailedError | ResultTimeoutError | LeaseholdError} or the signal's abort reason
  */
 export async function waitForResult(
   ports: Omit<ReadPorts, 'sql'> & { readonly clock: Clock },
@@ -132,7 +134,7 @@ export async function waitForResult(
   let seen: Job | undefined;
   let hint: Promise<void> | undefined;
   let stopListening: (() => void) | undefined;
-  // Called before each read, because the job may end while the response is on its way.
+  // Subscribe before each read, so that we notice if the job finishes while the read is in flight.
   const listen = (id: string): void => {
     stopListening?.();
     hint = new Promise((resolve) => (stopListening = onLocalEnd(id, resolve)));
@@ -149,7 +151,8 @@ export async function waitForResult(
           try {
             seen = await findJob(read, { ...target, id }, waitMs, stop);
           } catch (error) {
-            // The job outlasts an outage, so the wait does too. The first read throws, because the address may be wrong.
+            // Keep waiting through an outage, because the job will survive it. If the very first read fails, throw, because the
+            // URL may be wrong.
             if (seen && isOutage(error)) return undefined;
             throw error;
           }
@@ -158,7 +161,7 @@ export async function waitForResult(
         return isPending(seen.state) || seen.state === 'running' ? undefined : seen;
       },
     );
-  // A read that hangs must hold up neither the time-out nor the signal.
+  // Enforce the timeout and the abort signal here too, in case a read hangs.
   const waited = await waitAtMost(ports.timer, timeoutMs + LAST_READ_MS, poll, signal);
   stopListening?.();
   signal?.throwIfAborted();
@@ -170,7 +173,10 @@ export async function waitForResult(
   );
 }
 
-/** A job is named by its id, by what `enqueue` has returned, or by its definition or type and its id. Options follow. */
+/**
+ * Parses the arguments that identify a job: an id, the result of `enqueue`, or a definition or type followed by an id. The
+ * options come last.
+ */
 function parseTarget([first, second, third]: readonly unknown[]): Target {
   const given = first as string | Partial<Pick<Job, 'id' | 'type'>> | undefined;
   const isTyped = typeof second === 'string';
@@ -182,7 +188,7 @@ function parseTarget([first, second, third]: readonly unknown[]): Target {
     : { id: field ?? '', type: undefined, options: second ?? {} };
 }
 
-/** A job of another type counts as missing, because the type of its result would be wrong. */
+/** Reads a job. A job of a different type is treated as not found, because its result wouldn't match the declared return type. */
 async function findJob(
   read: ReadJob,
   { id, type }: Target,
@@ -214,7 +220,10 @@ function toResult(document: Job): unknown {
     : fail('escalated', 'needs a person', job.error?.message, code);
 }
 
-/** The errors of the app and of the client have codes, but no common class. */
+/**
+ * Returns true if the database or the server is unreachable. Checks `code`, because the app and the client throw different error
+ * classes.
+ */
 function isOutage(error: unknown): boolean {
   return (
     error instanceof Error &&

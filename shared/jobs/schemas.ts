@@ -17,7 +17,10 @@ import { FAILURE_CLASSES } from './errors.ts';
 import { createOptionSchemas, PRIORITIES } from './options.ts';
 import { JOB_STATES } from './states.ts';
 
-/** How attempts end. `sent_back`: by a person. `suspended`: the handler waits, and continues later. */
+/**
+ * The ways an attempt can end. `sent_back` means that a person returned the job to its queue. `suspended` means that the handler
+ * is waiting and will resume later.
+ */
 export const ATTEMPT_OUTCOMES = [
   'succeeded',
   'failed',
@@ -29,7 +32,7 @@ export const ATTEMPT_OUTCOMES = [
   'suspended',
 ] as const;
 
-/** The options of a job, in requests and in responses. Single jobs, batches and schedules share both lists. */
+/** The schemas for job options in requests and in responses. Both are shared by single jobs, batches and schedules. */
 export const { request: jobOptions, response: shownJobOptions } = createOptionSchemas(
   z.array,
   fields,
@@ -50,15 +53,18 @@ export const WAIT_CAUSES = [
   'worker',
   'no_worker',
 ] as const;
-/** `duplicate`: another job had the child's key or has replaced it. In a moment, the child shows the state of that job. */
+/**
+ * A child is `duplicate` if another job already had its key or replaced it. This state is brief, because the child then takes on
+ * the other job's state.
+ */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
-/** Why a job is dead or needs a person, and who takes care of it. */
+/** The fields shared by dead and escalated jobs: why the job stopped, and who is handling it. */
 const stoppedFields = {
   reason: z.string(),
   error: anyJson,
   since: instantText,
-  /** The person who takes care of it. */
+  /** The person who is handling the job. */
   owner: z.string().nullable(),
   note: z.string().nullable(),
   blocks_ordering_key: z.boolean(),
@@ -79,17 +85,23 @@ const summaryFields = {
   queue: z.string(),
   type: z.string(),
   state: openEnum(JOB_STATES),
-  /** Why a pending job cannot start yet, or null. Of several open waits, it names one. A step's backoff counts as `sleep`. */
+  /**
+   * Why a pending job can't start yet, or null. If the job has several open waits, only one is reported. A step's backoff is
+   * reported as `sleep`.
+   */
   waiting_for: openEnum(WAITING_FOR).nullable(),
-  /** Only while the job or one of its steps is in a wait list. `run_at` is then since when. */
+  /**
+   * The limit that the job or one of its steps is waiting for, if any. While this is set, `run_at` is the time when the wait
+   * began.
+   */
   limit: awaitedLimit,
   priority: z.enum(PRIORITIES),
   run_at: instantText,
   attempt: count,
   max_attempts: count,
-  /** How often a person retried the job or sent it back; null when the job is finished. */
+  /** How many times a person retried the job or sent it back. Null once the job has finished. */
   manual_retries: count.nullable(),
-  /** How often it was snoozed since it was added or last retried by a person; null when it neither waits nor runs. */
+  /** How many times the job has snoozed since it was added or last retried manually. Null unless the job is pending or running. */
   snoozes: count.nullable(),
   schema_version: count,
   ordering_key: z.string().nullable(),
@@ -119,11 +131,11 @@ const summaryFields = {
   finished_at: instantText.nullable(),
   duration_ms: count.nullable().describe('is the time from its first start to its end or death'),
   finished_by: z.string().nullable(),
-  /** Why it was cancelled, or null. */
+  /** Why the job was cancelled, or null. */
   reason: z.string().nullable(),
-  /** A message from the person who sent the job back. Every worker gets it with the job. */
+  /** A message from the person who sent the job back. It's passed to each worker that claims the job. */
   note: z.string().nullable(),
-  /** The newest error, with the first 200 characters of its message; null when the job has succeeded or was cancelled. */
+  /** The most recent error, with its message truncated to 200 characters. Null if the job succeeded or was cancelled. */
   last_error: z
     .object({ code: z.string(), fingerprint: z.string(), message: z.string() })
     .nullable(),
@@ -137,18 +149,24 @@ const summaryFields = {
         ),
     })
     .nullable(),
-  /** Set when the job needs a person; `lease` says who has it. With the reason `question`, `error` has `message` and `choices`. */
+  /**
+   * Set if the job needs a person. `lease` shows who has claimed it. If the reason is `question`, `error` holds the question's
+   * `message` and `choices`.
+   */
   escalated: z.object(stoppedFields).nullable(),
   /** The job that added this one as a child or a question. */
   parent_id: uuidText.nullable(),
 };
 
-/** A job as lists show it, without payload and result. */
+/** A job as it appears in lists, without its payload and result. */
 export const jobSummary = named(
   'JobSummary',
   z.object({
     ...summaryFields,
-    /** Only with `include=payload_preview`: the first 120 characters of the JSON, with ids and names first; null for a payload of more than about 2 kB. */
+    /**
+     * The first 120 characters of the payload's JSON, with id and name fields moved to the front. Null if the payload is larger
+     * than about 2 kB. Only returned with `include=payload_preview`.
+     */
     payload_preview: z.string().nullable().optional(),
   }),
 );
@@ -160,7 +178,7 @@ const jobAttempt = named(
     attempt: count,
     owner: z.string(),
     started_at: instantText,
-    /** If its lease has expired: the time of its last report. */
+    /** When the attempt ended. If its lease expired, this is when the worker last reported. */
     ended_at: instantText,
     run_ms: count.meta({
       description:
@@ -168,8 +186,7 @@ const jobAttempt = named(
     }),
     version: z.string().nullable().meta({ description: 'is the version of the app that ran it' }),
     outcome: openEnum(ATTEMPT_OUTCOMES),
-    /** The state of the job after this attempt. */
-    /** The state in which the attempt has left its job. */
+    /** The job's state right after this attempt. */
     next_state: openEnum(JOB_STATES),
     retry_at: instantText.nullable(),
     failure_class: z.enum(FAILURE_CLASSES).nullable(),
@@ -183,8 +200,8 @@ const jobStep = named(
     name: z.string(),
     kind: openEnum(['step', 'loop', 'race', 'spawn', ...WAITS]),
     /**
-     * `open`: a wait or a loop that is not over; a job can have several. `withdrawn`: its branch has lost a `ctx.race`, or the
-     * job ended first. `uncertain`: an attempt started the step, and did not report its end.
+     * `open` is an unfinished wait or loop, and a job can have several at a time. A step is `withdrawn` if its branch lost a
+     * `ctx.race` or the job ended first. It's `uncertain` if an attempt started it but never reported an outcome.
      */
     state: openEnum([
       'done',
@@ -196,7 +213,7 @@ const jobStep = named(
       'uncertain',
       'withdrawn',
     ]),
-    /** The limit for which a step is `waiting`. */
+    /** The limit that the step is waiting for, if its state is `waiting`. */
     limit: awaitedLimit,
     caught: z.boolean().meta({
       description: 'is true for a failed step after whose error the handler has gone on',
@@ -204,19 +221,22 @@ const jobStep = named(
     fencing_token: bigIntText,
     started_at: instantText,
     ended_at: instantText.nullable(),
-    /** When the time of a wait is over, or when a step runs again after its own backoff. */
+    /** For a wait, when it ends or times out. For a step with its own backoff, when it will be retried. */
     until: instantText.nullable(),
     failures: count.nullable(),
     iterations: count.nullable(),
-    /** The options of a wait, such as `signals`, `question` and `choices`. */
+    /** A wait's options, such as `signals`, `question` and `choices`. */
     options: anyObject.nullable(),
     /** The result or the last error, as JSON text. */
     result_json: z.string().nullable(),
-    /** For the kind `step`: which values of the result are dates or of other types, as JSON text. */
+    /** Type annotations for dates and other non-JSON values in the result, as JSON text. Only set if `kind` is `step`. */
     result_types_json: z.string().nullable(),
-    /** True when `result_json` is null only because the response would be too large with it, or because it is a join of children that the caller may not read. */
+    /**
+     * True if `result_json` was omitted, either to limit the response size or because the step is a join of children that the
+     * caller isn't allowed to read.
+     */
     result_left_out: z.boolean(),
-    /** Why the result of a step that is done could not be stored, or null. */
+    /** Why a finished step's result couldn't be stored, or null. */
     result_problem: z.string().nullable(),
     /** The job that a person claims to answer the question. */
     question_id: uuidText.nullable(),
@@ -225,7 +245,7 @@ const jobStep = named(
   }),
 );
 
-/** The undo of a step, or a pivot. */
+/** A step's undo, or a pivot (a saga's point of no return). */
 const jobUndo = named(
   'JobUndo',
   z.object({
@@ -263,7 +283,7 @@ const jobUndo = named(
   }),
 );
 
-/** What a retry without `from_step` and `anyway` would do. */
+/** A preview of what a retry would do if neither `from_step` nor `anyway` is set. */
 const retryPreview = named(
   'RetryPreview',
   z.object({
@@ -294,7 +314,7 @@ const retryPreview = named(
   }),
 );
 
-/** Why a job does not start, or why the due jobs of a queue do not. */
+/** Explains why a job, or a queue's due jobs, haven't started. */
 export const waitReason = named(
   'WaitReason',
   z.object({
@@ -314,7 +334,7 @@ export const waitReason = named(
   }),
 );
 
-/** What a handler has last said with `ctx.progress`. `fraction` is from 0 to 1. */
+/** The latest progress that the handler reported with `ctx.progress`. `fraction` ranges from 0 to 1. */
 export const jobProgress = z.object({
   fraction: z.number().nullable(),
   text: z.string().nullable(),
@@ -325,7 +345,7 @@ export const progressAt = instantText.nullable().meta({
   description: 'is since when the running attempt has had this progress',
 });
 
-/** Everything about one job. */
+/** A job's full details. */
 export const job = named(
   'Job',
   z.object({
@@ -370,22 +390,25 @@ export const job = named(
       .meta({ description: 'is the event that has started the job' }),
     ...shownJobOptions,
     unique_key: z.string().nullable(),
-    /** Set for a debounced job. Later jobs put off the start no further than `latest_at`; null: no such limit. */
+    /**
+     * Set if the job is debounced. Newer jobs can't postpone its start past `latest_at`, which is null if there is no such
+     * deadline.
+     */
     debounce: z.object({ latest_at: instantText.nullable() }).nullable(),
     expires_in_seconds: z.number().nullable(),
-    /** No attempt starts after this time; null when the job cannot expire any more. */
+    /** The deadline for starting an attempt. Null if the job can no longer expire. */
     expires_at: instantText.nullable(),
     progress: jobProgress.nullable(),
     progress_at: progressAt,
     result: anyJson,
     result_types: anyJson,
-    /** Why a job that succeeded has no result, or null. */
+    /** Why a successful job's result couldn't be stored, or null. */
     result_problem: z.string().nullable(),
-    /** The last 100 attempts that have ended, oldest first. */
+    /** The last 100 finished attempts, oldest first. */
     attempts: z.array(jobAttempt),
-    /** Path of the job's history, which has the earlier attempts; null when there are none. */
+    /** The URL path of the job's history, which has the attempts that didn't fit in `attempts`. Null if all attempts are listed. */
     earlier_attempts: z.string().nullable(),
-    /** Null unless the job is dead or escalated, and for a question. */
+    /** What a retry would do. Only set for dead and escalated jobs, excluding questions. */
     retry: retryPreview.nullable(),
     undos: z.array(jobUndo).meta({
       description: 'has up to 1,000 undos and pivots, the oldest first',
@@ -398,7 +421,7 @@ export const job = named(
       description:
         'says how many undos a cancel would start, and which pivot the job has passed; null if neither',
     }),
-    /** In the order in which they were first recorded. */
+    /** The job's steps, in the order they were first recorded. */
     steps: z.array(jobStep),
   }),
 );
@@ -411,7 +434,7 @@ export const jobPage = named(
 export const jobSearchPage = named(
   'JobSearchPage',
   jobPage.extend({
-    /** Jobs that were created before this time have not been searched yet; null on the last page. */
+    /** How far back the search got. Jobs created before this time haven't been searched yet. Null on the last page. */
     searched_back_to: instantText.nullable(),
   }),
 );
@@ -425,7 +448,7 @@ export type JobUndo = z.infer<typeof jobUndo>;
 export type Job = z.infer<typeof job>;
 export type JobPage = z.infer<typeof jobPage>;
 
-/** How the error messages of up to 1,000 jobs differ, so that a person sees whether a group holds more than one problem. */
+/** Counts the distinct error messages among up to 1,000 jobs, to show whether an error group contains more than one problem. */
 export const messageCounts = z.object({
   different: count.meta({
     description: 'counts the different error messages of up to 1,000 of the jobs',

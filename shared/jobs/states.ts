@@ -1,4 +1,7 @@
-/** The states of a job, on every surface. `leasehold.live_state` derives them. The dashboard imports this file, so it has no zod. */
+/**
+ * The job states used throughout the product, as computed by `leasehold.live_state`. This file avoids zod, because the dashboard
+ * imports it.
+ */
 
 export const JOB_STATES = [
   'scheduled',
@@ -13,41 +16,47 @@ export const JOB_STATES = [
 ] as const;
 
 /**
- * - `scheduled`: it isn't due yet, because of a delay, a debounce or a snooze.
- * - `queued`: it is due, and starts as soon as a worker is free and its queue's limits and its key allow it.
- * - `running`: a worker holds its lease.
- * - `waiting`: its handler sleeps, or waits for a signal, an event, an answer or its children.
- * - `retrying`: it or one of its steps has failed, and the backoff is not over.
- * - `escalated`: it needs a person's decision.
- *   A job in `askPerson` is `waiting`. Its question is an `escalated` job of the type `leasehold.question`, in the same queue.
- * - `succeeded`, `cancelled`: it has ended for good.
- * - `dead`: it has failed, and runs again only if someone retries it.
+ * - `scheduled`: the job isn't due yet, because of a delay, a debounce or a snooze.
+ * - `queued`: the job is due. It starts as soon as a worker is free, unless a queue limit or its key holds it back.
+ * - `running`: a worker has claimed the job.
+ * - `waiting`: the handler is sleeping, or waiting for a signal, an event, a person's answer or child jobs.
+ * - `retrying`: the job or one of its steps failed, and is waiting for its next attempt.
+ * - `escalated`: the job needs a person's decision. A job that called `askPerson` is `waiting` instead, and its question appears
+ *   in the same queue as a separate `escalated` job of type `leasehold.question`.
+ * - `succeeded`, `cancelled`: the job has ended and won't run again.
+ * - `dead`: the job failed, and runs again only if someone retries it.
  */
 export type JobState = (typeof JOB_STATES)[number];
 
-/** The states that are counted per queue. Jobs that have ended for good are only in the history, where counting is slow. */
+/**
+ * The states that have per-queue counts. Succeeded and cancelled jobs are excluded, because counting them would take a slow scan
+ * of the history.
+ */
 export type CountedState = Exclude<JobState, 'succeeded' | 'cancelled'>;
 
 export function isCounted(state: JobState): state is CountedState {
   return state !== 'succeeded' && state !== 'cancelled';
 }
 
-/** Whether a job in this state will be claimed without the help of a person. */
+/** Whether a job in this state will eventually be claimed without manual intervention. */
 export function isPending(state: string): state is 'scheduled' | 'queued' | 'waiting' | 'retrying' {
   return ['scheduled', 'queued', 'waiting', 'retrying'].includes(state);
 }
 
-/** The state of a job that was read earlier. No event says that a job has become due, so a live view must look at the clock. */
+/**
+ * Returns the current state of a job that was fetched earlier. No event is emitted when a job becomes due, so live views have to
+ * compare `run_at` with the clock.
+ */
 export function getState(
   job: { state: JobState; run_at: string; waiting_for: string | null },
   nowMs: number,
 ): JobState {
-  // Time alone takes no job off a wait list.
+  // A job that is waiting for a limit keeps waiting even after its `run_at` has passed.
   if (job.waiting_for === 'limit') return job.state;
   return isPending(job.state) && Date.parse(job.run_at) <= nowMs ? 'queued' : job.state;
 }
 
-/** Cuts the step off the fingerprint of an error that has a code of its own (`leasehold.error_fingerprint`). */
+/** Strips the step suffix that `leasehold.error_fingerprint` appends for errors with a custom code. */
 export function withoutStep(fingerprint: string): string {
   return fingerprint.replace(/@[0-9a-f]{8}$/, '');
 }
@@ -58,18 +67,21 @@ interface Attempts {
   readonly max_attempts: number;
 }
 
-/** "2 of 15". If another limit has stopped the job, the maximum is left out, because it would suggest that attempts remain. */
+/**
+ * Formats the attempt count, such as "2 of 15". If a different limit stopped the job, the maximum is omitted, because it would
+ * suggest that attempts remain.
+ */
 export function describeAttempts({ state, attempt, max_attempts }: Attempts): string {
   const isCutShort = (state === 'dead' || state === 'escalated') && attempt !== max_attempts;
   return isCutShort ? String(attempt) : `${attempt} of ${max_attempts}`;
 }
 
-/** Says why a job is dead or escalated, and so which limit it has reached. */
+/** Describes why a job is dead or escalated, including which limit it reached. */
 export function describeStop(reason: string, job: Attempts): string {
   if (reason === 'attempts_used_up' && job.attempt < job.max_attempts)
     return 'a step used up its own attempts';
   if (reason === 'unknown_failures_used_up') return 'reached its error limit (maxErrors)';
-  // The reason is the same for maxCrashes, maxAttempts and retryFor.
+  // We can't tell which limit was reached, because maxCrashes, maxAttempts and retryFor all produce this reason.
   if (reason === 'lease_expired') return 'crashed, with no retries left';
   return reason === 'failures_used_up' ? 'failed too many times' : reason.replaceAll('_', ' ');
 }

@@ -1,9 +1,10 @@
 import { LeaseholdError } from '../lib/errors.ts';
 
 /**
- * Names the events of one type and key, for publishers and waits. The database hashes a long one (`leasehold.short_topic`).
+ * Builds the topic string for an event type and key, which is how published events are matched to waits. The database hashes long
+ * topics (`leasehold.short_topic`).
  *
- * @throws {LeaseholdError} `invalid_request` if the event has no `key`, or the key is no text
+ * @throws {LeaseholdError} `invalid_request` if the event's definition has no `key`, or the key isn't a valid string
  */
 export function toTopic(
   event: { readonly type: string; readonly key?: unknown },
@@ -17,7 +18,7 @@ export function toTopic(
   throw new LeaseholdError('invalid_request', `The key of "${event.type}" ${rule}.`);
 }
 
-/** Leaves the checks to the database, because the bundle of `leasehold` imports this, and has a size limit. */
+/** Like `toTopic`, but leaves validation to the database, to keep the `leasehold` bundle within its size limit. */
 export function formatTopic(event: { readonly type: string }, key: string): string {
   return `${event.type}=${key}`;
 }

@@ -1,31 +1,40 @@
-/** The option `tx`, and the callbacks of our own transactions. It is apart from `shared/transaction/`, which loads on first use. */
+/**
+ * Validates the `tx` option, and tracks the callbacks of transactions that we open. This code is kept out of
+ * `shared/transaction/`, because that folder is loaded lazily.
+ */
 import type { Transaction, TxOption } from '../database/adapters.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { createAsyncScope } from '../lib/web-ports.ts';
 import type { Changed } from './changed.ts';
 
-/** A transaction that `runTransaction` has opened. We see its commit, so nobody has to poll for it. */
+/** A transaction opened by `runTransaction`. We know when it commits, so the dispatcher doesn't have to poll for its jobs. */
 export interface OwnTransaction extends Transaction {
-  /** Its last statement fails if the running job was cancelled. */
+  /** True if the transaction ends with a statement that fails if the running job was cancelled. */
   readonly isFenced: boolean | undefined;
-  /** The commit waits for this call, and its error rolls everything back, because the callback may not await it. */
+  /** Makes the transaction wait for `call` before committing, and roll back if it fails, even if the callback doesn't await it. */
   track<Value>(call: Promise<Value>): Promise<Value>;
-  /** Starts the work after the commit, in one call for all changes of an app. `app` is any object that stands for it. */
+  /**
+   * Registers `changed` to be passed to `start` after the commit. Each app's changes are merged into one call. `app` can be any
+   * object that identifies the app.
+   */
   afterCommit(start: (changed: Changed) => Promise<void>, changed: Changed, app: object): void;
 }
 
-/** By the `tx` of their callbacks. One that has ended stays, so that it rejects late calls. */
+/**
+ * The transactions that we opened, keyed by the `tx` passed to their callbacks. Finished transactions stay in the map, so that
+ * later calls on them are rejected.
+ */
 export const OWN_TRANSACTIONS = /* @__PURE__ */ new WeakMap<object, OwnTransaction>();
 
-/** A transaction of each library that is no function has one of these. */
+/** Used to recognize a transaction. In every supported library, a transaction is either a function or has one of these methods. */
 const METHODS = ['query', 'execute', 'executeQuery', '$queryRaw', 'commit'];
 
 /**
- * Returns the options of a write without `tx`.
+ * Validates a write's `tx` option, and returns the remaining options.
  *
- * @param payload the argument before the options, where `{ tx }` lands if the caller has left out the payload
- * @param canJoin false for a write that always commits by itself, and so takes only `tx: null`
- * @throws {LeaseholdError} `invalid_request` for each mistake after which the write would survive a rollback
+ * @param payload the argument before the options. We check it because `{ tx }` ends up there if the caller omits the payload
+ * @param canJoin false if the write can't join a transaction, in which case only `tx: null` is accepted
+ * @throws {LeaseholdError} `invalid_request` for any mistake that would let the write survive a rollback
  */
 export function withoutTx(options: TxOption = {}, payload?: unknown, canJoin = true): object {
   const { tx, ...rest } = options;
@@ -48,17 +57,23 @@ export function withoutTx(options: TxOption = {}, payload?: unknown, canJoin = t
 
 const callbacks = /* @__PURE__ */ createAsyncScope<object>();
 
-/** Whether the caller runs inside the callback of one of our transactions. Always false without `AsyncLocalStorage`. */
+/**
+ * Whether the caller is running inside the callback of a transaction that we opened. Always false if `AsyncLocalStorage` isn't
+ * available.
+ */
 export function isInCallback(): boolean {
   return callbacks.get() !== undefined;
 }
 
-/** Runs the callback of a transaction, so that `isInCallback` is true inside it. */
+/** Runs a transaction's callback in an async context where `isInCallback` returns true. */
 export function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
   return callbacks.run({}, run);
 }
 
-/** For an attempt. If a callback has woken its worker, it has that async context, but is no part of the transaction. */
+/**
+ * Runs an attempt outside any transaction callback's async context. A worker that was woken from a callback inherits that
+ * context, even though it isn't part of the transaction.
+ */
 export function outsideCallback<Value>(run: () => Promise<Value>): Promise<Value> {
   return callbacks.exit(run);
 }

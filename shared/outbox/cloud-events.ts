@@ -1,22 +1,26 @@
 /**
- * Formats events as CloudEvents 1.0, for all publishers. shared/inbox/receive.ts reads them.
+ * Formats events as CloudEvents 1.0. All publishers use this format, and shared/inbox/receive.ts parses it.
  */
 import type { PublishedEvent } from './events.ts';
 
-/** The attributes of an event in CloudEvents 1.0, by name. The standard allows texts and 32-bit integers. */
+/** An event's CloudEvents 1.0 attributes, keyed by name. The spec allows strings and 32-bit integers. */
 type CloudEventAttributes = Readonly<Record<string, string | number>>;
 
-/** Names of extension attributes, with the characters and the length that the standard recommends. */
+/** Matches extension attribute names that follow the spec's recommended characters and length. */
 const EXTENSION_NAME = /^[a-z0-9]{1,20}$/;
-/** Names of the standard that no header may take. Those that every event has simply replace a header of their name. */
+/**
+ * Standard CloudEvents names that a header must not set. Attributes that we always send aren't listed, because they overwrite any
+ * header with the same name.
+ */
 const RESERVED = new Set(['data', 'datacontenttype', 'dataschema']);
 
 /**
- * Converts an event to CloudEvents attributes, without its payload. Headers of the event become extension attributes if the
- * standard allows their names, including `traceparent` and `tracestate`. `aggregateversion` is text, because integers in the
- * standard have only 32 bits.
+ * Converts an event to CloudEvents attributes, excluding the payload. Headers such as `traceparent` and `tracestate` become
+ * extension attributes, as long as the spec allows their names. `aggregateversion` is a string, because CloudEvents integers are
+ * only 32 bits.
  *
- * @param source absolute or relative URI, the same for all events of this outbox; `source` and `id` together are unique
+ * @param source an absolute or relative URI that is the same for all events in this outbox. Together, `source` and `id` identify
+ * an event
  * @example cloudEventAttributes(event, '/orders') // { specversion: '1.0', id: '…', type: 'order.placed', … }
  */
 export function cloudEventAttributes(event: PublishedEvent, source: string): CloudEventAttributes {
@@ -41,21 +45,24 @@ export function cloudEventAttributes(event: PublishedEvent, source: string): Clo
   };
 }
 
-/** Writes an aggregate as one text. A type may contain a slash: consumers find type and id in their own attributes. */
+/**
+ * Formats an event's aggregate as `type/id`. The type may itself contain a slash, so consumers should read the separate type and
+ * id attributes rather than parse this.
+ */
 export function getSubject(event: Pick<PublishedEvent, 'aggregateType' | 'aggregateId'>): string {
   return `${event.aggregateType}/${event.aggregateId}`;
 }
 
-/** The standard allows neither empty texts nor control characters. */
+/** Checks that a value is a valid CloudEvents string, which must be non-empty and free of control characters. */
 function isText(value: unknown): value is string {
   return typeof value === 'string' && value !== '' && !/\p{Cc}/u.test(value);
 }
 
 /**
- * Writes an event in the JSON format of CloudEvents (structured mode). Without a payload there is no `data` member. The
- * payload `null` gives `"data": null`.
+ * Serializes an event in the CloudEvents JSON format (structured mode). `data` is omitted if there is no payload, while a `null`
+ * payload produces `"data": null`.
  *
- * @param payload JSON text; it is inserted unchanged, so that JavaScript cannot round its numbers
+ * @param payload JSON text. It's inserted without parsing, so that large numbers don't lose precision
  */
 export function cloudEventJson(
   attributes: CloudEventAttributes,
@@ -66,8 +73,8 @@ export function cloudEventJson(
 }
 
 /**
- * Converts the attributes of an event to headers, as the binary mode of CloudEvents asks for HTTP and NATS. Each name gets
- * the prefix `ce-`, except `content-type` for the type of the data.
+ * Converts an event's attributes to HTTP or NATS headers for CloudEvents binary mode. Each name gets a `ce-` prefix, except
+ * `datacontenttype`, which becomes `content-type`.
  */
 export function cloudEventHeaders({
   datacontenttype: contentType,

@@ -1,84 +1,87 @@
 /**
- * The transactional outbox. An app appends an event in the transaction of its own change, so Postgres saves both or neither. A
- * relay publishes the event after the commit, at least once.
+ * The transactional outbox. An app appends an event in the same transaction as its data change, so Postgres saves both or
+ * neither. After the commit, a relay publishes the event at least once.
  *
- * An event is about an aggregate, such as order 42. It gets the next version of that aggregate, and the relay publishes the
- * events of one aggregate in the order of their versions. The life of an event:
+ * Each event belongs to an aggregate, such as order 42, and gets that aggregate's next version number. The relay publishes each
+ * aggregate's events in version order. An event goes through these stages:
  *
- * 1. `append_event` stores it in `outbox_events`, and adds it to `outbox_pending`. Its aggregate decides on one of 16 shards.
+ * 1. `append_event` stores the event in `outbox_events` and adds it to `outbox_pending`, in one of 16 shards chosen by aggregate.
  * 2. A relay leases the shard with `claim_events`, and hands its events to a publisher.
- * 3. `acknowledge_events` records each outcome. A published event moves to `outbox_published`. A failed one gets a row in
- *    `outbox_holds`, and the later events of its aggregate wait for it.
- * 4. After its last attempt, or if the receiver rejects it, the event is quarantined. A person replays or skips it.
- * 5. `retain_outbox` deletes first the payload, and later the event.
+ * 3. `acknowledge_events` records each outcome. A published event moves to `outbox_published`. A failed event gets a row in
+ *    `outbox_holds`, which blocks the aggregate's later events.
+ * 4. If the event runs out of attempts or the receiver rejects it, it's quarantined until a person replays or skips it.
+ * 5. `retain_outbox` eventually deletes the payload, and later the event itself.
  *
- * This file has the types of an event, and shared/api/outbox.ts the HTTP calls. relay.ts runs steps 2 and 3, publish.ts sends events
- * over HTTP, and cloud-events.ts formats them. Only extensions import code from those three, so that an app without events does
- * not bundle them. The receiving side is shared/inbox.
+ * This file defines the event types, and shared/api/outbox.ts defines the HTTP API. relay.ts runs steps 2 and 3, publish.ts sends
+ * events over HTTP, and cloud-events.ts formats them. Only extensions import code from those three files, so apps without events
+ * don't bundle them. The receiving side is in shared/inbox.
  */
 import { checkStorable } from '../jobs/payload.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import { createNonce, webIds } from '../lib/web-ports.ts';
 
-/** One event for the outbox. Append it in the transaction of the change that it describes. */
+/** An event to add to the outbox. Append it in the same transaction as the change that it describes. */
 export interface NewEvent {
   /**
-   * UUID version 7 whose time is within a day of the database clock. Repeat with the same id to append the event only once.
-   * Default: a new id.
+   * A version 7 UUID whose timestamp is within a day of the database clock. Reuse it when retrying, so that the event is appended
+   * only once. Default: a new id.
    */
   readonly id?: string;
-  /** 1 to 128 characters, e.g. `order`. */
+  /** The kind of entity that the event is about, such as `order`. 1 to 128 characters. */
   readonly aggregateType: string;
-  /** 1 to 200 characters. */
+  /** The id of the entity that the event is about. 1 to 200 characters. */
   readonly aggregateId: string;
-  /** 1 to 128 characters, e.g. `order.placed`. */
+  /** The event type, such as `order.placed`. 1 to 128 characters. */
   readonly type: string;
-  /** Up to 1 MiB of JSON. Without it, the event has no body; this differs from `null`. */
+  /** Up to 1 MiB of JSON. If omitted, the event has no body, which is different from a `null` payload. */
   readonly payload?: JsonValue;
-  /** The version of the aggregate after this event, from 1; default: the next one. Any other version is rejected. */
+  /**
+   * The aggregate's version after this event, starting at 1. The event is rejected unless this is the next version in sequence.
+   * Default: the next version.
+   */
   readonly version?: number;
-  /** Version of the payload, from 1; default 1. */
+  /** The version of the payload's format, starting at 1. Default: 1. */
   readonly schemaVersion?: number;
   /** A small object that is stored with the event, such as the trace context. */
   readonly headers?: JsonObject;
-  /** When it happened, in ISO 8601 with an offset; default: now. */
+  /** When the event happened, as an ISO 8601 timestamp with a UTC offset. Default: now. */
   readonly occurredAt?: string;
 }
 
-/** One event of the outbox, as a publisher gets it from the relay. */
+/** An outbox event, as passed to a publisher. */
 export interface PublishedEvent {
-  /** The same in every attempt and after a replay, so that receivers can recognise a repeat. */
+  /** The event's id. It stays the same across retries and replays, so receivers can use it to deduplicate. */
   readonly id: string;
   readonly aggregateType: string;
   readonly aggregateId: string;
-  /** Number of the event within its aggregate, from 1. Only skipped events leave gaps. */
+  /** The event's sequence number within its aggregate, starting at 1. There are no gaps unless an event was skipped. */
   readonly version: number;
   readonly type: string;
   readonly schemaVersion: number;
-  /** Undefined if the event has no payload. `null` is a JSON value. */
+  /** The parsed payload, which can be `null`. Undefined if the event has no payload. */
   readonly payload: JsonValue | undefined;
   /**
-   * The payload as JSON text, undefined if there is none. Publishers send this text, because it is the same in every attempt
-   * and keeps numbers that JavaScript would round.
+   * The payload as JSON text, or undefined if there is none. Publishers should send this text, because it's identical on every
+   * attempt and preserves numbers that JavaScript would round.
    */
   readonly payloadJson: string | undefined;
   /** The headers from the producer, including `traceparent`. */
   readonly headers: JsonObject;
-  /** ISO 8601. */
+  /** When the event happened, as an ISO 8601 timestamp. */
   readonly occurredAt: string;
   readonly createdAt: string;
-  /** Number of this attempt, from 1. */
+  /** The attempt number, starting at 1. */
   readonly attempt: number;
 }
 
 /**
- * - `held`: publishing failed and will be retried, or the event waits for an earlier event of its aggregate that failed.
- * - `quarantined`: there are no more retries until a person decides. Later events of the aggregate wait.
- * - `skipped`: a person has decided that the event is never published.
+ * - `held`: publishing failed and will be retried, or the event is blocked by an earlier failed event in the same aggregate.
+ * - `quarantined`: retries have stopped until a person intervenes. The aggregate's later events are blocked.
+ * - `skipped`: a person decided not to publish the event.
  */
 export const OUTBOX_STATES = ['pending', 'held', 'quarantined', 'published', 'skipped'] as const;
 
-/** The arguments of `leasehold.append_event`, in order. Each is text or null. */
+/** Returns the positional arguments for `leasehold.append_event`, each as a string or null. */
 export function newEventValues(event: NewEvent, actor: string): (string | null)[] {
   checkStorable(event);
   return [

@@ -1,14 +1,14 @@
-/** What an event's schema lets out of the app. `publish` and the HTTP API both follow it. */
+/** Strips unknown fields from an event before it leaves the app. Used by both `publish` and the HTTP API. */
 import { checkPayload, readPayload } from '../jobs/payload.ts';
 import type { NewPayload, PayloadRules } from '../jobs/payload.ts';
 import type { JsonValue } from '../lib/json.ts';
 import { toComparable } from '../lib/values.ts';
 
 /**
- * Returns `sent` without the fields that the schema drops, because the relay would sign them although nothing has checked them.
- * We can't send the schema's output instead, since a receiver may run the same schema, with its transforms.
+ * Returns `sent` without the fields that the schema strips. Otherwise the relay would sign data that was never validated. We
+ * can't simply send the schema's output, because a receiver that uses the same schema would apply its transforms a second time.
  *
- * @param sent the JSON of the checked payload, with or without its defaults
+ * @param sent the validated payload as JSON, with or without its defaults
  */
 export async function keepKnownFields(
   { schema }: PayloadRules,
@@ -17,7 +17,8 @@ export async function keepKnownFields(
 ): Promise<JsonValue> {
   const kept = intersect(sent, checked.value) as JsonValue;
   if (JSON.stringify(kept) === JSON.stringify(sent)) return sent;
-  // The output also lacks a field that a transform has renamed. So the rest must still give the same output.
+  // A field can also be missing from the output because a transform renamed it. So strip fields only if the stripped payload
+  // still produces the same output.
   const rest = intersect(readPayload(structuredClone({ ...checked, value: null })), checked.value);
   const again = await checkPayload(schema, rest).catch(() => undefined);
   return again?.ok && toComparable(again.value) === toComparable(checked.value) ? kept : sent;

@@ -1,5 +1,5 @@
 /**
- * What a publisher is, and the publisher for HTTP. The publishers for brokers are in their extensions.
+ * The `Publisher` interface and the HTTP publisher. Publishers for message brokers are defined in their extensions.
  *
  * The core imports only types from this file, so that apps without a relay do not bundle it.
  */
@@ -25,21 +25,22 @@ import { signWebhook } from '../lib/webhook.ts';
 import { cloudEventAttributes, cloudEventHeaders, cloudEventJson } from './cloud-events.ts';
 import type { PublishedEvent } from './events.ts';
 
-/** Sends events for the relay. An event may be sent more than once, always with the same id. */
+/** Delivers outbox events to a receiver. An event may be sent more than once, always with the same id. */
 export interface Publisher {
   /**
-   * Sends one event and waits until the receiver confirms it. The relay calls this for several events at the same time, but
-   * never for two of the same aggregate. If it throws, the outcome is `failed`.
+   * Sends one event and waits for the receiver to confirm it. This is called concurrently, but never for two events of the same
+   * aggregate. Throwing an error counts as the outcome `failed`.
    *
-   * @param options.signal fires after 15 seconds, or earlier if the relay's lease or invocation ends
+   * @param options.signal aborted after 15 seconds, or earlier if the relay loses its lease or runs out of time
    */
   publish(
     event: PublishedEvent,
     options: { readonly signal: AbortSignal },
   ): Promise<PublishOutcome>;
   /**
-   * Closes open connections; the next event opens them again. The relay calls this at the end of each pass, because the
-   * platform may then freeze the function, and because Workers cannot share a socket between requests. It never rejects.
+   * Closes any open connections, which the next `publish` call should reopen. This is called at the end of each relay run,
+   * because the platform may then freeze the function, and because Cloudflare Workers can't share a socket between requests. Must
+   * not reject.
    */
   close?(): Promise<void>;
 }
@@ -55,30 +56,32 @@ export type PublishOutcome =
       readonly outcome: 'failed';
       readonly error: PublishError;
       /**
-       * The receiver was not available, so the event itself is not the problem. It is not quarantined as long as the
-       * receiver accepts no other events either.
+       * True if the receiver was unavailable, meaning that the event itself isn't at fault. The event won't be quarantined while
+       * the receiver is failing for all other events too.
        */
       readonly away?: true;
-      /** The receiver asked us to wait at least this long. */
+      /** The minimum retry delay that the receiver asked for, in milliseconds. */
       readonly retryAfterMs?: number;
     }
-  /** A retry cannot help. The event is quarantined until a person decides. */
+  /** A retry can't help. The event is quarantined until a person replays or skips it. */
   | { readonly outcome: 'rejected'; readonly error: PublishError };
 
-/** Why an event was not published. Safe to store and to show: it contains no addresses and no secrets. */
+/** Why an event wasn't published. It's stored and displayed, so it must not contain URLs or secrets. */
 interface PublishError {
-  /** snake_case, such as `http_503`. */
+  /** A snake_case error code, such as `http_503`. */
   readonly code: string;
   readonly message: string;
 }
 
 interface HttpPublisherOptions {
-  /** Receives a POST request for each event. */
+  /** The URL to POST each event to. */
   readonly url: URL;
   readonly format: HttpFormat;
-  /** `source` of the CloudEvents: an absolute or relative URI, such as `/orders`. */
+  /** The CloudEvents `source` attribute: an absolute or relative URI, such as `/orders`. */
   readonly source: string;
-  /** One or two `whsec_…` keys. With two, both sign, so that the receiver can change its key without downtime. */
+  /**
+   * One or two `whsec_…` signing keys. Requests are signed with each key, so that the receiver can rotate keys without downtime.
+   */
   readonly keys: readonly Secret[];
   readonly outbound: Pick<Outbound, 'fetch'>;
   readonly clock: Clock;
@@ -86,9 +89,8 @@ interface HttpPublisherOptions {
 }
 
 /**
- * Creates a publisher that sends each event as a signed POST request: a CloudEvent, signed by Standard Webhooks. A 2xx
- * response means that the receiver has the event. Unless the receiver rejects it, any other result leads to a retry with the
- * same id.
+ * Creates a publisher that POSTs each event as a CloudEvent with a Standard Webhooks signature. A 2xx response means that the
+ * event was delivered. Any other result is retried with the same id, unless the receiver rejected the event.
  */
 export function createHttpPublisher(options: HttpPublisherOptions): Publisher {
   const { clock, timer } = options;
@@ -106,7 +108,8 @@ export function createHttpPublisher(options: HttpPublisherOptions): Publisher {
       }
       const { status, headers } = response;
       if (response.ok) {
-        // We don't need the body, so free its connection. Don't await this: a stalled body may never confirm it.
+        // Cancel the unused body to free the connection. Don't await the cancellation, because it may never resolve if the body
+        // has stalled.
         void response.body?.cancel().catch(() => undefined);
         return toPublishOutcome({ status, headers, text: '' }, clock.now());
       }
@@ -127,14 +130,13 @@ export type HttpFormat = 'structured' | 'binary';
 interface EventRequestInput extends Pick<HttpPublisherOptions, 'url' | 'format' | 'source'> {
   readonly event: PublishedEvent;
   readonly keys: readonly string[];
-  /** Milliseconds since the Unix epoch. Each attempt has its own timestamp. */
+  /** The signature's timestamp, in milliseconds since the Unix epoch. Each attempt gets a fresh one. */
   readonly nowMs: number;
   readonly signal: AbortSignal;
 }
 
 /**
- * Creates the request for one attempt to send an event. `webhook-id` is the event's id in every attempt, so that receivers
- * can recognise a repeat.
+ * Builds the request for one delivery attempt. `webhook-id` is always the event's id, so that receivers can deduplicate retries.
  */
 export async function createEventRequest(input: EventRequestInput): Promise<Request> {
   const { event, keys, nowMs } = input;
@@ -162,17 +164,20 @@ export async function createEventRequest(input: EventRequestInput): Promise<Requ
   });
 }
 
-/** Statuses that mean that the event itself is the problem, so a retry would fail too. */
+/** These statuses mean that the event itself is invalid, so a retry would fail too. */
 const REJECTIONS = new Set([400, 413, 415, 422]);
-/** Statuses that mean that the receiver is not available: a proxy sends them, or the receiver while it starts or stops. */
+/**
+ * These statuses mean that the receiver is unavailable. They come from a proxy, or from a receiver that is starting or shutting
+ * down.
+ */
 const UNAVAILABLE = new Set([502, 503, 504]);
 
 /**
- * Decides from the receiver's response whether an event is published:
+ * Maps the receiver's response to an outcome:
  * - 2xx: published.
  * - 400, 413, 415 and 422: rejected, for example because the receiver doesn't know the schema version.
- * - Any other status: retried, because the cause is the connection, the credentials or the state of the receiver. Redirects
- *   are not followed.
+ * - Any other status: retried, because the problem lies with the connection, the credentials or the receiver rather than the
+ *   event. Redirects aren't followed.
  *
  * @param response.text the beginning of the body
  * @param nowMs milliseconds since the Unix epoch

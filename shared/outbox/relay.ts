@@ -1,11 +1,12 @@
 /**
- * The relay publishes the events of the outbox. It has no process of its own: the dispatcher starts a pass when events are due.
+ * The relay publishes outbox events. It isn't a long-running process. Instead, the dispatcher starts a run, called a pass, when
+ * events are due.
  *
- * A pass repeats three steps until no event is due, or its time is up:
+ * A pass repeats three steps until no events are due or it runs out of time:
  *
  * 1. `claimEvents` leases one shard, and returns its next events. No other relay gets that shard until the lease ends.
- * 2. `publishBatch` hands the events to the publisher: those of one aggregate in order, and several aggregates in parallel.
- *    Meanwhile `renewShardLease` extends the lease, and stops the batch if the lease is lost.
+ * 2. `publishBatch` hands the events to the publisher, in order within each aggregate and in parallel across aggregates.
+ *    Meanwhile, `renewShardLease` extends the lease, and stops the batch if the lease is lost.
  * 3. `leasehold.acknowledge_events` records the outcomes. It checks the fencing token, so a relay that has lost its shard
  *    changes nothing.
  */
@@ -30,9 +31,14 @@ import type { Ids, Sql, WaitPorts } from '../lib/ports.ts';
 import type { PublishedEvent } from './events.ts';
 import type { Publisher, PublishOutcome } from './publish.ts';
 
-/** A relay marks published events at least this often. After a crash, only unmarked events are sent twice. */
+/**
+ * How long a batch keeps sending events before their outcomes are recorded. After a crash, only unrecorded events are sent again.
+ */
 const RELAY_BATCH_MS = 5000;
-/** Events that a relay publishes at the same time, each of another aggregate. Workers allow six open connections. */
+/**
+ * How many events a relay publishes concurrently, each from a different aggregate. This stays below Cloudflare Workers' limit of
+ * six open connections.
+ */
 const MAX_CONCURRENT_PUBLISHES = 5;
 /** A relay stops if it cannot reach the receiver this many times in a row. */
 const MAX_AWAY_IN_A_ROW = 5;
@@ -45,11 +51,11 @@ export interface RelayPassDeps extends WaitPorts {
 }
 
 interface RelayPassInput {
-  /** When the platform ends the invocation, in local milliseconds. */
+  /** When the platform will end the invocation, in milliseconds on the local clock. */
   readonly invocationEndsAt: number;
-  /** Attempts per event before it is quarantined. */
+  /** How many attempts an event gets before it's quarantined. */
   readonly maxAttempts: number;
-  /** Stops the pass without waiting for events that are being sent. */
+  /** Aborts the pass without waiting for in-flight events. */
   readonly signal?: AbortSignal;
 }
 
@@ -58,17 +64,18 @@ export interface RelayReport {
   readonly published: number;
   readonly failed: number;
   readonly quarantined: number;
-  /** Why the pass ended: nothing is left, no time is left, the receiver is unreachable, or another relay took the shard. */
+  /** Why the pass ended: no events were left, time ran out, the receiver was unreachable, or another relay took over the shard. */
   readonly ended: 'empty' | 'time_up' | 'receiver_away' | 'lease_lost';
 }
 
 /**
- * One bounded pass of the relay. Several passes may run at once; they share the shards.
+ * Runs one time-limited pass of the relay. Concurrent passes are safe, because each leases different shards.
  *
- * Delivery is at least once. After a crash between the receiver's acknowledgement and the mark, the event is sent again with
- * the same id. A crash repeats at most one batch, and a batch lasts at most 5 seconds.
+ * Delivery is at least once. If the relay crashes after delivering an event but before marking it as published, the event is sent
+ * again with the same id. A crash resends at most one batch, which covers at most 5 seconds of sends.
  *
- * @throws {LeaseholdError} when the database does not respond; events that were published but not marked are sent again
+ * @throws {LeaseholdError} if the database doesn't respond. Events that were delivered but not yet marked as published will be
+ * sent again
  */
 export async function relayPass(deps: RelayPassDeps, input: RelayPassInput): Promise<RelayReport> {
   try {
@@ -143,14 +150,14 @@ export type EventClaim = Args<'claim_events'> & {
 interface ShardLease {
   readonly shard: number;
   readonly owner: string;
-  /** Grows each time the shard is leased. A 64-bit number as text. */
+  /** A 64-bit integer, as a string, that increases each time the shard is leased. */
   readonly fencing_token: string;
 }
 
-/** The events of one shard that can be published now. There is at least one. */
+/** A non-empty batch of events from one shard that are ready to publish. */
 export interface ClaimedEvents {
   readonly lease: ShardLease;
-  /** Time left when the database responded. */
+  /** The time remaining on the lease when the database responded. */
   readonly leaseRemainingMs: number;
   /** Events of the same aggregate are sorted by version. */
   readonly events: readonly PublishedEvent[];
@@ -159,13 +166,13 @@ export interface ClaimedEvents {
 }
 
 /**
- * Leases one shard of the outbox and returns its next events. Publish them in this order.
+ * Leases an outbox shard and returns its next events, in the order they must be published.
  *
- * It reads payloads as text, because JavaScript would round large numbers. That is why it does not use `callSql`.
+ * This bypasses `callSql` in order to read payloads as text, because parsing them in JavaScript would round large numbers.
  *
- * @param claim.claim_id use the same id again for the next batch under the same lease
- * @returns undefined when there is nothing to publish, or when other relays are publishing it. Then no shard is leased
- * @throws {LeaseholdError} `invalid_request` naming the field; `environment_mismatch`
+ * @param claim.claim_id reuse this id to fetch the next batch under the same lease
+ * @returns undefined, without leasing a shard, if no events are due or other relays are already publishing them
+ * @throws {LeaseholdError} `invalid_request` with the name of the invalid field, or `environment_mismatch`
  */
 export async function claimEvents(sql: Sql, claim: EventClaim): Promise<ClaimedEvents | undefined> {
   const { owner, claim_id, lease_seconds, limit, environment = null } = claim;
@@ -214,7 +221,7 @@ interface BatchUnderLease {
   readonly leaseSeconds: number;
 }
 
-/** Publishes a batch while renewing its lease. Stops early when the lease or the time ends. */
+/** Publishes a batch while renewing the shard's lease. Stops early if the lease is lost or time runs out. */
 async function publishUnderLease(
   deps: RelayPassDeps,
   input: RelayPassInput,
@@ -258,18 +265,19 @@ async function publishUnderLease(
 interface ShardRenewal extends WaitPorts {
   readonly lease: ShardLease;
   readonly local: LocalLease;
-  /** Returns the length of the new lease in milliseconds, or undefined if it is lost. */
+  /** Renews the lease. Returns its new duration in milliseconds, or undefined if the lease was lost. */
   readonly renew: (signal: AbortSignal) => Promise<number | undefined>;
-  /** When publishing must end, even if the lease is still valid. In local milliseconds. */
+  /** When publishing must stop even if the lease is still valid, in milliseconds on the local clock. */
   readonly until: number;
 }
 
 /**
- * Renews the lease of a shard while its events are published, each time after a third of the lease. If the outcome is
- * `lease_lost`, publishing stops at once. If a renewal fails, publishing continues until the lease ends by the local clock.
+ * Keeps a shard's lease alive during publishing, by renewing it whenever a third of it has elapsed. If a renewal returns
+ * `lease_lost`, publishing stops immediately. If a renewal fails with an error, publishing continues until the local clock says
+ * that the lease has expired.
  *
- * @param ended fires when the batch is done, so the lease needs no more renewals
- * @returns why publishing must stop, or undefined when `ended` fired first
+ * @param ended aborted when the batch is done, to stop the renewals
+ * @returns the reason that publishing must stop, or undefined if the batch finished first
  */
 async function renewShardLease(
   { clock, timer, log, lease, local, renew, until }: ShardRenewal,
@@ -297,37 +305,37 @@ async function renewShardLease(
   return undefined;
 }
 
-/** Whether one event was published, as `leasehold.acknowledge_events` takes it. */
+/** The outcome of publishing one event, in the format that `leasehold.acknowledge_events` expects. */
 export type PublishResult =
   | { readonly id: string; readonly outcome: 'published' }
   | {
       readonly id: string;
-      /** `rejected`: no retry can help, so the event is quarantined immediately. */
+      /** `rejected` means that a retry can't help, so the event is quarantined immediately. */
       readonly outcome: 'failed' | 'rejected';
-      /** The number from the claim. With it, a failure counts only once, even if it is reported twice. */
+      /** The attempt number from the claim. The database uses it to count a failure only once, even if it's reported twice. */
       readonly attempt: number;
       readonly error: { readonly code: string; readonly message: string };
-      /** The receiver could not be reached at all. The event itself is probably fine, so it gets more attempts. */
+      /** True if the receiver was unreachable. The event itself is probably fine, so it gets extra attempts. */
       readonly away?: boolean | undefined;
-      /** How long the receiver asked to wait. At most a day counts. */
+      /** The retry delay that the receiver asked for. Capped at one day. */
       readonly retry_after_ms?: number | undefined;
     };
 
 interface PublishBatchInput {
-  /** Events of one aggregate must be in the order of their versions. */
+  /** The events to publish. Each aggregate's events must be sorted by version. */
   readonly events: readonly PublishedEvent[];
   readonly breaker: CircuitBreaker;
-  /** No further event is started after this time, in local milliseconds. */
+  /** The deadline for starting to send an event, in milliseconds on the local clock. */
   readonly startUntil: number;
-  /** Fires when the lease is lost or the time is up. Events that are being sent then have an unknown outcome. */
+  /** Aborted when the lease is lost or time runs out. The outcome of any in-flight events is then unknown. */
   readonly signal: AbortSignal;
 }
 
 /**
- * Publishes claimed events. Events of one aggregate go out one after another, different aggregates in parallel. If an event
- * fails, the rest of its aggregate waits. Never rejects.
+ * Publishes claimed events, sequentially within each aggregate and in parallel across aggregates. If an event fails, its
+ * aggregate's remaining events are held back. Never rejects.
  *
- * @returns the outcome of each event that got a response; the others are published later
+ * @returns the known outcomes. Events without an outcome are published later
  */
 async function publishBatch(
   deps: RelayPassDeps,
@@ -341,7 +349,8 @@ async function publishBatch(
     for (const event of events) {
       if (signal.aborted || breaker.isOpen || deps.clock.now() >= startUntil) return;
       const outcome = await publishOne(deps, event, signal);
-      // After an abort, a failure may come from the abort itself, and the event may still be out. So record only successes.
+      // After an abort, record only successes. A failure may have been caused by the abort itself, and the event may still have
+      // been delivered.
       if (outcome.outcome !== 'published' && signal.aborted) return;
       breaker.note(outcome);
       results.push(toResult(event, outcome));
@@ -351,7 +360,7 @@ async function publishBatch(
   return results;
 }
 
-/** Sends one event. Never rejects, and always ends in time. */
+/** Sends one event, with a timeout. Never rejects. */
 async function publishOne(
   { publisher, timer, log }: RelayPassDeps,
   event: PublishedEvent,
@@ -371,7 +380,7 @@ async function publishOne(
         event_id: event.id,
         ...errorFields(result.error),
       });
-      // Don't store the text of an unknown error, because it may hold secrets.
+      // Don't store an unexpected error's message, because it may contain secrets.
       return failed('publisher_failed', 'The publisher failed without an outcome.');
     case 'timeout':
     case 'aborted':
@@ -379,7 +388,10 @@ async function publishOne(
   }
 }
 
-/** Cleans error texts. If the database rejected one of them, the whole batch would stay unmarked and be sent again. */
+/**
+ * Sanitizes an outcome's error. If the database rejected the error text, none of the batch's outcomes would be recorded, and all
+ * of its events would be sent again.
+ */
 function toStorable(outcome: PublishOutcome): PublishOutcome {
   if (outcome.outcome === 'published') return outcome;
   const { code, message } = attemptError(outcome.error);
@@ -402,15 +414,15 @@ function toResult({ id, attempt }: PublishedEvent, outcome: PublishOutcome): Pub
 }
 
 /**
- * Counts how often in a row the receiver could not be reached. After several times, the relay stops until its next pass.
- * Otherwise each further event would fail too, and would have to wait for its next attempt.
+ * Ends the relay's current pass after several consecutive failures to reach the receiver. Otherwise every remaining event would
+ * fail too, and would have to wait out a backoff.
  */
 class CircuitBreaker {
   #awayInARow = 0;
 
   note(outcome: PublishOutcome): void {
     if (outcome.outcome === 'failed' && outcome.away === true) this.#awayInARow += 1;
-    else this.#awayInARow = 0; // The receiver has responded.
+    else this.#awayInARow = 0; // The receiver responded.
   }
 
   get isOpen(): boolean {

@@ -1,15 +1,17 @@
 /**
- * Streams the output of a job to those who watch it, as server-sent events. See writer.ts for an overview.
+ * Streams a job's output to its watchers as server-sent events. See writer.ts for an overview.
  *
- * A reader polls: ten times per second while the job writes, and less often the longer it is quiet. Nobody tells it of a
- * change, so it works in the same way on every host. Readers at the same position of a job share each read, and then keep the
- * same pace.
+ * A reader polls ten times per second while the job is writing, and backs off when the job goes quiet. Polling needs no
+ * notifications, so it works the same way on every host. Readers at the same position in a job's output share one query, and stay
+ * in step from then on.
  *
- * A response is short, because some hosts never notice that a browser has gone. It ends with a `retry`, and the browser comes
- * back with the id of its last event. So a job that waits holds no function, and soon lets the database sleep.
+ * Responses are short-lived, because some hosts never notice that a browser has disconnected. Each response ends with a `retry`
+ * field, and the browser reconnects with its last event id. This means that watching a waiting job doesn't tie up a function, and
+ * the database can soon go to sleep.
  *
- * End users choose the cursor, so they could force a separate read each. Readers are normally at the start, at a page that
- * follows from there, or at the end. A read anywhere else is a "seek", and is rate-limited per job.
+ * The cursor comes from end users, who could defeat the sharing by sending arbitrary cursors. A normal reader is at the start of
+ * the output, at a page boundary reached from the start, or at the end. We call a read at any other position a "seek", and
+ * rate-limit seeks per job.
  */
 import { readTogether } from '../jobs/read-together.ts';
 import type { ReadPorts } from '../jobs/read-together.ts';
@@ -23,45 +25,57 @@ import type { Sql, WaitPorts } from '../lib/ports.ts';
 const MIN_PAUSE_MS = 100;
 const MAX_RUNNING_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 15 * 60_000;
-/** The pause is the square of the quiet time, divided by this: 6 s after 2 minutes, and more than Neon's 5 minutes after 15. */
+/**
+ * The poll interval is the job's idle time squared, divided by this value. That gives 6 s after 2 idle minutes. After 15 idle
+ * minutes, it exceeds the 5 minutes that Neon waits before suspending.
+ */
 const BACK_OFF_MS = 40 * 60_000;
-/** A response ends rather than pause for longer. */
+/** If the next poll is further away than this, we end the response and let the client reconnect. */
 const MAX_OPEN_PAUSE_MS = 5000;
 const MAX_RESPONSE_MS = 25_000;
-/** A new reader gets no older page than this. */
+/** The maximum age of a cached page that we serve to another reader. */
 const MAX_SHARED_MS = 1000;
-/** Beyond this many open responses in one process, each has one read, and its reader comes back after `BUSY_RETRY_MS`. */
+/**
+ * The maximum number of streaming responses per process. Above it, a response ends after one read and tells the client to
+ * reconnect after `BUSY_RETRY_MS`.
+ */
 const MAX_OPEN = 2000;
 const BUSY_RETRY_MS = 1000;
-/** A job has up to this many seeks. It gets one back with each new end of its output, and after each `SEEK_EVERY_MS`. */
+/**
+ * The size of each job's token bucket for seeks (reads at an unexpected cursor). It gains a token every `SEEK_EVERY_MS`, and
+ * whenever the output grows.
+ */
 const MAX_SEEKS = 5;
 const SEEK_EVERY_MS = 2000;
-/** Of all jobs together, so that seeks cannot fill the pool. */
+/** Limits concurrent seeks across all jobs, so that they can't exhaust the connection pool. */
 const OPEN_SEEKS = { max: 4, ms: MAX_RESPONSE_MS };
-/** How many recent end cursors are not seeks. Several, because the readers of an active job are a few reads apart. */
+/**
+ * How many recent end-of-output cursors are exempt from the seek limit. We keep several, because an active job's readers can be a
+ * few reads apart.
+ */
 const KNOWN_ENDS = 4;
-/** A page with more bytes than this is shared for all of `MAX_SHARED_MS`. */
+/** Pages above this size are cached for the full `MAX_SHARED_MS`, even if the next poll is due sooner. */
 const LARGE_PAGE_BYTES = 32_768;
-/** The pages of a job that has succeeded don't change. */
+/** How long to cache pages once the job has succeeded. This can be longer, because they no longer change. */
 const FINAL_SHARED_MS = 10_000;
 const START = '';
 
 export interface WatchRequest {
   readonly jobId: string;
-  /** The id of the reader's last event. */
+  /** The id of the last event that the client received. */
   readonly cursor: string | undefined;
-  /** Local milliseconds at which the response must have ended. */
+  /** The deadline for ending the response, in milliseconds on the local clock. */
   readonly endsAt: number;
   /**
-   * For a host that limits the subrequests of a request. It is 1 where a response is sent only when it is complete: the cursor
-   * does not tell which state the reader knows, so any read may hold news.
+   * The maximum number of reads per response, for hosts that limit subrequests. Hosts that buffer responses use 1. The cursor
+   * doesn't say which job state the client last saw, so even the first read may contain an update that must be sent right away.
    */
   readonly maxReads?: number | undefined;
 }
 
 type ReaderPorts = WaitPorts & ReadPorts;
 
-/** The data of each event of `GET /v1/watch`. */
+/** The data in each event sent by `GET /v1/watch`. */
 export interface WatchUpdate {
   readonly state: Job['state'];
   readonly waiting_for: Job['waiting_for'];
@@ -85,23 +99,23 @@ interface Read {
   readonly cursor: string;
   readonly update: WatchUpdate;
   readonly event: Uint8Array;
-  /** Local milliseconds of the next read. */
+  /** When the next read is due, in milliseconds on the local clock. */
   readonly nextAt: number;
 }
 
-/** Where the readers of one job may read. */
+/** A job's rate-limiting state: the cursors that can be read freely, and the number of seeks left for other cursors. */
 interface Budget {
-  /** The cursors of the pages that follow from the start. */
+  /** The cursors reached by paging from the start of the output. */
   readonly pages: Set<string>;
-  /** The last cursors at which the output has ended. */
+  /** The most recent end-of-output cursors. */
   ends: readonly string[];
   seeks: number;
   usedAt: number;
 }
 
-/** What the readers of one database share in a process. */
+/** The state shared by all of this process's readers that use the same database. */
 interface Shared {
-  /** By job and cursor. Undefined: there is no such job. */
+  /** Cached reads, keyed by job id and cursor. A read resolves to undefined if the job doesn't exist. */
   readonly reads: Map<string, { readonly read: Promise<Read | undefined>; staleAt: number }>;
   readonly budgets: Map<string, Budget>;
   sweptAt: number;
@@ -111,7 +125,7 @@ const SHARED = new WeakMap<Sql, Shared>();
 const ENCODER = new TextEncoder();
 
 /**
- * Opens a stream of events. Undefined: there is no such job.
+ * Opens a job's server-sent event stream. Returns undefined if the job doesn't exist.
  *
  * @throws {LeaseholdError} if the first read fails
  */
@@ -124,7 +138,8 @@ export async function openWatch(
   if (first === undefined) return undefined;
   const gone = new AbortController();
   const events = follow(ports, request, first, gone.signal);
-  // Backpressure: the next read waits until the host has taken the last event, so a slow browser needs no memory here.
+  // Use `pull` for backpressure. We read again only after the host has consumed the last event, so events don't pile up in memory
+  // for a slow browser.
   return new ReadableStream({
     pull: async (controller) => {
       const next = await events.next();
@@ -177,7 +192,10 @@ async function* follow(
   yield ENCODER.encode(`retry: ${retryMs}\n\n`);
 }
 
-/** @param plannedAt when the read was due. A timer can fire early, and its reader must not get the same cached page again */
+/**
+ * @param plannedAt the time that this read was scheduled for. Used to expire the cache, so that a timer that fires early doesn't
+ * get the same page again
+ */
 async function readShared(
   ports: ReaderPorts,
   jobId: string,
@@ -228,7 +246,7 @@ function getBudget(budgets: Shared['budgets'], jobId: string, now: number): Budg
   return budget;
 }
 
-/** Exempts the next cursor from the limit on seeks, unless a reader could have chosen it. */
+/** Exempts the cursor that a read returned from the seek limit, unless it depends on an arbitrary cursor from the client. */
 function addCursor(budget: Budget, from: string, { cursor, update }: Read): void {
   if (update.more) {
     if (update.reset || budget.pages.has(from)) budget.pages.add(cursor);
@@ -253,7 +271,10 @@ async function readEvent(
   return { cursor, update, event, nextAt: sentAt + getPauseMs(page) };
 }
 
-/** Reads what an end user may see, so signal URLs and watch tokens are masked. Undefined: there is no such job. */
+/**
+ * Reads a page of output, and masks signal URLs and watch tokens because end users will see it. Returns undefined if the job
+ * doesn't exist.
+ */
 export async function readPage(
   ports: ReadPorts,
   from: { readonly job_id: string; readonly resets: number; readonly after: number },
@@ -270,7 +291,7 @@ export async function readPage(
   return maskJson({ ...page, chunks });
 }
 
-/** The time from one read to the next, in milliseconds. */
+/** Returns the delay until the next poll, in milliseconds. */
 export function getPauseMs(
   page: Pick<WatchPage, 'state' | 'more' | 'quiet_ms' | 'due_ms'>,
 ): number {
@@ -281,7 +302,7 @@ export function getPauseMs(
   return Math.max(MIN_PAUSE_MS, Math.min(wantedMs, longestMs, page.due_ms ?? Infinity));
 }
 
-/** Also evicts stale entries, at most once per second. */
+/** Returns the readers' shared state for this database. Also evicts stale entries, at most once per second. */
 function getShared({ sql, clock }: ReaderPorts): Shared {
   const shared = SHARED.get(sql) ?? { reads: new Map(), budgets: new Map(), sweptAt: 0 };
   SHARED.set(sql, shared);

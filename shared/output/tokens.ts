@@ -1,9 +1,9 @@
 /**
- * Watch tokens and signal URLs. Each lets someone without an account do one thing with one job, until it expires.
+ * Watch tokens and signal URLs are expiring credentials. They let someone without an account watch or signal one specific job.
  *
- * Both are signed with a key that is derived from `LEASEHOLD_AUTH_SECRET` and their purpose. So neither can pass for the
- * other, or for a bearer token. Both carry the id of their app, because a job of another app may have the same id. They are not
- * stored, so only a new secret or a new app id revokes them. The app loads this file on first use.
+ * The signing key is derived from `LEASEHOLD_AUTH_SECRET` and the token's purpose, so one kind of token can't be used as the
+ * other, or as a bearer token. Tokens include the app id, because another app may have a job with the same id. They aren't
+ * stored, so the only way to revoke them is to change the secret or the app id. The app loads this file on first use.
  */
 import { getAppId } from '../database/app-id.ts';
 import type { AppIdDeps } from '../database/app-id.ts';
@@ -17,21 +17,21 @@ import { isUuid, isValidName } from '../lib/names.ts';
 import { milliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
-/** Lets a browser follow one job. It is plain JSON, so return it from a route as it is. */
+/** Lets a browser follow one job. It's plain JSON, so you can return it directly from a route. */
 export interface WatchToken<J = unknown> {
   readonly jobId: string;
   /** The secret. It grants access to the job's state, progress, streams and result, and nothing else. */
   readonly token: string;
-  /** The path of Leasehold in your app, such as `/leasehold`. */
+  /** The path where Leasehold is mounted in your app, such as `/leasehold`. */
   readonly path: string;
-  /** In ISO 8601. */
+  /** When the token expires, as an ISO 8601 timestamp. */
   readonly expiresAt: string;
-  /** @hidden Only a type, for the result. */
+  /** @hidden Carries the job's type, so that the result is typed. Never set at runtime. */
   readonly '~job'?: J;
 }
 
 export interface SignalUrlOptions {
-  /** The signal that the URL sends: one of the wait's `signals`. Default: the name of the wait. */
+  /** The signal that the URL sends, which must be one of the wait's `signals`. Default: the wait's name. */
   readonly signal?: string;
   /** How long the URL is valid, up to 90 days. Default: `'7 days'`. */
   readonly expiresIn?: Duration;
@@ -39,9 +39,9 @@ export interface SignalUrlOptions {
 
 export interface TokenDeps extends AppIdDeps {
   readonly config: Pick<Config, 'authSecret' | 'url'>;
-  /** Under `leasehold dev`, it stands in for a missing secret. */
+  /** The fallback secret that `leasehold dev` uses if none is configured. */
   readonly devToken?: string;
-  /** Undefined: Leasehold is at the root, where its pages are below `/dashboard`. */
+  /** Where Leasehold is mounted. Undefined if it's served at the root, in which case its pages are under `/dashboard`. */
   readonly mount?: { readonly api: string } | undefined;
 }
 
@@ -52,7 +52,7 @@ interface Claims {
 
 const MAX_DAYS = { watch: 1, signal: 90 };
 
-/** @throws {LeaseholdError} `invalid_request`; `config_invalid` without a secret */
+/** @throws {LeaseholdError} `invalid_request` for an invalid argument, or `config_invalid` if no secret is configured */
 export async function createWatchToken(
   deps: TokenDeps,
   job: string | { readonly id: string },
@@ -73,7 +73,10 @@ export async function createWatchToken(
   };
 }
 
-/** @throws {LeaseholdError} `invalid_request`; `config_invalid` without a secret or an address */
+/**
+ * @throws {LeaseholdError} `invalid_request` for an invalid argument, or `config_invalid` if the secret or the URL isn't
+ * configured
+ */
 export async function createSignalUrl(
   deps: TokenDeps,
   claims: Claims['signal'],
@@ -96,8 +99,9 @@ export async function createSignalUrl(
 }
 
 /**
- * Returns what a token allows, and until when, in local milliseconds. Undefined: it is forged, has expired, or has another purpose.
- * It sends no query. The caller must compare `app` with its own id, after it has checked its rate limit.
+ * Verifies a token and returns its claims and expiry time in milliseconds. Returns undefined if the token is forged, expired or
+ * meant for another purpose. This doesn't query the database, so the caller must check its rate limit and then compare `app` with
+ * its own app id.
  */
 export async function readToken<Purpose extends keyof Claims>(
   deps: TokenDeps,
@@ -111,7 +115,7 @@ export async function readToken<Purpose extends keyof Claims>(
   const wanted = await toToken(purpose, token.split('.')[1] ?? '', key);
   const claims = isSameSecret(token, wanted) ? decodePart(token, 1) : undefined;
   const expiresAtMs = Number(claims?.['exp']) * 1000;
-  // Only `sign` has this key, so the claims have its shape.
+  // The cast is safe, because a valid signature proves that `sign` created these claims.
   return expiresAtMs > deps.clock.now()
     ? { ...(claims as unknown as Claims[Purpose]), app: claims?.['app'], expiresAtMs }
     : undefined;
@@ -142,7 +146,7 @@ async function sign<Purpose extends keyof Claims>(
   return { token: await toToken(purpose, encodePart({ ...claims, app, exp }), key), exp };
 }
 
-/** No JWT, because lib/mask.ts must recognise the signature, also in a part of the token. */
+/** Signs and formats a token. We don't use a JWT, because lib/mask.ts has to recognize the signature even in a partial token. */
 async function toToken(purpose: keyof Claims, claims: string, key: string): Promise<string> {
   const digits = Array.from(await hmac(claims, key), (byte) => byte.toString(16).padStart(2, '0'));
   return `lh_${purpose}_${digits.join('').slice(0, SIGNATURE_DIGITS)}.${claims}`;

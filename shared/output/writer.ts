@@ -1,16 +1,17 @@
 /**
- * Output is what a job writes while it runs: log lines for operators, and progress and streams for the user who waits.
+ * A job's output is everything it writes while running: log lines for operators, and progress and streams for end users.
  *
  *     ctx.stream('Hello ')  ─▶  buffer  ─▶  append_output  ─▶  watch_job  ─▶  GET /v1/watch  ─▶  watch()  ─▶  useJob()
  *                               this file   under the lease    reader.ts      shared/api/        shared/client/
  *
- * Three rules make a reader end with exactly the right text:
- * 1. Output is stored before its step or its job is. The journal and the attempt call `flush` first. If they cannot wait for it,
- *    it is marked as truncated.
- * 2. When an attempt ends, the database deletes what the next one will write again, and readers start over.
- * 3. A replay runs the code between finished steps again. Its output is stored already, so `steps/replay.ts` skips it.
+ * Three rules ensure that a reader ends up with exactly the right text:
+ * 1. Output is stored before the result of its step or job, because the journal and the attempt call `flush` first. If they can't
+ *    wait for the flush, the output is marked as truncated.
+ * 2. When an attempt ends, the database deletes any output that the next attempt will write again, and readers start over.
+ * 3. A replay reruns the code between finished steps. That code's output is already stored, so `steps/replay.ts` discards it.
  *
- * Output never fails a job. tokens.ts decides who may read it, and functions/ai/ writes the answers of a model to it.
+ * A failure to write output never fails the job. tokens.ts controls who can read output, and functions/ai/ streams model
+ * responses into it.
  */
 import { toStorableResult } from '../jobs/payload.ts';
 import { sendUntilKnown } from '../leases/lease.ts';
@@ -29,9 +30,9 @@ import type { LogFields, Logger, WaitPorts } from '../lib/ports.ts';
 import { hasFields } from '../lib/values.ts';
 
 /**
- * Appends to one of the job's streams, and returns immediately. Strings may have any length, and readers get them joined, per `name`.
- * Other values may be any JSON up to 256 KiB each, and readers get them as a list. A job keeps up to 4 MiB; readers are told if
- * anything was dropped. If a step or an attempt runs again, readers discard its earlier output.
+ * Appends to one of the job's streams, and returns immediately. Strings can be any length, and readers receive them concatenated
+ * per stream `name`. Other values can be any JSON up to 256 KiB each, and readers receive them as a list. A job keeps up to 4
+ * MiB, and readers are told if anything was dropped. If a step or an attempt runs again, readers discard its earlier output.
  *
  * @example
  * ctx.stream('Hello ');
@@ -43,8 +44,8 @@ export interface Stream {
 }
 
 /**
- * The log of a job. Each level takes a message and details, in either order. Details are an object of up to 10 levels, or an error,
- * which keeps its name, message, stack, cause and fields such as `code`. Logging never throws.
+ * A job's logger. Each method takes a message and details, in either order. The details can be an object nested up to 10 levels
+ * deep, or an error. Errors are logged with their name, message, stack, cause and fields such as `code`. Logging never throws.
  *
  * @example
  * ctx.log.info('Imported the file', { rows: 120 });
@@ -52,18 +53,21 @@ export interface Stream {
  */
 export type JobLog = Readonly<Record<keyof Logger, (message: unknown, details?: unknown) => void>>;
 
-/** How long chunks are buffered. For streams it counts from the last send, so that the first words go out at once. */
+/**
+ * How long each kind of chunk is buffered. For streams, the time is measured from the last send, so that the first words go out
+ * immediately.
+ */
 const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
 const LIMITS = { stream: MAX_STREAM_BYTES, progress: Infinity, log: MAX_LOG_BYTES };
 const MAX_TEXT_CHARS = 32_000;
 export const MAX_MESSAGE_CHARS = 8000;
-/** A call takes no further chunk beyond this many characters. */
+/** We stop adding chunks to an `append` call once it exceeds this many characters. */
 const CALL_CHARS = 256_000;
-/** What the database counts for a row besides its value. */
+/** The per-row overhead that the database counts toward a job's output limit. */
 const ROW_BYTES = 100;
 const MAX_LOG_DEPTH = 10;
 
-/** One call of `log`, `stream` or `progress`. A value that cannot be stored is undefined. */
+/** The output of one `log`, `stream` or `progress` call. `value` is undefined if it can't be stored. */
 export type Output = Partial<Pick<Chunk, 'step' | 'after_call' | 'is_alone'>> &
   (
     | {
@@ -79,7 +83,7 @@ export type Output = Partial<Pick<Chunk, 'step' | 'after_call' | 'is_alone'>> &
       }
   );
 
-/** Returns the `stream` and the `log` of a context. They pass a copy of their arguments to `write`. */
+/** Creates `ctx.stream` and `ctx.log`. Both pass a copy of their arguments to `write`. */
 export function createOutputFunctions(write: (output: Output) => void): {
   stream: Stream;
   log: JobLog;
@@ -98,9 +102,9 @@ export function createOutputFunctions(write: (output: Output) => void): {
 
 interface WriterInput extends WaitPorts {
   readonly append: (chunks: readonly Chunk[]) => Promise<OutputStored>;
-  /** The shortest pause between two calls, if it is longer than usual. */
+  /** The minimum interval between `append` calls. Only applies if it's longer than the default in `PAUSE_MS`. */
   readonly intervalMs: number | undefined;
-  /** Local milliseconds after which a call is not repeated. */
+  /** Returns the deadline for retrying an `append` call, in milliseconds on the local clock. */
   readonly getUntil: () => number;
   readonly onCancel: () => void;
   readonly lease: HeldLease;
@@ -113,16 +117,19 @@ interface Buffered extends Omit<Chunk, 'seq' | 'value'> {
   readonly at: number;
 }
 
-/** The output of one attempt. No method throws or rejects. */
+/** Buffers one attempt's output and sends it to the database. Its methods never throw or reject. */
 export class OutputWriter {
   readonly #input: WriterInput;
-  /** What the database has not confirmed. A chunk with a `seq` has been sent, and must not change. */
+  /** The chunks that the database hasn't confirmed yet. A chunk with a `seq` has already been sent, and must not be modified. */
   #buffer: Buffered[] = [];
   #seq = 0;
   readonly #last: Partial<Record<Chunk['kind'], Buffered>> = {};
-  /** Bounds the buffer. It never exceeds the database's own count, so we drop nothing that the database would store. */
+  /**
+   * The output size so far, used to bound the buffer. It never exceeds the database's count, so we only drop output that the
+   * database would drop too.
+   */
   readonly #used = { log: 0, stream: 0, progress: 0 };
-  /** By stream: the first half of a surrogate pair, with which its last text has ended. */
+  /** For each stream whose last write ended in the middle of a surrogate pair, the first half of that pair. */
   readonly #halves = new Map<unknown, string>();
   #sending: Promise<void> = Promise.resolve();
   #sentAt = -Infinity;
@@ -142,7 +149,8 @@ export class OutputWriter {
       return this.#add(output, stored.result ?? { message, fields: { left_out: true } });
     }
     if (typeof value !== 'string') return this.#add(output, value);
-    // Postgres stores neither U+0000 nor half of a pair. The other half may come with the next call.
+    // Postgres can't store U+0000 or lone surrogates, so replace them. Hold back a trailing high surrogate, because the next
+    // write may complete the pair.
     const text = (this.#halves.get(name) ?? '') + value;
     const half = /[\ud800-\udbff]/.test(text.at(-1) ?? '') ? text.slice(-1) : '';
     this.#halves.set(name, half);
@@ -151,21 +159,24 @@ export class OutputWriter {
       this.#add(output, piece);
   }
 
-  /** Resolves when the database has all that was written before this call, or will never get it. */
+  /** Sends the buffered output. Resolves once everything written before this call has been stored or given up on. */
   flush(): Promise<void> {
     this.#cancelTimer?.();
     this.#dueAt = Infinity;
     return (this.#sending = this.#sending.then(() => this.#send()));
   }
 
-  /** Ignores what a handler writes from now on. */
+  /** Closes the writer, so that any further output from the handler is ignored. */
   close(): void {
     this.#isClosed = true;
     this.#cancelTimer?.();
     this.expect();
   }
 
-  /** Makes the next write under the lease name these chunks. If the database lacks them, it marks the output as truncated. */
+  /**
+   * Records these chunks' sequence numbers on the lease, so that the attempt's next database write includes them. If the database
+   * never received the chunks, it then marks the output as truncated.
+   */
   expect(chunks = this.#buffer): void {
     for (const chunk of chunks) {
       chunk.seq ??= this.#seq += 1;
@@ -175,7 +186,7 @@ export class OutputWriter {
     }
   }
 
-  /** @param value undefined marks that something was dropped */
+  /** @param value the value to buffer, or undefined to record that output was dropped */
   #add({ kind, name, step, after_call, is_alone }: Output, value: JsonValue | undefined): void {
     const { clock, timer, intervalMs = 0 } = this.#input;
     const limit = LIMITS[kind];
@@ -211,7 +222,8 @@ export class OutputWriter {
   async #send(): Promise<void> {
     const { clock, log, append, getUntil, onCancel } = this.#input;
     this.#sentAt = clock.now();
-    // Later chunks wait for their own timer. Otherwise a steady stream would be sent as fast as the database responds.
+    // Send only the chunks buffered so far, and leave newer ones for the next timer. Otherwise a steady stream would cause
+    // back-to-back database calls.
     const due = [...this.#buffer];
     for (const chunk of due) chunk.seq ??= this.#seq += 1;
     while (due.length > 0) {
@@ -226,7 +238,8 @@ export class OutputWriter {
         const age_ms = kind === 'log' ? Math.max(0, Math.round(clock.now() - at)) : undefined;
         chunks.push({ seq, kind, step, after_call, is_alone, name, value, age_ms });
       }
-      // The report waits for output, so renewals of the lease do not prolong these repeats.
+      // Read the retry deadline only once, so that lease renewals can't extend it. The attempt can't report its outcome until
+      // these retries end.
       const until = getUntil();
       const send = () => append(chunks);
       try {
@@ -245,7 +258,10 @@ export class OutputWriter {
   }
 }
 
-/** The fields become plain JSON, because loggers differ in what they keep of an error, a `Map` or a cycle. */
+/**
+ * Splits a log call's arguments into a message and fields. The fields are converted to plain JSON, because loggers handle errors,
+ * maps and circular references inconsistently.
+ */
 function toLogLine(first: unknown, second: unknown): { value: string; fields: LogFields } {
   const message = [first, second].find((one) => one !== undefined && !hasFields(one));
   let value = String((message as string | undefined) ?? '');
@@ -263,7 +279,7 @@ function toLogLine(first: unknown, second: unknown): { value: string; fields: Lo
     }
     return { value, fields };
   } catch {
-    return { value, fields: { left_out: true } }; // A getter has thrown.
+    return { value, fields: { left_out: true } }; // A getter threw.
   }
 }
 
@@ -275,7 +291,7 @@ function toPlain(given: unknown, parents: unknown[], budget = { values: 10_000 }
   const path = [...parents, given];
   const inner = (value: unknown) => toPlain(value, path, budget);
   if (given instanceof Error) {
-    // No nested fields, because the error of an HTTP client has the credentials of its request there.
+    // Skip the error's nested objects, because HTTP clients attach the request there, including its credentials.
     const { name, message, stack, cause } = given;
     const simple = Object.entries(given).filter(([, value]) => !hasFields(value));
     return inner({

@@ -1,4 +1,7 @@
-/** `ctx.enqueue('name', …)` and `ctx.publish('name', …)`: what `leasehold.add_as_step` gets, and what the handler gets back. */
+/**
+ * Implements `ctx.enqueue('name', …)` and `ctx.publish('name', …)`. Builds the input for `leasehold.add_as_step`, and converts
+ * its result for the handler.
+ */
 import { toBatchJson } from '../jobs/batch.ts';
 import type { Published } from '../jobs/define-event.ts';
 import { APP, createNewJobs, splitArgs } from '../jobs/enqueue.ts';
@@ -12,16 +15,19 @@ import { misuse } from '../steps/errors.ts';
 import { createPublications } from './publish.ts';
 import type { Listener } from './publish.ts';
 
-/** Their results must fit into the row of one step. */
+/** The maximum number of jobs or events per step, because all their results must fit in the step's row. */
 const MAX_ADDED = 10_000;
 
-/** The result of the step, as it is stored. Each event has the next `jobs` entries of the list of jobs. */
+/**
+ * The step's stored result. `jobs` is a flat list in event order, and each event's `jobs` count says how many of those entries
+ * belong to it.
+ */
 export interface StoredAdditions {
   readonly jobs: readonly (Omit<Enqueued, 'runAt'> & { type: string; run_at: string })[];
   readonly events: readonly (Omit<Published, 'jobs'> & { jobs: number })[];
 }
 
-/** Checks the arguments after the name, and stores the jobs and events through the app's middleware. */
+/** Validates the arguments that follow the step name, runs the app's middleware, and stores the jobs and events. */
 export async function writeAdded(
   verb: 'enqueue' | 'publish',
   name: string,
@@ -62,9 +68,10 @@ export async function writeAdded(
   await addThrough(app.enqueueHooks, all, (jobs) => store({ jobs, events, published, ...APP }));
 }
 
-/** Returns what the unnamed form returns. */
+/** Converts the step's stored result to the value that a regular `enqueue` or `publish` call returns. */
 export function readAdded(verb: 'enqueue' | 'publish', what: unknown, stored: unknown): unknown {
-  // Before a deploy, a `ctx.step` around the unnamed form may have had this name.
+  // An older deploy may have recorded this step as a `ctx.step` around a regular `enqueue` or `publish`. That result needs no
+  // conversion.
   if (!('events' in Object(stored))) return stored;
   const { jobs, events } = stored as StoredAdditions;
   const added = jobs.map(({ run_at, ...job }) => ({ ...job, runAt: new Date(run_at) }));

@@ -1,4 +1,7 @@
-/** `ctx.transaction` and `ctx.finish`: a step, or the end of the job, commits with the app's rows. It loads on first use. */
+/**
+ * Implements `ctx.transaction` and `ctx.finish`, which record a step or complete the job in the same transaction as the app's
+ * writes. Loaded on first use.
+ */
 import { errorWithState, isList } from '../database/adapters.ts';
 import type { NeonHttp, Statement, Transaction } from '../database/adapters.ts';
 import { JobStopped } from '../jobs/errors.ts';
@@ -13,22 +16,25 @@ import type { Writer } from './isolation.ts';
 import { runTransaction, runTransactionList } from './transaction.ts';
 import type { Work } from './transaction.ts';
 
-/** The SQLSTATEs that `leasehold.complete` raises with `p_raise`. */
+/** The SQLSTATEs that `leasehold.complete` raises when `p_raise` is true. */
 const LEASE_LOST = 'LH004';
 const ALREADY_COMPLETED = 'LH005';
 const CANCEL_REQUESTED = 'LH008';
 
 const CONCURRENT_FLUSH_MS = 2000;
 
-/** `AttemptControl` explains the functions for output. */
+/** The attempt that holds the lease. See `AttemptControl` for `flush` and `skipOutput`. */
 interface Holder extends Writer {
   readonly skipOutput: () => void;
 }
 
-/** The leases under which `finish` was called before. */
+/** The leases for which `finish` has already been called, used to detect a retry. */
 const FINISHING = new WeakSet<Lease>();
 
-/** Afterwards, the step reads its row or saves its error. The response tells it whether the transaction has committed. */
+/**
+ * Runs a transaction that also records the step. Afterward, the caller reads the step's row or saves its error, and learns from
+ * that response whether the transaction committed.
+ */
 export async function commitStep(
   holder: Holder,
   db: unknown,
@@ -43,7 +49,7 @@ export async function commitStep(
   );
 }
 
-/** Runs a transaction that ends the job, so its changes are never saved twice. */
+/** Runs a transaction that also completes the job, so that the app's writes can never be committed twice. */
 export async function finish(
   holder: Holder,
   db: unknown,
@@ -62,10 +68,12 @@ export async function finish(
   } catch (error) {
     const isCompleted = errorWithState(error, ALREADY_COMPLETED) !== undefined;
     if (!isCompleted && !errorWithState(error, LEASE_LOST)) throw error;
-    // If the handler has retried `finish`, "already completed" is a success: the first call committed, but lost its response.
+    // If the handler is retrying `finish`, treat "already completed" as success. The first call committed, but its response was
+    // lost.
     if (!isCompleted || !isRepeat) throw leaseLost();
   }
-  // If a failover loses this commit, the worker's own report must not end the job without the app's rows.
+  // Give up the lease locally. Otherwise, if a failover lost this commit, the worker's final report could complete the job
+  // without the app's writes.
   lease.giveUp();
   return value as never;
 }
@@ -78,7 +86,8 @@ async function commit(
 ): Promise<unknown> {
   const { lease, flush, skipOutput, hooks } = holder;
   const end = async (tx: Transaction, result: unknown): Promise<void> => {
-    // The transaction may hold the last connection of the pool, so the wait for the output has a limit.
+    // Flush the output with a timeout. This transaction may be holding the pool's last connection, in which case the flush would
+    // deadlock.
     const flushing = flush();
     if (
       flushing &&
@@ -100,8 +109,9 @@ async function commit(
 }
 
 /**
- * For row level security, the app may have switched to a role that must not end jobs. So we leave that role for our statement,
- * and return to it for the app's deferred triggers. Postgres checks rights before a statement runs, so this takes two.
+ * Wraps our statement so that it runs as the connection's user. For row-level security, the app may have switched to a role that
+ * isn't allowed to complete jobs. We reset the role for our statement, then restore it for the app's deferred triggers. The reset
+ * has to be a separate statement, because Postgres checks privileges before a statement runs.
  */
 function asConnectionUser({ text, values }: Statement): Statement[] {
   return [
@@ -110,7 +120,10 @@ function asConnectionUser({ text, values }: Statement): Statement[] {
   ];
 }
 
-/** A role that has the right stays, because a pool may set it for a user who has none. A null value means `reset role`. */
+/**
+ * Saves the current role, then resets it by setting it to null. A role that can already call `complete` is kept, because a pool
+ * may log in as an unprivileged user and then set that role.
+ */
 const LEAVE_ROLE = `select case
   when pg_catalog.set_config('leasehold.role', pg_catalog.current_setting('role'), true) = 'none' then null
   when not exists (
@@ -121,8 +134,8 @@ const LEAVE_ROLE = `select case
 const RESTORE_ROLE = `pg_catalog.set_config('role', pg_catalog.current_setting('leasehold.role'), true)`;
 
 /**
- * Creates the last statement of a transaction that ends the job. It fails when the job
- * cannot be completed, so that the whole transaction rolls back.
+ * Builds the statement that completes the job. Run it last in the transaction. It raises an error if the job can't be completed,
+ * which rolls back the whole transaction.
  *
  * @example const { text, values } = completeStatement(lease, { sent: true });
  */
@@ -143,8 +156,8 @@ export function completeStatement(lease: Lease, result?: unknown): Statement {
 }
 
 /**
- * Creates the last statement of a transaction that is a step. It fails if the step exists, the lease is lost or the job was
- * cancelled, so that the whole transaction rolls back.
+ * Builds the statement that records a step. Run it last in the transaction. It raises an error if the step already exists, the
+ * lease was lost or the job was cancelled, which rolls back the whole transaction.
  */
 export function stepStatement(lease: Lease, name: string, result?: unknown, tookMs = 0): Statement {
   const { result: text, result_types: types = null } = toStepValue(name, result);
@@ -163,7 +176,7 @@ export function stepStatement(lease: Lease, name: string, result?: unknown, took
   };
 }
 
-/** A lease that was claimed by plain SQL or over HTTP has neither. */
+/** Returns the `p_claim_id` and `p_seen` arguments. They can be null for a lease that was claimed in plain SQL or over HTTP. */
 function toFence({ claim_id, seen }: Lease & Partial<HeldLease>): (string | null)[] {
   return [claim_id ?? null, seen ? JSON.stringify(seen) : null];
 }

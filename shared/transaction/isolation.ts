@@ -1,12 +1,14 @@
 /**
- * `ctx.finish` and `ctx.transaction` at `repeatable read` and `serializable`.
+ * Makes `ctx.finish` and `ctx.transaction` work at the `repeatable read` and `serializable` isolation levels.
  *
- * Their last statement writes the job's row, and at these levels Postgres rejects that if the row has changed since the snapshot.
- * Heartbeats and concurrent steps change it. So such a transaction is exclusive: it renews the lease, and the attempt's other
- * writes wait for its end (`LocalLease.write`). Before the lease would expire they go on, which bounds the callback's length.
+ * Both end with a statement that updates the job's row. At these levels, Postgres rejects the update if the row changed after the
+ * snapshot was taken, and heartbeats and concurrent steps do change it. So we run the transaction exclusively: we renew the
+ * lease, then block the attempt's other writes until the transaction ends (`LocalLease.write`). Those writes are unblocked
+ * shortly before the lease would expire, which limits how long the callback can run.
  *
- * Other conflicts remain, such as a cancel, or two jobs whose steps share a page of an index. So a serialization failure repeats
- * the transaction. That is also how we learn of a level that the pool or the callback has set.
+ * Other conflicts are still possible, such as a cancellation, or two jobs whose steps share an index page. So we retry the
+ * transaction after a serialization failure. Retries always run exclusively, which also covers an isolation level that the pool
+ * or the callback set without our knowledge.
  */
 import { errorWithState } from '../database/adapters.ts';
 import { JobStopped, TransientError } from '../jobs/errors.ts';
@@ -21,12 +23,12 @@ import type { TransactionHooks } from './transaction.ts';
 
 const SERIALIZATION_FAILURE = '40001';
 const MAX_TRIES = 10;
-/** The longest pause before the first repeat. It doubles with each one. */
+/** The maximum delay before the first retry. It doubles with each retry. */
 const FIRST_PAUSE_MS = 5;
-/** The share of a lease for which heartbeats can wait. The rest is for their response. */
+/** The fraction of a lease during which heartbeats may be blocked. The remainder leaves time for a heartbeat's round trip. */
 const EXCLUSIVE_SHARE = 0.8;
 
-/** The attempt that runs the transaction: see `AttemptControl`. */
+/** The attempt that is running the transaction. See `AttemptControl` for the fields. */
 export interface Writer {
   readonly lease: HeldLease;
   readonly local: LocalLease;
@@ -54,7 +56,8 @@ export async function runIsolated(
       if (writer.timeLeftMs() <= 0) throw outOfTime(cause);
       if (exclusion?.hasExpired) throw tooLong(exclusion.limitMs, cause);
       await writer.flush();
-      // Readers would get the streamed text twice, whereas a new attempt makes them start over.
+      // Don't retry here if the callback streamed output, because readers would see the text twice. A new attempt resets the
+      // stream instead.
       if (tries === MAX_TRIES || lease.seen?.stream !== streamed)
         throw conflict(isExclusive, cause);
     }
@@ -62,26 +65,30 @@ export async function runIsolated(
   }
 }
 
-/** Postgres.js and TypeORM take the level as text, and the others as `isolationLevel`, each in its own spelling. */
+/**
+ * Checks the isolation level in the transaction's options. Postgres.js and TypeORM take it as a string, and other libraries use
+ * an `isolationLevel` field with varying spellings.
+ */
 function isAboveReadCommitted(options: unknown): boolean {
   const { isolationLevel: level = options } = Object(options) as { isolationLevel?: unknown };
   return typeof level === 'string' && /repeatable|serializable/i.test(level);
 }
 
-/** Waits until the attempt has no write in flight, holds back further ones, and renews the lease. */
+/** Waits for the attempt's in-flight writes to finish, blocks new writes, and renews the lease. */
 async function excludeWrites(
   { local, heartbeat, timeLeftMs, ports: { clock, timer } }: Writer,
   isRepeat: boolean,
 ) {
   while (local.exclusive || local.writes?.size) {
     await local.exclusive;
-    // The writes that have waited go first, so that a row of transactions cannot starve them.
+    // Let blocked writes go first, so that back-to-back transactions can't starve them.
     if (local.writes) await Promise.allSettled(local.writes);
   }
   let resume: () => void;
   const exclusive = (local.exclusive = new Promise((resolve) => (resume = resolve)));
   const sentAt = clock.now();
-  // If this fails, the transaction only has less time. Its last statement decides whether the lease is lost.
+  // This heartbeat is best effort. If it fails, the transaction just has less time, and its last statement still verifies the
+  // lease.
   const sent = await waitAtMost(timer, Math.min(local.beatInterval, timeLeftMs()), heartbeat);
   const held = sent.kind === 'value' && sent.value.outcome === 'held' ? sent.value : undefined;
   if (held) local.renew(sentAt, Number(held.lease_remaining_ms));
@@ -89,7 +96,7 @@ async function excludeWrites(
   const limitMs = local.lengthMs * EXCLUSIVE_SHARE;
   const grantedAt = local.nextBeatAt - local.beatInterval;
   const [now, attemptMs] = [clock.now(), timeLeftMs()];
-  // A lease that outlasts the attempt needs no further heartbeat.
+  // If the lease outlasts the attempt, no more heartbeats are needed, so writes can stay blocked until the attempt's deadline.
   const leftMs = now + attemptMs <= local.stopAt ? attemptMs : grantedAt + limitMs - now;
   const cancel = timer.after(Math.max(0, leftMs), () => {
     exclusion.hasExpired = true;
@@ -104,7 +111,8 @@ async function excludeWrites(
       resume();
     },
   };
-  // A first try goes on without the lease, because an earlier call of `finish` may have ended it, and lost its response.
+  // On the first try, continue even if the lease is gone. An earlier `finish` call may have completed the job without receiving
+  // the response.
   const isLost = isRepeat && sent.kind === 'value' && held === undefined;
   if (!isLost && !held?.cancel_requested) return exclusion;
   exclusion.end();
@@ -117,7 +125,10 @@ export function leaseLost(): LeaseLost {
   );
 }
 
-/** The attempt's timer gives the same code, but in a busy process it may not have fired yet. */
+/**
+ * Creates an error with the same code as the attempt's timeout. We can't rely on that timer, because it may fire late in a busy
+ * process.
+ */
 function outOfTime(cause: unknown): TransientError {
   return new TransientError(
     'The transaction was rolled back after a conflict (SQLSTATE 40001), and the attempt has no time left to repeat it. Raise "timeout" in defineJob.',

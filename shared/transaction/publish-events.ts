@@ -1,4 +1,4 @@
-/** `publish`: one or many events in one statement, with the jobs of their listeners. */
+/** Implements `publish`, which stores one or more events and their listeners' jobs in a single statement. */
 import { toEventError } from '../database/errors.ts';
 import { toBatchJson, toJobsJson } from '../jobs/batch.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -19,19 +19,22 @@ import type { Sql } from '../lib/ports.ts';
 import { newEventValues } from '../outbox/events.ts';
 import type { Publication } from './publish.ts';
 
-/** Each entry of `$3` has the arguments of one call. Events of one aggregate get their versions in the order of the list. */
+/**
+ * Each element of `$3` holds the arguments for one `append_event` call. Events of the same aggregate get their versions in list
+ * order.
+ */
 const PUBLISH_ALL = `select
   case when $1::jsonb <> '[]' then (select json_agg(g) from (${GROUPED}) g) end as jobs,
   (select json_agg(json_build_object('outcome', a.outcome, 'version', a.version) order by i.ord)
    from jsonb_array_elements($3::jsonb) with ordinality i (v, ord),
      leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
        (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9, (v ->> 10)::int) a) as appended`;
-/** Keyed events are stored last, so that one can cancel the jobs of an earlier event in the list. */
+/** Keyed events are stored last, so that they can cancel jobs added by an earlier event in the same list. */
 const KEYED = ', leasehold.publish_keyed_events($4::jsonb, $2::text)';
 
 type Row = { jobs: EnqueuedGroup[] | null; appended: NonNullable<Published['outbox']>[] | null };
 
-/** Publishes all events or none, and starts their jobs. Safe to repeat with the same ids. */
+/** Publishes the events atomically, and starts their jobs. Safe to retry with the same ids. */
 export async function publishEvents(
   sql: Sql,
   events: readonly Publication[],
@@ -49,7 +52,7 @@ export async function publishEvents(
   return results;
 }
 
-/** @param jobs those of all events, after the app's middleware */
+/** @param jobs the listener jobs for all the events, after the app's middleware has run */
 export function publishQuery(
   events: readonly Publication[],
   jobs: readonly NewJob[],
@@ -63,7 +66,7 @@ export function publishQuery(
   return [PUBLISH_ALL + KEYED, [...values, toBatchJson(entries, 'events')]];
 }
 
-/** Reads the rows of `publishQuery`: the jobs of all events, and what the app gets for each event. */
+/** Parses the result of `publishQuery` into a list of all added jobs and a `Published` result for each event. */
 export function readPublished(events: readonly Publication[], [row]: readonly Row[]) {
   const newJobs = events.flatMap(({ jobs }) => jobs);
   const added = withExpiries(newJobs, readGroups(row?.jobs ?? []));

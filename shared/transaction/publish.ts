@@ -1,6 +1,6 @@
 /**
- * Turns an event into what the database stores: a job for each listener, and with `outbox` an event for the relay. See
- * define-event.ts for an overview. Only an app that publishes loads this file.
+ * Prepares an event for storage by creating a job for each listener, plus an outbox event if the definition has `outbox`. See
+ * shared/jobs/define-event.ts for an overview. This file is loaded only if the app publishes events.
  */
 import type { EventDefinition, EventRequest } from '../jobs/define-event.ts';
 import type { DefinedOptions } from '../jobs/defined-options.ts';
@@ -18,7 +18,7 @@ import { webIds } from '../lib/web-ports.ts';
 import type { NewEvent } from '../outbox/events.ts';
 import { keepKnownFields } from '../outbox/known-fields.ts';
 
-/** What `publish` needs of the result of `defineJob`. */
+/** The parts of a job definition that `publish` needs. */
 export interface Listener {
   readonly type: string;
   job(payload: unknown, options: EnqueueOptions): JobRequest;
@@ -28,19 +28,19 @@ export interface Listener {
   >;
 }
 
-/** What one `publish` stores. */
+/** Everything that is stored when one event is published. */
 export interface Publication {
   readonly id: string;
   readonly type: string;
-  /** With the defaults of its schema. */
+  /** The event's data, with the schema's defaults filled in. */
   readonly data: unknown;
   readonly jobs: readonly NewJob[];
   readonly outbox?: NewEvent | undefined;
-  /** Only for an event with `key`: its entry for `leasehold.publish_keyed_events`. */
+  /** The input for `leasehold.publish_keyed_events`. Only set if the event has a `key`. */
   readonly keyed?: { readonly topic: string } | undefined;
 }
 
-/** Checks the arguments of `publish` for one event or a list, without `tx`. */
+/** Validates the `publish` arguments for an event or a list, and prepares each event. The caller has already removed `tx`. */
 export async function createPublications(
   what: unknown,
   data: unknown,
@@ -57,10 +57,10 @@ export async function createPublications(
 }
 
 /**
- * Checks the data of an event, and creates the jobs of its listeners.
+ * Validates an event's data, and creates a job for each listener.
  *
- * @param jobs all jobs of the app. Undefined: the caller does not know the app
- * @throws {LeaseholdError} `invalid_request` if the data does not fit the event or one of its listeners
+ * @param jobs all of the app's job definitions. If the caller doesn't have them and passes undefined, this function throws
+ * @throws {LeaseholdError} `invalid_request` if the data doesn't match the event's schema or a listener's schema
  */
 export async function createPublication(
   { '~event': { definition, data, options } }: EventRequest,
@@ -78,7 +78,8 @@ export async function createPublication(
   const checked = await parseNewPayload(definition, encodePayload(type, data));
   const { payload, defaults = [], value } = checked;
   const withDefaults = readPayload(checked);
-  // Other services get only the JSON, so they could not read an escaped string.
+  // For outbox events, reject strings that we could only store in escaped form. Other services receive the JSON without our
+  // annotations, so they couldn't unescape them.
   if (outbox) checkStorable({ payload: withDefaults });
   const eventId = id.toLowerCase();
   const cancels = jobs.some((job) =>
@@ -131,7 +132,10 @@ export async function createPublication(
   };
 }
 
-/** The same event and listener always give the same id, so a repeat finds its jobs. It keeps the time and version of the event's id. */
+/**
+ * Derives a deterministic job id from the event id and the listener, so that publishing again doesn't add duplicate jobs. The id
+ * keeps the event id's timestamp and UUID version.
+ */
 async function toJobId(eventId: string, listener: string): Promise<string> {
   const hash = await crypto.subtle.digest('SHA-256', new TextEncoder().encode(eventId + listener));
   const hex = Array.from(new Uint8Array(hash), (byte) => byte.toString(16).padStart(2, '0')).join(

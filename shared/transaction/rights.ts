@@ -1,4 +1,7 @@
-/** A write in the app's transaction runs with the current role of that. If Postgres denies it, we name the smallest grant. */
+/**
+ * Writes in the app's transaction run with that transaction's current role. If Postgres denies a write, our error suggests the
+ * minimal grant that would allow it.
+ */
 import { errorWithState } from '../database/adapters.ts';
 import type { Statement, Transaction } from '../database/adapters.ts';
 import { inSchema } from '../database/in-schema.ts';
@@ -6,7 +9,10 @@ import { LeaseholdError } from '../lib/errors.ts';
 
 const DENIED = '42501';
 
-/** By the start of a routine's name. The first match counts, and all other routines in a transaction need `operator`. */
+/**
+ * The role that each routine requires, by name prefix. The first match wins. Any other routine called in a transaction requires
+ * `operator`.
+ */
 const ROLES = Object.entries({
   producer: /^(?:enqueue|append_event|publish)/,
   signaler: /^signal/,
@@ -15,7 +21,7 @@ const ROLES = Object.entries({
   reader: /^(?:find|get|job|list|matching|suggest)_/,
 });
 
-/** Returns the adapter for the statements of one app: they go to its schema, and `explainDenial` gets their errors. */
+/** Wraps a transaction adapter so that statements use the app's schema, and errors go through `explainDenial`. */
 export function forApp(adapter: Transaction, schema: string | undefined): Transaction {
   return {
     run: async (statement) => {
@@ -28,7 +34,10 @@ export function forApp(adapter: Transaction, schema: string | undefined): Transa
   };
 }
 
-/** Replaces an error that denies one of these statements. Others stay, because the app's own queries can be denied too. */
+/**
+ * If Postgres denied one of the statements in `ours`, returns an error that says which grant is missing. Other errors are
+ * returned unchanged, including permission errors from the app's own queries.
+ */
 export function explainDenial(
   error: unknown,
   ours: readonly (Statement | undefined)[],
@@ -36,7 +45,7 @@ export function explainDenial(
 ): unknown {
   const denied = errorWithState(error, DENIED) as Error | undefined;
   if (denied === undefined || error instanceof LeaseholdError) return error;
-  // The message may be translated, and Knex puts the statement in front of it.
+  // Match on individual identifiers, because the message may be localized. First strip the statement that Knex prepends.
   const words = denied.message.replace(/^select .* - /s, '').split(/\W+/);
   const missing = ours
     .flatMap((statement) => findRoutines(statement?.text ?? ''))
@@ -52,12 +61,12 @@ export function explainDenial(
   );
 }
 
-/** Whether a statement only looks something up. */
+/** Whether a statement calls only read-only routines. */
 export function isLookUp(text: string): boolean {
   return findRoutines(text).every((name) => toRole(name) === 'reader');
 }
 
-/** Without `announce_commit`, which comes with each role that writes. */
+/** Lists the routines that a statement calls. Skips `announce_commit`, because every role that can write is granted it. */
 function findRoutines(text: string): string[] {
   return text.match(/(?<=\bleasehold\.)(?!announce_commit)\w+(?=\()/g) ?? [];
 }

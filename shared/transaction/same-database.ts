@@ -1,6 +1,7 @@
 /**
- * With one app per database, it is easy to pass a transaction of one to the app of another. The job would be stored in the first,
- * and the second would be woken for it. So both connections say where they are. URLs can't tell, because of poolers.
+ * Checks that a transaction is on the app's database. When there are several apps, each with its own database, it's easy to pass
+ * a transaction to the wrong app. The job would then be stored in one database while workers look for it in another. Poolers make
+ * URLs unreliable for this check, so we ask both connections to identify their database.
  */
 import { checkOpen, readText, sendList, toAdapter, toQuery } from '../database/adapters.ts';
 import type { NeonHttp, Transaction } from '../database/adapters.ts';
@@ -8,23 +9,29 @@ import { waitAtMost } from '../lib/async.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, Timer } from '../lib/ports.ts';
 
-/** It needs no rights, and differs between a database and its copies. */
+/**
+ * Identifies a database by its name and the server's start time. This needs no privileges, and distinguishes a database from its
+ * copies.
+ */
 const IDENTIFY = {
   text: `select pg_catalog.current_database() || ' ' || extract(epoch from pg_catalog.pg_postmaster_start_time())::text as instance`,
   values: [],
 };
-/** The transaction may hold the pool's last connection. The response then comes after the commit, and serves the next check. */
+/**
+ * How long to wait for our own identity query, which blocks if the transaction is holding the pool's last connection. In that
+ * case the result arrives after the commit, and is cached for the next check.
+ */
 const WAIT_MS = 1000;
 
 const INSTANCES = new WeakMap<Sql, string | undefined>();
 
-/** Each method throws `invalid_request` if its connection leads to another database than `sql`. */
+/** Returns checks that throw `invalid_request` if the given connection is to a different database than `sql`. */
 export function checkSameDatabase({ sql, timer }: { readonly sql: Sql; readonly timer: Timer }) {
   const compare = async (result: unknown): Promise<void> => {
     const theirs = readText(result);
     const fits = (): boolean => theirs === INSTANCES.get(sql);
     if (fits()) return;
-    // Ask again before an error, because the value changes when the server restarts.
+    // Refresh our cached identity before reporting a mismatch, because it changes when the server restarts.
     const asked = await waitAtMost(timer, WAIT_MS, async () => {
       const [row] = await sql.query<{ instance: string }>(IDENTIFY.text, []);
       INSTANCES.set(sql, row?.instance);
@@ -37,7 +44,7 @@ export function checkSameDatabase({ sql, timer }: { readonly sql: Sql; readonly 
   };
   return {
     inTransaction: async (tx: object) => await compare(await toAdapter(tx).run(IDENTIFY)),
-    /** Not at the start, where the app may want to set the isolation level. */
+    /** Runs at the end of the transaction, because a query at the start would prevent the app from setting the isolation level. */
     beforeCommit: async (adapter: Transaction) => {
       await checkOpen(adapter);
       await compare(await adapter.run(IDENTIFY));

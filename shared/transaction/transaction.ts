@@ -1,14 +1,14 @@
 /**
- * Adds jobs and events in the app's own transaction, so that Postgres saves them with the app's changes, or not at all.
+ * Adds jobs and events in the app's transaction, so that they commit or roll back together with the app's changes.
  *
- * - `runTransaction` opens the transaction, which the callback's writes join with `{ tx }`.
- * - `runTransactionList` does the same for Neon over HTTP, which sends one list of queries.
+ * - `runTransaction` opens a transaction and runs a callback, whose writes join it by passing `{ tx }`.
+ * - `runTransactionList` is the equivalent for Neon over HTTP, where a transaction is a list of queries sent in one request.
  *
- * `jobs.transaction` takes either. Both can end with one more statement of ours. `ctx.transaction` saves its step with it, and
- * `ctx.finish` the end of the job. If that statement fails, everything rolls back.
+ * `jobs.transaction` supports both forms. Either can end with an extra statement, which `ctx.transaction` uses to record its step
+ * and `ctx.finish` uses to complete the job. If that statement fails, everything rolls back.
  *
- * Workers see a job only after the commit, so `start` runs then. It also runs when the response to the commit is lost, because
- * the jobs may exist.
+ * We call `start` after the commit, because workers can't see the jobs before then. We also call it if the commit's response is
+ * lost, because the jobs may have been stored.
  */
 import {
   checkOpen,
@@ -52,26 +52,26 @@ import { explainDenial, forApp } from './rights.ts';
 import { watchAppStatement } from './watch.ts';
 import type { WatchDeps } from './watch.ts';
 
-/** The callback of `jobs.transaction`. */
+/** The callback passed to `jobs.transaction`. */
 export type InTransaction<Db, Value> = (tx: TransactionClient<Db>) => Promise<Value>;
 
-/** What the caller passes for a transaction: a callback, or a list of queries for Neon over HTTP. */
+/** A transaction's body: a callback, or a list of queries for Neon over HTTP. */
 export type Work = InTransaction<unknown, unknown> | readonly unknown[];
 
-/** Starts what a commit has added. It never throws. */
+/** Wakes workers for the work that a committed transaction added. Never throws. */
 export type Start = (changed: Changed) => Promise<void>;
 
-/** How the app takes part in a transaction. */
+/** The app's settings and callbacks for running a transaction. */
 export interface TransactionHooks {
   readonly start: Start;
   readonly schema?: string | undefined;
   readonly enqueueHooks?: Chain | undefined;
-  /** Where `publish` looks for listeners. Undefined: the app is not known, so `publish` throws. */
+  /** The app's job definitions, which `publish` searches for listeners. If this is undefined, `publish` throws. */
   readonly jobs?: readonly Listener[];
-  /** Undefined: the transaction waits for a connection as long as its library does. */
+  /** Limits the wait for a pooled connection. If undefined, only the database library's own timeout applies. */
   readonly poolLimit?: PoolLimit | undefined;
   readonly watch?: WatchDeps;
-  /** For the library that opens the transaction: see `TransactionOptions`. */
+  /** Passed through to the library that opens the transaction. See `TransactionOptions`. */
   readonly options?: unknown;
   /** See `OwnTransaction`. */
   readonly isFenced?: true;
@@ -80,7 +80,7 @@ export interface TransactionHooks {
 /**
  * Runs the caller's transaction, and starts its jobs after the commit.
  *
- * @param last our own statement at the end of the transaction. It fails if the transaction cannot commit
+ * @param last runs our final statement in the transaction, and throws if the transaction can't commit
  */
 export async function runTransaction<Db, Value>(
   db: Db,
@@ -88,7 +88,7 @@ export async function runTransaction<Db, Value>(
   { poolLimit, options, isFenced, schema, watch }: Omit<TransactionHooks, 'start'>,
   last: (adapter: Transaction, value: Value) => Promise<unknown> = checkOpen,
 ): Promise<Value> {
-  // Apps with other schemas can join with `{ tx }`, and each starts its own jobs.
+  // Track changes per app, because apps in other schemas can join with `{ tx }`, and each app starts its own jobs.
   const apps = new Map<object, { start: Start; changes: Changed[] }>();
   let hasBegun = false;
   let mayHaveCommitted = false;
@@ -102,7 +102,8 @@ export async function runTransaction<Db, Value>(
       OWN_TRANSACTIONS.set(tx as object, {
         isFenced,
         run: async (statement) => {
-          // A late call would otherwise use the connection after the rollback, or in its next transaction.
+          // Reject calls made after the transaction has ended. They would run on the connection after the rollback, or inside its
+          // next transaction.
           if (!isOpen) throw hasEnded();
           return await plain.run(statement);
         },
@@ -118,23 +119,25 @@ export async function runTransaction<Db, Value>(
       });
       try {
         const value = await runCallback(() => run(tx, adapter));
-        // Not `Promise.all`, because the list can grow while we wait.
+        // Use a loop rather than `Promise.all`, because more calls can be added while we wait.
         for (const call of calls) await call;
         await last(adapter, value);
         mayHaveCommitted = true;
         return value;
       } finally {
         isOpen = false;
-        // The manager of a TypeORM query runner is its own `tx`, also in a later transaction that the app opens.
+        // A TypeORM query runner uses its manager as the `tx` for every transaction. Remove the entry, or we would reject later
+        // transactions that the app opens on it.
         if ((tx as unknown) === db) OWN_TRANSACTIONS.delete(tx as object);
       }
     });
   } catch (error) {
-    // The callback may call other services, so its error counts against the database only if it has a SQLSTATE.
+    // The callback may call other services, so count its error as a database failure only if it has a SQLSTATE.
     if (!hasBegun || errorWithState(error)) await watch?.writes?.record('begin', { error });
     throw error;
   } finally {
-    // If the commit itself fails, its response may only be lost. So start the jobs anyway. After a rollback there are none.
+    // Start the jobs even if the commit threw, because it may have succeeded and only lost its response. If it did roll back,
+    // workers simply find nothing.
     if (mayHaveCommitted)
       for (const { start, changes } of apps.values()) await start(mergeChanges(changes));
   }
@@ -147,7 +150,7 @@ function hasEnded(): LeaseholdError {
   );
 }
 
-/** The results of a list of queries, in its order. */
+/** The results of a list of queries, in the same order as the queries. */
 export type ListResults<Queries extends readonly unknown[]> = {
   -readonly [Index in keyof Queries]: Queries[Index] extends JobRequest<infer J>
     ? Enqueued<J>
@@ -161,7 +164,7 @@ export type ListResults<Queries extends readonly unknown[]> = {
 /**
  * Sends the caller's queries and our statements in one transaction, and starts the jobs after the commit.
  *
- * @param last our own statements at the end of the transaction
+ * @param last our statements to append to the transaction
  */
 export async function runTransactionList<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
@@ -182,8 +185,8 @@ export async function runTransactionList<const Queries extends readonly unknown[
 }
 
 /**
- * @param jobs one for each job among the queries and for each listener of their events, in their order
- * @param events at the indexes of their queries
+ * @param jobs all jobs to add, in query order, including a job for each event listener
+ * @param events the prepared events, each at the same index as its entry in `queries`
  */
 async function sendWithJobs<const Queries extends readonly unknown[]>(
   sql: NeonHttp,
@@ -217,7 +220,7 @@ async function sendWithJobs<const Queries extends readonly unknown[]>(
   const text = statements.find(Boolean)?.text ?? '';
   const sending = watchAppStatement(watch, text, sendList(sql, list, options));
   const results = await explainMissingTables(sending, { schema }).catch(async (error: unknown) => {
-    // Without a response of the database, the list may have committed. So run the dispatcher.
+    // If the database never responded, the transaction may still have committed, so run the dispatcher just in case.
     if (hasWork && !errorWithState(error)) await start({ dispatch: true, relay });
     throw explainDenial(error, [...statements, ...last], schema);
   });

@@ -1,9 +1,15 @@
-/** Statements on the app's connections bypass our driver, so they report to `shared/alerts/outage.ts` from here. */
+/**
+ * Reports statement failures on the app's connections to `shared/alerts/outage.ts`. Our driver normally does this, but these
+ * statements bypass it.
+ */
 import type { Timer } from '../lib/ports.ts';
 
-/** The app's connection may have no time-out, so a statement counts as failed each time that it has hung for this long. */
+/** While a statement hangs, we record a failure at this interval, because the app's connection may have no timeout. */
 const HANG_MS = 31_000;
-/** A dead connection can hang long after the database is back, which must not keep the alert open. */
+/**
+ * The maximum number of failures recorded per hung statement. A dead connection can hang long after the database recovers, and
+ * would otherwise keep the alert open.
+ */
 const MAX_HANGS = 4;
 
 export interface WatchDeps {
@@ -14,7 +20,7 @@ export interface WatchDeps {
   };
 }
 
-/** Returns the outcome of `running` unchanged, and never interrupts it. */
+/** Monitors a statement for errors and hangs. Passes its result or error through unchanged, and never interrupts it. */
 export async function watchAppStatement<Value>(
   deps: WatchDeps | undefined,
   text: string,
