@@ -1,4 +1,4 @@
-/** `leasehold/ai`: runs the AI SDK's model calls and tool calls as steps of a job, and serves a chat. */
+/** `leasehold/ai`: runs the AI SDK's model and tool calls as durable steps, and provides the server side of a chat. */
 export { defineChat } from '../ai/chat.ts';
 export type { Chat, ChatOptions, ChatWriter, TurnInfo } from '../ai/chat.ts';
 export { durable } from '../ai/durable.ts';

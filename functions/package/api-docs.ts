@@ -1,2 +1,2 @@
-/** `leasehold/api-docs`: the description of the HTTP API, served by your app. */
+/** `leasehold/api-docs`: serves the HTTP API's documentation from your app. */
 export { apiDocs } from '../extensions/api-docs.ts';

@@ -1,4 +1,4 @@
-/** `leasehold/client`: adds jobs from other services, over HTTP, as plain JSON, and watches one job. */
+/** `leasehold/client`: an HTTP client that lets other services add jobs with plain JSON payloads, and watch a job. */
 export { createClient } from '../../shared/client/client.ts';
 export type {
   AnyApp,

@@ -1,4 +1,4 @@
-/** `leasehold/cloudflare` outside of Workers, so that a test in Node can import the file that mounts the jobs. */
+/** Replaces `leasehold/cloudflare` outside of Workers, so that tests running in Node can import the file that mounts the jobs. */
 export { leasehold, NoTimer as LeaseholdTimer } from '../platforms/cloudflare/leasehold.ts';
 export type {
   CloudflareJobs,

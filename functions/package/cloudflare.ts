@@ -1,4 +1,4 @@
-/** `leasehold/cloudflare`: jobs in a Cloudflare Worker. */
+/** `leasehold/cloudflare`: runs jobs in a Cloudflare Worker. */
 export { leasehold } from '../platforms/cloudflare/leasehold.ts';
 export type {
   CloudflareJobs,

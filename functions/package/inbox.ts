@@ -1,4 +1,4 @@
-/** `leasehold/inbox`: applies the events of other services once. */
+/** `leasehold/inbox`: receives events from other services, and makes sure that each is applied only once. */
 export { processInOrder, processOnce, receiveSignedEvent } from '../inbox.ts';
 export type { ReceivedOutcome, WithJobs } from '../inbox.ts';
 export type { OrderedOutcome } from '../../shared/inbox/inbox.ts';

@@ -1,4 +1,4 @@
-/** `leasehold/lambda`: jobs in AWS Lambda. */
+/** `leasehold/lambda`: runs jobs on AWS Lambda. */
 export { leasehold } from '../platforms/aws/leasehold.ts';
 export type { LambdaJobs, LambdaOptions } from '../platforms/aws/leasehold.ts';
 export type { Visitor } from '../http/route.ts';

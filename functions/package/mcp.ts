@@ -1,2 +1,2 @@
-/** `leasehold/mcp`: lets AI agents take and finish jobs. */
+/** `leasehold/mcp`: lets AI agents claim and complete jobs. */
 export { mcp } from '../extensions/mcp.ts';

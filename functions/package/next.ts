@@ -1,4 +1,4 @@
-/** `leasehold/next`: jobs in a Next.js app. */
+/** `leasehold/next`: runs jobs in a Next.js app. */
 export { leasehold } from '../platforms/serverless/next.ts';
 export type { NextJobs } from '../platforms/serverless/next.ts';
 export type { ServerlessOptions } from '../platforms/serverless/leasehold.ts';

@@ -1,4 +1,4 @@
-/** `leasehold/node`: jobs in a server process. */
+/** `leasehold/node`: runs jobs in a long-running server process. */
 export { leasehold } from '../platforms/node/leasehold.ts';
 export type { NodeJobs, NodeOptions } from '../platforms/node/leasehold.ts';
 export type { Running, StartOptions } from '../app/resident.ts';

@@ -1,4 +1,7 @@
-/** `leasehold/pull`: takes jobs over HTTP and runs them anywhere. Its client also supports dates, `result` and middleware. */
+/**
+ * `leasehold/pull`: claims jobs over HTTP, so that you can run them anywhere. It also exports a full client, which adds support
+ * for dates, `result` and middleware.
+ */
 export { followLog } from '../../shared/client/follow-log.ts';
 export type { Followed, FollowOptions } from '../../shared/client/follow-log.ts';
 export { createFullClient } from '../../shared/client/full-client.ts';

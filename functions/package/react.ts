@@ -1,4 +1,4 @@
-/** `leasehold/react`: shows a job while it runs. */
+/** `leasehold/react`: a React hook for showing a job's live status. */
 export { useJob } from '../react.ts';
 export type { UsedJob } from '../react.ts';
 export type { WatchToken } from '../../shared/output/tokens.ts';

@@ -1,4 +1,4 @@
-/** `leasehold/serverless`: jobs on any host with `fetch` and `waitUntil`. */
+/** `leasehold/serverless`: runs jobs on any host that has `fetch` and `waitUntil`. */
 export { leasehold } from '../platforms/serverless/leasehold.ts';
 export type { ServerlessJobs, ServerlessOptions } from '../platforms/serverless/leasehold.ts';
 export type { Running, StartOptions } from '../app/resident.ts';

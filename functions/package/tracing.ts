@@ -1,2 +1,2 @@
-/** `leasehold/tracing`: a middleware for the app's own OpenTelemetry. */
+/** `leasehold/tracing`: middleware that traces jobs with your app's OpenTelemetry setup. */
 export { tracing } from '../extensions/tracing.ts';

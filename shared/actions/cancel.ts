@@ -1,7 +1,8 @@
 /**
- * Cancels, for the app's code and for HTTP. `migrations/routines/jobs/cancel.sql` explains how they work.
+ * Cancels jobs on behalf of app code and the HTTP API. See `migrations/routines/jobs/cancel.sql` for how cancellation works.
  *
- * One statement ends at most 1,000 jobs. So a call repeats it up to the limits below, and the dispatcher finishes the rest.
+ * A single statement cancels at most 1,000 jobs, so each call repeats the statement until it hits the limits below. The
+ * dispatcher cancels any remaining jobs.
  */
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
@@ -22,10 +23,10 @@ import {
 } from './select.ts';
 import type { Filter, Outcome, Result, Selection, Write } from './select.ts';
 
-/** One call sends at most this many pages, and begins none after this time. Both fit into a request on every host. */
+/** A call stops after this many pages or this much time, so that it stays within every host's per-request limits. */
 const MAX_PAGES = 20;
 const MAX_PAGES_MS = 10_000;
-/** The pause after a page that has counted no job, because the rest may be locked. */
+/** How long to pause after a page that cancelled no jobs, which may mean that the remaining jobs are locked. */
 const LOCKED_PAUSE_MS = 50;
 
 const CHANGES: readonly CancelOutcome[] = ['cancelled', 'cancel_requested'];
@@ -45,7 +46,7 @@ export interface CancelInput extends Selection {
   readonly state?: 'dead' | undefined;
 }
 
-/** Cancels jobs with their descendants. It reaches dead jobs only if the input or its filter names that state. */
+/** Cancels jobs and their descendants. Dead jobs are only cancelled if the input or its filter specifies the `dead` state. */
 export async function cancel(
   context: ActionContext,
   input: CancelInput,
@@ -81,11 +82,12 @@ export async function cancel(
       skip_undos,
     };
     try {
-      // Keys and filters give the newest job first. Otherwise the end of an older one would start the one that waits for it.
+      // Keys and filters return the newest job first, and we cancel in that order. Cancelling an older job first would let the
+      // job waiting behind it start.
       for (const id of ids)
         results.push({ id, outcome: await cancelJob(context, { ...args, job_id: id }) });
     } finally {
-      // An `onCancel`, a parent, or the next job of an ordering key may start now.
+      // Wake the dispatcher, because an `onCancel` job, a parent or the next job for an ordering key may now be ready to run.
       await context.changed({ dispatch: results.some(({ outcome }) => hasCancelled(outcome)) });
     }
     return results;
@@ -93,7 +95,10 @@ export async function cancel(
   return await cancelChosen(context, { ...input, filter }, { apply });
 }
 
-/** Adds to the outcomes what a cancel means for sagas. That is read first, because their undos may be over soon after. */
+/**
+ * Cancels the selected jobs, and adds each saga's undo count and pivot to its outcome. These are read before the cancel, because
+ * the undos may finish right after it.
+ */
 async function cancelChosen(
   context: ActionContext,
   input: CancelInput,
@@ -123,10 +128,10 @@ async function readEffects(
   { unless_started, skip_undos, state }: CancelInput,
   jobs: Args<'cancel_effects'>,
 ): Promise<Effects> {
-  // A job that has not begun has no undos.
+  // With `unless_started`, only jobs that haven't started are cancelled, so there is nothing to undo.
   if (unless_started) return null;
   const effects: Effects = await callValue(sql, 'cancel_effects', { ...jobs, only });
-  // The undos of a dead job have started at its death.
+  // This cancel starts no undos: either they are being skipped, or they already started when the job died.
   if (effects && (skip_undos || state === 'dead'))
     for (const effect of [effects, ...Object.values(effects.jobs)]) effect.undos = 0;
   return effects;
@@ -187,7 +192,10 @@ async function cancelDead(
   );
 }
 
-/** The database lists all jobs of a tag, a type or a queue in one commit, and also finds the matches that they add meanwhile. */
+/**
+ * Cancels every job with a given tag, type or queue. The database records all matching jobs in one commit, and also catches any
+ * matching jobs that they enqueue in the meantime.
+ */
 async function cancelAtOnce(
   context: ActionContext,
   filter: Filter,
@@ -214,7 +222,7 @@ async function cancelAtOnce(
   );
   if (count === 0) await checkQueue(context, filter);
   await context.changed({ dispatch: true });
-  // The database knows where to go on, so the cursor only says that the count has been checked.
+  // The database tracks where to resume, so the cursor is just a marker that the count has already been checked.
   return {
     count,
     results: [],

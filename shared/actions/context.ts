@@ -1,13 +1,15 @@
 /**
- * Actions: what an app or an operator does to existing jobs, queues and schedules.
+ * Actions are the operations that an app or an operator can perform on existing jobs, queues and schedules.
  *
- * An action is a plain function `(context, input)`. `jobs.*` calls it directly. The dashboard, MCP, the client and the command
- * line reach it through its HTTP call. The caller has checked the input and the scopes. The action keeps to the caller's queues,
- * writes through `context.sql`, and reports what may start now.
+ * An action is a plain function that takes `(context, input)`. `jobs.*` calls it directly, while the dashboard, MCP, the client
+ * and the command line go through its HTTP endpoint. The caller is responsible for validating the input and checking scopes. The
+ * action only touches queues that the caller may use, writes through `context.sql`, and reports any work that is now ready to
+ * run.
  *
- * - select.ts: which jobs a list of references or a filter stands for, with dry runs and expected counts.
- * - cancel.ts, jobs.ts: the writes on jobs. An unknown job has the outcome `not_found`, because retention may have deleted it.
- * - queues.ts, schedules.ts: these have names, so a write to an unknown one throws, and suggests a similar name.
+ * - select.ts: resolves a list of references or a filter to jobs, and handles dry runs and expected counts.
+ * - cancel.ts, jobs.ts: modify jobs. An unknown job gets the outcome `not_found` rather than an error, because retention may have
+ *   deleted it.
+ * - queues.ts, schedules.ts: modify queues and schedules by name. An unknown name throws an error that suggests a similar name.
  */
 import { callSql, callValue } from '../database/call-sql.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
@@ -19,15 +21,24 @@ import type { Ids, WaitPorts } from '../lib/ports.ts';
 import type { QueueDocument } from '../queues/schemas.ts';
 
 export interface ActionContext extends WaitPorts, KeyPorts {
-  /** `sql` runs in a transaction of the app. That may stay open for long, so the action must not lock a running job. */
+  /**
+   * True if `sql` runs inside the app's transaction. The action must not lock a running job in that case, because the transaction
+   * may stay open for a long time.
+   */
   readonly isInTransaction?: boolean;
-  /** The subject of a token, or the name that the app gives. The log uses only this name, never one from a body. */
+  /**
+   * Who is acting: the token's subject, or a name supplied by the app. The history always records this name, never a name from a
+   * request body.
+   */
   readonly actor: string;
-  /** The only queues that the caller may use. Undefined: all. */
+  /** The queues that the caller may use, or undefined if it may use all of them. */
   readonly onlyQueues?: readonly string[] | undefined;
-  /** Sends the wake-ups for a write, once that has committed. */
+  /** Sends the wake-ups that a write requires, after the write has committed. */
   readonly changed: (changed: Changed) => Promise<void> | void;
-  /** Only with an `Idempotency-Key`: stores what the request is about to do. If it runs again, it gets the first plan back. */
+  /**
+   * Stores the request's planned changes, or returns the original plan if the request is a retry. Only set for requests with an
+   * `Idempotency-Key`.
+   */
   readonly keepPlan?: <Plan extends JsonObject>(plan: Plan) => Promise<Plan>;
   readonly ids: Ids;
   readonly handlers: JobRegistry;
@@ -39,7 +50,7 @@ export function allowsQueue({ onlyQueues }: Omit<Caller, 'sql'>, queue: string):
   return onlyQueues?.includes(queue) ?? true;
 }
 
-/** Returns the ids that the caller may use, in the given order. It costs no statement if the caller may use all queues. */
+/** Returns the ids of the jobs that the caller may access, in the given order. Skips the query if the caller may use all queues. */
 export async function allowedJobs(
   caller: Caller,
   ids: readonly string[],
@@ -59,16 +70,19 @@ export async function knownJobs(caller: Caller, ids: readonly string[]): Promise
 }
 
 /**
- * Returns the queue that the request names. A misspelt name must fail, or it would look like a success.
+ * Returns the given queue, or throws if it doesn't exist. Otherwise a request with a misspelled name would appear to succeed.
  *
- * @throws {LeaseholdError} `not_found`, with the most similar name
+ * @throws {LeaseholdError} `not_found`, suggesting the closest matching name
  */
 export async function requireExisting(call: ActionContext, queue: string): Promise<QueueDocument> {
   const found: QueueDocument | null = await callValue(call.sql, 'queue_document', { queue });
   return found ?? (await throwNotFound(call, 'queue', queue));
 }
 
-/** Throws `not_found` for an unknown name. Suggests a similar one, but only if the caller may see it. */
+/**
+ * Throws `not_found` for an unknown queue or schedule. The error suggests a similar name, if there is one that the caller may
+ * see.
+ */
 export async function throwNotFound(
   { sql, onlyQueues }: ActionContext,
   kind: 'queue' | 'schedule',

@@ -1,4 +1,4 @@
-/** The writes on existing jobs, except for `cancel.ts`. */
+/** Actions that modify existing jobs. Cancellation is in `cancel.ts`. */
 import { callRow, callSql, callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
 import { findIds } from '../jobs/keys.ts';
@@ -22,12 +22,13 @@ import {
 import type { Outcome, Result, Selection } from './select.ts';
 
 /**
- * - `error_handled`: the handler already acted on the error that ended the job, for example with a refund. Or the parent may have
- *   undone its work. Use `jobs.rerun`, or `anyway`.
- * - `undo_pending`: its undos haven't finished. Wait for them, or retry the one that is dead.
- * - `not_undone`: it would repeat a pivot, or a step whose undo has not run. Leave out `fromStep`, or cancel it and add a new job.
- * - `dedup_key_taken`: another job with its `dedupKey` waits or runs.
- * - `not_dead`: the job is neither dead nor escalated, or it is a question, or a person holds it.
+ * - `error_handled`: the handler already reacted to the error that ended the job, for example by issuing a refund, or the job's
+ *   parent may have undone its work. Use `jobs.rerun`, or pass `anyway`.
+ * - `undo_pending`: the job's undos haven't finished. Wait for them, or retry any undo that is dead.
+ * - `not_undone`: the retry would repeat a `pivot` step, or a step that hasn't been undone. Omit `fromStep`, or cancel the job
+ *   and add a new one.
+ * - `dedup_key_taken`: another job with the same `dedupKey` is waiting or running.
+ * - `not_dead`: the job isn't dead or escalated, is a question from `askPerson`, or has been claimed by a person.
  */
 export type RetryOutcome =
   | 'retried'
@@ -44,9 +45,9 @@ export type RerunOutcome = 'added' | Exclude<RetryOutcome, 'retried' | 'no_such_
 
 /**
  * - `not_ended`: the job is waiting, is running or needs a person.
- * - `in_use`: an unfinished job depends on it, such as its parent or `onDead`.
- * - `undo_pending`: an undo that may still have to run needs this job. Wait for it, or retry or cancel the undo that is stuck.
- * - `shared`: a descendant that also belongs to another parent, which added it as a duplicate. To delete it anyway, pass its id.
+ * - `in_use`: an unfinished job, such as its parent or its `onDead` job, still depends on this job.
+ * - `undo_pending`: the job is needed by an undo that may still run. Wait for the undo, or retry or cancel it if it is stuck.
+ * - `shared`: the job is a descendant that is shared with another parent through deduplication. To delete it anyway, pass its id.
  */
 export type DeleteOutcome =
   'deleted' | 'not_ended' | 'in_use' | 'undo_pending' | 'shared' | 'not_found';
@@ -54,7 +55,10 @@ export type DeleteOutcome =
 /** `not_pending`: the job is running or has ended. */
 export type RescheduleOutcome = 'rescheduled' | 'not_pending' | 'not_found';
 
-/** `taken`: another person has claimed the question, or it already has a different answer. `not_found`: the job isn't waiting for this question. */
+/**
+ * `taken`: someone else has claimed the question, or it has already been answered differently. `not_found`: the job isn't waiting
+ * for an answer to this question.
+ */
 export type AnswerOutcome = 'answered' | 'taken' | 'not_found';
 
 interface RetryInput extends Selection {
@@ -64,7 +68,7 @@ interface RetryInput extends Selection {
   readonly anyway?: boolean | undefined;
 }
 
-/** Retries dead or escalated jobs. A filter takes escalated ones only if it names that state. */
+/** Retries dead or escalated jobs. A filter only matches escalated jobs if it explicitly specifies that state. */
 export async function retry(
   context: ActionContext,
   input: RetryInput,
@@ -80,7 +84,7 @@ export async function retry(
     const args = { job_ids, reason, per_second, from_step, anyway, ahead, actor };
     const rows = await callSql(sql, 'retry', { ...args, request_id: ids.uuidv7() });
     const queues = rows.flatMap(({ queue }) => queue ?? []);
-    // The dispatcher finds jobs that are due one after another, and starts many workers if there are many jobs.
+    // Wake the dispatcher too, because the retries may be staggered over time, and a large batch needs more than one worker.
     await context.changed({ queues, dispatch: queues.length > 0 });
     return rows.map(({ job_id: id, outcome, clash }) => ({
       id,
@@ -110,7 +114,7 @@ export async function rerun(
   });
   if (row.outcome !== 'added')
     return { id, outcome: row.outcome, ...(row.clash !== null && { clash: row.clash }) };
-  // The dispatcher lets a parent await the new job.
+  // Wake the dispatcher so that a waiting parent switches over to the new job.
   await context.changed({ queues: [row.queue], dispatch: true });
   return { id: row.new_job_id, outcome: 'added' };
 }
@@ -121,7 +125,9 @@ type RerunRow =
 
 interface DeleteInput extends Selection {
   readonly reason: string;
-  /** For a caller of the API: the internal queues of this deployment. Internal jobs then stay, with the outcome `internal`. */
+  /**
+   * This deployment's internal queues. It is set for API requests, so that internal jobs are skipped with the outcome `internal`.
+   */
   readonly internal?: readonly string[];
 }
 
@@ -131,7 +137,10 @@ type DeletedPage = {
   next_cursor: string | null;
 };
 
-/** Erases ended and dead jobs, with their descendants. Those that stay follow the other results. */
+/**
+ * Deletes ended and dead jobs, along with their descendants. Descendants that had to be kept are listed at the end of the
+ * results.
+ */
 export async function deleteJobs(
   context: ActionContext,
   input: DeleteInput,
@@ -147,11 +156,12 @@ export async function deleteJobs(
       only,
       request_id: ids.uuidv7(),
     });
-    // A deleted dead job no longer blocks its ordering key, where another job may have been added meanwhile.
+    // Deleting a dead job unblocks its ordering key, so wake the dispatcher in case another job is waiting on that key.
     await context.changed({ dispatch: page.deleted > 0 });
     return page;
   };
-  // The database walks a tag from the oldest job on, so a dead parent goes before the children that it keeps in use.
+  // When deleting by tag, let the database go through the jobs oldest first. That way a dead parent is deleted before its
+  // children, which would otherwise still be in use.
   if (filter && hasOnly(filter, ['tag']) && !input.dry_run && input.expected_count === undefined) {
     const page = await send({ tag: filter.tag, cursor: parseCursor(input.cursor).id });
     return {
@@ -181,14 +191,14 @@ interface RescheduleInput {
   readonly priority?: Priority | undefined;
 }
 
-/** Changes the time or the priority of a job that waits. */
+/** Changes a pending job's run time or priority. */
 export async function reschedule(
   context: ActionContext,
   input: RescheduleInput,
 ): Promise<Outcome<RescheduleOutcome>> {
   const { sql, actor, ids } = context;
   const { job, run_at = null, priority = null } = input;
-  // If a newer job takes the key between the search and the edit, the next search finds that one.
+  // Loop in case a newer job takes over the key between the lookup and the edit. The next lookup then finds the newer job.
   for (let tried: string | undefined; ;) {
     const [id = tried] = await findLive(context, job);
     if (id === undefined) return notFound(job);
@@ -214,7 +224,7 @@ async function wakeWhenDue({ sql, clock, changed }: ActionContext, job_id: strin
   if (job === null) return;
   const due = new Date(job.run_at);
   if (due.getTime() <= clock.now()) await changed({ queues: [job.queue] });
-  // With fair scheduling, a postponed job frees its tenant's slot, so the next one may start now. So may the next in a wait list.
+  // Postponing a job can unblock others: the tenant's next job under fair scheduling, or the next job in a limit's wait list.
   else
     await changed({
       queues: job.ordering_key === null ? [] : [job.queue],
@@ -229,7 +239,7 @@ type SignalInput = { readonly job: Ref } & Pick<
   'name' | 'payload' | 'payload_types' | 'signal_id'
 >;
 
-/** Sends a signal for `waitFor`. */
+/** Sends a signal to a job, which receives it with `waitFor`. */
 export async function sendSignal(
   context: ActionContext,
   { job, ...signal }: SignalInput,
@@ -245,7 +255,8 @@ export async function sendSignal(
   if (typeof job !== 'string' && job.dedup_key !== undefined) {
     const holders = job.type === undefined ? [] : await callSql(sql, 'find_by_key', job);
     if (holders.some(({ type }) => type !== job.type)) return notFound(job);
-    // This also waits for a job that is being added, and sends a repeat to the job that got the first signal.
+    // `signal_by_key` waits for any in-flight enqueue with this key. If the signal is a retry, it goes to the job that received
+    // the original.
     sent = await callRow<'signal_by_key', SignalRow>(sql, 'signal_by_key', {
       ...args,
       queue: job.queue,
@@ -257,20 +268,20 @@ export async function sendSignal(
     sent = await callRow<'signal', SignalRow>(sql, 'signal', { ...args, job_id });
   }
   if (sent.outcome === 'not_found') return notFound(job);
-  // In a transaction, the signal does not lock the job, and the dispatcher makes it due.
+  // Inside the app's transaction, sending a signal doesn't lock the job, so the dispatcher has to make the job due.
   await context.changed(
     context.isInTransaction ? { dispatch: true } : { queues: sent.is_due ? [sent.queue] : [] },
   );
   return { id: sent.job_id, outcome: sent.outcome };
 }
 
-/** Answers the `askPerson` of a job, in the name of the actor. */
+/** Answers a job's `askPerson` question on behalf of the actor. */
 export async function answer(
   context: ActionContext,
   { job, ...input }: { readonly job: Ref; readonly name: string; readonly answer: JsonValue },
 ): Promise<Outcome<AnswerOutcome>> {
   const { sql, actor, changed, isInTransaction } = context;
-  // Of the two jobs of a key, only the older one has begun, and can have asked.
+  // A key can match two jobs. Pick the older job, because the newer one hasn't started and so can't have asked a question.
   const id = (await findIds(context, job)).at(-1);
   if (id === undefined) return notFound(job);
   const outcome: AnswerOutcome = await callValue(sql, 'answer', { ...input, job_id: id, actor });
@@ -282,9 +293,12 @@ export async function answer(
   return { id, outcome };
 }
 
-/** Makes a job due without a poll, and returns its queue. If that fails, or the job is locked, the dispatcher does it. */
+/**
+ * Makes the answered job due without waiting for the next poll, and returns its queue. If this fails or the job is locked, the
+ * dispatcher wakes the job later.
+ */
 async function wakeAnswered(sql: ActionContext['sql'], id: string): Promise<string[]> {
-  // `wake_parents` names the queue too, but not when it is repeated after a lost response.
+  // Look up the queue separately, because `wake_parents` doesn't return it when the call is retried after a lost response.
   const [rows] = await Promise.all([
     callSql(sql, 'job_queues', { job_ids: [id] }),
     callValue(sql, 'wake_parents', {}),

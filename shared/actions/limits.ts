@@ -1,4 +1,4 @@
-/** Reads and sets the values of a limit's keys. `migrations/routines/limits/acquire.sql` has the overview. */
+/** Reads and sets a limit's per-key values. See `migrations/routines/limits/acquire.sql` for an overview. */
 import type * as z from 'zod';
 
 import { callValue } from '../database/call-sql.ts';
@@ -20,7 +20,10 @@ export async function getLimit(context: ActionContext, { name, key }: Key): Prom
   return found ?? throwUnknown(name);
 }
 
-/** Replaces the own values of a key. Without any, it has the declared ones again. @throws {LeaseholdError} `not_found` */
+/**
+ * Replaces a key's overrides. If `values` is empty, the key reverts to the limit's declared values.
+ * @throws {LeaseholdError} `not_found`
+ */
 export async function setLimit(
   context: ActionContext,
   { name, key }: Key,
@@ -56,7 +59,7 @@ export async function listLimitKeys(
   return page ?? throwUnknown(name);
 }
 
-/** The database learns of a limit only when its app first dispatches. */
+/** Returns a limit's values as declared in code, because the database doesn't have them until the app's first dispatch. */
 function findDeclared({ handlers }: ActionContext, name: string): object | undefined {
   const listed = handlers.limits?.filter((limit) => limit.name === name);
   return collectLimits(listed ?? [], [])?.values[name];

@@ -1,4 +1,4 @@
-/** Why a write has left a job unchanged, in the words of the dashboard and the command line. */
+/** The messages that the dashboard and the command line show to explain why an action left a job unchanged. */
 export const OUTCOME_TEXTS: Readonly<Record<string, string>> = {
   not_found: 'No job has this id.',
   already_ended: 'The job has already ended.',

@@ -1,4 +1,4 @@
-/** Lists, configures and pauses queues. `shared/api/queues.ts` has the overview. */
+/** Lists, configures and pauses queues. See `shared/api/queues.ts` for an overview. */
 import type * as z from 'zod';
 
 import { callValue } from '../database/call-sql.ts';
@@ -19,7 +19,7 @@ export async function listQueues(
   });
 }
 
-/** Creates a queue, or changes the settings that are given. */
+/** Creates a queue, or updates the given settings if the queue already exists. */
 export async function configureQueue(
   context: ActionContext,
   { queue, settings }: { readonly queue: string; readonly settings: QueueSettings },
@@ -34,7 +34,7 @@ export async function configureQueue(
   return stored;
 }
 
-/** @throws {LeaseholdError} `not_found`, with the most similar name */
+/** @throws {LeaseholdError} `not_found`, suggesting the closest matching name */
 export async function setQueuePaused(
   context: ActionContext,
   change: {
@@ -46,7 +46,7 @@ export async function setQueuePaused(
   const { sql, actor, ids, handlers } = context;
   const { queue, paused } = change;
   if (!handlers.jobs.some((job) => job.queue === queue)) await requireExisting(context, queue);
-  // The app defines this queue, so the name is right, even if no job has created it yet.
+  // The app defines this queue, so the name isn't a typo. Create the queue if it doesn't exist yet.
   else if ((await callValue(sql, 'queue_document', { queue })) === null)
     await configureQueue(context, { queue, settings: {} });
   const changed: boolean = await callValue(sql, 'set_queue_paused', {
@@ -54,7 +54,7 @@ export async function setQueuePaused(
     actor,
     request_id: ids.uuidv7(),
   });
-  // A pause lets the jobs of other queues move up in the wait lists of limits.
+  // Even a pause may need the dispatcher, because jobs from other queues can now move up in a limit's wait list.
   await context.changed(
     paused
       ? { dispatch: (await callValue(sql, 'has_deferred_work', {})) === true }
@@ -63,10 +63,10 @@ export async function setQueuePaused(
   return { ...(await requireExisting(context, queue)), changed };
 }
 
-/** After a change of the queue, its jobs may start: this starts its workers, and lets the dispatcher search for other due jobs. */
+/** Starts workers for the queue and has the dispatcher check for other due jobs, because changing a queue may unblock jobs. */
 const wakeQueue = (queue: string) => ({ queues: [queue], dispatch: true });
 
-/** Handlers always serve their queue, whatever its setting says. So reject a setting that says something else. */
+/** Rejects any `delivery` other than "handler" for a queue that has handlers, because they would serve the queue regardless. */
 function checkDelivery(call: ActionContext, queue: string, { delivery }: QueueSettings): void {
   if (delivery === undefined || delivery === 'handler' || !call.handlers.serves(queue)) return;
   throw invalidRequest([

@@ -1,4 +1,4 @@
-/** Lists, stores, pauses and deletes schedules. `shared/schedules/fire.ts` has the overview. */
+/** Lists, stores, pauses and deletes schedules. See `shared/schedules/fire.ts` for an overview. */
 import { callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -20,7 +20,7 @@ export async function listSchedules(
   });
 }
 
-/** Returns a schedule, or throws `not_found` when the token may not use its queue. */
+/** Returns a schedule. Throws `not_found` if it doesn't exist or the caller may not use its queue. */
 export async function getAllowedSchedule(call: ActionContext, name: string): Promise<Schedule> {
   const schedule: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (schedule !== null && allowsQueue(call, schedule.queue)) return schedule;
@@ -28,8 +28,9 @@ export async function getAllowedSchedule(call: ActionContext, name: string): Pro
 }
 
 /**
- * Stores a schedule with its next slot. The database's clock decides what "next" means, and the stored row returns its time.
- * If our clock was ahead and skipped a slot, this stores the schedule again with the right slot.
+ * Stores a schedule along with its next slot (run time). We compute the slot from our own clock, but the database's clock is
+ * authoritative. If the stored row shows that our clock was ahead and we skipped a slot, we store the schedule again with the
+ * correct slot.
  */
 export async function storeSchedule<
   Fields extends { readonly cron: string; readonly time_zone: string },
@@ -54,7 +55,7 @@ export async function storeSchedule<
   return result;
 }
 
-/** @throws {LeaseholdError} `not_found`, with the most similar name */
+/** @throws {LeaseholdError} `not_found`, suggesting the closest matching name */
 export async function setSchedulePaused(
   context: ActionContext,
   { name, paused }: { readonly name: string; readonly paused: boolean },
@@ -72,12 +73,12 @@ export async function setSchedulePaused(
   return stored;
 }
 
-/** False: there was no schedule with this name. */
+/** Deletes a schedule. Returns false if there was no schedule with this name. */
 export async function deleteSchedule(
   { sql, actor, changed }: ActionContext,
   { name }: { readonly name: string },
 ): Promise<boolean> {
-  // Ask first, because the repeat of a delete whose response was lost finds nothing.
+  // Check for the schedule first. If the delete is retried after a lost response, it can't tell whether the schedule existed.
   if ((await callValue(sql, 'get_schedule', { name })) === null) return false;
   await callValue(sql, 'delete_schedule', { name, actor });
   await changed({});

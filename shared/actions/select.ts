@@ -1,9 +1,10 @@
 /**
- * Which jobs a write changes: those of up to 1,000 references, or those that match a filter.
+ * Selects the jobs that an action applies to, using either a list of up to 1,000 references or a filter.
  *
- * A filter has the fields of a list. One call changes one page of its matches, and returns a cursor for the next. A dry run
- * counts them. With `expected_count`, nothing changes unless that many match, so nobody changes more jobs than they have seen.
- * The search takes no locks: if a job has changed since, its own outcome says so.
+ * A filter takes the same fields as a job listing. Each call changes one page of matching jobs and returns a cursor for the next
+ * page. A dry run only counts the matches. If `expected_count` is set, nothing changes unless exactly that many jobs match, which
+ * keeps callers from changing more jobs than they have reviewed. The search takes no locks, so a job may change before the action
+ * reaches it. That job's outcome then reflects the change.
  */
 import * as z from 'zod';
 
@@ -41,7 +42,7 @@ import type { ActionContext } from './context.ts';
 
 const MAX_SEARCH_CHARS = 300;
 const MAX_DEAD_REASON_CHARS = 100;
-/** Ids and kinds of errors in the result of a dry run. */
+/** The maximum numbers of sample job ids and distinct errors that a dry run returns. */
 const MAX_SAMPLE_IDS = 20;
 const MAX_SAMPLE_ERRORS = 5;
 const CURSOR_RULE = 'must be the next_cursor of an earlier response';
@@ -78,11 +79,11 @@ export const listRequest = z.strictObject({
   cursor: z.uuid(stating(CURSOR_RULE)).optional(),
 });
 
-/** The filter of a write. An empty one is an error, so that nobody selects all jobs by mistake. */
+/** The filter for an action. An empty filter is rejected, so that nobody selects all jobs by mistake. */
 export const jobFilter = listRequest
   .omit({ limit: true, cursor: true, include: true })
   .extend({
-    // A search without a word matches every job.
+    // Require at least one word, because a blank search would match every job.
     search: keyText(MAX_SEARCH_CHARS)
       .refine((text) => /[^\s"]/.test(text), 'must contain at least one word')
       .optional(),
@@ -93,10 +94,13 @@ export const jobFilter = listRequest
   .refine((fields) => Object.keys(defined(fields)).length > 0, FILTER_RULE)
   .meta({ minProperties: 1, description: FILTER_RULE });
 
-/** `cancellable` selects the jobs that `leasehold.cancel_matching` takes. With the state `dead`, it only leaves out undos. */
+/**
+ * `cancellable` restricts the filter to jobs that `leasehold.cancel_matching` would cancel. When the state is `dead`, it just
+ * excludes undo jobs.
+ */
 export type Filter = z.infer<typeof jobFilter> & { readonly cancellable?: true };
 
-/** Has either `jobs` or `filter`. The other fields belong to a filter. */
+/** The jobs to act on, given as either `jobs` or `filter`. The remaining fields only apply to `filter`. */
 export interface Selection {
   readonly jobs?: readonly Ref[] | undefined;
   readonly filter?: Filter | undefined;
@@ -105,7 +109,10 @@ export interface Selection {
   readonly cursor?: string | undefined;
 }
 
-/** `id` is null for a key that no job has. `clash` is the live job that has taken the dedup key of a dead one. */
+/**
+ * An action's result for one job. `id` is null if no job has the given key. `clash` is the id of the active job that now holds a
+ * dead job's dedup key.
+ */
 export type Outcome<Name> = {
   id: string | null;
   outcome: Name | 'not_found';
@@ -127,19 +134,19 @@ export interface Result<Name> {
   };
 }
 
-/** What differs between the writes. */
+/** The action-specific behavior that is passed to `changeJobs`. */
 export interface Write<Name> {
   /** The outcomes that count as a change. */
   readonly changes: readonly Name[];
-  /** Default: `findLive`. */
+  /** Resolves a reference to job ids. Defaults to `findLive`. */
   readonly find?: (context: ActionContext, ref: Ref) => Promise<string[]>;
-  /** Changes one or more jobs, and may leave out unknown ones. `ahead` counts the jobs of earlier pages. */
+  /** Applies the action to one or more jobs. The result may omit unknown jobs. `ahead` is the number of jobs on earlier pages. */
   readonly apply: (ids: readonly string[], ahead: number) => Promise<Outcome<Name>[]>;
-  /** Is called instead of `apply` in a dry run, unless that is of dead jobs alone. */
+  /** Called instead of `apply` during a dry run, unless the dry run only searches the dead-letter queue. */
   readonly preview?: (ids: readonly string[]) => Promise<unknown>;
 }
 
-/** Reads one page of jobs, the newest first. */
+/** Returns one page of jobs, newest first. */
 export async function listJobs(
   { sql }: ActionContext,
   { limit, cursor, ...filter }: z.infer<typeof listRequest> & { readonly or_asking?: true },
@@ -151,7 +158,7 @@ export async function listJobs(
   });
 }
 
-/** @throws {LeaseholdError} `count_mismatch`; `not_found` for an unknown queue in a filter */
+/** @throws {LeaseholdError} `count_mismatch`, or `not_found` if the filter specifies an unknown queue */
 export async function changeJobs<Name>(
   context: ActionContext,
   selection: Selection,
@@ -164,7 +171,7 @@ export async function changeJobs<Name>(
     if (found.all) await write.preview?.(found.all);
     return await toPreview(context, found);
   }
-  // If this request has run before, the jobs that it changed then no longer match.
+  // A retried request reuses its original selection, because the jobs that it already changed no longer match the filter.
   const { ids, count, rest } = (await context.keepPlan?.(found.page)) ?? found.page;
   if (cursor === undefined) checkCount(count, expected_count);
   if (count > MAX_MATCHING_JOBS)
@@ -191,7 +198,7 @@ async function changeReferenced<Name>(
 ): Promise<Result<Name>> {
   const found: string[][] = [];
   for (const ref of refs) found.push(await (find ?? findLive)(context, ref));
-  // A repeated request must not reach a newer job that has taken the key since.
+  // A retried request reuses the ids that it found the first time, in case a newer job has since taken over one of the keys.
   const hasKeys = refs.some((ref) => typeof ref !== 'string');
   const plan = hasKeys && context.keepPlan ? await context.keepPlan({ found }) : { found };
   const ids = await allowedJobs(context, [...new Set(plan.found.flat())]);
@@ -203,7 +210,7 @@ async function changeReferenced<Name>(
     results: refs
       .map((ref, at) => {
         const ofRef = plan.found[at]?.flatMap((id) => byId.get(id) ?? []) ?? [];
-        // Of the two jobs of a key, the caller must hear of the one that has not ended yet.
+        // If a key matched two jobs, report the one that hasn't ended yet, because the caller needs to know about it.
         const going = ofRef.find(
           ({ outcome }) => outcome === 'cancel_requested' || outcome === 'already_started',
         );
@@ -217,14 +224,20 @@ export function notFound(ref: Ref): Outcome<never> {
   return { id: typeof ref === 'string' ? ref : null, outcome: 'not_found' };
 }
 
-/** In a transaction, this locks the key first, so that it also finds the job that another transaction is adding. */
+/**
+ * Resolves a reference to job ids. Inside a transaction, it locks the key first, so that it doesn't miss a job that another
+ * transaction is still adding.
+ */
 export async function findLive(context: ActionContext, ref: Ref): Promise<string[]> {
   const { sql, isInTransaction } = context;
   if (isInTransaction && typeof ref !== 'string') await callValue(sql, 'lock_job_key', ref);
   return await findIds(context, ref);
 }
 
-/** Finds one job, and prefers a dead or escalated one. That has given up its dedup key, so `findIds` would miss it. */
+/**
+ * Resolves a reference to a single job, preferring a dead or escalated one. `findIds` alone would miss those jobs, because they
+ * have released their dedup keys.
+ */
 export async function findStopped(context: ActionContext, ref: Ref): Promise<string[]> {
   if (typeof ref !== 'string' && ref.unique_key === undefined) {
     for (const state of ['dead', 'escalated'] as const)
@@ -233,7 +246,7 @@ export async function findStopped(context: ActionContext, ref: Ref): Promise<str
   return (await findIds(context, ref)).slice(0, 1);
 }
 
-/** The states that a filter names, each once. */
+/** Returns the distinct states in a filter. */
 export function getStates(filter: Pick<Filter, 'state'> | undefined): JobState[] {
   return [...new Set([filter?.state ?? []].flat())];
 }
@@ -242,12 +255,15 @@ export function hasOnly(filter: Filter, fields: readonly (keyof Filter)[]): bool
   return Object.keys(defined(filter)).every((field) => fields.includes(field as keyof Filter));
 }
 
-/** A write rejects a state that it could never change, which would otherwise look like "no matches". */
+/** Builds the error for a filter state that the action doesn't apply to. Without an error, it would look as if no jobs matched. */
 export function wrongState(rule: string): LeaseholdError {
   return invalidRequest([{ path: 'filter.state', message: rule }]);
 }
 
-/** Rejects an unknown queue, or a typo would look like a success. One that the app serves may not have been created yet. */
+/**
+ * Rejects an unknown queue, so that a typo doesn't look like a success. Queues that the app serves are exempt, because they may
+ * not have been created yet.
+ */
 export async function checkQueue(context: ActionContext, { queue }: Filter): Promise<void> {
   if (queue !== undefined && !context.handlers.serves(queue)) await requireExisting(context, queue);
 }
@@ -265,7 +281,10 @@ export function checkCount(found: number, expected: number | undefined): void {
   );
 }
 
-/** A cursor is `<jobs of earlier pages>_<last id>`. For dead jobs, two times stand between these: see `findDead`. */
+/**
+ * Parses a cursor of the form `<number of jobs on earlier pages>_<last id>`. Cursors for dead jobs have two timestamps between
+ * those parts (see `findDead`).
+ */
 export function parseCursor(cursor = '0') {
   const [ahead, ...times] = cursor.split('_');
   const id = times.pop();
@@ -273,11 +292,11 @@ export function parseCursor(cursor = '0') {
 }
 
 interface Matches {
-  /** `count` includes later pages, if it was asked for. `rest` is where the next page begins. */
+  /** `count` includes later pages if a total was requested. `rest` marks where the next page starts. */
   page: { ids: string[]; count: number; rest: string | null };
   errors: { fingerprint: string; count: number; job_id: string }[];
   messages: string[];
-  /** The ids of all jobs that a list has counted. */
+  /** The ids of all counted jobs, including those on later pages. Only `findListed` sets this. */
   all?: string[];
 }
 
@@ -311,7 +330,7 @@ export async function findMatching(
   return found;
 }
 
-// Times in cursors are microseconds since 1970.
+// Cursor timestamps are in microseconds since the Unix epoch.
 const MATCHING_JOBS = `with found as (
     select m.job_id, m.fingerprint, m.message, (extract(epoch from m.dead_at) * 1000000)::bigint as at, row_number() over (order by m.dead_at, m.job_id) as n
     from leasehold.matching_dead_jobs(
@@ -335,8 +354,8 @@ const MATCHING_JOBS = `with found as (
   from found`;
 
 /**
- * Searches the dead-letter queue in one statement, the oldest first. Later pages end with the newest job that the first page
- * has seen, so a job that is retried and dies again is not found twice.
+ * Searches the dead-letter queue in one statement, oldest first. Later pages stop at the newest job that matched when the first
+ * page was read, so a job that is retried and dies again isn't returned twice.
  */
 async function findDead(
   { sql }: ActionContext,
@@ -369,7 +388,7 @@ async function findDead(
   return { ...sample, page: { ids, count, rest: count > ids.length ? rest : null } };
 }
 
-/** Searches as a list does, the newest first. The errors are those of the first page. */
+/** Finds matching jobs by paging through the job listing, newest first. The error summary only covers the first page. */
 async function findListed(
   context: ActionContext,
   filter: Filter,

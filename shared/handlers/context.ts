@@ -1,5 +1,5 @@
 /**
- * The two arguments of a handler, `run(job, context)`, as types. `shared/worker/context.ts` creates them.
+ * The types of a handler's two arguments, `run(job, context)`. The objects are created in `shared/worker/context.ts`.
  *
  * The context has three parts: `AttemptContext` comes from the worker, `Steps` from `shared/steps/`, and the rest from the app.
  */
@@ -27,9 +27,9 @@ export interface HandlerJob<Payload> {
   readonly queue: string;
   readonly type: string;
   readonly payload: Payload;
-  /** The headers with which the job was added, including `traceparent` if there was one. */
+  /** The headers that the job was added with, including any `traceparent`. */
   readonly headers: JsonObject;
-  /** Version of the payload's schema, as set when the job was added. */
+  /** The payload's schema version, as set when the job was added. */
   readonly schemaVersion: number;
   /** The number of this attempt, starting at 1. */
   readonly attempt: number;
@@ -37,7 +37,10 @@ export interface HandlerJob<Payload> {
   readonly createdAt: Date;
   /** The time that this run was scheduled for, even if it started late. Only set if a schedule added the job. */
   readonly scheduledAt?: Date;
-  /** The step to undo. Only set if the job runs as a step's `undo`. With `find` or `.undoes<Result>()`, it is always set and its result is typed. */
+  /**
+   * The step to undo. Only set if the job is running as a step's `undo`. If you define the job with `find` or
+   * `.undoes<Result>()`, this field is always set and its `result` is typed.
+   */
   readonly undoes?: Undoes<Untyped<UndoCure>>;
   /** The event that started the job, if any. */
   readonly event?: { readonly type: string; readonly id: string };
@@ -52,7 +55,10 @@ export interface UndoJob<Result, Payload = unknown> extends Omit<HandlerJob<Payl
   readonly undoes: Undoes<unknown extends Result ? Result & Untyped<UndoCure> : Result>;
 }
 
-/** Finds out whether a step took effect. If it did, return the step's result, or true for a step without a result. If it didn't, return null or undefined. */
+/**
+ * Checks whether a step took effect. If it did, return the step's result, or true if the step has no result. Otherwise, return
+ * null or undefined.
+ */
 export type Find<Payload = unknown, Result = unknown> = (
   job: { readonly payload: Payload; readonly undoes: Omit<Undoes, 'result'> },
   context: FindContext,
@@ -61,14 +67,15 @@ export type Find<Payload = unknown, Result = unknown> = (
 /** The context that is passed to `find`. Because `find` runs inside a step, it can't call steps itself. */
 export type FindContext = Pick<JobContext, 'env' | 'fetch' | 'signal' | 'log'>;
 
-/** The part of the context that every worker has, including pull workers. */
+/** The part of the context that is available in every worker, including pull workers. */
 export interface AttemptContext {
   /**
-   * Fires when the handler should stop: the job was cancelled, the attempt timed out, the lease was lost, or the process is shutting
-   * down. A cancel arrives within a third of the `lease`, so 10 seconds by default. The signal also fires once the job has been
-   * suspended at a wait for `suspendGrace`. `signal.reason` is a `JobStopped` that tells you why.
+   * Fires when the handler should stop: the job was cancelled, the attempt timed out, the lease was lost, or the process is
+   * shutting down. A cancellation can take up to a third of the `lease` to arrive (10 seconds by default). The signal also fires
+   * when the job is suspended to wait, after `suspendGrace` has elapsed. `signal.reason` is a `JobStopped` that tells you why it
+   * fired.
    *
-   * Pass it to every call that you await. If you keep going after it fires, another worker may do the same work.
+   * Pass the signal to every call that you await. If you keep going after it fires, another worker may do the same work.
    */
   readonly signal: AbortSignal;
   /**
@@ -90,15 +97,20 @@ export interface AttemptContext {
   readonly stream: Stream;
   /** The job's id, which is the same in every attempt. Pass it to services that accept an idempotency key. */
   readonly idempotencyKey: string;
-  /** A number that increases each time a worker takes the job. Have your own storage reject a lower number than it has seen, so that an old attempt can't overwrite newer data. */
+  /**
+   * A number that increases each time a worker claims the job. To keep a stale attempt from overwriting newer data, have your
+   * storage reject any write whose token is lower than the highest it has seen.
+   */
   readonly fencingToken: string;
-  /** The note of the person who sent the job back to its queue (docs/guides/human-in-the-loop.md); null if there is none. */
+  /**
+   * The note left by the person who sent the job back to its queue, or null if there is none (docs/guides/human-in-the-loop.md).
+   */
   readonly note: string | null;
   /** The job's lease, for use in your own SQL. To commit your changes and complete the job in one transaction, use `finish`. */
   readonly lease: Lease;
   /**
-   * Like the global `fetch`, but safe for untrusted URLs, such as one in the payload. It never reaches private networks, follows no
-   * redirects, and stops when `signal` fires. To allow private hosts or `http://`, pass a third argument.
+   * Like the global `fetch`, but safe for untrusted URLs, such as a URL from the payload. It blocks requests to private networks,
+   * doesn't follow redirects, and aborts when `signal` fires. To allow private hosts or `http://`, pass a third argument.
    *
    * @example await ctx.fetch(job.payload.url, { method: 'POST' }, { allowedHosts: ['hooks.example.com'] });
    */
@@ -115,11 +127,11 @@ export interface AttemptContext {
   readonly defer: (cleanUp: () => unknown) => void;
   /** Returns the milliseconds left until the attempt times out and `signal` fires. */
   readonly timeLeftMs: () => number;
-  /** @internal The worker's clock, for the handlers that Leasehold itself provides. */
+  /** @internal The worker's clock, used by Leasehold's built-in handlers. */
   readonly '~clock': Clock;
   /**
-   * Each line goes to the job's page on the dashboard, up to 1 MiB per job, and to your app's logger with the job's id, queue, type and
-   * attempt. Watchers, such as `useJob`, never see the log. Do not log secrets.
+   * The job's logger. Each line appears on the job's dashboard page, up to 1 MiB per job. It is also sent to your app's logger,
+   * along with the job's id, queue, type and attempt. Watchers, such as `useJob`, never see the log. Don't log secrets.
    *
    * @example ctx.log.info('Imported the file', { rows: 120 });
    */
@@ -127,25 +139,28 @@ export interface AttemptContext {
 }
 
 declare global {
-  /** `wrangler types` adds the bindings of an app here, so `context.env` has their types without an import. */
+  /** `wrangler types` adds your app's bindings here, so `context.env` is typed without an import. */
   namespace Cloudflare {
     interface Env {}
   }
 }
 
-/** Bindings and variables of the app. On Workers the type comes from `wrangler types`; elsewhere it is a record of strings. */
+/**
+ * Your app's bindings and environment variables. On Workers, the type comes from `wrangler types`. Elsewhere, it is a record of
+ * strings.
+ */
 export type Env = [keyof Cloudflare.Env] extends [never]
   ? Readonly<Record<string, string | undefined>>
   : Cloudflare.Env;
 
 /** The context (`ctx`) that a handler receives as its second argument. */
 export interface JobContext extends AttemptContext, Steps<JobContext> {
-  /** The bindings and variables of your app. */
+  /** Your app's bindings and environment variables. */
   readonly env: Env;
   /**
-   * Adds another job, or a list. If you pass a name first, the call is a step and adds up to 10,000 jobs exactly once. Without a name,
-   * each retry adds the jobs again. A handler that uses steps must pass a name, except inside a step or with the `tx` of `finish`. Once
-   * this job is cancelled, the call adds nothing.
+   * Adds a job or a list of jobs. If you pass a name as the first argument, the call runs as a step and adds up to 10,000 jobs
+   * exactly once. Without a name, each retry adds the jobs again. A handler that uses steps must pass a name, unless the call is
+   * inside a step or uses the `tx` from `finish`. If the current job has been cancelled, nothing is added.
    *
    * @example await ctx.enqueue('welcome', sendMail, { to });
    */
@@ -156,10 +171,11 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
    * @example await ctx.publish('paid', orderPaid, { orderId });
    */
   readonly publish: PublishAsStep & Publish;
-  /** Creates, changes and deletes schedules, as `jobs.schedules` does. */
+  /** Creates, updates and deletes schedules, like `jobs.schedules`. */
   readonly schedules: ScheduleWriter;
   /**
-   * A step that commits together with your queries, for Neon over HTTP. It has no result.
+   * Runs your queries as a step, and records the step in the same transaction. This overload is for Neon over HTTP, and returns
+   * no result.
    *
    * @example await ctx.transaction('book', sql, [sql`insert into bookings (order_id) values (${orderId})`]);
    */
@@ -170,10 +186,10 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     options?: { readonly transaction?: object },
   ): Promise<void>;
   /**
-   * A step that commits together with your changes, so they are saved exactly once. The job continues afterwards. With Neon over
-   * HTTP, pass a list of queries in place of the callback.
+   * Runs your callback as a step, and records the step in the same transaction, so your changes are saved exactly once. The job
+   * then continues. With Neon over HTTP, pass a list of queries instead of the callback.
    *
-   * @param db a `pg` Pool, or the client of any library that `jobs.transaction` takes
+   * @param db a `pg` Pool, or any other database client that `jobs.transaction` accepts
    * @example await ctx.transaction('book', db, async (tx) => void (await tx.insert(bookings).values({ orderId })));
    */
   transaction<Db, Result, Output = Stored<Result>>(
@@ -181,14 +197,14 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
     db: Db & Transactional<Db>,
     run: InTransaction<Db, Result>,
     options?: Omit<StepOptions<NoInfer<Result>, Output>, 'check' | 'provisional' | 'settleTime'> & {
-      /** Goes to your library, such as its isolation level or time-out: see `finish`. */
+      /** Options to pass to your database library, such as an isolation level or a timeout. See `finish`. */
       readonly transaction?: TransactionOptions<Db>;
     },
   ): Promise<NoInfer<Output>>;
   /**
-   * Commits your queries and completes the job in one transaction, for Neon over HTTP. Call it last.
+   * Commits your queries and completes the job in one transaction. Call it last. This overload is for Neon over HTTP.
    *
-   * @param result the result of the job
+   * @param result the job's result
    * @example await finish(sql, [sql`insert into receipts (order_id) values (${orderId})`]);
    */
   finish<Result = void>(
@@ -203,9 +219,9 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
    * another worker has taken over the job, your changes are rolled back. With Neon over HTTP, pass a list of queries instead of the
    * callback, followed by the result.
    *
-   * @param db a `pg` Pool, or the client of any library that `jobs.transaction` takes
-   * @param options passed to your database library, such as an isolation level or a timeout. Above `read committed`, the callback runs
-   *   again after a serialization failure, and must end within 80% of the job's `lease`
+   * @param db a `pg` Pool, or any other database client that `jobs.transaction` accepts
+   * @param options options for your database library, such as an isolation level or a timeout. At isolation levels above
+   *   `read committed`, the callback is retried after a serialization failure, and must finish within 80% of the job's `lease`
    * @example return await finish(db, async (tx) => await tx.insert(receipts).values({ orderId }).returning());
    */
   finish<Db, Result>(
@@ -217,31 +233,42 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
 
 /** The forms of `enqueue` and `publish` that don't run as steps. */
 export interface EnqueueAndPublish {
-  /** Adds another job, or a list. */
+  /** Adds a job or a list of jobs. */
   readonly enqueue: Enqueue;
-  /** Publishes an event, or a list. */
+  /** Publishes an event or a list of events. */
   readonly publish: Publish;
 }
 
-/** One of the jobs passed to `runBatch`. The first outcome that you give it is final, and is saved immediately. */
+/** One of the jobs passed to `runBatch`. The first outcome that you set for the job is final, and is saved immediately. */
 export interface BatchJob<Payload> extends HandlerJob<Payload> {
-  /** This job's own context, with its `signal`, `log` and `finish`. It has no steps, because suspending one job would stop the whole batch. */
+  /**
+   * The context for this job, including its `signal`, `log` and `finish`. Steps aren't available, because suspending one job
+   * would stop the whole batch.
+   */
   readonly context: Omit<
     JobContext,
     keyof Steps<unknown> | keyof EnqueueAndPublish | 'transaction'
   > &
     EnqueueAndPublish;
-  /** This job succeeds with this result, even if `runBatch` throws later. */
+  /** Completes this job with the given result, even if `runBatch` throws later. */
   succeed(result?: unknown): void;
-  /** This job ends as if its `run` had thrown the error. `PermanentError`, `Snooze` and the others work too. */
+  /**
+   * Ends this job's attempt as if `run` had thrown the error. Special errors such as `PermanentError` and `Snooze` work as usual.
+   */
   fail(error: unknown): void;
 }
 
-/** The context of the whole batch. `signal` fires when every unfinished job in the batch must stop, and `progress` applies to all of them. */
+/**
+ * The context for the whole batch. `signal` fires once all of the batch's unfinished jobs have to stop, and `progress` updates
+ * all of them.
+ */
 export type BatchContext = EnqueueAndPublish &
   Pick<JobContext, 'env' | 'signal' | 'progress' | 'timeLeftMs'>;
 
-/** Handles many jobs in one call. Any job that you haven't given an outcome succeeds if this function returns, and fails if it throws. */
+/**
+ * Handles multiple jobs in one call. If you don't set an outcome for a job, it succeeds when this function returns, or fails when
+ * it throws.
+ */
 export type RunBatch<Output> = (
   jobs: readonly BatchJob<Output>[],
   context: BatchContext,
@@ -249,15 +276,15 @@ export type RunBatch<Output> = (
 ) => any;
 
 /**
- * Called with everything that a job throws, so that an error tracker can show it. The call comes after the attempt is stored,
- * and is awaited for up to 5 seconds.
+ * Called whenever a job throws, so that you can send the error to an error tracker. It runs after the attempt's outcome has been
+ * stored, and is awaited for up to 5 seconds.
  *
  * @example onError: (error, job) => (job.willRetry ? console.warn(error) : alert(error))
  */
 export type OnError = (
   error: unknown,
   job: Pick<HandlerJob<unknown>, 'id' | 'type' | 'queue' | 'attempt' | 'maxAttempts'> & {
-    /** False: the job is dead, needs a person, or was cancelled. */
+    /** Whether the job will be retried. False if it is dead, needs a person, or was cancelled. */
     readonly willRetry: boolean;
   },
 ) => void;
@@ -276,18 +303,19 @@ export type OnError = (
  */
 export interface Middleware extends EnqueueMiddleware {
   /**
-   * Wraps each attempt. `next` validates the payload and calls the handler; if you never call it, the attempt fails. It rejects only if
-   * the attempt failed, and catching that error doesn't undo the failure. If you throw before `next`, or after the handler failed
-   * outside a step, your error is treated as the handler's. Otherwise it is only logged. After `next`, you have up to 5 seconds.
+   * Wraps each attempt. Call `next` to validate the payload and run the handler, or the attempt fails. `next` rejects only if the
+   * attempt failed, and catching the error doesn't undo the failure. An error from your hook counts as the handler's error if you
+   * throw it before calling `next`, or after the handler failed outside a step. At any other time, it is only logged. Once `next`
+   * settles, your hook has 5 seconds to finish.
    *
-   * @param job has the stored payload, which isn't validated yet
+   * @param job the job with its stored payload, which hasn't been validated yet
    */
   run?(job: HandlerJob<unknown>, ctx: MiddlewareContext, next: () => Promise<AttemptEnd>): unknown;
   /**
    * Translates an error from a step or a handler before it is stored. Return a replacement, or nothing to keep the original. It isn't
    * called for Leasehold's own errors, such as `PermanentError`. If the hook itself fails, the original error is kept.
    *
-   * @param where `step` is undefined outside of steps. The job's payload is as it was stored
+   * @param where the job, with its payload as stored, and the step's name (undefined if the error was thrown outside a step)
    * @example mapError: (error) => (isRateLimit(error) ? new RetryAfter('5 min') : undefined)
    */
   mapError?(
@@ -296,14 +324,14 @@ export interface Middleware extends EnqueueMiddleware {
   ): Error | void | Promise<Error | void>;
 }
 
-/** The context that is passed to a `run` hook. A pull worker has no `env`. */
+/** The context that is passed to a `run` hook. In a pull worker, `env` is undefined. */
 export type MiddlewareContext = Pick<AttemptContext, 'signal' | 'log' | 'timeLeftMs'> & {
   readonly env: Env | undefined;
   /**
    * Stores the attempt's outcome, and returns whether the job will run again. If a hook throws after this call, its error is only
    * logged.
    *
-   * @throws {LeaseholdError} `config_invalid` if `next` has not ended yet
+   * @throws {LeaseholdError} `config_invalid` if `next` hasn't settled yet
    * @example await next().catch(async (error) => { if (!(await ctx.willRetry())) alert(error); });
    */
   readonly willRetry: () => Promise<boolean>;
@@ -312,56 +340,60 @@ export type MiddlewareContext = Pick<AttemptContext, 'signal' | 'log' | 'timeLef
 /** How an attempt ended, if it didn't fail. */
 export type AttemptEnd =
   | { readonly outcome: 'returned'; readonly result: unknown }
-  /** The job continues later: it sleeps, snoozes, pauses, or waits for a signal, its children or a person. */
+  /** The job will continue later. It is sleeping, snoozed, paused, or waiting for a signal, its children or a person. */
   | { readonly outcome: 'waiting' }
   /** The job was cancelled, its lease was lost, or the process is shutting down. */
   | { readonly outcome: 'stopped' };
 
-/** What the app adds to the context of a job. */
+/** The part of a job's context that the app provides. */
 type AppContext = Omit<
   JobContext,
   keyof AttemptContext | keyof Steps<unknown> | keyof EnqueueAndPublish
 > &
   EnqueueAndPublish;
 
-/** How the app takes part in each attempt. Pull workers have only `runHooks` and `errorHooks`. */
+/** The app's hooks into each attempt. Pull workers only have `runHooks` and `errorHooks`. */
 export interface Hooks {
   /**
-   * Called before the handler, and before each iteration of a loop.
+   * Builds the app's part of the context. Called before the handler runs, and before each loop iteration.
    */
   readonly extendContext?: (
     context: Pick<JobContext, 'step' | 'timeLeftMs'>,
     attempt: AttemptControl,
   ) => AppContext;
-  /** Gets what handlers write to their log. Default: the worker's own. */
+  /** The logger that receives the handlers' log lines. Defaults to the worker's logger. */
   readonly handlerLog?: Logger | undefined;
   readonly createSignalUrl?: SignalUrlPort | undefined;
   readonly onError?: OnError | undefined;
   readonly errorHooks?: readonly Middleware[] | undefined;
   readonly runHooks?: readonly Middleware[] | undefined;
-  /** All jobs of the app, for a named `publish`. */
+  /** All of the app's job definitions, so that a `publish` step can find the event's listeners. */
   readonly listeners?: readonly Listener[] | undefined;
   /** The limits that the app declares. */
   readonly limits?: readonly Limit[] | undefined;
-  /** For the steps that add jobs. */
+  /** The enqueue middleware, used by steps that add jobs. */
   readonly enqueueHooks?: Chain | undefined;
 }
 
-/** What the app's part of a context needs of the attempt. */
+/** Gives the app's part of the context access to the running attempt. */
 export interface AttemptControl {
   readonly lease: HeldLease;
   readonly local: LocalLease;
-  /** Sends one heartbeat now. */
+  /** Sends a heartbeat immediately. */
   readonly heartbeat: (signal: AbortSignal) => Promise<Heartbeat>;
   /**
-   * Stores the job's output. Call it before a step or the end of the job commits in another way. With `isEnd`, it first waits
-   * until the job may end: see `shared/steps/branch-guard.ts`. It throws if the handler may have stopped on its signal.
+   * Stores the job's buffered output. Call this before committing a step or completing the job outside the worker's usual path.
+   * If `isEnd` is set, it first waits until the job is allowed to end (see `shared/steps/branch-guard.ts`). Throws if the handler
+   * may have stopped early because its signal fired.
    */
   readonly flush: (isEnd?: true) => Promise<void> | undefined;
-  /** Call it before a commit that cannot wait for `flush`, so that the output is marked as truncated. */
+  /** Marks the output as truncated. Call this before a commit that can't wait for `flush`. */
   readonly skipOutput: () => void;
-  /** Stops the attempt, because the database has said that the job was cancelled. */
+  /** Stops the attempt. Call this when the database reports that the job was cancelled. */
   readonly onCancel: () => void;
-  /** Keeps the job from being suspended for a wait beside this work, and says which function has begun it. */
+  /**
+   * Prevents a concurrent wait from suspending the job until `work` settles. `effect` is the name of the function that started
+   * the work.
+   */
   readonly hold: <Value>(work: Promise<Value>, effect: string) => Promise<Value>;
 }

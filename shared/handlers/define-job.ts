@@ -10,14 +10,16 @@ import type { Stored } from '../lib/values.ts';
 import type { Find, HandlerJob, JobContext, RunBatch, UndoJob } from './context.ts';
 import type { OnCancel, OnDead } from './on-end.ts';
 
-/** Raise it when a copy of an earlier version could no longer add or run a `Job` of this one. */
+/**
+ * The version of the `Job` format. Increment it when older copies of the package could no longer add or run this version's jobs.
+ */
 export const JOB_FORMAT = 1;
 
 /**
- * The function that does the work. Its result is stored if it is JSON of at most 256 KiB.
+ * A job's handler. Its return value is stored if it serializes to at most 256 KiB of JSON.
  *
- * A job keeps the type of its result as `() => Result`. So the compiler reads the function's body only
- * when someone asks for the result (`JobResult`), and a job may use `jobs` or add itself without referring to itself.
+ * A job carries its result type as `() => Result`, so the compiler doesn't infer that type from the handler's body until it is
+ * needed (see `JobResult`). This lets a handler use `jobs`, or enqueue its own job, without causing a circular type.
  */
 // oxlint-disable-next-line typescript/no-explicit-any -- with any other type, the compiler would read the body at once
 export type Run<Output, Result = any, Seen = HandlerJob<Output>> = (
@@ -25,7 +27,9 @@ export type Run<Output, Result = any, Seen = HandlerJob<Output>> = (
   context: JobContext,
 ) => Result | PromiseLike<Result>;
 
-/** Producers rely on the result that a job has promised, so other code for it must return the same. */
+/**
+ * The handler type that `implement` accepts. It must return the job's declared result type, because producers rely on that type.
+ */
 type Implementation<Output, Handler, Undone> = Handler extends () => infer Result
   ? [Awaited<Result>] extends [void]
     ? RunAs<JobFor<Output, Undone>>
@@ -36,17 +40,20 @@ type RunAs<Seen> = Run<unknown, AnyValue, Seen>;
 
 type JobFor<Output, Undone> = unknown extends Undone ? HandlerJob<Output> : UndoJob<Undone, Output>;
 
-/** The result type when the compiler has not seen a `find`. It reads options in order, so this text puts the fix into its error message. */
+/**
+ * A placeholder for the result type if the compiler hasn't seen a `find`. The compiler infers options in order, so `find` must
+ * come before `run`. This string makes that fix appear in the type error.
+ */
 type NoFind = 'Write `find` before `run`';
 
-/** `any` and `never` would pass a plain `extends`. */
+/** Picks `Else` only if `Found` is exactly `NoFind`. A simple `extends` check would also match `any` and `never`. */
 type IfFind<Found, Then, Else> = 0 extends 1 & Found
   ? Then
   : [Found, NoFind] extends [NoFind, Found]
     ? Else
     : Then;
 
-/** The stored result of a step, derived from the return type of its `find`. */
+/** The type of a step's stored result, derived from the return type of `find`. */
 type StepResult<Found> = unknown extends Found
   ? Found
   : [NonNullable<Found>] extends [never]
@@ -67,31 +74,52 @@ export interface JobOptions<
   On extends EventDefinition = EventDefinition,
   Found = unknown,
 > extends DefinedOptions<Output> {
-  /** A name for this kind of job, such as `'email.welcome'`, 1 to 128 characters. It must be unique in the app and must not change, because stored jobs refer to it. */
+  /**
+   * The name of this kind of job, such as `'email.welcome'` (1 to 128 characters). It must be unique in the app. Don't change it
+   * later, because stored jobs refer to it.
+   */
   readonly type: Type;
   /**
-   * Jobs in a queue share its limits and can be paused together. If several job types share a queue, set `concurrency`, `rateLimit`,
-   * `backoff`, `keyConcurrency` and `keyAfterDeath` in `leasehold({ queues })` instead of here. Default: a separate queue, named after
-   * the type.
+   * The queue to add these jobs to. Jobs in a queue share its limits and can be paused together. If several job types share a
+   * queue, set `concurrency`, `rateLimit`, `backoff`, `keyConcurrency` and `keyAfterDeath` in `leasehold({ queues })` instead of
+   * here. Default: a separate queue, named after the type.
    */
   readonly queue?: string;
-  /** Validates the payload. Use zod, valibot, arktype or any other Standard Schema library. Default: the schema of the events in `on`, or no payload. */
+  /**
+   * The schema that validates the payload. Use zod, valibot, arktype or any other Standard Schema library. Default: the schema of
+   * the events in `on`, or no payload if there are none.
+   */
   readonly schema?: StandardSchema<Input, Output>;
-  /** How long one attempt may run. A value above the platform's time limit is capped, with a warning. Default: the queue's setting, 15 minutes; 25 s on Cloudflare. */
+  /**
+   * How long one attempt may run. A value above the platform's time limit is capped, with a warning. Default: the queue's setting
+   * (15 minutes unless changed), or 25 s on Cloudflare.
+   */
   readonly timeout?: Duration;
   /** Stops stuck attempts. If the handler doesn't call `progress` with a new value for this long, its lease is no longer renewed, and the attempt is stopped when the lease expires. Default: no such limit. */
   readonly progressEvery?: Duration;
-  /** How long a job stays reserved if its worker crashes. A live worker renews the lease, so a job may run longer than this. Default: the queue's setting, 30 s. */
+  /**
+   * How long a job stays reserved if its worker crashes. A healthy worker keeps renewing the lease, so a job can run longer than
+   * this. Default: the queue's setting (30 s unless changed).
+   */
   readonly lease?: Duration;
   /** The payload versions that this code understands. New jobs get the highest one. A job with any other version waits for a worker that understands it. Default: `[1]`. */
   readonly schemaVersions?: readonly number[];
-  /** How many jobs in the queue may run at once across all workers, 1 to 10,000. For a limit per customer, see `fairShare`. Default: no limit. */
+  /**
+   * How many of the queue's jobs may run concurrently across all workers, from 1 to 10,000. For a per-customer limit, see
+   * `fairShare`. Default: no limit.
+   */
   readonly concurrency?: number;
   /** How many jobs in the queue may start per period, such as `{ units: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit;
-  /** How many jobs of one `fairShare` tenant or `orderingKey` may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
+  /**
+   * How many jobs may run concurrently per `fairShare` tenant or `orderingKey`, from 1 to 100. Default: 1, which runs them in
+   * strict order, or 10 with `fairShare`.
+   */
   readonly keyConcurrency?: number;
-  /** Whether a dead job holds up later jobs with the same `orderingKey` (`'block'`), or lets them run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
+  /**
+   * Whether a dead job holds up later jobs with the same `orderingKey` (`'block'`), or lets them run (`'continue'`). Default:
+   * `'block'`, or `'continue'` with `fairShare`.
+   */
   readonly keyAfterDeath?: 'block' | 'continue';
   /** The delay before a retry, for all jobs in the queue: a fixed duration, or `{ initial, max, factor, jitter }`. Default: starts at 30 s and doubles up to 1 hour, with full jitter. */
   readonly backoff?: Backoff;
@@ -99,28 +127,35 @@ export interface JobOptions<
   readonly sla?: Duration;
   /** Raises a critical alert when no job of this type has succeeded for this long, even if none was added. Allow time for the job to run, such as `'25 h'` for a daily job. Default: none. */
   readonly expectSuccessEvery?: Duration;
-  /** Adds the job whenever one of these events is published, with its data as the payload (docs/guides/events.md). */
+  /** Adds the job whenever one of these events is published, using the event's data as the payload (docs/guides/events.md). */
   readonly on?: [EventInput<On>] extends [NoInfer<Input>]
     ? readonly On[]
     : 'The event data does not match the `schema` of this job';
   /** Adds the job on a cron schedule (minute, hour, day of the month, month, weekday). For options, write `{ pattern, payload, overlap: 'skip' }`. For several schedules, pass a list. */
   readonly cron?: Cron<NoInfer<Input>> | readonly Cron<NoInfer<Input>>[];
-  /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
+  /** The IANA time zone for `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
   readonly timeZone?: string;
   /** The handler that does the work. If one app adds the job and another runs it, leave this out and call `implement` in the app that runs it. */
   readonly run?: Handler;
   /**
-   * For a job that undoes a step: finds out whether the step took effect, if that is unknown. `run` receives the return value as
-   * `undoes.result`, and is skipped if the value is null, undefined, false or `[]`. Default: a person decides.
+   * For undo jobs only. If a step's outcome is unknown, this function checks whether the step took effect. Its return value is
+   * passed to `run` as `undoes.result`. If it returns null, undefined, false or `[]`, `run` is skipped. Default: a person
+   * has to decide.
    */
   readonly find?: Find<NoInfer<Output>, Found>;
   /** Use this instead of `run` to handle many due jobs in one call. */
   readonly runBatch?: RunBatch<Output>;
-  /** Runs as a separate job whenever a job of this type fails for good, even after a crash. To remove the hook from an app that has no `name`, deploy once with `null`. */
+  /**
+   * Runs as a separate job whenever a job of this type fails permanently, even if a crash caused the failure. To remove the hook
+   * from an app that has no `name`, set it to `null` for one deploy.
+   */
   readonly onDead?: OnDead<Output> | null;
   /** Runs as a separate job whenever a job of this type is cancelled, expires or is replaced. It receives the reason. */
   readonly onCancel?: OnCancel<Output> | null;
-  /** The most jobs that a worker takes at once, 1 to 100. 1 turns batches off. If job types share a queue, the smallest value applies. Default: 50 with `runBatch`, else 100. */
+  /**
+   * The maximum number of jobs that a worker claims at a time, from 1 to 100. Set it to 1 to disable batching. If job types share
+   * a queue, the smallest value applies. Default: 50 with `runBatch`, otherwise 100.
+   */
   readonly batchSize?: number;
   /**
    * If true, no API token can add, copy, edit or claim jobs in this queue, so the handler can trust the payload. Default: false.
@@ -128,15 +163,18 @@ export interface JobOptions<
   readonly internal?: boolean;
 }
 
-/** How many jobs may start per period. Unlike the `rate` in `defineLimit`, it has no `burst`: all the jobs of a period may start at once. */
+/**
+ * How many jobs may start per period. Unlike `rate` in `defineLimit`, this has no `burst` option, so a whole period's worth of
+ * jobs may start at the same time.
+ */
 export interface RateLimit {
-  /** 1 to 10,000. Each start of a job is one unit. */
+  /** The number of jobs that may start per period, from 1 to 10,000. Every start counts as one unit. */
   readonly units: number;
-  /** 100 ms to 1 day, such as `'1 min'`. */
+  /** The length of the period, such as `'1 min'`. Must be between 100 ms and 1 day. */
   readonly per: Duration;
 }
 
-/** One schedule of a job. The pattern alone is enough if the job needs no payload. */
+/** A cron schedule for a job. If the job needs no payload, you can pass just the pattern. */
 export type Cron<Input> = [Input] extends [undefined]
   ? string | CronOptions<Input>
   : PatternAndPayload<Input>;
@@ -146,11 +184,11 @@ export interface PatternAndPayload<Input> extends CronOptions<Input> {
 }
 
 export interface CronOptions<Input> {
-  /** Minute, hour, day of the month, month, weekday: `'0 3 * * *'`. */
+  /** A cron expression (minute, hour, day of the month, month, weekday), such as `'0 3 * * *'`. */
   readonly pattern: string;
-  /** The payload of each job. */
+  /** The payload for each job that the schedule adds. */
   readonly payload?: Input;
-  /** IANA time zone. Default: `timeZone` of the job. */
+  /** An IANA time zone. Default: the job's `timeZone`. */
   readonly timeZone?: string;
   /** With `'skip'`, a scheduled run is skipped if the schedule's previous job is still unfinished. Default: `'allow'`. */
   readonly overlap?: 'allow' | 'skip';
@@ -158,7 +196,7 @@ export interface CronOptions<Input> {
   readonly name?: string;
 }
 
-/** What `defineJob` was called with. The worker runs a job from this. */
+/** The options that were passed to `defineJob`. The worker uses them to run the job. */
 // oxlint-disable-next-line typescript/no-explicit-any -- a queue may hold jobs with any payload
 export type JobDefinition = JobOptions<string, any, any>;
 
@@ -198,15 +236,15 @@ export interface Job<
       readonly find?: Find<Output, Undone>;
     },
   ): Job<Type, Input, Output, () => ResultOf<Own>, Undone>;
-  // Keep the two signatures apart. With one, the jobs of two copies of the package don't fit each other's types.
-  /** Returns this definition with a batch handler attached, which runs many jobs at once. */
+  // Keep these overloads separate. If they are merged, `Job` types from two copies of the package become incompatible.
+  /** Returns this definition with a batch handler attached, which handles multiple jobs per call. */
   implement(
     run: { readonly runBatch: RunBatch<Output> },
     more?: Pick<JobOptions<Type, Input, Output>, 'onDead' | 'onCancel'>,
   ): Job<Type, Input, Output, Run<Output>>;
-  /** @hidden Only a type. */
+  /** @hidden Only used for type inference. */
   readonly '~input'?: Input;
-  /** @hidden Only a type. */
+  /** @hidden Only used for type inference. */
   readonly '~run'?: Handler;
   /** @hidden See `JOB_FORMAT`. */
   readonly '~format': number;
@@ -233,7 +271,8 @@ export function defineJob<
   Handler = unknown,
   Found = NoFind,
 >(
-  // As a constraint of `Handler`, `RunWith` would be resolved before the compiler has read `find`.
+  // `RunWith` is intersected here because, as a constraint on `Handler`, it would be resolved before the compiler has seen
+  // `find`.
   definition: JobOptions<Type, Input, Output, Handler & RunWith<Output, Found>, On, Found>,
 ): Job<Type, Input, Output, () => ResultOf<Handler>, IfFind<Found, StepResult<Found>, unknown>> {
   const options = withEventSchema(definition as JobDefinition) as JobOptions<Type, Input, Output>;
@@ -260,7 +299,10 @@ export function defineJob<
   };
 }
 
-/** A job without a schema takes that of its events. With several, it could not tell which one a stored payload belongs to. */
+/**
+ * Falls back to the events' schema if the job doesn't have one. Throws if the events have different schemas, because we couldn't
+ * tell which schema applies to a stored payload.
+ */
 function withEventSchema(definition: JobDefinition): JobDefinition {
   const { type, on = [], schema } = definition;
   const schemas = new Set(Array.from(on, (event) => event['~options'].schema));

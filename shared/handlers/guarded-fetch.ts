@@ -11,10 +11,10 @@ export interface GuardedInit {
 }
 
 /**
- * Like the global `fetch`, but safe for untrusted URLs: it never reaches private networks and follows no redirects.
+ * Like the global `fetch`, but safe for untrusted URLs: it blocks requests to private networks and doesn't follow redirects.
  *
- * @param policy is separate from `init`, so that request options taken from a payload can't loosen it
- * @throws {PermanentError} `target_rejected` when the URL is not allowed; then no request was sent
+ * @param policy which URLs to allow. It is separate from `init`, so that request options taken from a payload can't loosen it
+ * @throws {PermanentError} `target_rejected` if the URL isn't allowed, in which case no request is sent
  */
 export type GuardedFetch = (
   url: string | URL,
@@ -22,7 +22,10 @@ export type GuardedFetch = (
   policy?: TargetPolicy,
 ) => Promise<Response>;
 
-/** If the runtime can resolve host names, the guard checks the addresses too, and connects to one of them. */
+/**
+ * Creates a `fetch` that validates each URL. If the runtime can resolve host names, it also validates the resolved addresses and
+ * pins the connection to one of them.
+ */
 export function guardedFetch(outbound: Outbound): GuardedFetch {
   return async (url, init, policy = {}) => {
     const target = checkTarget(String(url), policy);
@@ -30,7 +33,7 @@ export function guardedFetch(outbound: Outbound): GuardedFetch {
     const request = new Request(target.url, { ...init, redirect: 'manual' });
     if (target.listed || outbound.lookup === undefined) return await outbound.fetch(request);
     const addresses = await outbound.lookup(target.url.hostname);
-    // The caller may have cancelled the request during the look-up.
+    // The caller may have aborted the request during the DNS lookup.
     request.signal.throwIfAborted();
     const problem = targetAddressesProblem(addresses);
     if (problem !== undefined) throw rejected(problem);

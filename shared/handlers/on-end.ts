@@ -1,9 +1,9 @@
 /**
- * `onDead` and `onCancel`: what happens after a job has ended without success.
+ * The `onDead` and `onCancel` hooks, which run after a job dies or is cancelled.
  *
- * The code declares which types have these handlers (`shared/dispatch/declarations.ts`). The commit that ends such a job adds a job
- * of the type `<type>.onDead` or `<type>.onCancel` to the same queue (`leasehold.add_on_end_job`). The registry has a definition
- * for that type, which loads this file and calls `runOnEnd`. In all else it is an ordinary job.
+ * The app declares which job types have these hooks (`shared/dispatch/declarations.ts`). When one of those jobs ends, the same
+ * transaction adds a `<type>.onDead` or `<type>.onCancel` job to its queue (`leasehold.add_on_end_job`). The registry's
+ * definition for that type loads this file and calls `runOnEnd`. In every other respect, the hook is an ordinary job.
  */
 import type { AttemptError } from '../jobs/attempt-error.ts';
 import { PermanentError } from '../jobs/errors.ts';
@@ -15,21 +15,24 @@ import type { HandlerJob, JobContext } from './context.ts';
 
 /** A job that has ended, as it was in its last attempt. If it never started, `attempt` is 0. */
 export interface EndedJob<Payload> extends HandlerJob<Payload> {
-  /** @throws {PermanentError} `invalid_payload` when you read it and `hasValidPayload` is false */
+  /** @throws {PermanentError} `invalid_payload` if you read this property when `hasValidPayload` is false */
   readonly payload: Payload;
   /** False if the payload doesn't match the schema, which may be why the job died. */
   readonly hasValidPayload: boolean;
-  /** The payload as it was added, unchecked. */
+  /** The original payload, without validation. */
   readonly rawPayload: unknown;
 }
 
-/** A job that has died. */
+/** A job that has failed permanently. */
 export interface DeadJob<Payload> extends EndedJob<Payload> {
-  /** Why it is not tried again, such as `permanent_failure`, `attempts_used_up` or `lease_expired`. */
+  /** Why the job won't be retried, such as `permanent_failure`, `attempts_used_up` or `lease_expired`. */
   readonly reason: string;
 }
 
-/** The error of the last attempt, rebuilt from its stored name, message, code, stack and causes. It isn't an instance of the original class. */
+/**
+ * The last attempt's error, rebuilt from its stored name, message, code, stack and causes. It isn't an instance of the original
+ * class.
+ */
 export type DeadJobError = Error & AttemptError;
 
 /** Runs as a separate job after a job dies. `context` belongs to the new job. */
@@ -42,13 +45,16 @@ export type OnDead<Output> = (
 
 /** Why a job was cancelled. */
 export interface Cancellation {
-  /** `cancelled`: someone cancelled the job or one of its ancestors. `expired`: see `expiresIn`. `replaced`: a newer job took its key. */
+  /**
+   * `cancelled` if someone cancelled the job or one of its ancestors, `expired` if its `expiresIn` ran out, or `replaced` if a
+   * newer job took over its key.
+   */
   readonly reason: 'cancelled' | 'expired' | 'replaced';
   /** Who cancelled the job, as recorded in the history. */
   readonly by: string;
-  /** For `cancelled`: the `reason` that the caller gave, if any. */
+  /** The explanation that the caller gave when cancelling, if any. Only set if `reason` is `cancelled`. */
   readonly message?: string;
-  /** For `replaced`: the id of the newer job. */
+  /** The id of the job that replaced this one. Only set if `reason` is `replaced`. */
   readonly replacedBy?: string;
 }
 
@@ -60,7 +66,7 @@ export type OnCancel<Output> = (
   // oxlint-disable-next-line typescript/no-explicit-any -- as for `OnDead`
 ) => any;
 
-/** `dead_job` or `cancelled_job` in the job's origin. */
+/** Describes the job that ended. It is stored as `dead_job` or `cancelled_job` in the hook job's origin. */
 type End = {
   readonly id: string;
   readonly attempt: number;
@@ -74,7 +80,7 @@ type Cancel = End & {
   readonly by?: string;
 };
 
-/** What `runOnEnd` reads of the definition of the ended job. */
+/** The parts of the ended job's definition that `runOnEnd` needs. */
 interface Definition {
   readonly type: string;
   readonly schema?: StandardSchema<unknown, unknown>;
@@ -82,7 +88,7 @@ interface Definition {
   readonly onCancel?: OnCancel<unknown> | null;
 }
 
-/** Calls a handler of a definition for a job of the type `<type>.<handler>`. */
+/** Runs a `<type>.onDead` or `<type>.onCancel` job by calling the matching hook in the original job's definition. */
 export async function runOnEnd(
   definition: Definition,
   handler: 'onDead' | 'onCancel',
@@ -114,7 +120,7 @@ export async function runOnEnd(
 export function toDeadJobError(stored: AttemptError): DeadJobError {
   const { cause } = recordedError(stored);
   const error = new Error(stored.message, cause === undefined ? {} : { cause });
-  // Without a stored stack, an error tracker would blame this function.
+  // Replace the stack even if none was stored. Otherwise an error tracker would attribute the error to this function.
   return Object.assign(error, { stack: String(error) }, stored);
 }
 
@@ -124,7 +130,8 @@ async function toEndedJob(
   end: End,
 ): Promise<EndedJob<unknown>> {
   const rawPayload = job.payload ?? null;
-  // The handler must run also if the schema is what has killed the job. It gets a copy, because a schema may change its input.
+  // Catch errors from the schema, because the hook must run even if the schema is what killed the job. Validate a copy of the
+  // payload, because a schema may mutate its input.
   const checked = await checkPayload(schema, structuredClone(rawPayload)).catch(
     (thrown: unknown) => ({ ok: false as const, thrown }),
   );
@@ -146,11 +153,14 @@ async function toEndedJob(
       ? checked.thrown
       : new PermanentError(message, { code: 'invalid_payload' });
   };
-  // Not enumerable, so that the job can be copied and logged.
+  // The getter throws, so make it non-enumerable. That way the job can still be copied and logged.
   return Object.defineProperty(ended, 'payload', { get, enumerable: false });
 }
 
-/** A caller may give any text as the reason, also "expired" or "replaced". So we check `actor` and `by` too. */
+/**
+ * Works out why a job was cancelled. It checks `actor` and `by` as well as the reason, because a caller can pass any text as the
+ * reason, including "expired" or "replaced".
+ */
 function toCancellation({ reason, actor, by: replacedBy }: Cancel): Cancellation {
   if (replacedBy !== undefined) return { reason: 'replaced', by: actor, replacedBy };
   if (actor === 'leasehold' && reason === 'expired') return { reason, by: actor };

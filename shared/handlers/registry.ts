@@ -1,4 +1,4 @@
-/** The jobs that one deployment can run. The registry checks their definitions at start-up, and groups them by queue. */
+/** The registry of jobs that a deployment can run. It validates their definitions at startup and groups them by queue. */
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
@@ -18,39 +18,46 @@ import type { Hooks } from './context.ts';
 import { defineJob, JOB_FORMAT } from './define-job.ts';
 import type { Job, JobDefinition } from './define-job.ts';
 
-/** Jobs for one call of `runBatch`, if it declares no `batchSize`. */
+/** The number of jobs per `runBatch` call if the definition doesn't set `batchSize`. */
 const DEFAULT_BATCH_SIZE = 50;
 
-/** The job behind "Send a test job" on the dashboard. It does nothing, but is woken, claimed and reported like any other job. */
+/**
+ * The job behind the dashboard's "Send a test job". It does nothing, but exercises the same wake-up, claim and report path as any
+ * other job.
+ */
 export const testJob = defineJob({ type: 'leasehold.test', run: () => ({ ok: true }) });
 
-/** The jobs of one deployment. */
+/** A deployment's job definitions. */
 export interface JobRegistry {
-  /** Whether a job of the queue has a handler here. Only then does this deployment claim from it. */
+  /** Whether this deployment has a handler for any of the queue's job types. It only claims jobs from queues that it serves. */
   serves(queue: string): boolean;
-  /** All queues that it serves. */
+  /** All the queues that this deployment serves. */
   readonly queues: readonly string[];
   getQueue(queue: string): QueueJobs | undefined;
-  /** The most jobs that one call of a handler takes. */
+  /** The maximum number of jobs that any handler takes in a single call. */
   readonly maxJobsPerCall: number;
-  /** The job of a type, also if this deployment only adds such jobs. */
+  /** Returns the definition for a job type, including types that this deployment enqueues but doesn't run. */
   definition(type: string): Job | undefined;
   /** All jobs that this deployment adds or runs. */
   readonly jobs: readonly Job[];
   readonly limits: Hooks['limits'];
-  /** Lowers each `timeout` to what the platform allows, with a warning. Otherwise no invocation would have time to begin the job. */
+  /**
+   * Caps each job's `timeout` at the platform's limit, and logs a warning. Otherwise no invocation would ever have enough time
+   * left to start the job.
+   */
   capTimeouts(limit: TimeLimit, log: Logger): void;
 }
 
-/** A definition as this deployment runs it. */
+/** A job definition with this deployment's defaults and limits applied. */
 export interface RegisteredJob extends JobDefinition {
-  /** Its `timeout` is that of the platform, and the app has asked for more. */
+  /** True if the job's `timeout` was lowered to the platform's limit. */
   readonly isCapped?: true;
 }
 
 /**
- * How much time an invocation must have left to begin this job. The cap is nearly a whole invocation, so a capped job takes what
- * is left of one. Otherwise it would never begin after a slow start, or in the invocation of a dispatcher.
+ * Returns how many seconds an invocation must have left to start this job. A capped timeout is nearly as long as a whole
+ * invocation, so we only require half of it. Otherwise the job could never start after a slow startup, or in an invocation that
+ * ran the dispatcher first.
  */
 export function getNeededSeconds({ timeout, isCapped }: RegisteredJob): number | undefined {
   const seconds = toSeconds(timeout);
@@ -60,35 +67,42 @@ export function getNeededSeconds({ timeout, isCapped }: RegisteredJob): number |
 export const CAP_ADVICE =
   "Split the work into shorter steps, raise the function's time limit, or run the job in a Node process.";
 
-/** The jobs that a worker can run in one queue. A claim does not know the type of the next job, so it uses these limits. */
+/**
+ * The job types that a worker can run in one queue. Their limits are combined here, because a worker doesn't know a job's type
+ * until after it has claimed the job.
+ */
 export interface QueueJobs {
   find(type: string): RegisteredJob | undefined;
   readonly hooks?: Hooks | undefined;
-  /** The longest `lease` of its jobs. Undefined: that of the queue. */
+  /** The longest `lease` among the queue's job types, or undefined to use the queue's setting. */
   readonly leaseSeconds?: number | undefined;
-  /** The time that an invocation must have left for any of its jobs. */
+  /** How much time an invocation must have left to run the queue's most time-consuming job type. */
   readonly timeoutSeconds?: number | undefined;
-  /** The most jobs of one claim. Default: 100. */
+  /** The maximum number of jobs per claim. Default: 100. */
   readonly batchSize?: number | undefined;
-  /** Only with `runBatch`: how many jobs to claim for one slot. Workers lower it while such claims don't fit into one call. */
+  /**
+   * How many jobs to claim per slot. Only set for queues that use `runBatch`. Workers lower it when the claimed jobs don't fit
+   * into a single call.
+   */
   jobsPerCall?: number | undefined;
 }
 
 /** How long a platform lets an attempt run. */
 export interface TimeLimit {
-  /** Names the platform in the warning about a longer `timeout`. */
+  /** The platform's name, for the warning that is logged when a `timeout` is capped. */
   readonly name: string;
-  /** The longest `timeout`. The invocation must have a few seconds more, for the claim and the report. */
+  /** The maximum `timeout`. It must be a few seconds shorter than the invocation, to leave time for the claim and the report. */
   readonly maxTimeoutSeconds: number;
-  /** The `timeout` of a job that declares none. Default: what is left of the invocation. */
+  /** The `timeout` for jobs that don't set one. Default: the time remaining in the invocation. */
   readonly defaultTimeoutSeconds?: number;
 }
 
 /**
- * Checks the jobs that a deployment can run, and creates their registry. Jobs without `run` or `runBatch` serve no queue.
+ * Validates a deployment's job definitions and builds the registry. A queue is only served if one of its jobs has `run` or
+ * `runBatch`.
  *
- * @param timeLimit gives the default `timeout` of the platform
- * @throws {LeaseholdError} `config_invalid` if two jobs have the same queue and type, or if a name or a time is invalid
+ * @param timeLimit provides the platform's default `timeout`
+ * @throws {LeaseholdError} `config_invalid` if two jobs have the same queue and type, or if a name or duration is invalid
  * @example const registry = createRegistry([sendWelcome, resizeImage]);
  */
 export function createRegistry(
@@ -148,8 +162,8 @@ export function createRegistry(
 const REPORTED_TYPES = new WeakMap<JobRegistry, Set<string>>();
 
 /**
- * Warns of added jobs that the app does not list, once per type and process. It does not throw: the job is stored, and runs as
- * soon as a deployment lists it.
+ * Warns when the app enqueues a job type that isn't in its `jobs` list. Each process warns once per type. This isn't an error,
+ * because the job is still stored and will run as soon as a deployment lists it.
  */
 export function reportUnlisted(
   { handlers, log }: { readonly handlers: JobRegistry; readonly log: Logger },
@@ -168,7 +182,10 @@ export function reportUnlisted(
   }
 }
 
-/** An app may have several copies of the package. @throws {LeaseholdError} `config_invalid` if they don't understand each other */
+/**
+ * Checks that a job was defined by a compatible version of the package, because an app may have several copies installed.
+ * @throws {LeaseholdError} `config_invalid` if the versions are incompatible
+ */
 export function checkFormat(job: Job): void {
   if (job?.['~format'] === JOB_FORMAT) return;
   const message =
@@ -183,7 +200,10 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
   return { ...definition, timeout: `${seconds} s` };
 }
 
-/** The job that `leasehold.add_on_end_job` adds. It has no schema, because it must run also for an invalid payload. */
+/**
+ * Builds the definition for the hook job that `leasehold.add_on_end_job` adds. It has no schema, because the hook must run even
+ * if the payload is invalid.
+ */
 function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel'): JobDefinition {
   const { type, timeout, lease, schemaVersions } = definition;
   return {
@@ -194,7 +214,7 @@ function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel'): 
   };
 }
 
-/** In JavaScript, a misspelt option would have no effect. */
+/** The known options. We check them at run time, because plain JavaScript would silently ignore a misspelled option. */
 const JOB_OPTIONS: Readonly<Record<keyof JobDefinition, true>> = {
   type: true,
   queue: true,
@@ -255,7 +275,7 @@ const FUNCTIONS = [
   'fairShare',
 ] as const;
 
-/** Returns what is wrong with a job, as the rest of a sentence that begins with its name. */
+/** Returns the problem with a job definition, if any, phrased to follow the job's name in an error message. */
 function findProblem(definition: JobDefinition): string | undefined {
   const { type, queue = type, schemaVersions = [1], batchSize = 1, debounce } = definition;
   const wrong = FUNCTIONS.find(

@@ -1,6 +1,6 @@
 /**
- * The worker's side of limits: it takes them before a job or a step begins, and gives them back afterwards. Calls that wait
- * together share a statement, whichever jobs they belong to. A plain job never loads this file.
+ * The worker's side of shared limits. It acquires them before a job or step starts, and releases them afterwards. Concurrent
+ * calls are batched into one statement, even across jobs. Jobs that use neither limits nor steps never load this file.
  */
 import { PermanentError, TransientError } from '../jobs/errors.ts';
 import { CANCELLED, Interruption, resultOfThrow } from '../leases/handler-result.ts';
@@ -24,26 +24,26 @@ export interface AcquireInput extends WaitPorts {
   readonly lease: HeldLease;
   readonly local: LocalLease;
   readonly deadlineAt: number;
-  /** The type of the job. */
+  /** The job's type. */
   readonly type: string;
   readonly hooks: { readonly limits?: readonly Limit[] | undefined } | undefined;
 }
 
-/** Call it when the work has ended. Only the first call counts. It never rejects. */
+/** Releases the limits. Call it when the work has ended. Repeated calls have no effect, and the promise never rejects. */
 export type Release = (end?: {
   readonly value?: unknown;
   readonly thrown?: unknown;
 }) => Promise<void>;
 
-/** A `RetryAfter` that has paused the limit of its step must not pause that of its job too. */
+/** The `RetryAfter` errors that already paused a step's limit. We track them so that they don't pause the job's limit as well. */
 const pausedByStep = new WeakMap<HeldLease, Set<unknown>>();
 const lastRelease = new WeakMap<HeldLease, Promise<void>>();
 
 /**
- * Takes all limits of a step, or with '' of the job. Returns undefined if the step must wait.
+ * Acquires all of a step's limits, or the job's limits if `step` is ''. Returns undefined if the step has to wait.
  *
  * @throws {Interruption} if the job must wait, or its attempt is over
- * @throws {PermanentError} `invalid_limit` if no wait would help
+ * @throws {PermanentError} `invalid_limit` if the limit can never be acquired
  */
 export async function acquire(
   input: AcquireInput,
@@ -59,7 +59,8 @@ export async function acquire(
   const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
   const send = async (): Promise<Acquired> => {
     checkListed(store.declareLimits?.(uses) ?? hooks?.limits, limits);
-    // The step before may have delivered its result, and still hold the permit that this one needs.
+    // Wait for any release in flight, because the previous step may still hold the permit that we need, even though it has
+    // already returned its result.
     await lastRelease.get(lease);
     for (let pauseMs = LOCKED_PAUSE_MS.first; ; pauseMs *= 2) {
       const row = await sendUntilKnown(input, getUntil, () =>
@@ -75,7 +76,7 @@ export async function acquire(
     if (getErrorCode(error) !== 'invalid_request') throw error;
     throw new PermanentError((error as Error).message, { code: 'invalid_limit' });
   });
-  // With `exists`, the step has ended meanwhile. Its wait is then over at once, and brings the result.
+  // `exists` means that the step finished in the meantime. Treat that as a wait, which ends immediately with the step's result.
   if (row.outcome === 'waiting' || row.outcome === 'exists') return undefined;
   if (row.outcome !== 'acquired') throw toError(row, step, lease);
   if (row.notice) warnOnce(input, row.notice);
@@ -92,7 +93,8 @@ export async function acquire(
       cost: ('value' in end ? getActual(input, uses[index], end.value) : undefined) ?? cost,
       ...(index === 0 && { pause_ms }),
     }));
-    // The row of a job goes with the job. Those of steps would pile up in a long loop.
+    // Skip the release if this is a job-level limit with nothing to update, because its row is deleted along with the job. Steps
+    // always release, or their rows would pile up in a long loop.
     const hasChanged = ended.some(({ cost }, index) => cost !== limits[index]?.cost);
     if (!(step !== '' || row.has_permit || pause_ms || hasChanged)) return;
     await sendUntilKnown(input, getUntil, () =>
@@ -106,13 +108,16 @@ export async function acquire(
   };
 }
 
-/** The work is done, so a wrong `actual` must not make it run again. */
+/**
+ * Calls `actual` to get the work's real cost. If it throws or returns an invalid cost, we only log a warning, because failing
+ * would rerun work that is already done.
+ */
 function getActual(input: AcquireInput, use: LimitUse | undefined, value: unknown) {
   try {
     const cost = use?.actual?.(value);
     if (cost === undefined || (Number.isFinite(cost) && cost >= 0)) return cost && roundCost(cost);
   } catch {
-    // The error may quote the result, so it stays out of the log.
+    // Don't log the error, because it may contain the result.
   }
   warnOnce(input, { code: 'limit_not_corrected', limit: use?.name ?? '' });
   return undefined;
@@ -122,7 +127,7 @@ function toError(row: Acquired, step: string, lease: HeldLease): Error {
   if (row.outcome === 'rejected') return describeRejection(row.notice);
   if (row.outcome === 'suspended') return new Interruption({ kind: 'suspended', runAt: null });
   if (row.outcome === 'cancel_requested') return new Interruption(CANCELLED);
-  // The journal explains these cases, and notices them first, so no advice is needed here.
+  // A brief message is enough here, because the journal detects these cases first and explains them in full.
   if (row.outcome !== 'cancelled' && row.outcome !== 'lease_lost')
     return new PermanentError(`Step "${step}" cannot wait: ${row.outcome}.`, {
       code: 'invalid_step',

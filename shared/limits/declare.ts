@@ -1,4 +1,4 @@
-/** Checks the limits of an app, and gives them the form that `leasehold.declare_limits` reads. */
+/** Validates an app's limits and converts them to the format that `leasehold.declare_limits` expects. */
 import { checkKnownOptions, invalid, LeaseholdError } from '../lib/errors.ts';
 import { milliseconds } from '../lib/time.ts';
 import { isCost } from '../jobs/define-limit.ts';
@@ -26,7 +26,10 @@ export function collectLimits(
   return values.size > 0 ? { values: Object.fromEntries(values), types } : undefined;
 }
 
-/** Returns the columns of `leasehold.limits`. @throws {LeaseholdError} `invalid_request` */
+/**
+ * Converts a limit's values to the columns of `leasehold.limits`.
+ * @throws {LeaseholdError} `invalid_request`
+ */
 export function toStoredValues(values: LimitValues) {
   const { rate, concurrency } = values;
   checkKnownOptions('a limit', values, ['rate', 'concurrency']);
@@ -47,7 +50,10 @@ export function toStoredValues(values: LimitValues) {
   return { units, per_ms, burst, concurrency };
 }
 
-/** No worker would know the values of such a limit. @throws {LeaseholdError} `invalid_request` */
+/**
+ * Rejects any limit that the app hasn't declared, because workers wouldn't know its values.
+ * @throws {LeaseholdError} `invalid_request`
+ */
 export function checkListed(
   limits: readonly Limit[] | undefined,
   uses: readonly StoredUse[] = [],

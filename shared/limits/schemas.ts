@@ -1,4 +1,4 @@
-/** Limits as the HTTP API takes and shows them. `migrations/routines/limits/operate.sql` builds these documents. */
+/** The HTTP API's request and response schemas for limits. The responses are built in `migrations/routines/limits/operate.sql`. */
 import * as z from 'zod';
 
 import {

@@ -1,4 +1,4 @@
-/** Warnings about code that runs, but not as its author thinks. A process logs each once per job type. */
+/** Warnings about code that works, but probably not the way its author intended. A process logs each warning once per job type. */
 import type { LimitNotice } from '../leases/store.ts';
 import type { Logger } from '../lib/ports.ts';
 
@@ -17,9 +17,9 @@ const ADVICE: Partial<Record<Warning['code'], string>> = {
 
 export interface WarningInput {
   readonly log: Logger;
-  /** The type of the job. */
+  /** The job's type. */
   readonly type: string;
-  /** Stands for the app. */
+  /** Identifies the app, so that warnings are deduplicated per app. */
   readonly hooks: object | undefined;
 }
 

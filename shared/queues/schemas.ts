@@ -1,4 +1,4 @@
-/** The settings and the state of queues, as the API accepts and returns them. See `shared/api/queues.ts` for an overview. */
+/** The HTTP API's schemas for queue settings and queue state. See `shared/api/queues.ts` for an overview. */
 import * as z from 'zod';
 
 import { PROBLEM_CAUSES, PROBLEM_KINDS } from '../health/problems.ts';
@@ -21,7 +21,7 @@ import { stating } from '../lib/parse.ts';
 import { DELIVERIES, listSettings } from './settings.ts';
 import type { QueueSettings, SettingRule } from './settings.ts';
 
-/** Settings that are left out keep their value. Null removes a limit. */
+/** The settings to update. Omitted settings keep their current values, and null removes a limit. */
 export const queueSettings = named(
   'QueueSettings',
   z.strictObject(
@@ -52,61 +52,68 @@ const paused = z
 
 const queueFields = {
   name: z.string(),
-  /** 1 to 3,600; default 30. */
+  /** How long a lease lasts, from 1 to 3,600 seconds. Default: 30. */
   lease_seconds: count,
-  /** 1 to 86,400; default 900. An attempt cannot run longer, even if it sends heartbeats. */
+  /** How long an attempt may run, even if it keeps sending heartbeats. From 1 to 86,400 seconds. Default: 900. */
   timeout_seconds: count,
-  /** 1 to 100 attempts, whatever the error; default 15. A change applies to jobs that are added later. */
+  /** How many attempts a job gets, regardless of why they fail, from 1 to 100. A change only affects new jobs. Default: 15. */
   max_attempts: count,
-  /** The same as `max_attempts`, unless the queue has a smaller number for failures of the class `unknown`. */
+  /** The maximum number of failures of class `unknown`. It equals `max_attempts` unless the queue sets a lower limit. */
   max_errors: count,
-  /** 1 to 100 expired leases until a job stops, or null if only `max_attempts` limits them. */
+  /** A job stops retrying after this many expired leases (1 to 100). If null, only `max_attempts` applies. */
   max_crashes: count.nullable(),
-  /** 0 to 30 days; default 30,000. Then at most 6 % of a thousand jobs that fail together are retried in the same second. */
+  /**
+   * The backoff before the first retry, from 0 to 30 days. Default: 30,000 ms. With that default, if 1,000 jobs fail together, at
+   * most 6% of them are retried in the same second.
+   */
   backoff_initial_ms: count,
-  /** 0 to 30 days; default 3,600,000. */
+  /** The maximum backoff, from 0 to 30 days. Default: 3,600,000 ms. */
   backoff_max_ms: count,
-  /** The share of each pause that is random, 0 to 1; default 1. */
+  /** The factor by which the backoff grows with each retry, from 1 to 100. Default: 2. */
   backoff_factor: z.number(),
+  /** The fraction of each backoff that is randomized, from 0 to 1. Default: 1. */
   backoff_jitter: z.number(),
-  /** 1 s to 10 years; default 7 days. No retry starts later than this after the first due time. */
+  /** How long a job may be retried, counted from when it first became due. From 1 second to 10 years. Default: 7 days. */
   retry_for_seconds: count,
-  /** 1 s to 10 years, or null. A job is late if it has not ended this long after it was first due. */
+  /** A job is late if it is still unfinished this long after it first became due. From 1 second to 10 years, or null. */
   sla_seconds: count.nullable(),
-  /** 1 to 100; default 1. A queue with a higher weight is served more often. */
+  /** Queues with a higher weight are served more often. From 1 to 100. Default: 1. */
   weight: count,
-  /** 1 to 10,000 jobs that run at the same time, or null for no limit. */
+  /** How many jobs may run concurrently (1 to 10,000), or null for no limit. */
   concurrency: count.nullable(),
-  /** 1 to 10,000 jobs that start per interval, or null for no limit. */
+  /** How many jobs may start per interval (1 to 10,000), or null for no limit. */
   rate_limit_units: count.nullable(),
-  /** 100 ms to 1 day; default 1 minute. */
+  /** The rate limit's interval, from 100 ms to 1 day. Default: 1 minute. */
   rate_limit_per_ms: count,
-  /** `ordered`, the default: a job holds up the later jobs of its ordering key until it has ended. `fair`: only while it is due or runs. */
+  /**
+   * With `ordered` (the default), a job blocks later jobs with the same ordering key until it ends. With `fair`, it only blocks
+   * them while it is due or running.
+   */
   key_mode: openEnum(['ordered', 'fair']),
-  /** 1 to 100 jobs per ordering key that may be started and unfinished; 1, the default, keeps strict order. */
+  /** How many jobs per ordering key may be in progress, from 1 to 100. The default of 1 keeps them in strict order. */
   key_concurrency: count,
-  /** Whether a dead job blocks the later jobs of its ordering key; default `block`. */
+  /** Whether a dead job blocks later jobs with the same ordering key. Default: `block`. */
   key_after_death: openEnum(['block', 'continue']),
-  /** What happens to a job without attempts left: it is `dead` (default), or it needs a person. */
+  /** Whether a job that runs out of attempts becomes `dead` (the default) or is escalated to a person. */
   on_exhausted: openEnum(['dead', 'escalate']),
-  /** 1 to 100; default 3. After this many failed attempts a job needs a person, if `on_exhausted` is `escalate`. */
+  /** If `on_exhausted` is `escalate`, a job is handed to a person after this many failed attempts (1 to 100). Default: 3. */
   escalate_after: count,
-  /** How often one job may be snoozed; default 1,000. */
+  /** How many times a job may be snoozed. Default: 1,000. */
   max_snoozes: count,
-  /** How the jobs reach their code; default `handler`. */
+  /** Whether jobs are run by the app's handlers or by pull workers. Default: `handler`. */
   delivery: openEnum(DELIVERIES),
-  /** How long finished jobs are kept, 1 to 3,650 days; default 7. */
+  /** How long finished jobs are kept, from 1 to 3,650 days. Default: 7. */
   retention_days: count,
-  /** How long dead jobs are kept, 1 to 3,650 days; null, the default, keeps them. */
+  /** How long dead jobs are kept, from 1 to 3,650 days. If null (the default), they are kept forever. */
   dead_retention_days: count.nullable(),
   paused,
   created_at: instantText,
 };
 
-/** The settings of one queue, and whether it is paused. */
+/** A queue's settings, and whether it is paused. */
 export const queueDocument = named('Queue', z.object(queueFields));
 
-/** The queue after a pause or resume. `changed` is false when it was in that state already. */
+/** The queue after a pause or resume. `changed` is false if it was already in the requested state. */
 export const switchedQueue = named(
   'SwitchedQueue',
   z.object({ ...queueFields, changed: z.boolean() }),
@@ -117,7 +124,7 @@ export const queuePage = named(
   z.object({ queues: z.array(queueDocument), next_cursor: nextCursor }),
 );
 
-/** Why a queue is paused or resumed. */
+/** The body of a request to pause or resume a queue, with an optional reason. */
 export const pauseRequest = named(
   'PauseRequest',
   z.strictObject(
@@ -126,7 +133,7 @@ export const pauseRequest = named(
   ),
 );
 
-/** Ordering keys with waiting jobs, and the job that they wait for. */
+/** The ordering keys that have waiting jobs, each with the job that is blocking it. */
 export const blockedKeyPage = named(
   'BlockedKeys',
   z.object({
@@ -148,7 +155,7 @@ export type BlockedKeys = z.infer<typeof blockedKeyPage>;
 
 const queueOverview = z.object({
   name: z.string(),
-  /** Null if only its jobs exist, and no row of the queue. */
+  /** Null if the queue has jobs but no row in `leasehold.queues`. */
   created_at: instantText.nullable(),
   paused,
   delivery: openEnum(DELIVERIES),
@@ -162,12 +169,12 @@ const queueOverview = z.object({
     .record(z.string(), cappedCount)
     .describe('splits `scheduled` and `waiting` by `waiting_for`'),
   retrying: cappedCount,
-  /** Jobs that wait for an earlier job of their ordering key. */
+  /** Jobs that are waiting for an earlier job with the same ordering key. */
   parked: cappedCount,
   running: cappedCount,
-  /** Running jobs with less than a third of their lease left. Their workers have missed heartbeats. */
+  /** Running jobs with less than a third of their lease left, which means that their workers have missed heartbeats. */
   leases_close_to_expiry: cappedCount,
-  /** Jobs whose lease has expired. Another worker can take them. */
+  /** Jobs whose lease has expired, so another worker can claim them. */
   expired: cappedCount,
   dead: cappedCount,
   escalated: cappedCount,
@@ -212,7 +219,7 @@ const problem = cappedCount.extend({
   job_id: uuidText.optional(),
 });
 
-/** The state of the queues. The queue whose jobs have waited longest comes first. */
+/** The state of all queues, starting with the queue whose jobs have been waiting longest. */
 export const overview = named(
   'Overview',
   z.object({
@@ -222,7 +229,7 @@ export const overview = named(
       .nullable()
       .meta({ description: 'is when time alone can next change `problems`' }),
     queues: z.array(queueOverview),
-    /** The number of queues that the response leaves out. */
+    /** The number of queues omitted from the response. */
     left_out: count,
   }),
 );

@@ -1,9 +1,11 @@
 /**
- * The settings of a queue. Each has the same words everywhere. SQL and HTTP write `retry_for_seconds` and `backoff_max_ms`,
- * and an app's code writes `retryFor` and `backoff: { max }`, with durations such as `'1 hour'`.
+ * Queue settings. A setting's name uses the same words everywhere, and only its format differs. SQL and HTTP use
+ * `retry_for_seconds` and `backoff_max_ms`, while app code uses `retryFor` and `backoff: { max }`, with durations such as
+ * `'1 hour'`.
  *
- * `QUEUE_SETTINGS` lists them with their units and ranges. The schema of the API derives from it (schemas.ts), and so does
- * `toQueueSettings`, the only conversion. This file imports no zod, because each function loads it at a cold start.
+ * `QUEUE_SETTINGS` lists every setting with its unit and range. It drives both the API's schema (schemas.ts) and
+ * `toQueueSettings`, which is the only place that converts between the two formats. This file avoids importing zod, because it is
+ * loaded on every cold start.
  */
 import type { RateLimit } from '../handlers/define-job.ts';
 import { MAX_BACKOFF_MS, parseBackoff } from '../jobs/backoff.ts';
@@ -28,44 +30,65 @@ import type { Duration } from '../lib/time.ts';
  * @example queues: { 'image.resize': { concurrency: 5, retention: '30 days' } }
  */
 export interface QueueOptions {
-  /** How many jobs may run at once across all workers, 1 to 10,000. Default: no limit. */
+  /** How many jobs may run concurrently across all workers, from 1 to 10,000. Default: no limit. */
   readonly concurrency?: number | null;
   /** How many jobs may start per period, such as `{ units: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit | null;
-  /** The queue's relative share of the workers when several queues have due jobs, 1 to 100. Default: 1. */
+  /** The queue's relative share of the workers when several queues have jobs due, from 1 to 100. Default: 1. */
   readonly weight?: number;
-  /** Whether jobs with the same ordering key run in order (`'ordered'`), or each key is a tenant and tenants take turns (`'fair'`). Default: `'ordered'`; `'fair'` with `fairShare`. */
+  /**
+   * With `'ordered'`, jobs with the same ordering key run in order. With `'fair'`, each key is a tenant, and tenants take turns.
+   * Default: `'ordered'`, or `'fair'` with `fairShare`.
+   */
   readonly keyMode?: 'ordered' | 'fair';
-  /** How many jobs of one ordering key may run at the same time, 1 to 100. Default: 1, in strict order; 10 with `fairShare`. */
+  /**
+   * How many jobs may run concurrently per ordering key, from 1 to 100. Default: 1, which runs them in strict order, or 10 with
+   * `fairShare`.
+   */
   readonly keyConcurrency?: number;
-  /** Whether a dead job holds up later jobs with the same ordering key (`'block'`), or lets them run (`'continue'`). Default: `'block'`; `'continue'` with `fairShare`. */
+  /**
+   * Whether a dead job holds up later jobs with the same ordering key (`'block'`), or lets them run (`'continue'`). Default:
+   * `'block'`, or `'continue'` with `fairShare`.
+   */
   readonly keyAfterDeath?: 'block' | 'continue';
   /** How long one attempt may run, up to 1 day. Default: 15 minutes. */
   readonly timeout?: Duration;
   /** How long a job stays reserved if its worker crashes, up to 1 hour. Default: 30 s. */
   readonly lease?: Duration;
-  /** How many attempts a job gets before it is dead, 1 to 100. A change applies to jobs that are added later. Default: 15. */
+  /** How many attempts a job gets before it is marked dead, from 1 to 100. A change only affects new jobs. Default: 15. */
   readonly maxAttempts?: number;
   /**
-   * A job is dead after this many errors, 1 to 100, even with attempts left. A crash, a timeout, `TransientError` and `RetryAfter` don't
-   * count. In a queue that escalates, `escalateAfter` applies instead. Default: no limit.
+   * Marks a job dead after this many errors (1 to 100), even if it has attempts left. Crashes, timeouts, `TransientError` and
+   * `RetryAfter` don't count. With `onExhausted: 'escalate'`, `escalateAfter` applies instead. Default: no limit.
    */
   readonly maxErrors?: number | null;
-  /** A job is dead after this many crashes (expired leases), 1 to 100, even with attempts left. With 1, it doesn't run again after a crash. A saga goes to a person instead. Default: no limit. */
+  /**
+   * Marks a job dead after this many crashes (1 to 100), even if it has attempts left. Each expired lease counts as a crash. Set
+   * it to 1 to never rerun a job after a crash. A saga is escalated to a person instead of being marked dead. Default: no limit.
+   */
   readonly maxCrashes?: number | null;
-  /** The delay before a retry, written as in `defineJob`. Default: starts at 30 s and doubles up to 1 hour, with full jitter. */
+  /**
+   * The delay before a retry, in the same format as `backoff` in `defineJob`. Default: starts at 30 s and doubles up to 1 hour,
+   * with full jitter.
+   */
   readonly backoff?: Backoff;
   /** The `sla` for jobs whose definition doesn't set one. Default: none. */
   readonly sla?: Duration | null;
   /** How long a job may be retried, counted from when it first became due. Default: 7 days. */
   readonly retryFor?: Duration;
-  /** Whether a job that keeps failing is `'dead'`, or goes to a person: `'escalate'` (docs/guides/human-in-the-loop.md). Default: `'dead'`. */
+  /**
+   * What to do with a job that keeps failing: mark it `'dead'`, or `'escalate'` it to a person
+   * (docs/guides/human-in-the-loop.md). Default: `'dead'`.
+   */
   readonly onExhausted?: 'dead' | 'escalate';
-  /** With `'escalate'`, a job goes to a person after this many failed attempts, 1 to 100. Default: 3. */
+  /** With `onExhausted: 'escalate'`, a job is handed to a person after this many failed attempts (1 to 100). Default: 3. */
   readonly escalateAfter?: number;
-  /** How many times one job may be snoozed, 1 to 100,000. Default: 1,000. */
+  /** How many times a job may be snoozed, from 1 to 100,000. Default: 1,000. */
   readonly maxSnoozes?: number;
-  /** Who runs the jobs: your app (`'handler'`), or workers of your own: `'pull'` (docs/guides/other-languages.md). Default: `'handler'`. */
+  /**
+   * With `'handler'`, your app's handlers run the jobs. With `'pull'`, separate workers claim them over HTTP
+   * (docs/guides/other-languages.md). Default: `'handler'`.
+   */
   readonly delivery?: Delivery;
   /** How long finished jobs are kept. For more than 365 days, raise the deployment's limit (docs/reference/limits.md). Default: 7 days. */
   readonly retention?: Duration;
@@ -73,21 +96,21 @@ export interface QueueOptions {
   readonly deadRetention?: Duration | null;
 }
 
-/** How jobs reach their code: a handler in this deployment, or workers that pull them. */
+/** The ways to run a queue's jobs: with a handler in this deployment, or with pull workers. */
 export const DELIVERIES = ['handler', 'pull'] as const;
 export type Delivery = (typeof DELIVERIES)[number];
 
 const UNIT_MS = { ms: 1, seconds: 1000, days: 86_400_000 } as const;
 
-/** What one setting accepts: one of some words, or a number. */
+/** The values that a setting accepts: either a fixed set of strings or a numeric range. */
 export type SettingRule = {
-  /** Makes it a duration. Its name ends with the unit. */
+  /** Set if the setting is a duration. The unit is also the suffix of the setting's name. */
   readonly unit?: keyof typeof UNIT_MS;
-  /** Its name begins with this. In code, the settings of a group share one object. */
+  /** A name prefix shared by related settings. In app code, they are grouped into one object. */
   readonly group?: string;
-  /** Null removes the limit. */
+  /** True if the setting accepts null, which removes the limit. */
   readonly nullable?: true;
-  /** The number need not be an integer. */
+  /** True if the setting accepts fractional numbers. */
   readonly fraction?: true;
 } & ({ readonly words: readonly string[] } | { readonly range: readonly [number, number] });
 
@@ -95,7 +118,7 @@ const JOBS = [1, 10_000] as const;
 const INTERVAL_MS = [100, UNIT_MS.days] as const;
 const BACKOFF_MS = [0, MAX_BACKOFF_MS] as const;
 
-/** All settings, by their names in SQL and HTTP. `leasehold.configure_queue` checks the same ranges. */
+/** All settings, keyed by the names used in SQL and HTTP. `leasehold.configure_queue` enforces the same ranges. */
 const QUEUE_SETTINGS = {
   lease_seconds: { range: [MIN_LEASE_SECONDS, MAX_LEASE_SECONDS], unit: 'seconds' },
   timeout_seconds: { range: [1, MAX_RUN_SECONDS], unit: 'seconds' },
@@ -123,7 +146,7 @@ const QUEUE_SETTINGS = {
   dead_retention_days: { range: [1, 3650], unit: 'days', nullable: true },
 } as const satisfies Record<string, SettingRule>;
 
-/** Settings to change, as SQL and HTTP take them. Those that are left out keep their value; null removes a limit. */
+/** A settings update in the SQL and HTTP format. Omitted settings keep their current values, and null removes a limit. */
 export type QueueSettings = {
   -readonly [Name in keyof typeof QUEUE_SETTINGS]?:
     ValueOf<(typeof QUEUE_SETTINGS)[Name]> | undefined;
@@ -133,7 +156,9 @@ type ValueOf<Rule> =
   | (Rule extends { readonly words: readonly (infer Word)[] } ? Word : number)
   | (Rule extends { readonly nullable: true } ? null : never);
 
-/** Each setting with its place in `QueueOptions`: `backoff_max_ms` has the `option` `backoff`, and the `member` `max`. */
+/**
+ * Lists each setting with its path in `QueueOptions`. For example, `backoff_max_ms` has `option: 'backoff'` and `member: 'max'`.
+ */
 export function listSettings() {
   return Object.entries<SettingRule>(QUEUE_SETTINGS).map(([name, rule]) => {
     const { unit, group } = rule;
@@ -148,9 +173,9 @@ function toCamelCase(name: string): string {
 }
 
 /**
- * Converts the settings in an app's code.
+ * Converts queue options from app code to the SQL and HTTP format.
  *
- * @param reject creates the error for an option, such as `backoff.max`, and the rule that it breaks
+ * @param reject builds an error from an option's name, such as `backoff.max`, and the rule that its value violates
  */
 export function toQueueSettings(
   options: QueueOptions,
@@ -169,7 +194,7 @@ export function toQueueSettings(
   for (const { name, rule, option, member } of all) {
     const whole: unknown = options[option as keyof QueueOptions];
     if (whole === undefined || name in settings) continue;
-    // `rateLimit: null` removes the limit, and leaves its interval as it is.
+    // `rateLimit: null` removes the limit but leaves the stored interval unchanged.
     const isRemoved =
       whole === null && all.some((one) => one.option === option && one.rule.nullable);
     if (isRemoved) {
@@ -189,7 +214,7 @@ export function toQueueSettings(
   return settings;
 }
 
-/** Undefined: the value breaks the rule. */
+/** Converts a value to its stored form. Returns undefined if the value violates the rule. */
 function toValue(value: unknown, rule: SettingRule): string | number | undefined {
   if ('words' in rule) return rule.words.find((word) => word === value);
   const [least, most] = rule.range;
@@ -202,7 +227,7 @@ function toUnit(duration: unknown, unit: keyof typeof UNIT_MS): number | undefin
   try {
     return Math.ceil(milliseconds(duration as Duration) / UNIT_MS[unit]);
   } catch {
-    return undefined; // The caller's error names the setting too.
+    return undefined; // The caller throws an error that says which setting is invalid.
   }
 }
 

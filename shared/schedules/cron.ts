@@ -1,9 +1,9 @@
 /**
- * Checks cron expressions and time zones. `leasehold()` does that at each cold start, so this file does without the library that
- * calculates the times (`slots.ts`). A test checks that both accept the same expressions.
+ * Validates cron expressions and time zones. `leasehold()` does this on every cold start, so this file avoids loading the cron
+ * library that `slots.ts` uses to compute run times. A test checks that this file and the library accept the same expressions.
  */
 
-/** A longer expression is a mistake, and would make each search slower. */
+/** An expression longer than this is almost certainly a mistake, and would slow down every search for the next run time. */
 const MAX_CRON_CHARS = 200;
 const MAX_ZONE_CHARS = 64;
 
@@ -12,9 +12,9 @@ interface Field {
   readonly rule: string;
   readonly min: number;
   readonly max: number;
-  /** The names of its values, from `min` on. */
+  /** Space-separated names for the field's values, starting at `min`. */
   readonly names?: string;
-  /** Replaces the forms that only this field has, such as `15W` and `FRI#2`, by plain ones. */
+  /** Replaces field-specific syntax, such as `15W` and `FRI#2`, with simple values for validation. */
   readonly simplify?: (text: string) => string;
 }
 
@@ -46,11 +46,11 @@ const FIELDS: readonly Field[] = [
       text.replaceAll(/(?<=\w)(?:#0*[1-5]|#?L)(?=,|$)/g, '').replaceAll(/-SUN\b/g, '-7'),
   },
 ];
-/** One item of a list: a value, or else `*` or a range, which may have a step. */
+/** Matches one item in a comma-separated list. An item is a single value, or a `*` or range with an optional step. */
 const ITEM = /^(?:(\d+|[A-Z]+)|(?:\*|(\d+|[A-Z]+)-(\d+|[A-Z]+))(?:\/(\d+))?)$/;
 const DAYS_IN_MONTH = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
-/** We expand these names ourselves, so that a new version of the library cannot change their meaning. */
+/** We expand these macros ourselves, so that upgrading the cron library can't change their meaning. */
 const MACROS: ReadonlyMap<string, string> = new Map([
   ['@hourly', '0 * * * *'],
   ['@daily', '0 0 * * *'],
@@ -75,7 +75,8 @@ const FIELD_CHARS = /^[0-9A-Za-z*,/#-]+$/;
 const ZONE_CHARS = /^[A-Za-z][A-Za-z0-9_+-]*(?:\/[A-Za-z0-9_+-]+)*$/;
 
 /**
- * Checks a cron expression. Returns the problem as the end of a sentence that begins with the field's name, or undefined.
+ * Validates a cron expression. Returns undefined if it is valid. Otherwise it returns the problem, phrased to follow the option's
+ * name in an error message.
  *
  * @example cronProblem('0 0 30 2 *') // 'must match at least one date: no year has such a day'
  */
@@ -93,12 +94,12 @@ export function cronProblem(expression: string): string | undefined {
   const hasDay = DAYS_IN_MONTH.some(
     (last, at) => months.includes(at + 1) && Math.min(...days) <= last,
   );
-  // With a day of week, a date needs to match only one of the two.
+  // An impossible day of the month is fine if a day of the week is also given, because cron only needs one of them to match.
   return hasDay || fields[4] !== '*' ? undefined : NEVER_RULE;
 }
 
 /**
- * Checks the name of a time zone. Returns the problem, or undefined if this runtime knows the zone.
+ * Validates a time zone name. Returns the problem, or undefined if this runtime recognizes the zone.
  *
  * @example zoneProblem('EST5') // ZONE_RULE
  */
@@ -112,15 +113,19 @@ export function zoneProblem(timeZone: string): string | undefined {
   }
 }
 
-/** The fields of an expression or a macro. */
+/** Splits a cron expression into its fields, expanding it first if it is a macro. */
 export function splitFields(expression: string): string[] {
   const text = expression.trim();
   const fields = (MACROS.get(text) ?? text).split(/\s+/);
-  // 0-23 means every hour. The library would read it as a list of local hours, and skip an hour that the day has twice.
+  // Rewrite the hour range 0-23 as `*`. Otherwise the library would treat it as a list of local hours, and skip the repeated hour
+  // when daylight saving time ends.
   return fields.map((field, at) => (at === 1 && field === '0-23' ? '*' : field));
 }
 
-/** Returns the numbers in a field, or undefined if it is wrong. `L` and `LW` count as day 1, because each month has them too. */
+/**
+ * Returns the numbers that a field matches, or undefined if the field is invalid. `L` and `LW` are treated as day 1 because, like
+ * day 1, they occur in every month.
+ */
 function readField(text: string, { min, max, names = '', simplify }: Field): number[] | undefined {
   if (!FIELD_CHARS.test(text)) return undefined;
   const toNumber = (word: string): number =>
@@ -132,7 +137,7 @@ function readField(text: string, { min, max, names = '', simplify }: Field): num
     if (match === null) return undefined;
     const [, only, from = only, to = only, step = '1'] = match;
     const [first, last] = from && to ? [toNumber(from), toNumber(to)] : [min, max];
-    // Sunday has two numbers, so the weekdays are counted by their names.
+    // Count the names if there are any, because Sunday is both 0 and 7, so the numeric range would give eight weekdays.
     const count = names ? names.split(' ').length : max - min + 1;
     if (first < min || first > last || Number(step) < 1 || Number(step) > count) return undefined;
     for (let value = first; value <= last; value += Number(step)) {

@@ -1,18 +1,18 @@
 /**
- * Schedules: a cron expression in a time zone that adds a job at each of its times.
+ * A schedule is a cron expression and a time zone. It adds a job every time the expression matches.
  *
- * Each such time is a slot. A row of `leasehold.schedules` holds the job to add, the next slot (`next_slot_at`), and the time up
- * to which all slots are handled (`decided_until`). Postgres cannot read cron expressions, so this code calculates the slots.
+ * Each scheduled time is called a slot. A row in `leasehold.schedules` holds the job to add, the next slot (`next_slot_at`), and
+ * the time up to which all slots have been handled (`decided_until`). Postgres can't parse cron expressions, so the slots are
+ * computed in TypeScript.
  *
- * 1. An operator stores a schedule over HTTP, or an app declares `cron` on a job, or calls
- *    `jobs.schedules.upsert` (`write.ts`).
+ * 1. A schedule is created through the HTTP API, a job's `cron` option, or `jobs.schedules.upsert` (`write.ts`).
  * 2. At `next_slot_at` the dispatcher wakes up and calls `fireSchedules`.
- * 3. `slots.ts` decides which slots since `decided_until` get a job. Slots during a pause get none, and the policy `missed`
- *    decides about slots that an outage has missed.
- * 4. `leasehold.fire_schedule` adds the jobs and moves both times, in one transaction. It changes nothing if `decided_until` has
- *    moved meanwhile, so each slot adds exactly one job.
+ * 3. `slots.ts` decides which slots since `decided_until` get a job. Slots that fell during a pause are skipped. Slots that were
+ *    missed during an outage follow the schedule's `missed` policy.
+ * 4. `leasehold.fire_schedule` adds the jobs and advances both timestamps in one transaction. It is a no-op if `decided_until`
+ *    has changed in the meantime, so each slot adds exactly one job.
  *
- * A schedule that cannot add its job is quarantined and retried later. The other schedules continue, and the API shows the
+ * If a schedule fails to add its job, it is quarantined and retried later. Other schedules are unaffected, and the API shows the
  * reason in `failure`.
  */
 import { callSql, callValue } from '../database/call-sql.ts';
@@ -25,16 +25,19 @@ import type { Schedule, ScheduleSummary } from './schemas.ts';
 import { slotJobId, slotsToFire, slotTimes, withEarlierCrons } from './slots.ts';
 import type { EarlierCron, SchedulePause } from './slots.ts';
 
-/** Schedules that a tick reads at a time, and the number of reads per tick. */
+/** How many schedules a tick reads per query, and how many such queries it may run. */
 const MAX_TICK_SCHEDULES = 100;
 const MAX_TICK_READS = 5;
-/** Schedules that a tick handles at the same time. Workers allow six open connections. */
+/** How many schedules a tick fires concurrently. This stays below the six open connections that Cloudflare Workers allow. */
 const MAX_CONCURRENT_FIRINGS = 5;
 
-/** Id collisions only happen on purpose. Retry a few times with new ids. */
+/**
+ * How many times to try firing with fresh job ids. A few tries are enough, because ids only collide if someone reuses one
+ * deliberately.
+ */
 const MAX_ID_ROUNDS = 3;
 
-/** SQLSTATE classes that mean invalid data: data exception, integrity violation, program limit exceeded. */
+/** The SQLSTATE classes that indicate invalid data: data exception, integrity violation and program limit exceeded. */
 const DATA_ERROR_CLASSES = ['22', '23', '54'];
 
 type Definition = { readonly type: string; readonly '~options': PayloadRules };
@@ -46,35 +49,35 @@ interface FireDeps {
   readonly handlers: { definition(type: string): Definition | undefined };
 }
 
-/** What one tick did with schedules. */
+/** A summary of the schedules that one tick processed. */
 export interface SchedulesReport {
-  /** Schedules whose due slots this tick has handled. */
+  /** The number of schedules whose due slots were handled by this tick. */
   readonly decided: number;
   readonly jobs: number;
-  /** Schedules that another tick has handled, or that were paused, changed or deleted meanwhile. */
+  /** The number of schedules that another tick handled first, or that were paused, changed or deleted in the meantime. */
   readonly elsewhere: number;
-  /** Schedules that failed. Their slots are still open, and the log names each one. */
+  /** The number of schedules that failed to fire. Each failure is logged, and its slots remain unhandled. */
   readonly failed: number;
 }
 
 /** A row of `leasehold.due_schedules`. */
 export type DueSchedule = {
-  /** With the pauses and the replaced expressions that are not handled yet, oldest first. */
+  /** The schedule, including any past pauses and previous cron expressions that haven't been processed yet (oldest first). */
   readonly schedule: ScheduleSummary & {
     readonly pauses: readonly SchedulePause[];
     readonly earlier_crons: readonly EarlierCron[];
   };
-  /** By the database clock. */
+  /** The current time according to the database. */
   readonly now: Date;
 };
 
 /**
- * Creates the jobs of all schedules whose time has come: exactly one job per slot. Each schedule has its own transaction, so a
- * tick that is cut off leaves only whole schedules for the next tick. Ticks that overlap share the work: they start at
- * different schedules and skip those that are done. What is left stays due, so the dispatcher comes back for it.
+ * Fires all due schedules, adding exactly one job per slot. Each schedule fires in a separate transaction, so an interrupted tick
+ * never leaves a schedule half done. Overlapping ticks share the work by starting at different schedules and skipping any that
+ * have already fired. Any remaining schedules stay due, so the dispatcher picks them up later.
  *
- * @param signal stops between two schedules
- * @throws {Error} when the query for due schedules fails
+ * @param signal aborts the run before the next schedule fires
+ * @throws {Error} if the query for due schedules fails
  */
 export async function fireSchedules(
   deps: FireDeps,
@@ -100,7 +103,7 @@ export async function fireSchedules(
     const due: DueSchedule[] = await callSql(sql, 'due_schedules', { limit: MAX_TICK_SCHEDULES });
     const fired = await inParallel(rotated(due, random.next()), MAX_CONCURRENT_FIRINGS, fire);
     report.failed = quarantined + fired.rejected;
-    // A short page is the last one. If nothing succeeded, the next page would be the same.
+    // Stop if this was the last page. Also stop if every schedule failed, because the next query would return the same page.
     if (due.length < MAX_TICK_SCHEDULES || fired.fulfilled === 0) break;
   }
   signal?.throwIfAborted();
@@ -108,7 +111,10 @@ export async function fireSchedules(
   return report;
 }
 
-/** Whether only this schedule fails. False for a lost connection, a lock, a missing privilege or a missing migration. */
+/**
+ * Whether the error is specific to this schedule. False for a lost connection, a lock conflict, a missing privilege or a missing
+ * migration.
+ */
 function isFaultOfSchedule(error: unknown): boolean {
   if (!(error instanceof LeaseholdError)) return true;
   const { code, sqlState = '' } = error;
@@ -118,7 +124,10 @@ function isFaultOfSchedule(error: unknown): boolean {
   return code !== 'database_unavailable' && code !== 'schema_mismatch';
 }
 
-/** Quarantines the schedule until its next attempt; `next_wake` returns that time. False: the database rejected it. */
+/**
+ * Quarantines the schedule until its next retry, which the dispatcher learns about through `next_wake`. Returns false if the
+ * write failed.
+ */
 async function tryQuarantine(
   sql: Sql,
   { schedule }: DueSchedule,
@@ -139,7 +148,7 @@ async function tryQuarantine(
   );
 }
 
-/** @returns the number of new jobs, or null when the schedule was handled, paused or deleted meanwhile */
+/** @returns the number of jobs added, or null if the schedule was fired, paused or deleted in the meantime */
 async function fireOne(
   { sql, log, handlers }: FireDeps,
   { schedule, now }: DueSchedule,
@@ -174,8 +183,9 @@ async function fireOne(
 }
 
 /**
- * Applies the definition once per job, so that each has its own defaults and keys. If the payload no longer fits, the job is added
- * all the same: other code may know it, and otherwise its attempt shows the problem to people.
+ * Applies the job definition separately to each job, so that each gets fresh defaults and keys. The job is added even if its
+ * payload no longer matches the schema. Another version of the code may accept the payload, and if not, the failed attempt makes
+ * the problem visible.
  */
 async function defaultsPerJob(
   sql: Sql,
@@ -191,9 +201,9 @@ async function defaultsPerJob(
   return (await Promise.allSettled(checks)).map((check) => {
     if (check.status === 'rejected') return {};
     const { defaults, payload_types } = check.value;
-    // Each slot has the same payload. With the definition's unique key, only the first one would get a job.
+    // Drop the definition's unique key. Every slot has the same payload, so all jobs after the first would be deduplicated.
     const { unique_key: _uniqueKey, ...options } = check.value.options;
-    // A default may be a date.
+    // Include the new `payload_types`, because a default value may be a `Date`.
     return { defaults, options: { ...options, payload_types }, updated_at: stored.updated_at };
   });
 }
@@ -226,7 +236,7 @@ async function fireWithFreshIds(
   }
 }
 
-/** Starts the list at another index, so that two parallel ticks begin with different schedules. */
+/** Rotates the list, so that concurrent ticks start with different schedules. */
 function rotated<Item>(items: readonly Item[], start: number): readonly Item[] {
   const at = Math.floor(start * items.length);
   return [...items.slice(at), ...items.slice(0, at)];

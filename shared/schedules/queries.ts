@@ -1,9 +1,9 @@
 import { APP } from '../jobs/enqueue.ts';
 import type { ScheduleWrite, Upsert } from './write.ts';
 
-/** A change to a schedule, for the query list of a transaction. It takes effect when that transaction commits. */
+/** A schedule change that you can include in a transaction's list of queries. It takes effect when the transaction commits. */
 export interface ScheduleQuery {
-  /** @hidden Checks the options. */
+  /** @hidden Validates the options and builds the statement. */
   readonly '~schedule': () => Promise<ScheduleWrite>;
 }
 

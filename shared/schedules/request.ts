@@ -1,4 +1,4 @@
-/** What a caller may say about a schedule. The HTTP API and `jobs.schedules` check it with the same schema. */
+/** The request schemas for schedules, shared by the HTTP API and `jobs.schedules`. */
 import * as z from 'zod';
 
 import { jobOptions } from '../jobs/schemas.ts';
@@ -10,7 +10,7 @@ import { MISSED_POLICIES, OVERLAP_POLICIES } from './slots.ts';
 
 const DEFAULT_MISSED_LIMIT = 10;
 
-/** The whole schedule. Fields that are left out get their default. */
+/** A complete schedule. Omitted fields get their default values. */
 export const scheduleRequest = named(
   'ScheduleRequest',
   z.strictObject(
@@ -29,7 +29,7 @@ export const scheduleRequest = named(
   ),
 );
 
-/** The fields to change. Null restores the default. */
+/** A partial update to a schedule. Setting a field to null restores its default. */
 export const editScheduleRequest = named(
   'EditScheduleRequest',
   z
@@ -62,7 +62,7 @@ type Editable<Fields extends Shape> = {
     : z.ZodOptional<Fields[Name]>;
 };
 
-/** Makes each option nullable. Null, the default, means the default of a new job. */
+/** Makes each option nullable and null by default. A null option falls back to the usual default for a new job. */
 function nullByDefault<Options extends Shape>(options: Options): NullByDefault<Options> {
   const entries = Object.entries(options).map(([name, option]) => [
     name,
@@ -71,7 +71,7 @@ function nullByDefault<Options extends Shape>(options: Options): NullByDefault<O
   return Object.fromEntries(entries) as NullByDefault<Options>;
 }
 
-/** Makes each field optional. Fields with a default also accept null, which restores it. */
+/** Makes each field optional. Fields that have a default also accept null, which restores that default. */
 function editable<Fields extends Shape>(fields: Fields): Editable<Fields> {
   const entries = Object.entries(fields).map(([name, field]) => [
     name,

@@ -18,11 +18,11 @@ const summaryFields = {
   name: z.string(),
   /** A cron expression with five fields. */
   cron: z.string(),
-  /** IANA time zone. */
+  /** An IANA time zone. */
   time_zone: z.string(),
   queue: z.string(),
   type: z.string(),
-  /** Null for this or one of the next options means what the definition of the job says, or the default of a new job. */
+  /** If this or any of the following job options is null, it falls back to the job's definition, and then to the usual default. */
   priority: z.enum(PRIORITIES).nullable(),
   max_attempts: count.nullable(),
   ...shownJobOptions,
@@ -40,25 +40,28 @@ const summaryFields = {
   missed_limit: count,
   overlap: openEnum(OVERLAP_POLICIES),
   paused: z.boolean(),
-  /** Why the schedule could not add its last job, or null. */
+  /** Why the schedule failed to add its latest job, or null if it didn't fail. */
   failure: z
     .object({ message: z.string(), since: instantText, failures: count, retry_at: instantText })
     .nullable(),
   next_slot_at: instantText.nullable(),
-  /** The scheduled times up to this moment have been handled. */
+  /** All scheduled runs up to this time have been handled. */
   decided_until: instantText,
   last_job_id: uuidText.nullable(),
   created_at: instantText,
   created_by: z.string(),
-  /** Whether the `cron` of a job in an app's code has created it. */
+  /** True if the schedule was created by a job's `cron` option in the app's code. */
   from_code: z.boolean(),
   updated_at: instantText,
 };
 
-/** A schedule as lists show it, without payload and headers, which may be large. */
+/** A schedule as it appears in lists. The payload and headers are omitted, because they may be large. */
 export const scheduleSummary = named('ScheduleSummary', z.object(summaryFields));
 
-/** A schedule and its next times. There are none while it is paused, or when this version cannot read its times. */
+/**
+ * A schedule with its upcoming run times. `next_slots` is empty if the schedule is paused, or if this version can't parse its
+ * cron expression or time zone.
+ */
 export const schedule = named(
   'Schedule',
   z.object({

@@ -1,37 +1,41 @@
-/** Calculates the times (slots) of a cron expression, which of them get a job, and that job's id. See `fire.ts` for an overview. */
+/**
+ * Computes a cron expression's run times (slots), decides which slots get a job, and derives the job ids. See `fire.ts` for an
+ * overview.
+ */
 import { Cron } from 'croner';
 
 import { invalidRequest } from '../lib/errors.ts';
 import { ON_TIME_SECONDS } from '../lib/limits.ts';
 import { cronProblem, splitFields, zoneProblem } from './cron.ts';
 
-/** Which missed times still get a job, for example after an outage: none, the latest, or all up to a limit. */
+/** Which missed runs to catch up on, for example after an outage: none, only the latest, or all of them up to a limit. */
 export const MISSED_POLICIES = ['skip', 'latest', 'all'] as const;
 export type MissedPolicy = (typeof MISSED_POLICIES)[number];
 
 /** Whether the schedule adds a job while its previous job is unfinished. */
 export const OVERLAP_POLICIES = ['allow', 'skip'] as const;
 
-/** Calculates the scheduled times (slots) of one schedule, in milliseconds since the epoch. Slots are whole minutes. */
+/** Computes a schedule's run times (slots) in milliseconds since the epoch. Slots always fall on a whole minute. */
 export interface SlotTimes {
-  /** The first slot after the given time, or null if there is none before the year 10000. */
+  /** Returns the first slot after the given time, or null if there is none before the year 10000. */
   nextAfter(instantMs: number): number | null;
   /**
-   * The latest `limit` slots after `afterMs` and up to `untilMs`, oldest first. It searches backwards, so a long interval
-   * costs nothing extra.
+   * Returns the last `limit` slots between `afterMs` (exclusive) and `untilMs` (inclusive), oldest first. It searches backwards,
+   * so the cost doesn't depend on the length of the interval.
    */
   between(afterMs: number, untilMs: number, limit: number): number[];
 }
 
 /**
- * Calculates the times of a cron expression in a time zone.
+ * Computes the run times for a cron expression in a given time zone.
  *
- * **When clocks change.** If minute and hour are plain numbers, lists or ranges, they mean local times, and each comes exactly
- * once per day. A time that the day skips comes at the first minute after the gap. A time that the day has twice comes only
- * the first time. All other expressions are intervals and continue in real time: those with `*` or a step in minute or hour,
- * or with the hours 0-23.
+ * **Daylight saving time.** If the minute and hour fields are simple numbers, lists or ranges, they are treated as local times,
+ * and each fires exactly once per day. A time that is skipped when the clocks go forward fires at the first minute after the gap.
+ * A time that is repeated when they go back only fires the first time. An expression is instead treated as an interval if its
+ * minute or hour has a `*` or a step, or if its hours are 0-23. Intervals follow elapsed time and ignore clock changes.
  *
- * @throws {LeaseholdError} `invalid_request` for `cron` or `time_zone`, with the problem of `cronProblem` or `zoneProblem`
+ * @throws {LeaseholdError} `invalid_request` if `cron` or `time_zone` is invalid, with the message from `cronProblem` or
+ * `zoneProblem`
  * @example slotTimes('30 2 * * *', 'Europe/Oslo').nextAfter(Date.UTC(2026, 11, 1))
  */
 export function slotTimes(expression: string, timeZone: string): SlotTimes {
@@ -42,7 +46,7 @@ export function slotTimes(expression: string, timeZone: string): SlotTimes {
     nextAfter: (instantMs) => cron.nextRun(wholeSecond(instantMs))?.getTime() ?? null,
     between: (afterMs, untilMs, limit) => {
       const slots: number[] = [];
-      // The library only finds times before its reference, so add a second to include a slot at `untilMs` itself.
+      // The library only returns times strictly before the given date, so add a second to include a slot at exactly `untilMs`.
       let before = wholeSecond(untilMs).getTime() + 1000;
       while (slots.length < limit) {
         const slot = cron.previousRuns(1, new Date(before))[0]?.getTime();
@@ -59,7 +63,7 @@ function reject(path: string, message: string | undefined): void {
   if (message !== undefined) throw invalidRequest([{ path, message }]);
 }
 
-/** We give the library no function to call, so it schedules nothing and only calculates times. */
+/** Parses an expression with the cron library. We pass no callback, so the library only computes times and never sets a timer. */
 function parse(fields: readonly string[], timeZone: string): Cron {
   return new Cron(fields.join(' '), {
     mode: '5-part',
@@ -73,16 +77,18 @@ function wholeSecond(instantMs: number): Date {
   return new Date(Math.floor(instantMs / 1000) * 1000);
 }
 
-/** Slots are whole minutes. */
+/** The maximum number of slots in the on-time window, given that there is at most one slot per minute. */
 const MAX_ON_TIME_SLOTS = Math.ceil(ON_TIME_SECONDS / 60);
 
-/** A pause of a schedule: it skips the times later than `after`, up to and including `until`. Both are ISO 8601. */
+/** A period during which a schedule was paused, from `after` (exclusive) to `until` (inclusive). Both are ISO 8601 timestamps. */
 export interface SchedulePause {
   readonly after: string;
   readonly until: string;
 }
 
-/** An expression that a schedule had later than `after`, up to and including `until`. Both are ISO 8601. */
+/**
+ * A schedule's previous cron expression, in effect from `after` (exclusive) to `until` (inclusive). Both are ISO 8601 timestamps.
+ */
 export interface EarlierCron {
   readonly cron: string;
   readonly time_zone: string;
@@ -91,10 +97,11 @@ export interface EarlierCron {
 }
 
 /**
- * The slots of a schedule whose expression has changed: each period has those of the expression that it had then.
+ * Computes the slots for a schedule whose cron expression has changed. Each period uses the expression that was in effect at the
+ * time.
  *
- * @param sinceMs since when `current` counts
- * @param earlier oldest first
+ * @param sinceMs when `current` took effect
+ * @param earlier the previous expressions, oldest first
  */
 export function withEarlierCrons(
   current: SlotTimes,
@@ -102,7 +109,7 @@ export function withEarlierCrons(
   earlier: readonly EarlierCron[],
 ): Pick<SlotTimes, 'between'> {
   const periods = earlier
-    // The change may have been the repair of an expression that this runtime cannot read.
+    // Skip old expressions that this runtime can't parse. They may have been replaced for exactly that reason.
     .filter(({ cron, time_zone }) => !cronProblem(cron) && !zoneProblem(time_zone))
     .map(({ cron, time_zone, after, until }) => ({
       times: slotTimes(cron, time_zone),
@@ -123,27 +130,27 @@ export function withEarlierCrons(
 interface SlotsToFire {
   /** Scheduled times in milliseconds, oldest first. */
   readonly slots: readonly number[];
-  /** Whether some slots are left out for good: because of the policy, or because the schedule was paused. */
+  /** True if any slots were permanently skipped, either by the `missed` policy or because the schedule was paused. */
   readonly dropped: boolean;
 }
 
 interface Span {
-  /** Milliseconds, exclusive. */
+  /** The start time in milliseconds (exclusive). */
   readonly after: number;
-  /** Milliseconds, inclusive. */
+  /** The end time in milliseconds (inclusive). */
   readonly until: number;
 }
 
 /**
- * Decides which scheduled times (slots) since the last tick get a job. Slots during a pause get none. A slot that is at most
- * `ON_TIME_SECONDS` old always gets its job, so that a tick may be a little late. Older slots were missed, and the policy
- * decides about them:
+ * Decides which scheduled times (slots) since the last tick get a job. Slots that fell during a pause are skipped. Any other slot
+ * that is at most `ON_TIME_SECONDS` old gets a job, which allows a tick to run a little late. Older slots count as missed, and
+ * follow the `missed` policy:
  *
- * - `skip`: no jobs for missed slots.
- * - `latest`: a job for the latest missed slot, unless another slot is on time.
- * - `all`: jobs for the latest `missedLimit` missed slots.
+ * - `skip` adds no jobs for missed slots.
+ * - `latest` adds a job for the most recent missed slot, unless a newer slot is on time.
+ * - `all` adds jobs for the most recent missed slots, up to `missedLimit`.
  *
- * @param input.decidedUntil,input.now milliseconds by the database clock; slots up to `decidedUntil` were decided before
+ * @param input.decidedUntil,input.now database times in milliseconds. Slots up to `decidedUntil` have already been handled
  * @param input.pauses the pauses since `decidedUntil`, oldest first
  */
 export function slotsToFire(
@@ -179,7 +186,10 @@ export function slotsToFire(
   return { slots: [...missed, ...onTime], dropped: isPaused || found.length > wanted };
 }
 
-/** The latest slots of a span outside all pauses, oldest first. It jumps over pauses, so a long pause costs nothing extra. */
+/**
+ * Returns the last `limit` slots in a span that don't fall within a pause, oldest first. The search jumps over pauses, so their
+ * length doesn't affect the cost.
+ */
 function newestOutside(
   times: Pick<SlotTimes, 'between'>,
   pauses: readonly Span[],
@@ -195,17 +205,21 @@ function newestOutside(
   return slots;
 }
 
-/** The database accepts ids whose time is within a day of its clock. One hour less leaves room for clocks that differ. */
+/**
+ * The maximum age at which a slot's time is still used in its job id. The database only accepts ids with a timestamp within a day
+ * of its clock, and we leave an hour for clock skew.
+ */
 const OWN_TIME_MS = 23 * 60 * 60 * 1000;
 
 /**
- * Calculates the id of the job for a scheduled time (slot). It is deterministic, so two ticks add only one job.
+ * Computes the job id for a scheduled time (slot). The id is deterministic, so two ticks that fire the same slot add only one
+ * job.
  *
- * The id is a UUID version 7 with the time of the slot. For slots that are about a day old or older, it has the current time,
- * because the database requires that. Then only the stored slot prevents a second job.
+ * The id is a UUIDv7 whose timestamp is the slot's time. Slots older than about a day use the current time instead, because the
+ * database rejects older ids. In that case, only the slot's record in the database prevents a duplicate job.
  *
- * @param input.slot,input.now milliseconds since the epoch, `now` by the database clock
- * @param input.round 0; add one if the previous id belongs to another job
+ * @param input.slot,input.now milliseconds since the epoch. `now` comes from the database's clock
+ * @param input.round starts at 0. Increment it if the id is already taken by another job
  * @example await slotJobId({ schedule: 'nightly', slot: Date.UTC(2026, 11, 1), now, round: 0 })
  */
 export async function slotJobId(input: {

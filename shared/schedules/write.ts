@@ -1,8 +1,8 @@
 /**
- * Schedules that an app creates and deletes while it runs, such as one per customer. Each write is one statement, so it fits
- * into the app's transaction, and into a list of queries for Neon over HTTP.
+ * Lets an app create and delete schedules at run time, for example one per customer. Each write is a single statement, so it can
+ * run in the app's transaction, or in a list of queries for Neon over HTTP.
  *
- * This file needs zod, so its callers load it on first use.
+ * Callers load this file lazily, because it imports zod.
  */
 import * as z from 'zod';
 
@@ -20,53 +20,58 @@ import { webClock } from '../lib/web-ports.ts';
 import { scheduleRequest } from './request.ts';
 import { slotTimes } from './slots.ts';
 
-/** When a schedule adds its job. */
+/** The options that control when a schedule adds a job. */
 export interface ScheduleTimes {
-  /** Minute, hour, day of the month, month and weekday, such as `'0 6 * * *'`. */
+  /** A cron expression (minute, hour, day of the month, month, weekday), such as `'0 6 * * *'`. */
   readonly cron: string;
-  /** IANA time zone of `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
+  /** The IANA time zone for `cron`, such as `'Europe/Oslo'`. Default: `'UTC'`. */
   readonly timeZone?: string;
   /** Which missed runs to catch up on after an outage: none (`'skip'`), the `'latest'`, or `'all'`. Default: `'latest'`. */
   readonly missed?: 'skip' | 'latest' | 'all';
-  /** The most jobs that `missed: 'all'` adds, 1 to 100. Default: 10. */
+  /** The maximum number of missed runs to catch up on with `missed: 'all'`, from 1 to 100. Default: 10. */
   readonly missedLimit?: number;
   /** With `'skip'`, a scheduled run is skipped if the schedule's previous job is still unfinished. Default: `'allow'`. */
   readonly overlap?: 'allow' | 'skip';
 }
 
-/** A whole schedule: its times, the payload of its jobs, and their options as for `enqueue`. */
+/** A schedule's options: when it runs, plus the payload and `enqueue` options for the jobs that it adds. */
 export type ScheduleOptions<Input> = ScheduleTimes &
   Omit<EnqueueOptions, (typeof NOT_FOR_SCHEDULES)[number]> &
   ([Input] extends [undefined] ? { readonly payload?: Input } : { readonly payload: Input });
 
-/** The payload's type is inferred from the job alone, so that a type error points at the invalid field. */
+/**
+ * Creates or replaces a schedule. The payload's type is inferred only from the job, so that type errors point at the invalid
+ * field.
+ */
 export type Upsert<Result, More = unknown> = <J extends AnyJob>(
   name: string,
   job: J,
   options: ScheduleOptions<JobInput<J>> & More,
 ) => Result;
 
-/** What a handler can do with schedules. `jobs.schedules` describes both calls. */
+/** The schedule methods that are available in a handler. See `jobs.schedules` for details. */
 export interface ScheduleWriter {
-  /** Creates the schedule with this name, or replaces it. Throws `invalid_request` if the name belongs to another job type's schedule. */
+  /**
+   * Creates or replaces the schedule with this name. Throws `invalid_request` if the name belongs to another job type's schedule.
+   */
   readonly upsert: Upsert<Promise<unknown>, TxOption>;
   /** Deletes the schedule with this name, if there is one. */
   readonly delete: (name: string, options?: TxOption) => Promise<unknown>;
 }
 
-/** A statement for the app's transaction, and the wake-ups that must follow the commit. */
+/** A statement to run in the app's transaction, and the wake-ups to send after it commits. */
 export interface ScheduleWrite {
   readonly statement: Statement;
   readonly changed: Changed;
 }
 
 /**
- * Our clock may be ahead of the database's. A next slot that is too early does no harm: the dispatcher adds no job for it, and
- * stores the right one.
+ * We search for the next slot from this far in the past, in case our clock is ahead of the database's. Picking a slot that is too
+ * early is harmless, because the dispatcher skips it and stores the correct one.
  */
 const CLOCK_MARGIN_MS = 600_000;
 
-/** @throws {LeaseholdError} as `parseSchedule` */
+/** @throws {LeaseholdError} the same errors as `parseSchedule` */
 export async function prepareUpsert(
   actor: string,
   ...args: Parameters<typeof parseSchedule>
@@ -99,10 +104,10 @@ const withName = z.object({ name: scheduleName });
 const namedRequest = scheduleRequest.extend(withName.shape);
 
 /**
- * Checks the arguments of `upsert`, and returns what `leasehold.put_schedule` takes. The definition checks the payload as it
- * does for `enqueue`.
+ * Validates the arguments to `upsert` and converts them for `leasehold.put_schedule`. The payload is validated against the job's
+ * definition, just as in `enqueue`.
  *
- * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
+ * @throws {LeaseholdError} `invalid_request`, identifying the invalid option or payload field
  */
 export async function parseSchedule(
   name: string,
@@ -131,7 +136,10 @@ export async function parseSchedule(
   return { ...schedule, from_code: false };
 }
 
-/** Keys and the other options are not stored: `fire.ts` asks the definition for each job, so a new deployment changes them. */
+/**
+ * The fields that a schedule copies from the job's definition. Keys and other options aren't copied. Instead, `fire.ts` reads
+ * them from the definition for each job, so that changes take effect with the next deploy.
+ */
 const FROM_DEFINITION = ['type', 'queue', 'priority', 'schema_version', 'payload_types'];
 
 const NOT_FOR_SCHEDULES = ['id', 'delay', 'runAt', 'uniqueKey', 'debounce', 'expiresIn'] as const;
@@ -139,7 +147,7 @@ const JOB_OPTIONS = Object.keys(ENQUEUE_OPTIONS).filter(
   (name) => !NOT_FOR_SCHEDULES.some((other) => other === name),
 );
 
-/** Each job of a schedule gets defaults of its own, such as a new id or the current time. */
+/** Strips schema defaults from the payload, so that each scheduled job gets fresh values, such as a new id or the current time. */
 function withoutDefaults({ payload, defaults = [] }: NewJob): unknown {
   for (const { path } of defaults)
     Reflect.deleteProperty(valueAt(payload, path.slice(0, -1)) as object, String(path.at(-1)));
@@ -147,7 +155,7 @@ function withoutDefaults({ payload, defaults = [] }: NewJob): unknown {
 }
 
 /**
- * Checks the input of a call with the schema of the HTTP API, and names each problem as the app's code names the option.
+ * Validates a call's input against the HTTP API's schema. Errors use the option names from app code, not the HTTP field names.
  *
  * @throws {LeaseholdError} `invalid_request`
  */

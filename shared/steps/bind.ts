@@ -1,13 +1,14 @@
 import type { Steps } from './types.ts';
 
-/** Calls `use` with the step functions, now or when they are loaded. */
+/** Calls `use` with the step functions as soon as they are loaded. */
 type WithSteps<Context> = <Value>(use: (steps: Steps<Context>) => Promise<Value>) => Promise<Value>;
 
 /** Returns the step functions for a context. */
 export function bindSteps<Context>(withSteps: WithSteps<Context>): Steps<Context> {
   const call: WithSteps<Context> = (use) => {
     const promise = withSteps(use);
-    // The handler may await another step first. An unhandled rejection would then crash the process, in every replay.
+    // Mark the promise as handled, because it may reject while the handler is awaiting another step. An unhandled rejection would
+    // crash the process on every replay.
     promise.catch(() => undefined);
     return promise;
   };

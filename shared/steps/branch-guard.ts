@@ -1,17 +1,17 @@
 /**
- * Detects a non-deterministic replay. An error outside of steps is not checkpointed, so a replay may not get it again. If a
- * `catch` has refunded an order, the replay would then get through the `try`, and ship that order. So after such an error,
- * and after a manual retry, the handler must reach its checkpointed steps before it begins new work or ends the job. It may
- * skip a step if it reaches a later one, as when a list has shrunk.
+ * Detects a non-deterministic replay. Errors thrown outside of steps aren't checkpointed, so they may not recur on replay. For
+ * example, if a `catch` block refunded an order, the replay could get through the `try` block and ship the order anyway. So after
+ * such an error, or after a manual retry, the handler must reach its checkpointed steps before it can start new work or end the
+ * job. It may skip a step as long as it reaches a later one, which happens when a list gets shorter, for example.
  *
- * Other attempts have no guard, because a divergence there usually means that a deploy has added or renamed a step.
+ * All other attempts run without a guard, because if they diverge, it is usually because a deploy added or renamed a step.
  */
 import type { LoadedStep } from '../leases/store.ts';
 
 export class BranchGuard {
-  /** The work that the handler has yet to reach, with the positions of its results. */
+  /** The steps that the handler hasn't reached yet, mapped to the positions of their results. */
   readonly #ahead = new Map<string, number>();
-  /** Releases the new work that waits for `#ahead` to be empty. */
+  /** Callbacks that unblock new work once `#ahead` is empty. */
   readonly #held: (() => void)[] = [];
 
   constructor(steps: Iterable<LoadedStep>) {
@@ -22,17 +22,17 @@ export class BranchGuard {
     }
   }
 
-  /** The step for which new work is held back, if any is. */
+  /** The unreached step that is blocking new work, or undefined if nothing is blocked. */
   get awaited(): string | undefined {
     return this.#held.length > 0 ? this.#ahead.keys().next().value : undefined;
   }
 
-  /** The handler wants to do something new. Returns a promise if it must wait. */
+  /** Call this before starting new work. If the replay hasn't caught up yet, it returns a promise that resolves when it has. */
   untilCaughtUp(): Promise<void> | undefined {
     return this.#ahead.size > 0 ? new Promise((resolve) => this.#held.push(resolve)) : undefined;
   }
 
-  /** Records that the handler has reached these steps, or has gone past them. */
+  /** Records that the handler has reached or skipped the steps that match `isPassed`. */
   pass(isPassed: (name: string, position: number) => boolean): void {
     for (const [name, position] of this.#ahead)
       if (isPassed(name, position)) this.#ahead.delete(name);

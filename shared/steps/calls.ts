@@ -1,65 +1,68 @@
-/** The open calls of one attempt, by name and by state. `next-action.ts` explains the states. */
+/** Tracks an attempt's pending steps and waits ("calls") by name and by state. See `next-action.ts` for the states. */
 import type { LoadedStep, Wait } from '../leases/store.ts';
 import type { StepResult } from './journal.ts';
 import type { CallState } from './next-action.ts';
 
 export type StepKey = Pick<LoadedStep, 'name' | 'kind'>;
 
-/** How a call gets its result. With neither a wait nor work, the result is checkpointed already. */
+/** Describes how a call gets its result. If neither `wait` nor `work` is set, the result is already checkpointed. */
 export interface Task {
   readonly wait?: Wait | undefined;
   /**
-   * Runs after `wait`, and checkpoints the result or returns a pending retry. The handler cannot catch what it throws. After
-   * `throttled`, it is called again when the step has its turn in the wait list of a limit.
+   * Runs after `wait`, and either checkpoints the result or returns a pending retry. Errors thrown here never reach the handler.
+   * If it returns `throttled`, it is called again when the step reaches the front of the limit's wait list.
    */
   readonly work?: (running: Running) => Promise<PendingRetry | 'throttled' | void>;
-  /** A step with a `limit`. */
+  /** True if the step has a `limit`. */
   readonly isLimited?: boolean;
   /**
-   * The work only checkpoints the end of an iteration or a race. So it runs even while the job is pausing, and doesn't count as
-   * reacting to an error.
+   * True if `work` only checkpoints the end of a loop iteration or a race. Internal work runs even while the job is pausing, and
+   * doesn't count as the handler reacting to an error.
    */
   readonly isInternal?: true;
-  /** The join of a `ctx.call`. The handler asked for it with the spawn, so it is not a reaction to any error since then. */
+  /**
+   * True for the join half of a `ctx.call`. The handler requested the join together with the spawn, so it doesn't count as a
+   * reaction to any error delivered in between.
+   */
   readonly isContinuation?: boolean;
-  /** A step with an undo or a pivot. */
+  /** True if the step has an undo or is a pivot. */
   readonly isOfSaga?: boolean;
-  /** Converts the result to the value for the handler, or throws. */
+  /** Converts the stored result to the value that the handler receives, or throws the error that it should see. */
   readonly read: (result: StepResult) => unknown;
-  /** How many milliseconds `checkLoser` must wait for a late request, if the step may have sent one. */
+  /** Returns how many milliseconds to wait before `checkLoser`, if the step may still have a request in flight. */
   readonly getSettleMs?: () => Promise<number> | undefined;
-  /** Throws if the step may have happened, although its branch has lost a race. */
+  /** Throws if the step may have taken effect even though its branch lost a race. */
   readonly checkLoser?: () => Promise<void>;
-  /** Only for a provisional step: replaces its stored result by this error. */
+  /** Replaces the step's stored result with the given error. Only set for provisional steps. */
   readonly rejectResult?: ((error: object) => Promise<void>) | undefined;
 }
 
-/** A step has stored its error or its snooze, and runs again in a later attempt. */
+/** Returned by a step that has recorded an error or a snooze, and will run again in a later attempt. */
 export interface PendingRetry {
   readonly thrown: unknown;
-  /** Local milliseconds. */
+  /** When the retry is due, in milliseconds on the local clock. */
   readonly dueAt: number;
 }
 
-/** Work that has begun. */
+/** A call whose work has started. */
 export interface Running {
-  /** Once it is no longer `running`, it must store nothing. */
+  /** The call's state. The work must not store anything once this is no longer `running`. */
   readonly state: CallState;
   /** The position of the last result that the handler received before this call. */
   readonly calledAtPosition: number;
-  /** The work sets this, to learn that it should stop. */
+  /** A callback that the work registers to be told when it should stop. */
   onAbort?: (reason?: unknown) => void;
 }
 
-/** One of the functions of a `ctx.race`. The calls that it makes belong to it. */
+/** One of the functions passed to `ctx.race`. A branch owns every step and wait that it calls. */
 export interface Branch {
   readonly outer: Branch | undefined;
   hasLost: boolean;
-  /** It has called a step with an undo, or a loop that holds one. */
+  /** True if the branch has called a step with an undo, or a loop that holds an undo. */
   hasUndos?: true;
-  /** The scope of its race. */
+  /** The step name prefix of the scope that contains the race. */
   readonly prefix: string;
-  /** The names of its calls, also the finished ones. A loop stands for its steps. */
+  /** The names of the branch's calls, including finished ones. Steps inside a loop are represented by the loop's name. */
   readonly names: Set<string>;
 }
 
@@ -71,13 +74,16 @@ export interface StepCall extends Running, StepKey {
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
   begin?: () => void;
-  /** Why it is blocked. With `dueAt`, the step has stored its own retry. Without, the error counts against the job. */
+  /**
+   * Why the call is blocked. If `dueAt` is set, the step has already scheduled its retry. Otherwise the error counts against the
+   * job.
+   */
   reason?: { readonly thrown: unknown; readonly dueAt?: number };
 }
 
 export class Calls {
   readonly byName = new Map<string, StepCall>();
-  /** The calls of each state, in the order in which they entered it. */
+  /** The calls in each state, in the order that they entered it. */
   readonly byState: Readonly<Record<CallState, Set<StepCall>>> = {
     recorded: new Set(),
     waiting: new Set(),
@@ -93,7 +99,10 @@ export class Calls {
     this.byState[call.state].add(call);
   }
 
-  /** Ignores a call that is withdrawn or gone: its result can be delivered before the work that stored it has returned. */
+  /**
+   * Moves a call to a new state, unless it has been withdrawn or removed. A call may already be removed because its result can be
+   * delivered before its `work` function returns.
+   */
   move(call: StepCall, state: CallState): void {
     if (call.state === 'withdrawn' || !this.byState[call.state].delete(call)) return;
     call.state = state;
@@ -133,7 +142,7 @@ export function hasLost(branch: Branch | undefined): boolean {
   return branch !== undefined && (branch.hasLost || hasLost(branch.outer));
 }
 
-/** Records a call in its branch, and in those around it. */
+/** Records a call's name in its branch and in all enclosing branches. */
 export function noteName(branch: Branch | undefined, name: string): void {
   for (let at = branch; at; at = at.outer) {
     const end = name.startsWith(at.prefix) ? name.indexOf('/', at.prefix.length) : -1;

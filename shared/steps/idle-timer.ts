@@ -1,7 +1,7 @@
 /**
- * How long the scheduler waits for the handler. Unlike a Temporal workflow, a handler has no sandbox, and may await I/O outside
- * of steps. We cannot tell that from a handler that only awaits its calls, so where the difference matters, the scheduler waits
- * for an idle timeout (also see `late-code.ts`).
+ * Decides how long the scheduler waits for the handler. Unlike a Temporal workflow, a handler isn't sandboxed, so it can await
+ * I/O outside of steps. To us, that looks the same as a handler that is only awaiting its steps and waits. Where the difference
+ * matters, the scheduler waits for an idle timeout before moving on (see also `late-code.ts`).
  */
 import { pause, waitAtMost } from '../lib/async.ts';
 import { misuse } from './errors.ts';
@@ -11,11 +11,11 @@ import type { LateCodeInput } from './late-code.ts';
 
 export class IdleTimer {
   /**
-   * Whether to wait at a replay gap: a checkpointed step that the handler has not called yet. If such a wait times out, we
-   * assume that a deploy has removed the step, and stop waiting for gaps in this attempt.
+   * Whether to wait for the handler when it hasn't yet called the next checkpointed step (a "replay gap"). If that wait times
+   * out, we assume that a deploy removed the step, and stop waiting at gaps for the rest of the attempt.
    */
   expectsReplay = true;
-  /** How much of the idle timeout has passed. Any activity resets it. */
+  /** How much of the idle timeout has elapsed. Any activity resets this to zero. */
   silentMs = 0;
   readonly #input: LateCodeInput;
   readonly #journal: StepJournal;
@@ -63,7 +63,10 @@ export class IdleTimer {
     });
   }
 
-  /** Fails the job if the replay has diverged. That is final, so the timeout allows for twice the longest earlier attempt. */
+  /**
+   * Fails the job if the replay doesn't catch up in time. This failure is permanent, so we extend the timeout by twice the
+   * duration of the longest previous attempt.
+   */
   async failIfDiverged(): Promise<void> {
     const { guard, longestRunMs } = this.#journal;
     const waitMs = this.getTimeoutMs(this.#getReplayMs() + 2 * longestRunMs);
@@ -71,12 +74,18 @@ export class IdleTimer {
       throw misuse('branch_changed', guard.awaited);
   }
 
-  /** How long to wait at a replay gap. The replay may be in slow code that had `suspendGrace` to finish the first time. */
+  /**
+   * Returns how long to wait for the handler to reach its next checkpointed step. This includes `suspendGrace`, because slow code
+   * had that much time to finish in the original run.
+   */
   #getReplayMs(): number {
     return this.getTimeoutMs(MIN_IDLE_MS + (this.#input.store.lateCode?.graceMs ?? 0));
   }
 
-  /** At least the timeout stored after an earlier `handler_late`. At most half the time left, so idling never fails the job. */
+  /**
+   * Returns the idle timeout, which is at least as long as the timeout stored after an earlier `handler_late` warning. It is
+   * capped at half the attempt's remaining time, so that idling never makes the job time out.
+   */
   getTimeoutMs(atLeastMs: number): number {
     const { clock, deadlineAt } = this.#input;
     const wantedMs = Math.max(this.#journal.idleMs, atLeastMs);

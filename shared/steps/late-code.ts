@@ -1,16 +1,16 @@
 /**
- * Recovers from an attempt that has ended too early. In `Promise.all([ctx.sleep(…), query().then(…)])`, the scheduler sees
- * only the sleep, and suspends the job while the query is pending. What runs after the query is "late code".
+ * Recovers from an attempt that ended too early. In `Promise.all([ctx.sleep(…), query().then(…)])`, the scheduler only sees the
+ * sleep, so it suspends the job while the query is still pending. We call the code that runs after the query "late code".
  *
- * So after a suspension, a step's backoff or a pause, the invocation stays alive for `suspendGrace`, without using a
- * concurrency slot. If the handler continues, we make the job due again, and raise its idle timeout to over twice the
- * observed delay. A long-lived process also notices code that continues after the grace period.
+ * To detect late code, the invocation stays alive for `suspendGrace` after a suspension, a step's backoff or a pause. It doesn't
+ * use a concurrency slot during that time. If the handler continues, we make the job due again and raise its idle timeout to more
+ * than twice the observed delay. A long-lived process can also detect code that continues after the grace period.
  */
 import type { JobStopped } from '../jobs/errors.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { JournalInput, StepJournal } from './journal.ts';
 
-/** The shortest idle timeout for a handler that is likely to be busy outside of steps. */
+/** The minimum idle timeout for a handler that is probably doing work outside of steps. */
 export const MIN_IDLE_MS = 1000;
 const BRIEF_TRIES = 10;
 
@@ -24,7 +24,7 @@ export interface LateCodeInput extends JournalInput {
   readonly hasReadSignal: () => boolean;
 }
 
-/** What the handler has done: it has made a call, or has ended in this way. */
+/** A sign that the handler was still running: either the name of a call that it made, or how it ended. */
 export type Activity = { readonly call: string } | { readonly handler: string };
 
 type TimedActivity = Activity & { readonly after_ms: number };
@@ -34,32 +34,32 @@ export class LateCode {
   readonly #input: LateCodeInput;
   readonly #journal: StepJournal;
   readonly #activity: Promise<TimedActivity>;
-  /** Only the first call counts. */
+  /** Records activity from the handler. Calls after the first are ignored. */
   note!: (activity: Activity) => void;
 
-  /** @param silentMs for how long the handler has done nothing already */
+  /** @param silentMs how long the handler has already been inactive */
   constructor(input: LateCodeInput, journal: StepJournal, silentMs: number) {
     this.#input = input;
     this.#journal = journal;
     const since = input.clock.now() - silentMs;
-    // Measure here, not in `#resume`, which waits for the report. A slow report would make brief code look too long to
-    // resume.
+    // Measure the delay here rather than in `#resume`, which only runs after the attempt is reported. Otherwise a slow report
+    // would inflate the delay, and could keep the job from being resumed.
     this.#activity = new Promise((resolve) => {
       this.note = (activity) => resolve({ ...activity, after_ms: input.clock.now() - since });
     });
   }
 
   /**
-   * Call this after the attempt is reported, because a job that is still leased cannot be resumed.
+   * Starts the grace period. Call this after reporting the attempt, because a job can't be resumed while it is still leased.
    *
-   * @param leftMs how long the invocation can stay
-   * @param fireSignal is called when the grace is over, or the handler has gone on
+   * @param leftMs how much longer the invocation can stay alive
+   * @param fireSignal called when the grace period ends or the handler continues
    */
   watch(leftMs: number, fireSignal: () => void): void {
     const { timer, store } = this.#input;
     const resumed = this.#activity.then((activity) => this.#resume(activity));
     const graceMs = Math.min(store.lateCode?.graceMs ?? 0, leftMs);
-    // Wait one more turn, so that the invocation is still alive to record a handler that ends when its signal fires.
+    // Stay alive for one more event loop turn after the signal fires, so that we notice if the handler ends in response.
     const watching = waitAtMost(timer, graceMs, () => resumed)
       .then(fireSignal)
       .then(() => timer.turn?.());
@@ -70,18 +70,19 @@ export class LateCode {
     const { log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
     const { idleMs, hasProgress } = this.#journal;
     const fields = { ...activity, advice: ADVICE };
-    // We fire the abort signal (`interrupted`) when the grace period ends. Code that reacts to it is late in every attempt,
-    // so resuming would loop forever. Other reasons don't count, because a time limit may merely coincide with the
-    // suspension.
+    // Don't resume if the handler may just be reacting to the `interrupted` abort that we fire when the grace period ends. That
+    // would happen in every attempt, so resuming would loop forever. Other abort reasons don't prevent a resume, because a
+    // timeout may simply have coincided with the suspension.
     const mayBeDueToAbort =
       hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
-    // Also give up once the idle timeout exceeds half an attempt, the most that the scheduler waits. Under a short time
-    // limit, one slow query could cause that, so brief code gets `BRIEF_TRIES`, each of which adds `MIN_IDLE_MS` to `idleMs`.
+    // Also give up once the idle timeout exceeds half the attempt's time, because the scheduler never waits longer than that.
+    // With a short time limit, a single slow query could trigger this rule. So code that was only slightly late gets
+    // `BRIEF_TRIES` tries, each of which adds `MIN_IDLE_MS` to `idleMs`.
     const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
     if (mayBeDueToAbort || fitsNoAttempt) {
       log.error('branch_stalled', fields);
-      // If this write fails, the stall is still in the log.
+      // This write is best effort, because the stall has already been logged.
       return store.lateCode?.keepAlive(store.lateCode.recordStall(lease).catch(() => undefined));
     }
     log.warn('handler_late', fields);

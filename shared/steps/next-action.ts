@@ -1,62 +1,73 @@
 /**
- * The policy of the scheduler: the states of a call and of an attempt, and what follows from them. `scheduler.ts` keeps these
- * states, and carries out the actions.
+ * The scheduler's policy. This file defines the states of calls and attempts, and decides which action to take next.
+ * `scheduler.ts` tracks the states and carries out the actions.
  */
 
-/** A call is a step or a wait that the handler has requested, and whose promise is still pending. */
+/** The state of a call. A call is a step or wait that the handler has requested and whose promise is still pending. */
 export type CallState =
-  /** Its result is checkpointed, but not delivered yet. */
+  /** The call's result is checkpointed, but hasn't been delivered to the handler yet. */
   | 'recorded'
-  /** A wait that is not over, a step in the wait list of a limit, or the backoff of one that has failed in an earlier attempt. */
+  /** The call is an open wait, a step waiting for a limit, or a step backing off after failing in an earlier attempt. */
   | 'waiting'
-  /** Its work may begin. */
+  /** The call's work is ready to start. */
   | 'ready'
   | 'running'
-  /** It has failed, snoozed or escalated. It stays pending, so that the handler never sees an error that a retry may fix. */
+  /**
+   * The step failed, snoozed or escalated. Its promise stays pending, so that the handler never sees an error that a retry might
+   * fix.
+   */
   | 'blocked'
-  /** Its work is left to the next attempt, because this one is pausing or was aborted. That is not a failure of the step. */
+  /**
+   * The work is left for the next attempt, because this attempt is pausing or was aborted. This doesn't count as a step failure.
+   */
   | 'deferred'
-  /** It is cancelled, usually as the loser of a race. It does no work, but still gets a result that was checkpointed earlier. */
+  /**
+   * The call was cancelled, usually because it lost a race. It does no more work, but if its result is already checkpointed, that
+   * result is still delivered.
+   */
   | 'withdrawn';
 
-/** An attempt goes through these in this order, and may skip the two in the middle. */
+/** The phases of an attempt, in order. An attempt may skip `pausing` and `aborted`. */
 export type Phase =
   | 'active'
-  /** Work was deferred. The handler gets no more results, and what it is doing now may finish. */
+  /** Some work was deferred to the next attempt. The handler gets no more results, but work in progress may finish. */
   | 'pausing'
-  /** The handler's abort signal has fired, as for a cancel, a shutdown or the time limit. */
+  /** The handler's abort signal has fired, for example because of a cancellation, a shutdown or a timeout. */
   | 'aborted'
-  /** The attempt's outcome is decided. Running steps may finish, so that their work is checkpointed. */
+  /** The attempt's outcome has been decided. Running steps are allowed to finish, so that their results are checkpointed. */
   | 'draining';
 
 export interface Situation {
   readonly phase: Phase;
   /** How many calls are in each state. */
   readonly calls: Readonly<Record<CallState, number>>;
-  /** Whether the handler has caught a step's error and continued, which the database has yet to record (`trail.ts`). */
+  /** True if the handler caught a step's error and continued, and we haven't recorded that in the database yet (see `trail.ts`). */
   readonly hasHandledErrors: boolean;
-  /** Whether the handler has asked for new work before replaying its checkpoints, and `branch-guard.ts` holds that back. */
+  /** True if `branch-guard.ts` is blocking new work that the handler requested before it finished replaying its checkpoints. */
   readonly mayHaveDiverged: boolean;
-  /** The earliest result that has an open call: there is `none`, it is `next` in order, or another one must come first. */
+  /**
+   * The status of the earliest result that a call is waiting for: `none` if there isn't one, or `next` if it can be delivered
+   * now. The other values say why an earlier result has to come first.
+   */
   readonly result:
     | 'none'
     | 'next'
-    /** An earlier attempt has checkpointed a result before it, whose step the handler has not called yet. */
+    /** A previous attempt checkpointed an earlier result, but the handler hasn't called that step yet. */
     | 'replay_gap'
-    /** An earlier position is missing, and may arrive with the response to a write in flight. */
+    /** An earlier result is missing, but it may arrive in the response to an in-flight write. */
     | 'awaits_write'
-    /** An earlier position is missing, and no write is in flight. */
+    /** An earlier result is missing and no write is in flight, so we have to fetch it. */
     | 'needs_fetch';
-  /** What we know of the handler's code outside of steps. */
+  /** What the handler appears to be doing outside of steps. */
   readonly handler:
-    /** It awaits a function such as `ctx.fetch`, or a loop iteration is running its own code. */
+    /** The handler is awaiting a function such as `ctx.fetch`, or a loop iteration is running code outside of steps. */
     | 'busy'
-    /** It is replaying, and has not reached all checkpointed steps. */
+    /** The handler is replaying, and hasn't reached all of its checkpointed steps yet. */
     | 'behind'
-    /** It shows no activity, but the idle timeout has not expired. */
+    /** The handler shows no activity, but the idle timeout hasn't expired yet. */
     | 'maybe_idle'
     | 'idle';
-  /** When to poll the waits. `repoll`: the last poll has ended a wait, and may have left others that are over too. */
+  /** When to poll the open waits. `repoll` means that the last poll ended one wait, and others may be ready to end as well. */
   readonly poll: 'due' | 'repoll' | 'scheduled';
 }
 
@@ -65,22 +76,25 @@ export type Action =
   | 'keep_errors'
   /** Settles one call with its result. */
   | 'deliver'
-  /** Reads the results that are missing. */
+  /** Fetches missing results from the database. */
   | 'catch_up'
-  /** Stores new waits and asks which are over, keeping the lease. */
+  /** Stores new waits and checks whether any have ended, without giving up the lease. */
   | 'poll'
-  /** Begins the work of all calls that are ready. */
+  /** Starts the work for all ready calls. */
   | 'begin'
   | 'await_change'
-  /** Waits for the handler to close a replay gap. On timeout, we assume that a deploy has removed the step. */
+  /** Waits for the handler to call the next checkpointed step. On timeout, we assume that a deploy removed the step. */
   | 'await_replay'
-  /** The same under a branch guard, where a timeout fails the job with `branch_changed`. */
+  /** Like `await_replay`, but a timeout fails the job with `branch_changed`. Used when a branch guard is active. */
   | 'await_strict_replay'
-  /** Waits for activity until the idle timeout. */
+  /** Waits until the handler does something or the idle timeout expires. */
   | 'await_idle'
-  /** Like `poll`, but ends the lease if no wait is over. */
+  /** Like `poll`, but gives up the lease if all waits are still open. */
   | 'suspend'
-  /** Ends the attempt. Unless already decided, it ends with the error of the first blocked call, or else pauses. */
+  /**
+   * Ends the attempt. If its outcome is still undecided, it ends with the first blocked call's error, or pauses if no call is
+   * blocked.
+   */
   | 'end';
 
 const FOR_RESULT = {
@@ -90,29 +104,33 @@ const FOR_RESULT = {
   needs_fetch: 'catch_up',
 } as const;
 
-/** Results come before new work, so that a replay begins no step that has lost a race. The end of the attempt comes last. */
+/**
+ * Picks the scheduler's next action. Delivering results takes priority over starting new work, so that a replay never starts a
+ * step that already lost a race. Ending the attempt has the lowest priority.
+ */
 export function nextAction(situation: Situation): Action {
   const { phase, calls, hasHandledErrors, mayHaveDiverged, result, handler, poll } = situation;
   const { recorded, waiting, ready, running, blocked, deferred } = calls;
-  // This must precede the compensation that a `catch` starts. Otherwise, after a crash, a manual retry could forget the error
-  // and run the failed step again, although it has been compensated.
+  // Record caught errors before the `catch` block starts any compensating work. Otherwise a manual retry after a crash could
+  // discard the error and rerun a step that has already been compensated.
   if (hasHandledErrors) return 'keep_errors';
   if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
   if (mayHaveDiverged && phase !== 'active') return running > 0 ? 'await_change' : 'end';
   if (mayHaveDiverged && result !== 'next') return 'await_strict_replay';
   if (phase === 'active' && result !== 'none') return FOR_RESULT[result];
-  // Without an open call, the handler cannot be waiting for us, so it will make a call or end by itself.
+  // If no calls are pending, the handler isn't blocked on the scheduler, so just wait for it to make a call or finish.
   if (recorded + waiting + ready + running + blocked + deferred === 0) return 'await_change';
   if (phase === 'aborted') return running > 0 ? 'await_change' : 'end';
 
   const isBusy = ready + running > 0 || handler === 'busy';
-  // A deferred or blocked call may have lost a `Promise.race`, so give the handler its idle timeout to continue without it.
+  // A deferred or blocked call may have lost a `Promise.race`, so wait out the idle timeout in case the handler continues without
+  // it.
   const awaitOrEnd = handler === 'maybe_idle' ? 'await_idle' : 'end';
   if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : awaitOrEnd;
 
-  // Checked before `poll`, because `suspend` includes a poll. So a lone wait costs one statement.
+  // Try `suspend` before `poll`. Suspending also polls, so a job with a single wait only needs one statement.
   if (!isBusy && handler === 'idle' && blocked === 0) return 'suspend';
-  // A step may trigger the signal for a concurrent wait, so store the wait before the step begins.
+  // Store waits before starting any steps, because a step may trigger the signal that a concurrent wait is expecting.
   if (waiting > 0 && (poll === 'due' || (poll === 'repoll' && !isBusy))) return 'poll';
   if (ready > 0) return 'begin';
   if (isBusy) return 'await_change';

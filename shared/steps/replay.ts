@@ -1,14 +1,17 @@
 /**
- * A replay runs the code outside of steps again. This file keeps what that code streams or logs from appearing twice.
+ * Deduplicates stream and log output from code outside of steps, which runs again on every replay. There are two rules:
  *
- * 1. Until the handler has called all checkpointed steps and waits, it repeats an earlier attempt, so its output is dropped.
- * 2. Code that runs concurrently with a step or a wait can also write after the last such call. This concurrent output is
- *    stored with `after_call`, the name of the preceding call in its scope. A replay loads it, and skips each chunk once.
- *    After a pause or a release, other log lines are matched like this too, because the step after them has no checkpoint.
+ * 1. Output is dropped until the handler has called all checkpointed steps and waits, because up to that point it is repeating an
+ *    earlier attempt.
+ * 2. Code that runs concurrently with a step or wait can also write output after the last checkpointed call. This "concurrent
+ *    output" is stored with `after_call`, the name of the preceding call in the same scope. A replay loads the stored chunks and
+ *    skips one repeat of each. After a pause or a release, ordinary log lines are matched the same way, because the step that
+ *    follows them has no checkpoint.
  *
- * `leasehold.drop_unfinished_streams` deletes the pieces that neither rule skips.
+ * `leasehold.drop_unfinished_streams` deletes any stored chunks that neither rule covers.
  *
- * Both rules rely on the order of calls. If a parallel branch awaits I/O outside of steps, a piece can be lost or doubled.
+ * Both rules rely on calls happening in the same order. If a parallel branch awaits I/O outside of steps, a chunk can be lost or
+ * duplicated.
  */
 import type { LoadedStep, ConcurrentOutput } from '../leases/store.ts';
 import { safeText } from '../lib/json.ts';
@@ -16,16 +19,22 @@ import type { JsonValue } from '../lib/json.ts';
 import { MAX_MESSAGE_CHARS } from '../output/writer.ts';
 import type { Output } from '../output/writer.ts';
 
-/** What one attempt knows of the earlier ones. */
+/** Tracks how far an attempt has replayed, and filters out output that earlier attempts already wrote. */
 export class Replay {
   readonly #write: (output: Output) => void;
-  /** The records of earlier attempts that the handler has not reached. */
+  /** The names of checkpoints from earlier attempts that the handler hasn't reached yet. */
   readonly #ahead = new Set<string>();
-  /** The concurrent output of earlier attempts that this attempt has not repeated yet. */
+  /** Concurrent output from earlier attempts that this attempt hasn't repeated yet. */
   readonly #concurrent: (ConcurrentOutput & { text: string })[];
-  /** Warnings and errors under rule 1. They may explain why the replay fails, so they are kept until it reaches its next step. */
+  /**
+   * Warnings and errors logged during the replay. We buffer them until the next step is reached instead of dropping them, because
+   * they may explain why a replay fails.
+   */
   #held: Output[] = [];
-  /** The latest call of each scope, by prefix. Its name includes the iteration, so chunks of finished ones can be left out. */
+  /**
+   * The name of the latest call in each scope, by prefix. The name includes the loop iteration, so that chunks from finished
+   * iterations can be excluded.
+   */
   readonly #lastCalls = new Map<string, string>();
   #isOver = false;
 
@@ -34,7 +43,7 @@ export class Replay {
     concurrent: readonly ConcurrentOutput[],
     write: (output: Output) => void,
   ) {
-    // A backoff is checkpointed like any other wait, even when it is over.
+    // A step's backoff counts as a checkpoint like any other wait, even if the backoff has already elapsed.
     for (const { name, state, position, backs_off } of steps)
       if (position !== null || state === 'open' || typeof backs_off === 'boolean')
         this.#ahead.add(name);
@@ -42,25 +51,25 @@ export class Replay {
     this.#write = write;
   }
 
-  /** Whether the handler has yet to reach a checkpoint of an earlier attempt. */
+  /** True if there are checkpoints from earlier attempts that the handler hasn't reached yet. */
   get isBehind(): boolean {
     return this.#ahead.size > 0;
   }
 
-  /** The handler has called a step or a wait. */
+  /** Records that the handler has called a step or wait. */
   reach(prefix: string, name: string): void {
     this.#lastCalls.set(prefix, name);
     if (this.#ahead.delete(name)) this.#held = [];
   }
 
-  /** The handler has left an iteration. */
+  /** Discards the state for a loop iteration that has ended. */
   forget(prefix: string): void {
     for (const key of this.#lastCalls.keys())
       if (key.startsWith(prefix)) this.#lastCalls.delete(key);
     for (const name of this.#ahead) if (name.startsWith(prefix)) this.#ahead.delete(name);
   }
 
-  /** The handler gets a result that no earlier attempt had. */
+  /** Ends the replay. Called when the handler receives a result that no earlier attempt saw. */
   end(): void {
     this.#isOver = true;
     this.#ahead.clear();
@@ -84,13 +93,16 @@ export class Replay {
       this.#write(rest.kind === 'log' ? { ...rest, after_call: lastCall, is_alone: true } : rest);
   }
 
-  /** Returns the part that is not stored yet. Streamed text is matched by prefix, because the writer joins and splits it. */
+  /**
+   * Returns the part of the output that isn't already stored. Streamed text is matched by prefix, because the writer merges and
+   * splits chunks.
+   */
   #skipStored(output: Output, lastCall: string): Output | undefined {
     const { kind, name, value } = output;
     if (this.#concurrent.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
-    // Concurrent branches may make their calls in another order in a replay. So from the last checkpoint to the first new
-    // result, where rule 1 no longer catches a repeat, match by content alone.
+    // On replay, concurrent branches may make their calls in a different order. So between the last checkpoint and the first new
+    // result, when output is no longer dropped wholesale, ignore `after_call` and match on content alone.
     const fitsAnyCall = !this.isBehind && !this.#isOver;
     let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
     do {
@@ -113,7 +125,7 @@ export class Replay {
   }
 }
 
-/** Canonical JSON with sorted keys, because `jsonb` does not keep their order. */
+/** Converts a value to text for comparison. Object keys are sorted, because `jsonb` doesn't preserve their order. */
 function toText(value: JsonValue): string {
   if (typeof value === 'string') return value;
   return JSON.stringify(value, (_key, part: unknown) =>

@@ -1,9 +1,9 @@
-/** How the result of a step is stored. */
+/** Serializes and parses step results. */
 import type { StepValue } from '../leases/store.ts';
 import { decode, encode, explainUnstorable } from '../lib/values.ts';
 import { misuse } from './errors.ts';
 
-/** Converts the result of a step to the texts that are stored. Undefined becomes null. */
+/** Serializes a step's result and its type annotations for storage. An undefined result is stored as null. */
 export function toStepValue(name: string, value: unknown): StepValue {
   try {
     const [result = null, types] = encode(value, 'result');
@@ -13,7 +13,7 @@ export function toStepValue(name: string, value: unknown): StepValue {
   }
 }
 
-/** Reads a stored result. The first attempt gets it this way too, so that all attempts see the same value. */
+/** Parses a stored result. Even the attempt that ran the step gets the parsed copy, so that all attempts see the same value. */
 export function parseResult({ result, result_types: types }: StepValue): unknown {
   return result === null ? undefined : decode(JSON.parse(result), types && JSON.parse(types));
 }

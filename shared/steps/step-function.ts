@@ -1,6 +1,6 @@
 /**
- * One call of a step's function or of its `check`, within the step's `timeout` and the time limit of the job. JavaScript cannot
- * kill a function. So when its time is up, we only ignore what it writes and returns.
+ * Makes a single call to a step's function or its `check`, enforcing the step's `timeout` and the job's time limit. JavaScript
+ * can't kill a running function, so when time runs out, we just ignore its output and return value.
  */
 import { currentHandler } from '../jobs/current-handler.ts';
 import { TransientError } from '../jobs/errors.ts';
@@ -16,20 +16,20 @@ import type { StepJournal } from './journal.ts';
 import type { SchedulerInput } from './scheduler.ts';
 import type { StepContext, StepOptions } from './types.ts';
 
-/** How long a step with a `check` may take to stop when it has lost a race. */
+/** How long a step with a `check` is given to stop after it loses a race. */
 const LOSER_GRACE_MS = 5000;
 
 export interface StepFunctionInput extends SchedulerInput {
-  /** For how long after the time limit the result of a step still counts. There must be time to store it. */
+  /** How long after the time limit we still accept a step's result. This must leave enough time to store the result. */
   readonly overtimeMs: number;
-  /** Set only if middleware has this hook. Returns the error to use instead. */
+  /** Returns the error to use in place of the original. Only set if some middleware defines `mapError`. */
   readonly mapError?: ((error: unknown, step?: string) => Promise<unknown>) | undefined;
   readonly write: (output: Output) => void;
-  /** Called with the `ended` promise of each function that starts. */
+  /** Called whenever a step function starts, with that function's `ended` promise. */
   readonly onCall?: (ended: Promise<void>) => void;
 }
 
-/** The step of the current async context. */
+/** The step that is running in the current async context. */
 export const currentStep = createAsyncScope<{
   readonly name: string;
   readonly journal: StepJournal;
@@ -41,21 +41,24 @@ interface TimedStep extends Pick<StepOptions<unknown, unknown>, 'timeout'> {
   readonly timeoutMs: number | undefined;
 }
 
-/** `isRunaway` says that the function has ignored the time limit of the job. */
+/** How the function ended. `isRunaway` is true if it kept running past the job's time limit. */
 export type Settled =
   { readonly value: unknown } | { readonly thrown: unknown; readonly isRunaway?: true };
 
-/** The phase that the function is in. It only moves forward, and skips `stopping` if nothing stops it. */
+/** The function's current phase. Phases only move forward, and `stopping` is skipped unless the function is asked to stop. */
 type Phase =
   | { readonly is: 'running' }
-  /** Its signal has fired. At the time limit, `error` replaces what it throws, which is usually just an abort error. */
+  /**
+   * The function's signal has fired. If the time limit was reached, we report `error` instead of whatever the function throws,
+   * which is usually just a generic abort error.
+   */
   | { readonly is: 'stopping'; readonly reason: JobStopped; readonly error?: Error }
   | { readonly is: 'returned' | 'threw' }
-  /** Its time is up, so nothing that it does counts. It is `abandoned` while it still runs, and `discarded` afterwards. */
+  /** The function ran out of time, so anything it does is ignored. It is `abandoned` while still running, then `discarded`. */
   | { readonly is: 'abandoned' | 'discarded' };
 
 export class StepFunction {
-  /** Resolves when the function has really ended, which may be long after we gave up on it. */
+  /** Resolves when the function actually finishes, which may be long after we gave up on it. */
   ended = Promise.resolve();
   readonly #input: StepFunctionInput;
   readonly #step: TimedStep;
@@ -85,7 +88,7 @@ export class StepFunction {
     const context: StepContext = {
       name,
       ...facts,
-      // A getter, because Node creates the signal only when it is read, and we need to know whether the step has read it.
+      // Use a getter, both because Node creates the signal lazily and because we need to know whether the step read it.
       get signal() {
         wasSignalRead = true;
         return abort.signal;
@@ -109,7 +112,7 @@ export class StepFunction {
     return new Promise((resolve) => (this.#resolve = resolve));
   }
 
-  /** Fires the function's signal. The first reason counts, but a time limit after it still applies. */
+  /** Fires the function's abort signal. The first reason wins, but a time limit that is reached later is still enforced. */
   stop(reason: JobStopped): void {
     if (this.#phase.is === 'running') this.#phase = { is: 'stopping', reason };
     if (this.#phase.is !== 'stopping') return;
@@ -127,7 +130,10 @@ export class StepFunction {
     return ['running', 'stopping', 'abandoned'].includes(this.#phase.is);
   }
 
-  /** Whether the function ends within the grace period that the loser of a race gets. Only the first call waits. */
+  /**
+   * Whether the function finishes within its grace period after losing a race. The result is cached, so only the first call
+   * waits.
+   */
   endsSoon(): Promise<boolean> {
     const wait = () => waitAtMost(this.#input.timer, LOSER_GRACE_MS, () => this.ended);
     return (this.#endsSoon ??= wait().then(({ kind }) => kind !== 'timeout'));
@@ -136,7 +142,8 @@ export class StepFunction {
   #write(output: Output): void {
     const { is } = this.#phase;
     if (is === 'abandoned' || is === 'discarded' || this.#running.state === 'withdrawn') return;
-    // Before a retry, the stream of this run is deleted, so a reader would get a late piece without its beginning.
+    // Drop stream chunks written after the function threw. The run's stream is deleted before the retry, so readers would see
+    // these chunks without the beginning.
     if (is === 'threw' && output.kind === 'stream') return;
     this.#input.write({ ...output, step: this.#step.name });
   }
@@ -149,8 +156,8 @@ export class StepFunction {
 
   #onReturn(value: unknown, knowsSignal: boolean): void {
     const phase = this.#phase;
-    // A function that returns after an abort may have done only half of its work, so its value is discarded. After a
-    // cancel we checkpoint it anyway, because its undo needs it.
+    // Discard a value returned after an abort, because the function may have done only part of its work. If the job was
+    // cancelled, checkpoint the value anyway, because the step's undo needs it.
     const mayBeCutShort =
       phase.is === 'stopping' && phase.reason.why !== 'cancelled' && knowsSignal;
     this.#settle('returned', mayBeCutShort ? { thrown: phase.error ?? phase.reason } : { value });

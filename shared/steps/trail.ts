@@ -1,14 +1,15 @@
 /**
- * Tracks which step results the handler has acted on ("built on"), by making another call after receiving them.
+ * Tracks which step results the handler has acted on ("built on"). A result counts as acted on once the handler makes another
+ * call after receiving it.
  *
- * Two things can discard a checkpoint: a manual retry discards errors, and a handler that throws discards provisional
- * results. Neither may discard one that the handler has acted on. If a card was declined and `catch` has charged the wallet,
- * forgetting that error would let the replay charge the card too.
+ * A checkpoint can be discarded in two ways: a manual retry discards errors, and a handler that throws discards provisional
+ * results. In both cases, we must keep any checkpoint that the handler has acted on. For example, if a card was declined and the
+ * `catch` block charged a wallet instead, discarding the error would let the replay charge the card too.
  */
 import type { StepCall, Task } from './calls.ts';
 import type { StepJournal } from './journal.ts';
 
-/** A handler may wrap an error several times. */
+/** How deep to follow an error's `cause` chain, because a handler may wrap an error several times. */
 const MAX_CAUSES = 5;
 
 export class Trail {
@@ -16,14 +17,14 @@ export class Trail {
   position = 0;
   /** The provisional steps whose results the handler has received since its last call. */
   provisional: StepCall[] = [];
-  /** Whether the handler has called no step or wait since its last result or side effect. */
+  /** True if the handler hasn't called a step or wait since its last result or side effect. */
   hasNoNewCall = false;
-  /** The steps whose errors the handler has acted on, until `keep_errors` has recorded that. */
+  /** The steps whose errors the handler has acted on. They are queued here until `keep_errors` records them in the database. */
   readonly handledErrors: string[] = [];
   readonly #journal: StepJournal;
   /** The steps whose errors the handler has received since its last call. */
   #newErrors: string[] = [];
-  /** The stored errors that the handler has received, with the names of their steps. */
+  /** Maps each checkpointed error that the handler has received to the name of its step. */
   #errors: WeakMap<object, string> | undefined;
 
   constructor(journal: StepJournal) {
@@ -36,13 +37,13 @@ export class Trail {
     this.hasNoNewCall = false;
   }
 
-  /** The handler has done something that no step records, such as `ctx.enqueue`. */
+  /** Records that the handler did something with a side effect, such as calling `ctx.enqueue`. */
   noteEffect(): void {
     if (this.#newErrors.length > 0) this.handledErrors.push(...this.#newErrors.splice(0));
     this.hasNoNewCall = true;
   }
 
-  /** A finished iteration's steps are deleted, so their errors need not be kept. */
+  /** Drops the errors from a finished iteration, because its steps have been deleted. */
   forget(prefix: string): void {
     this.#newErrors = this.#newErrors.filter((name) => !name.startsWith(prefix));
   }
@@ -50,7 +51,7 @@ export class Trail {
   noteValue(call: StepCall, position: number): void {
     const journal = this.#journal;
     this.#noteResult(position);
-    // If the replay has more checkpoints ahead, an earlier attempt has continued after this result, so it is final.
+    // A replayed result is no longer provisional if more checkpoints follow it, because an earlier attempt already acted on it.
     if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasReplayedAll))
       this.provisional.push(call);
   }
@@ -61,7 +62,10 @@ export class Trail {
     (this.#errors ??= new WeakMap()).set(error, name);
   }
 
-  /** Returns the step whose stored error is `thrown` or one of its causes. `Promise.any` throws such errors as a list. */
+  /**
+   * Returns the name of the step that `thrown`, or one of its causes, came from. It also looks inside the `AggregateError` that
+   * `Promise.any` throws.
+   */
   findStep(thrown: unknown): string | undefined {
     const errors = this.#errors;
     try {
@@ -73,7 +77,7 @@ export class Trail {
         at = cause;
       }
     } catch {
-      // A property of the thrown error may be a getter that throws.
+      // Ignore errors here, because the thrown value may have a getter that throws.
     }
     return undefined;
   }

@@ -1,19 +1,25 @@
-/** Finds the waits of an attempt that are over. The scheduler's loop starts each poll, so the timer only says that one is due. */
+/**
+ * Polls the database to see which of an attempt's waits have ended. The timer here only marks a poll as due, and the scheduler's
+ * loop runs it.
+ */
 import type { Wait } from '../leases/store.ts';
 import type { Calls } from './calls.ts';
 import type { StepJournal } from './journal.ts';
 import type { LateCodeInput } from './late-code.ts';
 import type { Situation } from './next-action.ts';
 
-/** Open waits are polled while steps run. The interval doubles up to `max`, or `maxWithBudget` under a step budget. */
+/**
+ * The interval for polling open waits while steps are running. It doubles up to `max`, or up to `maxWithBudget` if the host
+ * limits subrequests.
+ */
 const POLL_MS = { first: 500, max: 2000, maxWithBudget: 10_000 };
 
-/** Called with the milliseconds that the earliest wait had left at the last poll. */
+/** Called when a poll is due. `dueMs` is how long the earliest wait had left as of the previous poll. */
 type OnDue = (dueMs: number) => void;
 
 export class WaitPoller {
   state: Situation['poll'] = 'scheduled';
-  /** Stops the timer of the next poll. */
+  /** Cancels the timer for the next poll. */
   cancel: (() => void) | undefined;
   readonly #input: LateCodeInput;
   readonly #journal: StepJournal;
@@ -28,7 +34,10 @@ export class WaitPoller {
     this.#onDue = onDue;
   }
 
-  /** Asks the database which waits are over, and schedules the next poll. With `suspend`, the job is suspended if none is. */
+  /**
+   * Asks the database which waits have ended, and schedules the next poll. If `suspend` is true and all waits are still open, the
+   * job is suspended.
+   */
   async poll({ suspend, isReplaying }: Record<'suspend' | 'isReplaying', boolean>): Promise<void> {
     const { timer, stepBudget } = this.#input;
     this.state = 'scheduled';
@@ -37,13 +46,13 @@ export class WaitPoller {
       ({ name, task }): Wait => task.wait ?? { name, kind: 'step' },
     );
     const { over, dueMs } = await this.#journal.wait(waits, suspend, isReplaying);
-    // A finished wait costs step budget, but a finished backoff (kind `step`) does not, because it checkpoints nothing. If it
-    // took the last of the budget, the attempt would pause without progress, which counts as a failure.
+    // Charge the step budget for a finished wait, but not for a finished backoff (kind `step`), which checkpoints nothing. If a
+    // backoff used up the budget, the attempt would pause without making progress, which counts as a failure.
     if (waits.some(({ name, kind }) => kind !== 'step' && over.includes(name)))
       stepBudget.left -= 1;
     if (over.length > 0) {
       this.#pauseMs = POLL_MS.first;
-      // Keep `due`, which means that the handler has called another wait during this poll.
+      // Don't overwrite `due`, which means that the handler started another wait during this poll.
       if (this.state === 'scheduled') this.state = 'repoll';
     }
     for (const name of over) {
