@@ -1,6 +1,6 @@
 /**
- * The ready-made job that sends a signed request. It is an ordinary job: it uses only what every handler gets, so the claim, the
- * worker and the dispatcher know nothing of it.
+ * A built-in job definition that sends a signed HTTP request. It uses only the features available to every handler, so it needs
+ * no special support in the claim query, the worker or the dispatcher.
  */
 import * as z from 'zod';
 
@@ -35,34 +35,34 @@ import type { PartOptions } from './app/extension.ts';
 
 export interface HttpRequestOptions {
   /**
-   * One or two `whsec_…` keys. With two, requests carry both signatures, so the receiver can rotate keys without downtime. Sign nothing
-   * else with them, because whoever can add this job chooses what they sign.
+   * One or two `whsec_…` signing keys. With two, requests carry both signatures, so the receiver can rotate keys without
+   * downtime. Don't use these keys for anything else, because anyone who can add this job can get arbitrary content signed.
    */
   readonly secrets: readonly (string | undefined)[];
   /**
-   * The only hosts that get requests, such as `hooks.example.com` or `10.0.0.5:8080`. They may be private. `'public'` allows every
-   * host of the public internet instead.
+   * The hosts that the job may call, such as `hooks.example.com` or `10.0.0.5:8080`. The list may include private addresses. Pass
+   * `'public'` instead to allow any host on the public internet.
    */
   readonly allowedHosts: readonly string[] | 'public';
-  /** Allows URLs with `http://`. You don't need this for a host in `allowedHosts` that is on the same machine. Default: `false`. */
+  /** Allows unencrypted `http://` URLs. Not needed for a loopback host that is listed in `allowedHosts`. Default: `false`. */
   readonly allowHttp?: boolean | undefined;
 }
 
-/** The payload of the job. It is stored and shown on the dashboard, so put no secret into it. */
+/** The job's payload. Don't put secrets in it, because it is stored in the database and shown on the dashboard. */
 export interface HttpRequest {
   readonly url: string;
-  /** Default: `POST`. */
+  /** The HTTP method. Default: `POST`. */
   readonly method?: (typeof METHODS)[number] | undefined;
   /** Extra request headers. They cannot replace the signature, the idempotency key or the fencing token. */
   readonly headers?: Readonly<Record<string, string>> | undefined;
-  /** Any JSON value. It is sent as JSON, except with `GET`. */
+  /** The request body, which is sent as JSON. Ignored for `GET` requests. */
   readonly body?: unknown;
 }
 
 const MAX_RESPONSE_BYTES = 4000;
 const METHODS = ['POST', 'PUT', 'PATCH', 'DELETE', 'GET'] as const;
 
-/** Payloads must not set these headers. They belong to the connection, and with some of them no request could be sent. */
+/** Connection-level headers, which are ignored if a payload sets them. Some of them would make the request impossible to send. */
 const RESERVED_HEADERS = new Set([
   'host',
   'content-length',
@@ -89,14 +89,16 @@ type Send = (
 ) => Promise<{ status: number; body: string }>;
 
 /**
- * Defines a job that sends its payload's `body` to its `url`, signed by Standard Webhooks (https://www.standardwebhooks.com).
- * `webhook-id` and `Idempotency-Key` are the same in every attempt, and `Leasehold-Fencing-Token` grows.
+ * Defines a job that sends `payload.body` to `payload.url`, with a Standard Webhooks signature
+ * (https://www.standardwebhooks.com). The `webhook-id` and `Idempotency-Key` headers stay the same across attempts, while
+ * `Leasehold-Fencing-Token` increases with each attempt.
  *
- * A 2xx status is a success, and the result is `{ status, body }` with the first 4,000 bytes of the response. A 408, 425, 429, 5xx or
- * a failed connection is retried, and `Retry-After` is respected. Any other status fails the job without a retry, even a redirect.
+ * On a 2xx status, the job succeeds with the result `{ status, body }`, where `body` is the first 4,000 bytes of the response.
+ * Connection failures and the statuses 408, 425, 429 and 5xx are retried, respecting `Retry-After`. Any other status, including a
+ * redirect, fails the job without a retry.
  *
- * @param definition options of `defineJob`. Defaults: the type `http.request`, and a `timeout` of 25 s
- * @throws {LeaseholdError} `config_invalid` for an invalid option. If the options are a function, the attempt fails instead
+ * @param definition options for `defineJob`. By default, `type` is `http.request` and `timeout` is 25 s.
+ * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the job's attempt fails instead.
  * @example
  * const sendWebhook = httpRequest((env) => ({ secrets: [env.WEBHOOK_KEY], allowedHosts: ['hooks.example.com'] }));
  * await jobs.enqueue(sendWebhook, { url: 'https://hooks.example.com/in', body: { order: 7 } });
@@ -158,14 +160,14 @@ async function send(
     'leasehold-attempt': String(job.attempt),
   };
   const headers = new Headers({ 'content-type': 'application/json', 'user-agent': 'Leasehold' });
-  // Our own headers come last, so that they replace those of the payload.
+  // Set our own headers last, so that they override the payload's headers.
   for (const [name, text] of [...Object.entries(requested), ...Object.entries(own)]) {
     if (!RESERVED_HEADERS.has(name.toLowerCase())) headers.set(name, text);
   }
   try {
     return await context.fetch(url, { method, headers, ...(body !== '' && { body }) }, policy);
   } catch (cause) {
-    // The guard has rejected the URL.
+    // A `ClassedError` means that the SSRF guard rejected the URL, so rethrow it unchanged.
     if (isKind(cause, ClassedError)) throw cause;
     const message = `The receiver did not respond${networkReason(cause)}.`;
     throw new TransientError(message, { code: 'http_unreachable', cause });

@@ -33,11 +33,14 @@ import type { Jobs } from './app/jobs.ts';
 export interface WithJobs {
   /** The result of `leasehold()`. If you pass it, jobs in the query list start automatically, and the list may include events. */
   readonly jobs?: Jobs;
-  /** Only without `jobs`: the schema that was given to `leasehold migrate --schema`. Default: `leasehold`. */
+  /** The Postgres schema that you passed to `leasehold migrate --schema`. Only needed if you omit `jobs`. Default: `leasehold`. */
   readonly schema?: string | undefined;
 }
 
-/** These functions need no `leasehold()`. Without one, only the app can start the jobs that they add: with `jobs.wake()`. */
+/**
+ * Returns the app's transaction hooks. The inbox also works without a `leasehold()` instance, but then it can't wake workers, so
+ * the app has to call `jobs.wake()` to start any jobs that were added.
+ */
 async function getHooks({ jobs, schema }: WithJobs): Promise<TransactionHooks> {
   checkSchemaName(schema);
   const hooks = (await jobs?.['~hooks']()) ?? { start: async () => undefined, schema };
@@ -49,10 +52,10 @@ async function getHooks({ jobs, schema }: WithJobs): Promise<TransactionHooks> {
 }
 
 /**
- * Applies an event once, with Neon over HTTP. If the event is not new, your queries are rolled back.
+ * Processes an event only once, using Neon over HTTP. If the event isn't new, your queries are rolled back.
  *
  * @param sql the function that `neon()` returns, or a Drizzle client built on it
- * @param queries as for `jobs.transaction`
+ * @param queries a list of queries and jobs, like the one that `jobs.transaction` takes
  * @example await processOnce(sql, { consumer: 'stock', event }, [sql`update stock set …`, sendMail.job({ to })]);
  */
 export function processOnce<const Queries extends readonly unknown[]>(
@@ -61,13 +64,13 @@ export function processOnce<const Queries extends readonly unknown[]>(
   queries: Queries,
 ): Promise<ProcessOutcome<ListResults<Queries>>>;
 /**
- * Applies an event once, in your own transaction. `run` is called only if the event is new. Its changes and the record of the
- * event are committed together or not at all. So acknowledge the event after this, not before.
+ * Processes an event only once, in a transaction on your database. `run` is called only if the event is new. Your changes commit
+ * atomically with the record that the event was processed, so wait for this call to return before you acknowledge the event.
  *
- * Jobs that you add with `{ tx }` belong to the transaction too.
+ * Jobs that you add with `{ tx }` are part of the same transaction.
  *
- * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely or Prisma
- * @throws what `run` throws; then nothing was saved, and the event can come again
+ * @param db a `pg` Pool, or a postgres, Drizzle, Kysely or Prisma client
+ * @throws any error that `run` throws. In that case nothing is saved, so the event can be redelivered.
  * @example
  * await processOnce(db, { consumer: 'stock', event }, async (tx) => {
  *   await tx.update(stock).set({ reserved: event.payload.quantity });
@@ -109,11 +112,12 @@ export async function processOnce(
 }
 
 /**
- * Applies the events of one aggregate, such as an order, in version order. Each is applied once, in its own transaction. An event that
- * arrives too early is stored, and `run` is called for it after the earlier events. Acknowledge the event either way.
+ * Processes the events of an aggregate, such as an order, in version order. Each event is processed once, in its own transaction.
+ * An event that arrives too early is stored, and is passed to `run` once the earlier events have been processed. Acknowledge the
+ * event in either case.
  *
- * @param run is also called for stored events, so use the event that it receives
- * @throws {LeaseholdError} `invalid_request` when the event has no aggregate and version; Leasehold's events have both
+ * @param run processes one event. Use its `event` argument, because it may also be called for events that were stored earlier.
+ * @throws {LeaseholdError} `invalid_request` if the event is missing its aggregate or version. Events from Leasehold have both.
  * @example
  * await processInOrder(db, { consumer: 'stock', event }, async (tx, { payload }) => {
  *   await tx.insert(changes).values(payload);
@@ -155,7 +159,7 @@ export type ReceivedOutcome =
 /**
  * Reads an event from a signed request sent by Leasehold or by any service that follows Standard Webhooks.
  *
- * @param keys the `whsec_…` key of the sender, or several while you change it. Give each sender its own address and key
+ * @param keys the sender's `whsec_…` key, or a list of keys during a rotation. Use a separate URL and key for each sender.
  * @example
  * const received = await receiveSignedEvent(request, env.EVENTS_KEY);
  * if (received.outcome === 'rejected') return new Response(received.reason, { status: received.status });

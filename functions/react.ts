@@ -1,4 +1,4 @@
-/** The React hook on `watch`. */
+/** A React hook that wraps `watch`. */
 import { useEffect, useRef, useState } from 'react';
 
 import { NO_OUTPUT, watch } from '../shared/client/watch.ts';
@@ -9,7 +9,10 @@ import type { WatchToken } from '../shared/output/tokens.ts';
 export interface UsedJob<Result = unknown> extends Omit<WatchedJob<Result>, 'state'> {
   /** The job's state. Undefined until there is a token and the first response has arrived. */
   readonly state: WatchedJob['state'] | undefined;
-  /** Why the job cannot be watched any more. A lost connection doesn't set this. Neither does a failed job, which has the state `dead`. */
+  /**
+   * The error that stopped the hook from watching the job. It isn't set when the connection drops, or when the job itself fails.
+   * A failed job has the state `dead`.
+   */
   readonly error: WatchError | undefined;
 }
 
@@ -23,10 +26,10 @@ const NOTHING: UsedJob<never> = {
 };
 
 /**
- * Follows a job, and re-renders on each change. It reconnects automatically, and after a page reload it gets all of the job's earlier
- * output.
+ * Watches a job, and re-renders your component whenever the job changes. The hook reconnects automatically, and restores all of
+ * the job's earlier output after a page reload.
  *
- * @param token the result of `jobs.watchToken`. The hook waits until you pass one
+ * @param token the result of `jobs.watchToken`. The hook does nothing while this is null or undefined.
  * @example
  * const { state, progress, text, result } = useJob<typeof assistant>(token, {
  *   refresh: () => fetch(`/api/token?job=${token.jobId}`).then((response) => response.json()),
@@ -37,7 +40,7 @@ export function useJob<J = unknown>(
   { url, refresh }: Omit<WatchOptions, 'signal'> = {},
 ): UsedJob<JobResult<J>> {
   const [[seenId, seen], show] = useState<readonly [string, UsedJob<JobResult<J>>]>(['', NOTHING]);
-  // Callers write `refresh` inline, and a new function must not open a new connection.
+  // Keep `refresh` in a ref. Callers usually define it inline, and a new function on each render must not reopen the connection.
   const newest = useRef(refresh);
   useEffect(() => void (newest.current = refresh));
   useEffect(() => {

@@ -1,4 +1,4 @@
-/** The types of `jobs.list`, `jobs.retry`, `jobs.schedules` and the other calls that do in code what the dashboard can. */
+/** Types for `jobs.list`, `jobs.retry`, `jobs.schedules` and the other methods that mirror the dashboard's actions. */
 import type { TxOption } from '../../shared/database/adapters.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
 import type { JobInput } from '../../shared/jobs/enqueue.ts';
@@ -13,44 +13,50 @@ import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { ScheduleQuery } from '../../shared/schedules/queries.ts';
 import type { ScheduleTimes, Upsert } from '../../shared/schedules/write.ts';
 
-/** Which page of a list to read. */
+/** Pagination options. */
 export interface PageOptions {
-  /** The most items of one page, 1 to 200. Default: 50. */
+  /** The maximum number of items per page, from 1 to 200. Default: 50. */
   readonly limit?: number;
   /** The `nextCursor` of the previous page. Default: the first page. */
   readonly cursor?: string | undefined;
 }
 
-/** Which jobs to list, cancel, retry or delete. A job must match every field, and a field that is undefined is an error. */
+/**
+ * Selects the jobs to list, cancel, retry or delete. A job must match every field. Setting a field to `undefined` throws an
+ * error.
+ */
 export interface JobFilter {
-  /** The name of a queue, or the definition of one of its jobs. */
+  /** A queue name. You can also pass a job definition to select its queue. */
   readonly queue?: QueueRef;
-  /** The type of a job, or its definition. */
+  /** A job type or a job definition. */
   readonly type?: string | Pick<Job, 'type'>;
-  /** One of the nine states, such as `'dead'`, or a list of them, such as `['scheduled', 'queued']` (docs/concepts.md). */
+  /** A job state, such as `'dead'`, or a list of states, such as `['scheduled', 'queued']`. See docs/concepts.md for all nine. */
   readonly state?: JobState | readonly JobState[];
-  /** One of the job's `tags`. */
+  /** Matches jobs whose `tags` include this tag. */
   readonly tag?: string;
   /** The job's `orderingKey`. */
   readonly orderingKey?: string;
   /** The job's `dedupKey`. */
   readonly dedupKey?: string;
-  /** Only for `list`. Works like the dashboard's search box, with up to five words, such as `'customerId:cus_4711'`. */
+  /**
+   * Up to five search terms, such as `'customerId:cus_4711'`. Works like the dashboard's search box. Only `list` supports this
+   * field.
+   */
   readonly search?: string;
-  /** Jobs that were added at this time or later. */
+  /** Matches jobs that were added at or after this time. */
   readonly from?: Date;
-  /** Jobs that were added before this time. */
+  /** Matches jobs that were added before this time. */
   readonly until?: Date;
 }
 
-/** A job in a list. To read its result, use `jobs.get`. */
+/** A job as returned by `jobs.list`. To read its result, use `jobs.get`. */
 export interface ListedJob<Type extends string = string> extends Omit<
   JobStatus,
   'result' | 'progress'
 > {
   readonly type: Type;
   readonly priority: Priority;
-  /** The newest error, with the first 200 characters of its message. Undefined after a success. */
+  /** The most recent error, with its message truncated to 200 characters. Undefined if the job succeeded. */
   readonly error: { readonly code: string; readonly message: string } | undefined;
   readonly tags: readonly string[];
   readonly orderingKey: string | undefined;
@@ -84,9 +90,12 @@ export interface ListJobs {
   ): Promise<JobList<ListedWithPayload<J>>>;
 }
 
-/** For a write that cannot join a transaction. */
+/** Options for a write that can't be part of your transaction. */
 export interface NoTxOption {
-  /** Inside a transaction's callback, pass `null` to confirm that a rollback won't undo this call. Otherwise the call throws. */
+  /**
+   * If you make this call inside a transaction callback, you must pass `null` to acknowledge that a rollback won't undo it.
+   * Otherwise the call throws.
+   */
   readonly tx?: null;
 }
 
@@ -95,15 +104,18 @@ export interface ReasonOption extends NoTxOption {
   readonly reason?: string;
 }
 
-/** Up to 1,000 references, or a filter with at least one field, such as `{ where: { tag: 'user:42' } }`. */
+/** Up to 1,000 job references, or a filter with at least one field, such as `{ where: { tag: 'user:42' } }`. */
 export type JobSelection =
   JobRef | readonly JobRef[] | { readonly where: Omit<JobFilter, 'search'>; readonly id?: never };
 
-/** Safeguards for changing jobs by a filter. */
+/** Safeguards for bulk changes that select jobs with a filter. */
 export interface FilterOptions {
-  /** Changes nothing, and counts up to 100,000 matches. */
+  /** If true, counts the matching jobs (up to 100,000) without changing them. */
   readonly dryRun?: boolean;
-  /** Unless exactly this many jobs match, the call changes nothing and throws `count_mismatch`. */
+  /**
+   * The number of jobs that you expect to match. If the actual number differs, the call changes nothing and throws
+   * `count_mismatch`.
+   */
   readonly expectedCount?: number;
 }
 
@@ -114,33 +126,37 @@ export interface ChangeJobs<Options, Outcome> {
 }
 
 export interface RetryOptions extends ReasonOption {
-  /** Forgets this step and all later ones, so that they run again. Their effects may happen twice. Default: finished steps stay. */
+  /**
+   * Discards the results of this step and all later steps, so that they run again. Their side effects may happen twice. By
+   * default, finished steps don't run again.
+   */
   readonly fromStep?: string;
   /**
-   * Reruns the step whose error ended the job, even if the handler already acted on that error. If that step is unknown, as after a
-   * crash, the last step that failed is rerun. Later steps stay done, so a refunded order could ship. Prefer `jobs.rerun`.
+   * Reruns the step that caused the job to fail, even if the handler has already acted on the error. If that step is unknown, for
+   * example after a crash, the last failed step is rerun. Later steps aren't undone, so you could end up shipping an order that
+   * was already refunded. Prefer `jobs.rerun`.
    */
   readonly anyway?: boolean;
-  /** How many of the jobs become due per second. Default: all at once. */
+  /** Spreads out the retries, so that only this many jobs become due per second. By default, all are due immediately. */
   readonly perSecond?: number;
 }
 
-/** Give at least one field, and not both `delay` and `runAt`. */
+/** Options for `jobs.reschedule`. Specify at least one field. You can't combine `delay` and `runAt`. */
 export interface RescheduleOptions {
-  /** Start after this delay, counted from now. */
+  /** Starts the job after this delay, measured from now. */
   readonly delay?: Duration;
-  /** Start at this time. A time in the past means now. */
+  /** Starts the job at this time. If the time is in the past, the job is due immediately. */
   readonly runAt?: Date;
   readonly priority?: Priority;
 }
 
-/** The unfinished jobs of a queue. Each count stops at 1,000. */
+/** The number of unfinished jobs in a queue, by state. Each count is capped at 1,000. */
 export interface JobCounts extends Readonly<Record<CountedState, number>> {
   /** True if a count reached its cap, so the real number is higher. */
   readonly capped: boolean;
 }
 
-/** A queue as it is stored. */
+/** A queue's stored settings and pause status. */
 export interface QueueStatus {
   readonly name: string;
   /** The details of the pause, or undefined if the queue isn't paused. */
@@ -157,40 +173,43 @@ export interface QueueList {
   readonly nextCursor: string | undefined;
 }
 
-/** The name of a queue, or the definition of one of its jobs. */
+/** A queue name. You can also pass a job definition to select its queue. */
 export type QueueRef = string | Pick<Job, 'queue'>;
 
-/** The queues of the app. */
+/** Methods to inspect, configure and pause the app's queues. */
 export interface Queues {
-  /** Reads the settings of a queue, and whether it is paused. Returns undefined if the queue doesn't exist yet. */
+  /** Returns a queue's settings and pause status, or undefined if the queue doesn't exist yet. */
   get(queue: QueueRef): Promise<QueueStatus | undefined>;
-  /** Lists all queues in pages, sorted by name. */
+  /** Lists queues one page at a time, sorted by name. */
   list(options?: PageOptions): Promise<QueueList>;
   /**
    * Creates a queue or changes its settings. Omitted settings keep their current value, and `null` removes a limit.
    *
-   * @throws {LeaseholdError} `invalid_request` naming the setting
+   * @throws {LeaseholdError} `invalid_request` if a setting is invalid. The message says which one.
    * @example await jobs.queues.configure(sendMail, { concurrency: 5, rateLimit: { units: 100, per: '1 min' } });
    */
   configure(queue: QueueRef, settings: QueueOptions & NoTxOption): Promise<QueueStatus>;
-  /** Pauses a queue, so that no more of its jobs start. Running jobs continue, and you can still add jobs. An unknown name throws `not_found`. */
+  /**
+   * Pauses a queue, so that no more of its jobs start. Running jobs continue, and you can still add jobs. Throws `not_found` if
+   * the queue doesn't exist.
+   */
   pause(queue: QueueRef, options?: ReasonOption): Promise<QueueStatus>;
-  /** Ends the pause. An unknown name throws `not_found`. */
+  /** Resumes a paused queue. Throws `not_found` if the queue doesn't exist. */
   resume(queue: QueueRef, options?: ReasonOption): Promise<QueueStatus>;
-  /** Counts the unfinished jobs of a queue by their state. Each count stops at 1,000. */
+  /** Counts a queue's unfinished jobs by state. Each count is capped at 1,000. */
   count(queue: QueueRef): Promise<JobCounts>;
 }
 
-/** A schedule in a list. */
+/** A schedule as returned by `jobs.schedules.list`. */
 export interface ListedSchedule extends Required<ScheduleTimes> {
   readonly name: string;
   readonly type: string;
   readonly queue: string;
   readonly paused: boolean;
-  /** When it adds its next job. Undefined while it is paused. */
+  /** When the schedule will add its next job. Undefined while the schedule is paused. */
   readonly nextRunAt: Date | undefined;
   readonly lastJobId: string | undefined;
-  /** Why the schedule failed to add its last job, if it did fail. */
+  /** The error message, if the schedule's last attempt to add a job failed. */
   readonly failure: string | undefined;
   /** Whether the schedule comes from the `cron` option of a job definition. */
   readonly fromCode: boolean;
@@ -209,47 +228,57 @@ export interface ScheduleList {
 /** Manages schedules at run time. Schedules that you create here are never removed by a deploy. */
 export interface Schedules {
   /**
-   * Creates or replaces the schedule with this name. Omitted options get their defaults, and a paused schedule stays paused. It is safe
-   * to repeat, and never loses a run that is already due, even if `cron` or `timeZone` changes. Names are shared by all job types, so it
-   * throws if another type's schedule has this name. To change the type, `delete` the schedule first.
+   * Creates or replaces the schedule with this name. Omitted options get their defaults, and a paused schedule stays paused. The
+   * call is idempotent, and never drops a run that is already due, even if `cron` or `timeZone` changes. Schedule names are
+   * unique across job types, so the call throws if a schedule for another type already uses the name. To change the type,
+   * `delete` the schedule first.
    *
-   * @throws {LeaseholdError} `invalid_request` naming the option, or the field of the payload
+   * @throws {LeaseholdError} `invalid_request` if an option or a payload field is invalid. The message says which one.
    * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });
    */
   readonly upsert: Upsert<Promise<ScheduleStatus>, TxOption>;
-  /** Reads a schedule with its payload. Returns undefined if no schedule has this name. */
+  /** Returns a schedule, including its payload, or undefined if no schedule has this name. */
   get(name: string): Promise<ScheduleStatus | undefined>;
-  /** Lists all schedules in pages, sorted by name, without payloads. */
+  /** Lists schedules one page at a time, sorted by name. Payloads aren't included. */
   list(options?: PageOptions): Promise<ScheduleList>;
-  /** The schedule adds no jobs until you resume it. Runs that fall within the pause are skipped. An unknown name throws `not_found`. */
+  /**
+   * Pauses a schedule, so that it adds no jobs until you resume it. Runs that come due during the pause are skipped. Throws
+   * `not_found` if the schedule doesn't exist.
+   */
   pause(name: string, options?: TxOption): Promise<ScheduleStatus>;
-  /** Ends the pause. An unknown name throws `not_found`. */
+  /** Resumes a paused schedule. Throws `not_found` if the schedule doesn't exist. */
   resume(name: string, options?: TxOption): Promise<ScheduleStatus>;
   /** Deletes a schedule, but not the jobs that it already added. Returns false if no schedule has this name. */
   readonly delete: (name: string, options?: TxOption) => Promise<boolean>;
-  /** Builds an `upsert` for the query list of `jobs.transaction`. It does nothing until that transaction runs. */
+  /** Builds an `upsert` query to pass to `jobs.transaction([...])`. Nothing happens until the transaction runs. */
   readonly upsertQuery: Upsert<ScheduleQuery>;
-  /** Builds a `delete` for the query list of `jobs.transaction`. It does nothing until that transaction runs. */
+  /** Builds a `delete` query to pass to `jobs.transaction([...])`. Nothing happens until the transaction runs. */
   deleteQuery(name: string): ScheduleQuery;
 }
 
-/** The status of one key of a limit. `rate` and `concurrency` are the values in effect, with `per` in milliseconds, such as `'60000 ms'`. */
+/**
+ * A limit's status for a single key. `rate` and `concurrency` are the values currently in effect. `rate.per` is always in
+ * milliseconds, such as `'60000 ms'`.
+ */
 export interface LimitStatus extends LimitValues {
   readonly name: string;
   readonly key: string;
   /** The overrides from `set`, or undefined if the key uses the values from `defineLimit`. */
   readonly own: LimitValues | undefined;
-  /** The units spent beyond the burst. Nothing starts until the rate has repaid them, or `reset` clears them. */
+  /**
+   * How many units this key has used beyond its burst. No new work starts until these units have refilled at the configured rate,
+   * or until you call `reset`.
+   */
   readonly debt: number;
   /** How many jobs and steps are running under this key. Always 0 if the limit has no `concurrency`. */
   readonly running: number;
   /** How many jobs and steps are waiting for this key. If `capped` is true, the real number is higher. */
   readonly waiting: { readonly count: number; readonly capped: boolean };
-  /** If a `RetryAfter` paused this key, when the pause ends. */
+  /** When the pause ends, if a `RetryAfter` paused this key. */
   readonly pausedUntil: Date | undefined;
 }
 
-/** A page of the keys that have their own values. */
+/** A page of limit keys that have overrides. */
 export interface LimitKeyList {
   readonly keys: readonly { readonly key: string; readonly own: LimitValues }[];
   /** The cursor for the next page, or undefined on the last page. */
@@ -259,8 +288,8 @@ export interface LimitKeyList {
 /** Overrides a limit for individual keys, such as one customer. Each call throws `not_found` if no app lists the limit in `leasehold({ limits })`. */
 export interface Limits {
   /**
-   * Replaces a key's overrides, even for jobs that are already waiting. Omitted values come from `defineLimit`. Deploys keep the
-   * overrides.
+   * Replaces a key's overrides. The new values also apply to jobs that are already waiting, and persist across deploys. Omitted
+   * values fall back to `defineLimit`.
    *
    * @throws {LeaseholdError} `invalid_request` for an invalid value, or if you set `concurrency` on a limit defined without it
    * @example await jobs.limits.set(plan.for('acme'), { concurrency: 10 }, { tx });
@@ -268,7 +297,7 @@ export interface Limits {
   set(key: LimitUse, values: LimitValues, options?: TxOption): Promise<LimitStatus>;
   /** Removes a key's overrides and clears its debt. It doesn't refill the burst or end a pause. */
   reset(key: LimitUse, options?: TxOption): Promise<LimitStatus>;
-  /** Reads a key's values, and how many jobs and steps are running and waiting. */
+  /** Returns a key's current values, and the number of jobs and steps that are running or waiting. */
   get(key: LimitUse): Promise<LimitStatus>;
   /** Lists the keys that have overrides, one page at a time, sorted by key. */
   list(limit: Limit, options?: PageOptions): Promise<LimitKeyList>;

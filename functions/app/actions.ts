@@ -1,6 +1,7 @@
 /**
- * `jobs.cancel`, `jobs.list`, `jobs.queues` and the other calls on what exists already. Each checks the arguments of the app,
- * calls its action in `shared/actions/`, and converts the result. `jobs.ts` loads this on first use, so a cold start pays nothing.
+ * Implements `jobs.cancel`, `jobs.list`, `jobs.queues` and the other management methods. Each function validates the app's
+ * arguments, calls the matching action in `shared/actions/`, and converts the result. `jobs.ts` loads this module lazily, so that
+ * it doesn't slow down cold starts.
  */
 import * as z from 'zod';
 
@@ -120,7 +121,8 @@ export async function list(
     throw invalid('Write list(filter), or list(definition, filter) without a "type".');
   const filter = checkFilter(job ? (second ?? {}) : first);
   const request = parse('list', listing, withNames(job ? { ...filter, type: job } : filter));
-  // A question has a type of its own, so a filter by type would hide it. The job that asks stands in for it.
+  // An `askPerson` question is a separate job of type `leasehold.question`, so filtering escalated jobs by type would hide it. In
+  // that case, we list the job that asked the question instead.
   const orAsking =
     getStates(request).includes('escalated') &&
     ![undefined, 'leasehold.question'].includes(request.type);
@@ -152,7 +154,7 @@ function toListedJob(job: JobSummary): ListedJob {
   };
 }
 
-/** One round trip for the whole page. Retention may have deleted a job meanwhile, and then it is left out. */
+/** Loads the payloads for a page of jobs in one round trip. Omits any job that retention has deleted since the page was read. */
 async function withPayloads(app: ActionContext, { '~options': options }: Job, jobs: ListedJob[]) {
   const rows = await app.sql.query<{ id: string; payload: JsonValue; payload_types: JsonValue }>(
     `select id, job -> 'payload' as payload, job -> 'payload_types' as payload_types
@@ -189,7 +191,7 @@ export async function deleteJobs(
   return await change(app, actions.deleteJobs, jobs, parse('delete', deleting, options));
 }
 
-/** Runs a write for one reference, for a list, or for all pages of a filter. */
+/** Applies an action to one job, to a list of jobs, or page by page to all jobs that match a filter. */
 async function change<Input extends Selection, Name>(
   app: ActionContext,
   action: (context: ActionContext, input: Input) => Promise<Result<Name>>,
@@ -242,7 +244,10 @@ function parseWhere({ where, ...others }: { readonly where: JobFilter }): Filter
   return parse('a filter', jobFilter, withNames(where));
 }
 
-/** A tag that is undefined by mistake, or a promise that lacks its `await`, would select the jobs of all users. */
+/**
+ * Rejects a filter that isn't a plain object or has an undefined field. Otherwise an accidentally undefined tag, or a missing
+ * `await`, would select every user's jobs.
+ */
 function checkFilter(given: JobFilter): JobFilter {
   if (Object.prototype.toString.call(given) !== '[object Object]')
     throw invalid('A filter must be an object, such as { tag }.');
@@ -252,7 +257,7 @@ function checkFilter(given: JobFilter): JobFilter {
   return given;
 }
 
-/** Replaces a definition with its type or its queue. */
+/** Replaces job definitions in a filter with their type name or queue name. */
 function withNames({ type, queue, ...same }: JobFilter): object {
   return {
     ...same,
@@ -314,10 +319,10 @@ export async function answer(
   );
 }
 
-/** @throws {LeaseholdError} `not_found` */
+/** @throws {LeaseholdError} `not_found` if the job doesn't exist */
 export async function requireId(app: ActionContext, job: JobRef): Promise<string> {
   const ref = parseRef(job);
-  // Its transaction may still be open, so what `enqueue` has returned is not looked up.
+  // Skip the lookup if `job` is the result of `enqueue`, because the transaction that added the job may still be open.
   if (typeof job === 'object' && 'outcome' in job && 'runAt' in job) return ref as string;
   const [id] = await knownJobs(app, await findIds(app, ref));
   if (id === undefined) throw noSuchJob();
@@ -405,7 +410,7 @@ function toQueueStatus(queue: QueueDocument): QueueStatus {
   for (const { name, rule, option, member } of listSettings()) {
     const stored = queue[name as keyof QueueDocument] as string | number | null;
     const value = rule.unit === undefined || stored === null ? stored : `${stored} ${rule.unit}`;
-    // A rate limit without a number of jobs is no limit, whatever its interval.
+    // A rate limit with a null count means "no limit", so the whole option stays null even if an interval is stored.
     if (member === undefined || stored === null) settings[option] = value;
     else if (settings[option] !== null)
       settings[option] = { ...(settings[option] as object), [member]: value };
@@ -562,7 +567,7 @@ function toLimitValues({ units, per_ms, burst, concurrency }: StoredValues): Lim
   };
 }
 
-/** Checks options with a schema that has their SQL names, and returns them under those. */
+/** Converts camelCase option names to their snake_case SQL names, and then parses the options with `schema`. */
 function parse<Schema extends z.ZodObject>(
   call: string,
   schema: Schema,

@@ -1,11 +1,13 @@
 /**
- * Several `leasehold()` in one deployment, usually one per database (docs/run/sharding.md).
+ * Support for multiple `leasehold()` apps in one deployment, usually one per database (docs/run/sharding.md).
  *
- * A host has one way in for all of them: one default export, one function that runs jobs, one cron. So each app joins a list, and
- * whichever gets an event passes it on: a task or a wake-up by the `name` that it carries, a request by its `path`, and the cron
- * to all. That needs one rule: **apps with different databases or schemas have different names and paths.**
+ * All apps share the host's entry points: one default export, one function that runs jobs, and one cron. So each app adds itself
+ * to a registry, and the app that receives an event forwards it. Tasks and wake-ups are routed by `name`, requests are routed by
+ * `path`, and cron events go to every app. For this to work, **apps with different databases or schemas must have different names
+ * and paths.**
  *
- * A second call with the same name and database is a copy of the same app, after a hot reload or from another bundle.
+ * A second `leasehold()` call with the same name and database is treated as a copy of the same app. This happens after a hot
+ * reload, or when several bundles include the app.
  */
 import type { DispatchDeps } from '../../shared/dispatch/platform.ts';
 import { OWN_TRANSACTIONS } from '../../shared/jobs/tx.ts';
@@ -16,20 +18,24 @@ import type { Variables } from '../../shared/lib/settings.ts';
 import { parseMount, toRoutePath } from '../http/mount.ts';
 import type { LeaseholdOptions } from './options.ts';
 
-/** The apps of this process, as one of them sees them. A member is what a platform needs to pass an event on. */
+/** One app's view of all the apps in this process. `Member` is the per-app object that a platform forwards events to. */
 export interface Apps<Member> {
-  /** This app first, and then the newest copy of each other one. */
+  /** Returns this app's member, followed by the member of each other app's newest copy. */
   all(): Member[];
-  /** The same, with what every platform knows of an app. */
+  /** Like `all`, but also returns each app's name, path and options. */
   list(): Copy<Member>[];
-  /** Logs an error if no app has this name, as after a rename. The caller then wakes all, so that no due time is lost. */
+  /**
+   * Finds an app by name. If there is no match, for example after a rename, logs an error and returns undefined. The caller then
+   * wakes every app, so that no wake-up is lost.
+   */
   byName(name: string | undefined, log: Logger): Member | undefined;
-  /** The app with the longest `path` above this one. */
+  /** Finds the app whose `path` is the longest prefix of `pathname`. */
   byPath(pathname: string): Member | undefined;
   /**
-   * Compares the databases that only the variables tell. Call it on first use.
+   * Repeats the check for conflicting apps, this time including databases that are configured through environment variables. Call
+   * this when the app is first used.
    *
-   * @throws {LeaseholdError} `config_invalid` as `joinApps` does
+   * @throws {LeaseholdError} `config_invalid` under the same conditions as `joinApps`
    */
   check(env: Variables, log: Logger): void;
 }
@@ -42,11 +48,11 @@ interface AppOptions extends Pick<LeaseholdOptions, 'access'> {
 }
 
 interface AppHost {
-  /** Apps see each other if they have the same key. */
+  /** Apps with the same key share a registry, so they can find each other. */
   readonly key: unknown;
-  /** The options by which this host finds an app. */
+  /** The options that this host uses to route an event to an app. */
   readonly routesBy: readonly ('name' | 'path')[];
-  /** A test may create the same app for one database after another, so there each stands alone. */
+  /** If true, the app skips the shared registry, because a test may create the same app repeatedly with different databases. */
   readonly isTest: boolean;
 }
 
@@ -55,16 +61,22 @@ interface Copy<Member> {
   readonly path: string;
   readonly options: AppOptions;
   readonly member: Member;
-  /** `createCore` sets it. */
+  /** Set by `createCore`. */
   getDeps?: () => Promise<DispatchDeps>;
 }
 
-/** By name. The copies between the first and the newest are dropped, because each holds a version of the app's code. */
+/**
+ * The first and newest copy of each app, keyed by app name. Other copies are dropped, because each would keep an old version of
+ * the app's code in memory.
+ */
 type Copies<Member> = Map<string, readonly [first: Copy<Member>, newest: Copy<Member>]>;
 
 const APPS = Symbol.for('leasehold.v1.apps');
 
-/** @throws {LeaseholdError} `config_invalid` if the host cannot tell this app from one with another database */
+/**
+ * @throws {LeaseholdError} `config_invalid` if the host can't distinguish this app from an app that uses a different database or
+ * schema
+ */
 export function joinApps<Member>(options: AppOptions, host: AppHost, member: Member): Apps<Member> {
   const { name = '', path = '/leasehold' } = options;
   const own = { name, path: parseMount(path)?.api ?? '', options, member };
@@ -110,7 +122,10 @@ export function joinApps<Member>(options: AppOptions, host: AppHost, member: Mem
 const NOT_FOUND =
   'No leasehold() app with this name was found. If you have not renamed or removed it, make sure that all apps are created at the top level of one file.';
 
-/** Returns where the option `database` leads, without connecting. Undefined: that is not known, or not yet. */
+/**
+ * Returns the address that the `database` option points to, without connecting. Returns undefined if the address can't be
+ * determined, at least for now.
+ */
 function findAddress(options: AppOptions, env?: Variables, log?: Logger): string | undefined {
   let chosen: unknown;
   try {
@@ -118,7 +133,7 @@ function findAddress(options: AppOptions, env?: Variables, log?: Logger): string
     if (typeof chosen === 'function')
       chosen = env && (chosen as (...args: unknown[]) => unknown)(env, log);
   } catch {
-    return undefined; // The app with the wrong setting reports it.
+    return undefined; // The misconfigured app reports this error itself.
   }
   if (typeof chosen === 'string') return toDatabaseAddress(chosen);
   const { address, options: pool } = Object(chosen) as Sql & { options?: Record<string, string> };
@@ -140,7 +155,10 @@ function ambiguous(
   );
 }
 
-/** As `Promise.all`, but it rejects only when all have ended. Otherwise the host would end the others with the one that fails. */
+/**
+ * Like `Promise.all`, but waits for every app to finish before rejecting. Otherwise, when one app failed, the host would end the
+ * invocation while the other apps were still working.
+ */
 export async function runAll<Member, Value>(
   apps: readonly Member[],
   run: (app: Member) => Promise<Value>,
@@ -151,7 +169,8 @@ export async function runAll<Member, Value>(
 }
 
 /**
- * All apps share `LEASEHOLD_URL`, but the links and signal URLs of each must lead to its own `path`. A base path stays.
+ * Rewrites `LEASEHOLD_URL` to end in this app's `path`, preserving any base path. All apps share that variable, but each app's
+ * links and signal URLs must point to its own routes.
  *
  * @example toAppUrl('https://shop.test/base/leasehold', '/leasehold/eu') // https://shop.test/base/leasehold/eu
  */
@@ -165,10 +184,10 @@ export function toAppUrl(shared: string, path: string): string {
   return url.href;
 }
 
-/** The end of a signal URL, below any path. */
+/** Matches the end of a signal URL, wherever the app is mounted. */
 export const SIGNAL_PATH = /\/signal\/(lh_signal_[\w.-]+)$/;
 
-/** Wraps the methods of `jobs`, also those of `jobs.queues` and the like, so that their errors say which app has failed. */
+/** Wraps the methods of `jobs`, including nested ones such as `jobs.queues.get`, so that their errors include the app's name. */
 export function nameErrors<Methods extends object>(
   methods: Methods,
   name: string | undefined,
@@ -178,7 +197,8 @@ export function nameErrors<Methods extends object>(
     if (typeof method !== 'function') return nameErrors(method as object, name);
     return (...args: unknown[]) => {
       const result = (method as (...args: unknown[]) => unknown)(...args);
-      // `jobs.transaction` handles the errors of its calls, also of those that nobody awaits. A second promise would go unhandled.
+      // Inside `jobs.transaction`, return the original promise. The transaction handles that promise's rejection even if nobody
+      // awaits it, whereas a derived promise would cause an unhandled rejection.
       const { tx } = Object(args.at(-1)) as { tx: object };
       if (!(result instanceof Promise) || OWN_TRANSACTIONS.has(tx)) return result;
       return result.catch((error: unknown) => Promise.reject(nameApp(error as Error, name)));

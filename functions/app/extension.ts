@@ -11,36 +11,39 @@ import type { Route } from '../http/route.ts';
  * @example leasehold({ jobs, use: [mcp] });
  */
 export interface Extension extends Middleware {
-  /** @internal Served beside the API. */
+  /** @internal Extra routes to serve alongside the API. */
   readonly routes?: readonly Route[];
-  /** @internal Each extension with a publisher brings the relay, so that apps without events don't load it. */
+  /** @internal The outbox relay. Extensions that publish events supply it, so that apps without events never load it. */
   readonly relayPass?: typeof relayPass;
-  /** @internal Only a target for events has it. It may throw `config_invalid`. Undefined: events wait in the outbox. */
+  /**
+   * @internal Creates the publisher, if this extension is an event target. May throw `config_invalid`. If it returns undefined,
+   * events stay in the outbox.
+   */
   readonly createPublisher?: (env: Env, ports: PublisherPorts) => Publisher | undefined;
-  /** @internal Starts invocations, now or at a time. */
+  /** @internal A message queue that starts function invocations, either immediately or at a given time. */
   readonly messageQueue?: MessageQueue;
   /** @internal */
   readonly switches?: Switches;
 }
 
-/** A queue of the host, which delivers each message at least once, as a request to the app. */
+/** A message queue provided by the host. It delivers each message at least once, as an HTTP request to the app. */
 export interface MessageQueue {
-  /** @throws {Error} if a message may not have been sent */
+  /** @throws {Error} unless every message is known to have been sent */
   send(messages: readonly QueueMessage[]): Promise<void>;
-  /** Serves a delivery. If `run` rejects, the message comes again. */
+  /** Handles a delivery request from the queue. If `run` rejects, the message is redelivered. */
   receive(request: Request, run: (payload: unknown) => Promise<void>): Promise<Response>;
 }
 
 export interface QueueMessage {
   readonly payload: unknown;
-  /** The name of the app that it is for. Messages for different apps are never repeats of each other. */
+  /** The name of the target app. Messages for different apps are never deduplicated against each other. */
   readonly app?: string | undefined;
   /**
-   * When to deliver it, in local milliseconds. Of those for the same second, only one is delivered. It may come 2 s early, or
-   * after the queue's longest delay, which is at least 5 days.
+   * When to deliver the message, in milliseconds on the local clock. Messages for the same second are deduplicated. A message may
+   * arrive 2 s early. Its delay is also capped at the queue's maximum, which is at least 5 days.
    */
   readonly at?: number;
-  /** Without `at`: of this deployment's messages with this key, only one per day is delivered. */
+  /** A deduplication key, used only if `at` isn't set. Within a deployment, only one message per key is delivered each day. */
   readonly key?: string;
 }
 
@@ -51,12 +54,15 @@ export interface PublisherPorts {
 }
 
 /**
- * The options of a part, or a function that builds them from the environment variables. Leasehold calls the function on first use, so
- * a build needs no variables. If it returns undefined, the part is off in this deployment.
+ * An extension's options, or a function that builds them from environment variables. Leasehold calls the function on first use,
+ * so the variables aren't needed at build time. If the function returns undefined, the extension is disabled in this deployment.
  */
 export type PartOptions<Options> = Options | ((env: Env) => Options | undefined);
 
-/** Returns the function that gives a part its settings. It checks an object at once, so that a mistake shows at the import. */
+/**
+ * Returns a function that resolves an extension's settings. If `options` is an object, it is validated immediately, so that
+ * mistakes surface at import time.
+ */
 export function readOptions<Options extends object, Settings>(
   options: PartOptions<Options>,
   parse: (options: Options) => Settings,

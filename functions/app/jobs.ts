@@ -1,9 +1,11 @@
 /**
- * `jobs.*`: what an app calls to add jobs and to follow them. It is the same on every platform.
+ * The `jobs.*` methods, which an app calls to add and track jobs. They are the same on every platform.
  *
- * Each method calls SQL directly, not the HTTP API. After a commit, it starts the work that has become due (`createStart`).
+ * Each method calls SQL directly rather than going through the HTTP API. After a commit, it wakes workers for any jobs that
+ * became due (see `createStart`).
  *
- * `extendContext` gives a running job the same abilities: `ctx.enqueue`, `ctx.publish`, `ctx.transaction` and `ctx.finish`.
+ * `extendContext` makes the same operations available to a running job, as `ctx.enqueue`, `ctx.publish`, `ctx.transaction` and
+ * `ctx.finish`.
  */
 import type { ActionContext } from '../../shared/actions/context.ts';
 import type {
@@ -85,19 +87,22 @@ import type {
 } from './action-types.ts';
 import type * as Actions from './actions.ts';
 
-/** Adds jobs and follows them. */
+/** Methods to add, track and manage your app's jobs. */
 export interface Jobs<List extends readonly Job[] = readonly Job[]> extends JobsApi {
-  /** @hidden Only a type, for `createClient<typeof jobs>()`. */
+  /** @hidden A type-only property that lets `createClient<typeof jobs>()` infer the app's jobs. */
   readonly '~jobs'?: List;
 }
 
-/** It has no type parameter, because an editor would print all jobs of the app in the hover of each call. */
+/**
+ * The methods of `Jobs`. This interface isn't generic, because editors would then list all of the app's jobs in every method's
+ * tooltip.
+ */
 export interface JobsApi {
   /**
    * Adds one job, or a list of up to 100,000. A list is added atomically. With `{ tx }`, the jobs commit with your open transaction.
    *
-   * @throws {LeaseholdError} `invalid_request` when a payload does not match its schema, or a list has more than 32 MiB of JSON (10 MiB
-   *   with Neon over HTTP). In that case, nothing is added
+   * @throws {LeaseholdError} `invalid_request` if a payload doesn't match its schema, or if a list exceeds 32 MiB of JSON (10 MiB
+   *   with Neon over HTTP). In that case, nothing is added.
    * @example await jobs.enqueue(sendWelcome, { to }, { delay: '10 min' });
    * @example await jobs.enqueue(users.map(({ email }) => sendWelcome.job({ to: email })), { tx });
    */
@@ -106,16 +111,17 @@ export interface JobsApi {
    * Publishes an event or a list of events, and atomically adds a job for each listener (docs/guides/events.md). The size limits of
    * `enqueue` apply.
    *
-   * @throws {LeaseholdError} `invalid_request` when the data does not match the schema of the event or of a listener. In that case,
-   *   nothing is added
+   * @throws {LeaseholdError} `invalid_request` if the data doesn't match the event's schema or a listener's schema. In that case,
+   *   nothing is added.
    * @example await jobs.publish(userSignedUp, { email });
    * @example await jobs.publish(users.map(({ email }) => userSignedUp.event({ email })), { tx });
    */
   readonly publish: Publish;
-  /** @internal For the transactions of `leasehold/inbox`. */
+  /** @internal Returns the hooks that `leasehold/inbox` needs to run its transactions. */
   readonly '~hooks': () => Promise<TransactionHooks>;
   /**
-   * Runs your queries and adds jobs in one transaction, for Neon over HTTP. You get one result per entry.
+   * Runs a list of queries and adds jobs in one transaction. Use this form with Neon over HTTP. Returns one result per list
+   * entry.
    *
    * @param sql the function that `neon()` returns, or a Drizzle client built on it
    * @param options passed to Neon's `transaction`, such as `isolationLevel`
@@ -131,10 +137,10 @@ export interface JobsApi {
    * Runs your callback in a transaction. Jobs that you add with `{ tx }` exist only if it commits, and then start automatically. Inside
    * the callback, a Leasehold write without `tx` throws. With Neon over HTTP, pass a list of queries and jobs instead of a callback.
    *
-   * @param db a `pg` Pool, or the client of postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM
+   * @param db a `pg` Pool, or a postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM client
    * @param options passed to your database library, such as an isolation level or a timeout
-   * @throws what `run` throws, or a {LeaseholdError} `database_error` if the transaction failed or ended before `run` returned;
-   *   `database_unavailable` if the pool has no free connection for 15 seconds
+   * @throws any error that `run` throws. Also throws a {LeaseholdError}: `database_error` if the transaction failed or ended
+   *   before `run` returned, or `database_unavailable` if no pool connection became free within 15 seconds
    * @example
    * await jobs.transaction(db, async (tx) => {
    *   await tx.insert(orders).values(order);
@@ -146,7 +152,7 @@ export interface JobsApi {
     run: InTransaction<Db, Value>,
     options?: TransactionOptions<Db>,
   ): Promise<Value>;
-  /** Reads a job by its id or key, with its state, payload and results. Returns undefined if there is no such job. */
+  /** Looks up a job by id or key, and returns its state, payload and results. Returns undefined if there is no such job. */
   get<J = unknown>(job: JobRef<J>): Promise<JobDetails<JobResult<J>, StoredPayload<J>> | undefined>;
   get<J extends Job>(
     definition: J,
@@ -156,23 +162,24 @@ export interface JobsApi {
    * Waits for a job to finish, and returns its result (docs/guides/results.md). If a newer job replaces it, you get the newer job's
    * result.
    *
-   * @param job the return value of `enqueue`, an id or a key. To get a typed result for an id, pass the definition first. A `dedupKey`
-   *   identifies a job only until it ends, so use a `uniqueKey` here
+   * @param job the return value of `enqueue`, an id or a key. To get a typed result from an id, pass the job definition as the
+   *   first argument. For a key, use a `uniqueKey`, because a `dedupKey` stops identifying the job once the job ends.
    * @throws {JobFailedError} if the job is dead, was cancelled, has expired or needs a person
-   * @throws {ResultTimeoutError} if `timeout` passes first. The job itself continues
+   * @throws {ResultTimeoutError} if the job doesn't finish within `timeout`. The job itself isn't affected.
    * @throws {LeaseholdError} `not_found` if there is no such job
    * @example const { url } = await jobs.result(await jobs.enqueue(buildReport, { month }), { timeout: '20 s' });
    */
   result<J = unknown>(job: JobRef<J>, options?: ResultOptions): Promise<JobResult<J>>;
   result<J extends Job>(definition: J, id: string, options?: ResultOptions): Promise<JobResult<J>>;
   /**
-   * Creates a token that lets a browser follow this job's state, progress, streams and result with `useJob` or `watch`. Check first that
-   * the user may see the job (docs/guides/progress-and-streaming.md).
+   * Creates a token that lets a browser follow this job's state, progress, streams and result with `useJob` or `watch`. Before
+   * you call this, check that the user is allowed to see the job (docs/guides/progress-and-streaming.md).
    *
    * @param job the return value of `enqueue`, an id or a key
-   * @param options.expiresIn up to 1 day. Default: `'15 min'`
-   * @throws {LeaseholdError} `config_invalid` without `LEASEHOLD_AUTH_SECRET`; `not_found` if there is no such job. If you pass the
-   *   return value of `enqueue`, the job isn't looked up, so you can create the token before the transaction commits
+   * @param options.expiresIn how long the token is valid, up to 1 day. Default: `'15 min'`
+   * @throws {LeaseholdError} `config_invalid` if `LEASEHOLD_AUTH_SECRET` isn't set, or `not_found` if there is no such job. If
+   *   you pass the return value of `enqueue`, the job isn't looked up, so you can create the token before the transaction
+   *   commits.
    * @example return Response.json(await jobs.watchToken(await jobs.enqueue(assistant, { question })));
    */
   watchToken<J = unknown>(
@@ -180,10 +187,11 @@ export interface JobsApi {
     options?: { readonly expiresIn?: Duration },
   ): Promise<WatchToken<J>>;
   /**
-   * Follows a job on your server until it succeeds, is cancelled or dies. It yields the same updates as `watch` in a browser, and reads
-   * the database up to ten times per second. Once the first read has succeeded, it keeps retrying through a database outage.
+   * Watches a job from your server until the job succeeds, is cancelled or fails for good. Yields the same updates as the
+   * browser's `watch`, and polls the database up to ten times per second. If the database goes down after the first read, it
+   * keeps retrying.
    *
-   * @param options.signal ends the iteration, but not the job
+   * @param options.signal stops watching when aborted, without cancelling the job
    * @throws {LeaseholdError} `not_found` if there is no such job, or a database error
    * @example for await (const { text } of jobs.watch(id)) await updateMessage(text);
    */
@@ -192,24 +200,25 @@ export interface JobsApi {
     options?: { readonly signal?: AbortSignal | undefined },
   ): AsyncGenerator<WatchedJob<JobResult<J>>, void>;
   /**
-   * Cancels one job, a list, or all jobs that match a filter, along with their descendants (docs/guides/cancel-jobs.md). A running job's
-   * `ctx.signal` fires by its next heartbeat: within a third of its `lease`, so 10 seconds by default. A handler that ignores the signal
-   * keeps running. To cancel dead jobs, pass `state: 'dead'`.
+   * Cancels one job, a list of jobs, or all jobs that match a filter, along with their descendants (docs/guides/cancel-jobs.md).
+   * If a job is running, its `ctx.signal` fires within a third of its `lease` (within 10 seconds by default). A handler that
+   * ignores the signal keeps running. To cancel dead jobs, pass `state: 'dead'`.
    *
    * If the job was replaced, its replacement is cancelled. With `{ tx }`, a job that has already started keeps running until you commit,
    * and may finish first.
    *
-   * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field; `not_found` for an unknown queue
+   * @throws {LeaseholdError} `invalid_request` if the filter is empty or has an undefined field, or `not_found` if the queue
+   * doesn't exist
    * @example const { outcome } = await jobs.cancel({ job: sendReminder, dedupKey: booking.id }, { unlessStarted: true });
    * @example const { count } = await jobs.cancel({ where: { tag: `import:${id}` } }, { reason: 'The wrong file.' });
    */
   readonly cancel: ChangeJobs<CancelOptions & TxOption, CancelOutcome>;
   /**
-   * Sends a signal to a job's `ctx.waitFor`. The outcome is `woken` if the job continues now, or `buffered` if the signal is kept for a
-   * later wait. With `ended` or `not_found`, nothing was stored.
+   * Sends a signal to a job's `ctx.waitFor`. The outcome is `woken` if the signal resumed the job, or `buffered` if it was saved
+   * for a later wait. If the outcome is `ended` or `not_found`, the signal wasn't stored.
    *
-   * @param payload up to 1 MiB as JSON. Dates and the other types of `Stored` are preserved
-   * @param options.id a UUID. If you send a signal again with the same id, nothing changes
+   * @param payload up to 1 MiB as JSON. Dates and the other types that `Stored` supports are preserved.
+   * @param options.id a UUID for deduplication. Sending a signal with the same id again has no effect.
    * @example await jobs.sendSignal({ job: fulfilOrder, dedupKey: order.id }, 'accepted', { by: 'ada' });
    */
   sendSignal(
@@ -219,12 +228,14 @@ export interface JobsApi {
     options?: { readonly id?: string } & TxOption,
   ): Promise<SingleResult<SignalOutcome>>;
   /**
-   * Answers a job's `ctx.askPerson` question, as a person would on the dashboard (docs/guides/human-in-the-loop.md). It is safe to
-   * repeat.
+   * Answers a job's `ctx.askPerson` question, just as a person would on the dashboard (docs/guides/human-in-the-loop.md). The
+   * call is idempotent.
    *
-   * @param job the job that asked, or the question's own job. `jobs.list(definition, { state: 'escalated' })` finds jobs that asked
-   * @param name the name that was passed to `askPerson`. Inside a loop, `<loop>/<iteration>/<name>`
-   * @param options.by who answers, for the handler and the history. Default: `'app'`
+   * @param job the job that asked the question, or the job that represents the question itself. To find jobs that are waiting for
+   * an answer, use `jobs.list(definition, { state: 'escalated' })`.
+   * @param name the name that was passed to `askPerson`. For a question inside a loop, use `<loop>/<iteration>/<name>`.
+   * @param options.by the name of the person answering, which is passed to the handler and recorded in the history. Default:
+   * `'app'`
    * @throws {LeaseholdError} `invalid_request` if the answer isn't one of the `choices`, or is larger than 64 KiB
    * @example await jobs.answer(id, 'approve', 'yes', { by: user.email });
    */
@@ -240,14 +251,16 @@ export interface JobsApi {
    * If you pass a definition or a type, `state: 'escalated'` finds every job that needs a person, including those `waiting` in
    * `askPerson`.
    *
-   * @throws {LeaseholdError} `invalid_request` for an unknown or undefined field of the filter
+   * @throws {LeaseholdError} `invalid_request` if a filter field is unknown or undefined
    * @example const { jobs: failed, nextCursor } = await jobs.list(sendMail, { state: 'dead', tag: mailing.id });
    */
   readonly list: ListJobs;
   /**
-   * Retries a dead or escalated job, a list, or the dead jobs that match a filter. Each gets all its attempts again.
+   * Retries a dead or escalated job, a list of such jobs, or all dead jobs that match a filter. Each job gets a fresh set of
+   * attempts.
    *
-   * A failed step runs again only if the handler called no other step or wait after the error. This keeps the job on the branch it took.
+   * A failed step runs again only if the handler didn't go on to another step or wait after the error. That way, a job that
+   * already took a fallback branch stays on that branch.
    */
   readonly retry: ChangeJobs<RetryOptions, RetryOutcome>;
   /**
@@ -265,7 +278,7 @@ export interface JobsApi {
    * Their descendants and their `onDead` and `onCancel` jobs are deleted too, and their unique keys can be used again. `count` includes
    * only the jobs that you selected. `results` also lists any descendants that were kept.
    *
-   * @throws {LeaseholdError} `invalid_request` for an empty filter, or an undefined field
+   * @throws {LeaseholdError} `invalid_request` if the filter is empty or has an undefined field
    * @example const { count, results: kept } = await jobs.delete({ where: { tag: `user:${id}` } }, { reason: 'Erasure request 17.' });
    */
   readonly delete: ChangeJobs<ReasonOption, DeleteOutcome>;
@@ -274,13 +287,13 @@ export interface JobsApi {
     job: JobRef,
     options: RescheduleOptions & TxOption,
   ): Promise<SingleResult<RescheduleOutcome>>;
-  /** Reads, counts, configures and pauses queues. */
+  /** Methods to inspect, configure and pause queues, and to count their jobs. */
   readonly queues: Queues;
   /** Creates, reads, pauses and deletes schedules, such as one per customer (docs/guides/manage-jobs-in-code.md). */
   readonly schedules: Schedules;
   /** Reads and overrides a limit for individual keys, for example to match a customer's plan (docs/guides/manage-jobs-in-code.md). */
   readonly limits: Limits;
-  /** Starts all work that is due. Call it after the commit when you add jobs by plain SQL. */
+  /** Starts any work that is due. If you add jobs with raw SQL, call this after you commit. */
   wake(): Promise<void>;
   /**
    * Runs all due jobs in this process, including those that become due in the meantime, and then returns. Use it in scripts, in tests or
@@ -293,11 +306,14 @@ export interface JobsApi {
 }
 
 interface JobsPorts {
-  /** Checks the settings, so that wrong ones fail before anything is written. During a framework's build, only reads are allowed. */
+  /**
+   * Returns the dependencies for a call. Validates the settings first, so that a misconfigured app fails before it writes
+   * anything. While a framework is building the app, only reads are allowed.
+   */
   deps(purpose?: 'read'): Promise<DispatchDeps>;
-  /** Whether this process has another app, whose transactions could be passed to this one by mistake. */
+  /** Returns true if this process has other apps, in which case a caller could pass us another app's transaction by mistake. */
   hasOthers?(): boolean;
-  /** Waits for the wake-ups, on platforms that stop the process with the response. */
+  /** Waits until pending wake-ups have been sent. Set on platforms that freeze the process once it has responded. */
   flush?(): Promise<void>;
 }
 
@@ -306,7 +322,7 @@ const loadTransaction = () => import('../../shared/transaction/transaction.ts');
 const loadCommit = () => import('../../shared/transaction/commit.ts');
 const loadResult = () => import('../../shared/jobs/result.ts');
 
-/** Creates what `leasehold()` returns on every platform. */
+/** Creates the `jobs` object that `leasehold()` returns on every platform. */
 export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<List> {
   const adders = createAdders(ports);
   const unlessReplayed =
@@ -351,14 +367,17 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
   };
 }
 
-/** For calls that may cancel or replace a job. The database adds an `onCancel` job only if it is declared, so declare it first. */
+/**
+ * Returns the dependencies for a call that may cancel or replace a job. First stores the app's `onCancel` declarations, because
+ * the database only enqueues an `onCancel` job if the hook has been declared.
+ */
 async function depsToWrite(ports: JobsPorts): Promise<DispatchDeps> {
   const deps = await ports.deps();
   await deps.declared?.applyOnCancel?.(deps);
   return deps;
 }
 
-/** Where a call writes, and how it starts the work that has become due. */
+/** The connection that a call writes to, and the function that wakes workers afterward. */
 interface Writer {
   readonly deps: DispatchDeps;
   readonly sql: Sql;
@@ -366,7 +385,10 @@ interface Writer {
   readonly own?: OwnTransaction | undefined;
 }
 
-/** Runs a write that takes `{ tx }`: in that transaction, or else in one of its own. `run` gets the other options. */
+/**
+ * Runs a write in the caller's transaction if `options.tx` is set, or in a separate transaction otherwise. `run` receives the
+ * options without `tx`.
+ */
 function write<Value>(
   ports: JobsPorts,
   options: TxOption | undefined,
@@ -388,13 +410,19 @@ function write<Value>(
   return own ? own.track(call()) : call();
 }
 
-/** It costs a statement, so the only app of a process goes without. */
+/**
+ * Creates a check that a transaction belongs to this app's database. The check costs an extra statement, so it is skipped if the
+ * process has only one app.
+ */
 async function createDatabaseCheck(ports: JobsPorts, deps: DispatchDeps) {
   if (!ports.hasOthers?.()) return undefined;
   return (await import('../../shared/transaction/same-database.ts')).checkSameDatabase(deps);
 }
 
-/** @param guard wraps the database for a running job, so that it adds nothing after its cancel */
+/**
+ * @param guard wraps the connection when the caller is a running job, so that the job can't enqueue anything once it has been
+ * cancelled
+ */
 function createAdders(
   ports: JobsPorts,
   guard = (sql: Sql) => sql,
@@ -419,7 +447,7 @@ function createAdders(
   return { enqueue: toMethod(addJobs), publish: toMethod(addEvents) };
 }
 
-/** Returns the app's middleware. With the id of a running job, it also links each new job to that one. */
+/** Returns the app's enqueue middleware. If `added_by` is set, each new job also records that running job's id as its origin. */
 function getChain({ enqueueHooks: chain }: DispatchDeps, added_by?: string): Chain | undefined {
   return added_by
     ? {
@@ -440,7 +468,8 @@ async function addJobs(
   const jobs = await createNewJobs(what, payload, options);
   if (jobs.length === 0) return [];
   const { enqueueTogether } = deps.platform;
-  // Don't batch with a `tx` or a guard, which belong to one caller, or with the app's own id, which may wait for a lock.
+  // Batch with other callers' enqueues only when it's safe. A `tx` or a guarded connection belongs to a single caller, and a job
+  // with a caller-supplied id could block the batch on a lock.
   const addOne = async (job: NewJob) => [
     await (enqueueTogether && sql === deps.sql && options.id === undefined
       ? enqueueTogether(job)
@@ -468,7 +497,7 @@ async function addEvents(
   return await publishEvents(sql, events, { enqueueHooks, start });
 }
 
-/** The calls that do what the dashboard can. Their code loads on first use. */
+/** Creates the management methods, such as `list`, `cancel` and `retry`. Their implementation is loaded on first use. */
 function createManagement(ports: JobsPorts) {
   type Run<Value> = (actions: typeof Actions, app: ActionContext, options: never) => Promise<Value>;
   const runWith = async <Value>(
@@ -573,8 +602,8 @@ function createHooks(ports: JobsPorts, deps: DispatchDeps, jobId?: string): Tran
 }
 
 /**
- * Returns the function that starts what a commit has added. It never throws: the jobs exist now, and if a wake-up gets lost,
- * they start a little later.
+ * Returns a function that wakes workers for the jobs that a commit added. That function never throws, because the jobs are
+ * already stored and a lost wake-up only delays them a little.
  */
 function createStart({ flush }: Pick<JobsPorts, 'flush'>, deps: DispatchDeps): Start {
   return async (changed) => {
@@ -593,7 +622,7 @@ interface App extends JobsPorts {
   readonly env: Env;
 }
 
-/** Returns how the app takes part in the attempts of its jobs. */
+/** Returns the hooks that give running handlers access to the app. */
 export function createJobHooks(app: App): Pick<Hooks, 'extendContext' | 'createSignalUrl'> {
   return {
     extendContext: extendContext(app),
@@ -602,12 +631,13 @@ export function createJobHooks(app: App): Pick<Hooks, 'extendContext' | 'createS
   };
 }
 
-/** Adds to the context of a job what comes from the app around it. */
+/** Adds the app-level members to a job's `ctx`, such as `env`, `enqueue` and `transaction`. */
 function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const { schedules } = createManagement(app);
   const toHolder = async (attempt: AttemptControl, timeLeftMs: () => number, options: unknown) => {
     const ports = await app.deps();
-    // A job waits for a full pool without a limit, while heartbeats keep its lease. If it failed, its work would run again.
+    // If the pool is exhausted, a job waits for a connection indefinitely while heartbeats renew its lease. Timing out would fail
+    // the attempt, and its work would have to be redone.
     const hooks = {
       ...createHooks(app, ports, attempt.lease.jobId),
       poolLimit: undefined,
@@ -625,7 +655,7 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
         }),
       lease.jobId,
     );
-  // This runs for every job. No spread: V8 adds each field after one in a slow way.
+  // This runs for every job, so avoid object spread. V8 takes a slow path for each property that follows a spread.
   return (context, attempt) => ({
     env: app.env,
     schedules,

@@ -1,15 +1,17 @@
 /**
- * The part of `leasehold()` that all platforms share, and the only place where the ports are put together. There are three
- * lifetimes:
+ * The platform-independent part of `leasehold()`, and the only place where the ports (injected dependencies) are wired together.
+ * It deals with three objects that have different lifetimes:
  *
- * 1. The **core** exists from the app's import on. It has only the options, because a build has no database, and a Worker has no
- *    variables yet.
- * 2. The **runtime** exists once per process or isolate, from the first call on. It has the settings, the database and the handlers.
- * 3. The **platform** (`shared/dispatch/platform.ts`) exists per invocation. It has the deadline, and the ways to launch workers
- *    and to set the timer.
+ * 1. The **core** is created when the app is imported. It holds only the options, because there is no database at build time, and
+ *    a Cloudflare Worker has no environment variables at import time.
+ * 2. The **runtime** is created on the first call, once per process or isolate. It holds the settings, the database and the
+ *    handlers.
+ * 3. The **platform** (`shared/dispatch/platform.ts`) is created for each invocation. It provides the deadline, and functions to
+ *    launch workers and set the wake-up timer.
  *
- * `functions/platforms/<host>/leasehold.ts` calls `createCore`, creates the runtime on first use, and a platform for each
- * invocation. It passes the host's events on: requests to `serve`, tasks to `runTask`, and its timer to `wake` or `tick`.
+ * `functions/platforms/<host>/leasehold.ts` calls `createCore`, creates the runtime on first use, and creates a platform for each
+ * invocation. It then forwards the host's events: requests go to `serve`, tasks to `runTask`, and timer events to `wake` or
+ * `tick`.
  */
 import { watchWrites } from '../../shared/alerts/watch-writes.ts';
 import { Waits } from '../../shared/api/operation.ts';
@@ -55,89 +57,92 @@ import { createJsonLogger, createTerminalLogger } from './logger.ts';
 import { checkOptionNames, checkQueueNames } from './options.ts';
 import type { LeaseholdOptions } from './options.ts';
 
-/** The runtime of this process, and what the host gives the current invocation. */
+/** The process-wide runtime, plus the platform for the current invocation. */
 export interface Invocation {
   readonly runtime: Runtime;
   readonly platform: Platform;
 }
 
-/** `leasehold/pglite` replaces the host of an app's jobs through this key. Undefined gives them their host back. */
+/**
+ * The key of the method that `leasehold/pglite` calls to swap out an app's host. Calling the method without an argument restores
+ * the original host.
+ */
 export const REPLACE_HOST = Symbol.for('leasehold.v1.replaceHost');
 export type ReplaceHost = (
   create?: (createRuntime: Core<Job[]>['createRuntime']) => Invocation,
 ) => void;
 
-/** What an invocation is needed for: a call that only reads, any other call, or a request to the dashboard or the API. */
+/** Why the caller needs an invocation: for a read-only call, for any other call, or to serve a dashboard or API request. */
 export type Purpose = 'read' | 'write' | Request;
 
-/** What a platform's `leasehold()` tells the core. */
+/** The host-specific values that a platform's `leasehold()` passes to `createCore`. */
 interface Host {
   getInvocation(purpose: Purpose): Promise<Invocation>;
-  /** Undefined: this app is the only one. */
+  /** The apps in this process. Undefined if this app is the only one. */
   readonly apps?: Apps<unknown>;
-  /** The names of the options that only this platform has. */
+  /** The names of the options that are specific to this platform. */
   readonly options: readonly string[];
-  /** Where the app serves the dashboard and the API. Undefined: Leasehold is a service of its own. */
+  /** Where the app serves the dashboard and the API. Undefined if Leasehold runs as a standalone service. */
   readonly mount: Mount | undefined;
-  /** Writes the log if the app has no logger. Default: lines of JSON on the console. */
+  /** The logger to use if the app doesn't provide one. Default: JSON lines on the console. */
   readonly defaultLogger?: Logger;
-  /** Waits for background tasks, on a host that freezes the process after the response. */
+  /** Waits for background tasks to finish. Set on hosts that freeze the process once it has responded. */
   readonly flush?: () => Promise<void>;
 }
 
-/** What a platform knows only when the first call arrives. */
+/** Values that aren't available to a platform until the first call arrives. */
 interface RuntimeOptions {
   readonly env: Env;
   readonly sql: Sql;
-  /** Sends the requests of handlers and of the relay. Default: `fetch`. */
+  /** Sends outgoing HTTP requests for handlers and the outbox relay. Default: `fetch`. */
   readonly outbound?: Outbound;
   readonly timeLimit?: TimeLimit | undefined;
-  /** The environment if no option or variable names one. Default: `production`. */
+  /** The environment name to use if no option or variable specifies one. Default: `production`. */
   readonly defaultEnvironment?: string;
-  /** Lowers the settings to what the host allows. */
+  /** Clamps the settings to the host's limits. */
   readonly limitConfig?: (config: Config) => Config;
 }
 
 /**
- * What lives as long as a process or isolate. It holds no pending promise and no stream, because Workers bind those to one
- * request. All that it remembers may be lost.
+ * State that lives as long as the process or isolate. It must not hold pending promises or streams, because Cloudflare Workers
+ * tie those to a single request. Anything cached here may be lost at any time.
  */
 export interface Runtime {
   readonly config: Config;
   readonly handlers: JobRegistry;
   readonly declared: Declared;
-  /** For the live feed and the metrics, which a platform creates itself. */
+  /** The dependencies that a platform needs to create its live feed and metrics. */
   readonly ports: SqlPorts & { readonly sql: Sql; readonly schema: SchemaGate };
-  /** Adds the platform of one invocation. The result can add jobs, dispatch and run tasks. */
+  /** Combines the runtime with one invocation's platform, giving the dependencies needed to add jobs, dispatch and run tasks. */
   createDeps(platform: Platform): DispatchDeps;
-  /** Serves one request to the dashboard or the HTTP API. The first one loads their code. */
+  /** Serves a request to the dashboard or the HTTP API. Their code is loaded on the first request. */
   serve(request: Request, platform: Platform, mount?: Mount): Promise<Response>;
 }
 
 interface Core<List extends readonly Job[]> {
-  /** What `leasehold()` returns on every platform. */
+  /** The `jobs` object that `leasehold()` returns on every platform. */
   readonly jobs: Jobs<List>;
   readonly log: Logger;
   /**
-   * Reads the settings and creates the ports. Call it once, on first use.
+   * Reads the settings and creates the runtime's dependencies. Call this once, when the app is first used.
    *
-   * @throws {LeaseholdError} `config_invalid` with all invalid settings
+   * @throws {LeaseholdError} `config_invalid`, listing every invalid setting
    */
   createRuntime(options: RuntimeOptions): Runtime;
-  /** Returns what the dispatcher needs in the current invocation. */
+  /** Returns the dispatcher's dependencies for the current invocation. */
   getDeps(this: void): Promise<DispatchDeps>;
   /**
-   * Serves a request below `path`, and responds with 404 to any other. Never rejects.
+   * Serves a request if its URL is under `path`, and responds with 404 otherwise. Never rejects.
    *
-   * @param mount only if a framework has mounted Leasehold under another path than that of the options
+   * @param mount needed only if a framework mounted Leasehold at a path that differs from the `path` option
    */
   serve(request: Request, path: string, mount?: Mount): Promise<Response>;
 }
 
 /**
- * Creates the part of `leasehold()` that is the same on every platform. It reads no variable and opens no connection.
+ * Creates the platform-independent part of `leasehold()`. It doesn't need environment variables or open a connection.
  *
- * @throws {LeaseholdError} `config_invalid` for an unknown or wrong option, or a wrong schedule or limit
+ * @throws {LeaseholdError} `config_invalid` if an option is unknown or invalid, or if a schedule or limit is invalid
  */
 export function createCore<List extends readonly Job[]>(
   options: LeaseholdOptions<List>,
@@ -179,7 +184,8 @@ export function createCore<List extends readonly Job[]>(
       host.apps?.check(given.env, log);
       printDevLink(options, given.env);
       const hooks = { ...createJobHooks({ ...jobsPorts, env: given.env }), handlerLog: log };
-      // Without a logger of the app, show only problems of Leasehold itself. What jobs write is shown in any case.
+      // If the app has no logger, drop Leasehold's own info messages so that only problems appear. Messages that handlers log are
+      // always shown.
       const byDefault = isDevelopment(given.env) ? labelLog(createTerminalLogger(), getLabel) : log;
       const ownLog = options.logger === undefined ? { ...byDefault, info: () => undefined } : log;
       return createRuntime(options, {
@@ -208,7 +214,10 @@ export function createCore<List extends readonly Job[]>(
   return core;
 }
 
-/** Serves a signal URL whose path belongs to no app any more. At the path of an app, only that app decides. */
+/**
+ * Redirects a signal URL whose path no longer belongs to any app. Returns undefined if the path does belong to an app, because
+ * that app handles the request itself.
+ */
 async function findOldLink(apps: Apps<unknown>, { url }: Request, path: string) {
   const { pathname } = new URL(url);
   const [end, token] = SIGNAL_PATH.exec(pathname) ?? [];
@@ -220,11 +229,14 @@ async function findOldLink(apps: Apps<unknown>, { url }: Request, path: string) 
 
 const PRINTED = new Set<string>();
 
-/** `leasehold dev` prints its link before the app's code runs. So an app at another path prints its own. */
+/**
+ * Prints the dashboard link for an app with a custom `path`. `leasehold dev` can't know that path, because it prints its link
+ * before the app's code runs.
+ */
 function printDevLink({ name, path = '/leasehold' }: LeaseholdOptions, variables: Variables): void {
   const token = getDevToken(variables);
   const shared = token && URL.parse(String(variables['LEASEHOLD_URL']));
-  // The token never leaves this machine.
+  // Only print loopback links, so that the token never leaves this machine.
   if (!shared || !isLoopback(shared.hostname)) return;
   const url = parseMount(path) ? toAppUrl(shared.href, path) : `${shared.origin}/dashboard`;
   if (url === shared.href || PRINTED.has(url)) return;
@@ -233,7 +245,7 @@ function printDevLink({ name, path = '/leasehold' }: LeaseholdOptions, variables
   console.log(`· ${name ? `[${name}] ` : ''}the dashboard: ${url}/sign-in?token=${token}`);
 }
 
-/** Adds the field `app` to each line. Otherwise the log of several apps would not say whose database is down. */
+/** Adds an `app` field to each log line. Otherwise, with multiple apps, you couldn't tell from the log whose database is down. */
 function labelLog(log: Logger, getName: () => string | undefined): Required<Logger> {
   const write =
     (level: keyof Logger): Logger['info'] =>
@@ -335,7 +347,8 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     ...defined({ identify: toIdentify(options), watchOrigins: options.watchOrigins }),
     getOtherApps: () => {
       const [own, ...others] = parts.apps?.list() ?? [];
-      // With the same `path`, only the server around the apps knows where it has mounted each.
+      // Skip apps that have the same `path` as ours. We can't link to them, because only the enclosing server knows where they
+      // are mounted.
       return others
         .filter(({ path }) => path !== own?.path)
         .map((app) => ({ ...app, identify: toIdentify(app.options) }));
@@ -369,7 +382,10 @@ const loadAlerts = () => import('../../shared/alerts/alerts.ts');
 const watchProblems: DispatchDeps['watchProblems'] = async (deps, poll) =>
   (await loadAlerts()).watchProblems(deps, poll);
 
-/** Returns the platform's feed, which also tells this process's metrics of each change. Shared metrics hear of it from the host. */
+/**
+ * Wraps the platform's live feed, so that each change is also reported to this process's metrics. If the platform provides shared
+ * metrics, the host notifies them instead.
+ */
 export function connectFeed({ feed, metrics }: Platform, ownMetrics: MetricsSource): LiveFeed {
   return {
     polls: feed.polls ?? false,
@@ -381,7 +397,7 @@ export function connectFeed({ feed, metrics }: Platform, ownMetrics: MetricsSour
   };
 }
 
-/** Where hosts and npm put the version of an app. */
+/** The environment variables in which hosts and npm expose the app's version. */
 const VERSION_VARIABLES = [
   'VERCEL_GIT_COMMIT_SHA',
   'RENDER_GIT_COMMIT',
@@ -392,9 +408,9 @@ const VERSION_VARIABLES = [
 ];
 
 /**
- * Returns the owner of a process's leases, such as `web-1/42@3f9c2ab`.
+ * Returns the name that identifies this process as a lease owner, such as `web-1/42@3f9c2ab`.
  *
- * @param instance the host or function, and what tells its processes apart
+ * @param instance the machine or function name, plus an id that distinguishes its processes
  */
 export function getWorkerName(
   instance: string,
@@ -406,11 +422,14 @@ export function getWorkerName(
   const name = version
     ? `${instance}@${version.replace(/^([\da-f]{7})[\da-f]{33}$/, '$1')}`
     : instance;
-  // With a name that the database rejects, no job would run.
+  // Sanitize the name, because no job could run if the database rejected it.
   return name.replaceAll(/[^ -~]/g, '').slice(0, MAX_OWNER_CHARS);
 }
 
-/** A laptop comes first, because `vercel env pull` brings it the variables of a deployment. */
+/**
+ * Infers the environment name from the host's variables. Local development is checked first, because `vercel env pull` copies a
+ * deployment's variables to the developer's machine.
+ */
 function getHostEnvironment(variables: Variables): string | undefined {
   const mode = variables['NODE_ENV'];
   return [
@@ -436,34 +455,43 @@ function checkTypes(jobs: readonly Job[]): void {
   }
 }
 
-/** Returns whether the app runs under `leasehold dev`. */
+/** Returns true if the app is running under `leasehold dev`. */
 export function isDevelopment(variables: Variables): boolean {
   const { LEASEHOLD_DEV: isOn, NODE_ENV: mode } = variables;
   return isOn === '1' && mode !== 'production' && hasLocalDatabase(variables);
 }
 
-/** Returns the secret with which `leasehold dev` lets the developer in. Headers can't prove that a caller is on this machine. */
+/**
+ * Returns the secret that signs the developer in under `leasehold dev`. We need a secret because request headers can't prove that
+ * the caller is on this machine.
+ */
 export function getDevToken(variables: Variables): string | undefined {
   const { LEASEHOLD_DEV_TOKEN: token } = variables;
   const isUsable = typeof token === 'string' && token.length >= 32 && isDevelopment(variables);
   return isUsable ? token : undefined;
 }
 
-/** Defence in depth: if `LEASEHOLD_DEV` is set by mistake in a deployment with a remote database, it grants no access. */
+/**
+ * Returns true if `DATABASE_URL` points to this machine. This is defence in depth, so that accidentally setting `LEASEHOLD_DEV`
+ * in a deployment with a remote database doesn't grant access.
+ */
 function hasLocalDatabase({ DATABASE_URL: url }: Variables): boolean {
   const host = typeof url === 'string' ? URL.parse(url)?.hostname : undefined;
   return host !== undefined && isLoopback(host);
 }
 
-/** Logs the message of each error that a job throws. In production the log has only its code, because it may quote the payload. */
+/**
+ * Returns an `onError` callback for development that logs each error's message. Production logs only include the error code,
+ * because the message may contain payload data.
+ */
 function logErrors(log: Logger): OnError {
   return (error, { type, attempt }) =>
     log.warn('job_threw', { type, attempt, error: String(error) });
 }
 
 /**
- * Calls `create` on first use and caches its promise, so that calls which come together share it.
- * After an error, the next call tries again.
+ * Calls `create` on first use and caches the promise, so that concurrent callers share it. If the promise rejects, the next call
+ * tries again.
  */
 export function lazy<Value>(create: () => Promise<Value>): () => Promise<Value> {
   let cached: Promise<Value> | undefined;

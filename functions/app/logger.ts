@@ -4,7 +4,7 @@ import { webClock } from '../../shared/lib/web-ports.ts';
 
 type LogLevel = 'info' | 'warn' | 'error';
 
-/** Writes one line of JSON per event. Log stores such as Workers Logs and CloudWatch read its fields. */
+/** Creates a logger that writes one JSON line per event, which services such as Workers Logs and CloudWatch parse into fields. */
 export function createJsonLogger(print = toConsole): Logger {
   const write = (level: LogLevel) => (event: string, fields?: LogFields) => {
     const time = new Date(webClock.now()).toISOString();
@@ -13,7 +13,10 @@ export function createJsonLogger(print = toConsole): Logger {
   return { info: write('info'), warn: write('warn'), error: write('error') };
 }
 
-/** Writes text for the terminal under `leasehold dev`: the event with its fields, and below them its `advice`, if it has any. */
+/**
+ * Creates the human-readable logger for `leasehold dev`. It prints the event and its fields on one line, and any `advice` on the
+ * next.
+ */
 export function createTerminalLogger(): Logger {
   const write =
     (level: LogLevel) =>

@@ -1,14 +1,15 @@
-/** A signal URL is valid for up to 90 days, and its app may get another `path` meanwhile. This file is loaded on first use. */
+/** Keeps signal URLs working after an app's `path` changes, since they stay valid for up to 90 days. Loaded on first use. */
 import { isOwnAppId } from '../../shared/database/app-id.ts';
 import { readToken } from '../../shared/output/tokens.ts';
 import { parseMount, toAddress } from '../http/mount.ts';
 import type { Apps } from './apps.ts';
 
 /**
- * Redirects to the app that has signed the token. It doesn't wait for the other apps, whose databases may be down.
+ * Redirects to the app that signed the token. Returns as soon as one app recognises the token, because the other apps' databases
+ * may be down.
  *
- * @returns undefined if the token belongs to none of them
- * @throws the error of an app that could not tell, so that the sender tries again
+ * @returns undefined if no app signed the token
+ * @throws if no app recognised the token and at least one app failed to check it, so that the sender retries
  */
 export async function redirectOldLink(
   apps: Apps<unknown>,

@@ -12,13 +12,13 @@ import type { QueueOptions } from '../../shared/queues/settings.ts';
 import type { Extension } from './extension.ts';
 import type { Visitor } from '../http/route.ts';
 
-/** The options of `leasehold()` on every platform. */
+/** The `leasehold()` options that are available on every platform. */
 export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> {
   /** All jobs that this app adds or runs. */
   readonly jobs: List;
-  /** The limits from `defineLimit` that these jobs and their steps use. */
+  /** All limits that the app's jobs and steps use. Create them with `defineLimit`. */
   readonly limits?: readonly Limit[];
-  /** The settings of the queues of these jobs, by name. Omitted settings keep their current value. */
+  /** Settings for the app's queues, keyed by queue name. Omitted settings keep their current value. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
   /**
    * Default settings for the queues whose jobs this app runs, and for the queues listed in `queues`. Job definitions and `queues`
@@ -26,19 +26,20 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly defaults?: QueueOptions;
   /**
-   * How many handlers may run at once across all processes that share the database, 1 to 10,000. To enforce it, workers have to take
-   * turns claiming jobs. Default: no exact limit. If you don't set it, the dispatcher launches up to 100 workers, and code that adds
-   * jobs may start more.
+   * The maximum number of handlers running at once across all processes that share the database, from 1 to 10,000. To enforce
+   * this limit, workers have to take turns claiming jobs. Without it, Leasehold starts up to 100 workers for a backlog, and
+   * adding jobs may start more. Default: no strict limit.
    */
   readonly maxConcurrency?: number;
   /**
-   * How many jobs one invocation runs one after another, 1 to 100. It takes no new jobs after its first second, so that other queues get
-   * a slot too. Default: 1 on Cloudflare and Lambda.
+   * The maximum number of jobs that a function invocation runs in sequence, from 1 to 100. An invocation stops taking new jobs
+   * after one second, so that other queues also get to run. Default: 1 on Cloudflare and Lambda.
    */
   readonly jobsPerInvocation?: number;
   /**
-   * How long an invocation stays alive after a job stops at a wait or a failed step, up to 25 s. It holds no slot during that time. If
-   * handler code outside a step continues by then, the job resumes. Default: 3 s; 1 s on Lambda and other hosts that bill for this time.
+   * How long an invocation stays alive after a job is suspended by a wait or a failed step, up to 25 s. If the handler was also
+   * awaiting something outside a step and continues within this time, the job resumes. The job doesn't count toward concurrency
+   * in the meantime. Default: 3 s, or 1 s on Lambda and other hosts that bill for this time.
    */
   readonly suspendGrace?: Duration;
   /**
@@ -47,13 +48,13 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly eventRetention?: EventRetention;
   /**
-   * Identifies this app in the database and within a deployment. Without a name, Leasehold only logs leftover limits and schedules
-   * instead of deleting them when you remove a limit or a job from your code. If two apps with different names implement the same job
-   * type, the second app runs no jobs.
+   * Identifies this app in the database and within a deployment. When you remove a limit or a job from a named app, Leasehold
+   * deletes the leftover limits and schedules. For an unnamed app, it only logs them. If two apps with different names implement
+   * the same job type, the second app doesn't run any jobs.
    */
   readonly name?: string;
   /**
-   * The Postgres schema of this app, as given to `leasehold migrate --schema`. Apps with different schemas share no jobs, queues or
+   * The app's Postgres schema, as passed to `leasehold migrate --schema`. Apps in different schemas don't share jobs, queues or
    * limits. Use 2 to 50 characters from a-z, 0-9 and _, and avoid reserved words. Default: `leasehold`.
    */
   readonly schema?: string | undefined;
@@ -63,11 +64,12 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly version?: string | undefined;
   /**
-   * Names this deployment, such as `production` or `staging`. If the database belongs to another environment, as a copy of production
-   * does, the app runs no jobs and publishes no events. Default: `LEASEHOLD_ENVIRONMENT`, or what the host's variables say.
+   * The name of this deployment's environment, such as `production` or `staging`. If the database belongs to a different
+   * environment, for example because it was copied from production, the app doesn't run jobs or publish events. Default:
+   * `LEASEHOLD_ENVIRONMENT`, or a name inferred from the host's environment variables.
    */
   readonly environment?: string | undefined;
-  /** The path of the dashboard and of the HTTP API. Default: `/leasehold`. */
+  /** The URL path where the dashboard and the HTTP API are served. Default: `/leasehold`. */
   readonly path?: `/${string}`;
   /**
    * Decides who may use the dashboard and the HTTP API. Return the caller's name and scopes, or nothing to grant no access. Without this
@@ -79,20 +81,30 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
     request: Request,
     env: Env,
   ) => Visitor | undefined | null | Promise<Visitor | undefined | null>;
-  /** Other origins whose pages may use a watch token, such as `https://app.example.com`. Default: only the app's own. */
+  /**
+   * Additional origins that may use watch tokens from a browser, such as `https://app.example.com`. Default: only the app's own
+   * origin.
+   */
   readonly watchOrigins?: readonly string[];
   /**
    * Reports errors to your error tracker. It is called for everything that a job throws, even if the job will be retried (see
    * `job.willRetry`). Without it, `leasehold dev` shows the error in your terminal.
    */
   readonly onError?: OnError;
-  /** Called when a problem such as a failing queue begins, becomes critical or is resolved. It is also called if the database fails. If it throws, it is retried. */
+  /**
+   * Called when a problem, such as a failing queue, starts, becomes critical or is resolved. Also called if the database fails.
+   * If the callback throws, it is retried.
+   */
   readonly onAlert?: OnAlert;
-  /** Your own logger: pino, winston or `console`. It gets all events. Default: only problems, as lines of JSON on the console. */
+  /**
+   * A custom logger, such as pino, winston or `console`, which receives all log events. Default: only problems are logged, as
+   * JSON lines on the console.
+   */
   readonly logger?: Logger;
   /**
-   * Your middleware, outermost first, and optional parts: `apiDocs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`. Import each part
-   * from its own entry point, such as `leasehold/api-docs`. On Lambda, you can also use the parts from `leasehold/aws-…`.
+   * Your middleware (outermost first) and any extensions: `apiDocs`, `mcp`, `metrics`, `nats`, `relay` and `tracing`. Import each
+   * extension from its own entry point, such as `leasehold/api-docs`. On Lambda, you can also use the `leasehold/aws-…`
+   * extensions.
    *
    * @example use: [mcp, metrics]
    */
@@ -121,9 +133,12 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
   use: true,
 };
 
-/** In JavaScript, a misspelt option would have no effect. @throws {LeaseholdError} `config_invalid` */
+/**
+ * Rejects unknown options, because in plain JavaScript a misspelled option would be silently ignored.
+ * @throws {LeaseholdError} `config_invalid`
+ */
 export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly string[]): void {
-  // Other frameworks take a function, which would do nothing here.
+  // In other frameworks, middleware is a function. Reject functions, because here they would be silently ignored.
   if (options.use?.some((part) => typeof part !== 'object' || part === null))
     throw settingError(
       'use',
@@ -145,7 +160,10 @@ export function checkOptionNames(options: LeaseholdOptions, ofHost: readonly str
   throw settingError(path, `is not an option of this leasehold(): use ${known.join(', ')}`);
 }
 
-/** Limits under a misspelt name would limit nothing. @throws {LeaseholdError} `config_invalid` */
+/**
+ * Rejects entries in `queues` that no job uses, because limits on a misspelled queue would have no effect.
+ * @throws {LeaseholdError} `config_invalid`
+ */
 export function checkQueueNames({ jobs, queues = {} }: LeaseholdOptions): void {
   const used = jobs.map(({ queue }) => queue);
   const name = Object.keys(queues).find((one) => !used.includes(one));

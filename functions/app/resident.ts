@@ -1,10 +1,10 @@
 /**
- * The *resident* worker is that of a long-running process. The process wakes it for the jobs that it adds itself. The
- * dispatcher finds all others: at their due times, when another process calls `POST /v1/wake`, and by polling.
+ * The *resident* worker runs inside a long-running process. When the process adds a job, it wakes the worker directly. The
+ * dispatcher finds all other jobs. It checks when a job is due, when another process calls `POST /v1/wake`, and on each poll.
  *
- * A dev server evaluates the app's code again after each edit, and so calls `leasehold()` again in the same process. Copies with
- * the same `name` and a common job type count as versions of one app. Only the newest runs a worker, and older ones use that.
- * `apps.ts` rejects such a copy if it has another database.
+ * A dev server re-evaluates the app's code after each edit, which calls `leasehold()` again in the same process. Copies that have
+ * the same `name` and share a job type are treated as versions of one app. Only the newest version runs a worker, and older
+ * versions delegate to it. `apps.ts` rejects a copy that uses a different database.
  */
 import { callSql } from '../../shared/database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../../shared/database/schema.ts';
@@ -27,62 +27,63 @@ import type { LeaseholdOptions } from './options.ts';
 
 export interface StartOptions {
   /**
-   * How many handlers run at the same time in this process, 1 to 10,000. A handler that ignores its `signal` keeps its slot for another
-   * 30 s. Default: the sum of `queues`, or `maxConcurrency`, or 10.
+   * The maximum number of handlers running at once in this process, from 1 to 10,000. A handler that ignores its aborted `signal`
+   * counts toward this limit for another 30 s. Default: the sum of `queues` if set, otherwise `maxConcurrency`, otherwise 10.
    */
   readonly concurrency?: number;
   /**
-   * The queues that this process runs, and how many jobs from each may run at once, 1 to 10,000: `{ mail: 10, export: 2 }`. With `{}`,
-   * no worker starts. Default: all queues share all slots.
+   * The queues that this process runs, each with its own concurrency from 1 to 10,000, such as `{ mail: 10, export: 2 }`. If you
+   * pass `{}`, no worker starts. Default: all queues, sharing the process's `concurrency`.
    */
   readonly queues?: Readonly<Record<string, number>>;
   /**
-   * The longest interval between polls for jobs that other processes added. After running a job, the process polls every 100 ms, and
-   * then slows down. With `false` it polls once an hour, so that an idle database can sleep. Default: `'2 s'`.
+   * The maximum time between polls for jobs added by other processes. After running a job, the process polls every 100 ms, and
+   * then backs off to this interval. Pass `false` to poll only once an hour, so that an idle database can sleep. Default:
+   * `'2 s'`.
    */
   readonly pollInterval?: Duration | false;
 }
 
 export interface Running {
   /**
-   * Shuts down gracefully: starts no more jobs or steps, and waits for running handlers. Their `signal` fires 1 s before `timeout`
-   * (default: `'10 s'`). If a handler stops in time, its job returns to the queue without spending an attempt. Otherwise the job keeps
-   * its lease.
+   * Shuts down gracefully. The worker stops starting jobs and steps, and waits for running handlers. Their `signal` fires 1 s
+   * before `timeout` (default: `'10 s'`). If a handler stops in time, its job returns to the queue without using up an attempt.
+   * Otherwise the job can't run again until its lease expires.
    */
   stop(options?: { readonly timeout?: Duration }): Promise<void>;
 }
 
 interface ResidentHost {
-  /** The ports of this process, with a platform that starts nothing. */
+  /** Returns this process's dependencies, with a no-op platform that never starts workers. */
   readonly getIdleDeps: () => Promise<DispatchDeps>;
   readonly log: Logger;
-  /** Whether a dev server runs the app, which may reload it, or kill it without a shutdown. */
+  /** True if the app is running in a dev server, which may reload or kill it without a graceful shutdown. */
   readonly isDev: boolean;
-  /** Runs a function after all that is ready to run now. */
+  /** Schedules a function to run after all callbacks that are currently ready. */
   readonly defer: (run: () => void) => void;
 }
 
 export interface Resident {
-  /** A second call returns the same worker. */
+  /** Starts the worker. Calling this again returns the same worker. */
   start(this: void, options?: StartOptions): Promise<Running>;
-  /** The same in the background, where the app has not asked for a worker. A failure is logged. */
+  /** Starts the worker in the background, for when the app didn't call `start` itself. Errors are logged rather than thrown. */
   startSoon(): void;
-  /** Undefined: no worker runs. */
+  /** Returns the worker, or undefined if it isn't running. */
   getWorker(): Pick<ProcessWorker, 'platform' | 'pollsOften'> | undefined;
 }
 
-/** The part of a process that one copy of the app has. */
+/** The worker controls for one copy of the app. Each hot reload creates a new copy. */
 interface Copy extends Resident {
   /** Stops the worker, if there is one. */
   stop(timeoutMs: number): Promise<void>;
 }
 
-/** What the versions of one app share. */
+/** State shared by all hot-reloaded versions of an app. */
 interface Versions {
   readonly name: string | undefined;
   types: readonly string[];
   newest: Copy;
-  /** Those of the latest `start`. Undefined: no worker is wanted. */
+  /** The options from the latest `start` call. Undefined if no worker should be running. */
   options?: StartOptions | undefined;
 }
 
@@ -90,7 +91,7 @@ interface Versions {
 const RELOAD_STOP_MS = 15 * 60_000;
 const VERSIONS = Symbol.for('leasehold.v1.versions');
 
-/** Creates the worker of one `leasehold()`. After a hot reload, it takes over from that of the earlier version. */
+/** Creates the resident worker for a `leasehold()` call. After a hot reload, it takes over from the previous version's worker. */
 export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentHost): Resident {
   let worker: ProcessWorker | undefined;
   let starting: Promise<Running> | undefined;
@@ -129,7 +130,7 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
       const running = worker;
       if (running !== undefined) {
         worker = starting = undefined;
-        running.platform.feed.changed(); // Open streams start to poll.
+        running.platform.feed.changed(); // Makes open streams switch to polling.
         stopping = running.stop(timeoutMs);
       }
       await stopping;
@@ -146,13 +147,15 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
   else {
     void earlier.newest.stop(RELOAD_STOP_MS);
     Object.assign(earlier, { types, newest: copy });
-    // The new code may not call `start` again. If it does, its options count.
+    // Restart the worker, in case the reloaded code doesn't call `start` again. The restart is deferred so that, if the code does
+    // call `start`, its new options win.
     webTimer.after(0, () => versions.options && versions.newest.startSoon());
   }
   return {
     start: async (options) => {
       checkKnownOptions('start', options ?? {}, ['concurrency', 'queues', 'pollInterval']);
-      // Other libraries have one worker per queue. Here, the queues of a second call would never run.
+      // Other libraries use one worker per queue, so users may call `start` once per queue. Reject that, because the second
+      // call's queues would never run.
       const asked = JSON.stringify(options?.queues ?? null);
       if (asked === '{}' && starting === undefined) return { stop: async () => undefined };
       if (starting === undefined || firstQueues === undefined) firstQueues = asked;
@@ -169,9 +172,9 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
 }
 
 /**
- * Creates the platform of a process without a worker. It starts nothing.
+ * Creates the platform for a process that has no worker. Its `launch` and `wakeAt` are no-ops.
  *
- * @param polls whether open streams must poll, because no worker tells them of changes
+ * @param polls returns true if open streams have to poll, because there is no worker to notify them of changes
  */
 export function createIdlePlatform(
   { ports }: Runtime,
@@ -196,19 +199,22 @@ export function createIdlePlatform(
 
 interface ProcessWorker {
   stop(timeoutMs: number): Promise<void>;
-  /** The platform of the process while its worker runs. */
+  /** The platform that the process uses while its worker is running. */
   readonly platform: Platform;
-  /** Whether its polls notice the changes of all processes in time for the live feed. */
+  /** True if the worker polls often enough to keep the live feed up to date with changes from other processes. */
   readonly pollsOften: boolean;
 }
 
-/** `start` waits this long for the database, and then leaves it to the timer. */
+/** How long `start` waits for the database. After that, `start` returns and the poll timer retries the setup. */
 const START_MS = 5000;
 const SIGN_OFF_MS = 1000;
 const TICK_MS = 60_000;
 const DAY_MS = 86_400_000;
 
-/** @throws {LeaseholdError} for a wrong option, missing tables or a wrong login; never because the database is away */
+/**
+ * @throws {LeaseholdError} if an option is invalid, tables are missing or the credentials are wrong. Doesn't throw if the
+ * database is merely unavailable.
+ */
 async function createProcessWorker(
   idle: DispatchDeps,
   options: StartOptions,
@@ -228,21 +234,25 @@ async function createProcessWorker(
   const tickMs = TICK_MS + (pollMs ?? config.safetySweepMs ?? DAY_MS);
   const declarer = {
     process: idle.ids.uuidv7(),
-    // A dev server kills the old process after each edit, without a sign-off. So the next version replaces this one at once.
+    // A dev server kills the old process after each edit, before it can withdraw its declarations. Use a lifetime of 0 there, so
+    // that the next version replaces this one immediately.
     seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
   };
-  // Find the due queues now, so that claims need not wait for the first tick. Waking all would reserve slots for empty ones.
+  // Look up the queues that have due jobs now, so that the worker can claim them before the first tick. Simply waking every queue
+  // would reserve slots for empty queues.
   const finding = callSql(idle.sql, 'due_queues', {
     limit: served.length,
     per_queue: 1,
     served,
   }).catch(() => []);
-  // Until the schema is checked and the limits of the code are written, only the dispatcher wakes the worker.
+  // The worker ignores direct wake-ups (pokes) until the schema has been checked and the app's limits have been stored. Until
+  // then, only the dispatcher wakes it.
   let isPrepared = await prepare(idle, declarer);
 
   const { nextPassAt, wake } = await import('../../shared/dispatch/dispatcher.ts');
   const poll = async (deps: DispatchDeps, stopping: AbortSignal): Promise<number> => {
-    // Polls go on after a failure, so log only the ticks, which back off. The driver logs an outage itself.
+    // Polling continues after a failure, so logging every error would flood the log. Log only failed ticks, which back off. Skip
+    // database outages too, because the driver logs those.
     const isLogged = dispatcher.tick.state === 'failed' && clock.now() < dispatcher.tick.until;
     await wake(deps, stopping).then(
       () => (isPrepared = true),
@@ -270,7 +280,7 @@ async function createProcessWorker(
     pollsOften: pollMs !== undefined && pollMs <= FEED_PACE_MS,
     stop: async (timeoutMs) => {
       await loop.stop(timeoutMs);
-      // If this is lost, the process counts as gone some minutes later.
+      // Withdraw this process's declarations, best effort. If this fails, they expire a few minutes later.
       await waitAtMost(timer, SIGN_OFF_MS, async () => {
         await declared?.apply(idle, { ...declarer, seconds: null });
       });
@@ -278,7 +288,10 @@ async function createProcessWorker(
   };
 }
 
-/** Our own queues get one slot in each process, because otherwise no process might deliver alerts. */
+/**
+ * Converts the `queues` option to slots per queue. Leasehold's internal queues get one slot in every process, because otherwise
+ * there might be no process to deliver alerts.
+ */
 function toQueueSlots(
   queues: NonNullable<StartOptions['queues']>,
   served: readonly string[],
@@ -298,7 +311,7 @@ function toQueueSlots(
   return slots;
 }
 
-/** Checks the schema, and writes the schedules and limits of the code. Returns false if the timer has to try again. */
+/** Checks the schema and stores the app's declared schedules and limits. Returns false if a later poll has to retry. */
 async function prepare(deps: DispatchDeps, declarer: Platform['declarer']): Promise<boolean> {
   const done = await waitAtMost(deps.timer, START_MS, async () => {
     await explainMissingTables(ensureSchema(deps.sql, deps.schema), deps.sql);

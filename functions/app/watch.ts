@@ -1,4 +1,7 @@
-/** `jobs.watch`: follows a job from the app's own server. It reads the database, where a browser reads `GET /v1/watch`. */
+/**
+ * Implements `jobs.watch`, which follows a job from the app's server. It reads the database directly, whereas browsers call
+ * `GET /v1/watch`.
+ */
 import { append, NO_OUTPUT, toWatchedJob } from '../../shared/client/watch.ts';
 import type { WatchedJob, WatchOptions } from '../../shared/client/watch.ts';
 import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
@@ -8,7 +11,9 @@ import { pause } from '../../shared/lib/async.ts';
 import { checkKnownOptions, getErrorCode } from '../../shared/lib/errors.ts';
 import { getPauseMs, readPage } from '../../shared/output/reader.ts';
 
-/** Shorter than in a browser, where a long pause ends when the user returns to the tab. */
+/**
+ * The maximum time between polls. Browsers can afford a longer pause, because they cut it short when the user returns to the tab.
+ */
 const MAX_PAUSE_MS = 5000;
 const OUTAGE_PAUSE_MS = 1000;
 
@@ -26,7 +31,8 @@ export async function* watchJob(
     try {
       page = job_id ? await readPage(ports, { job_id, resets, after }) : undefined;
     } catch (error) {
-      // As for `result`: the job outlasts an outage, but the first read throws, because the address may be wrong.
+      // Like `jobs.result`, keep retrying during an outage, because the job will survive it. But throw if the very first read
+      // fails, because the database URL may be wrong.
       if (resets < 0 || getErrorCode(error) !== 'database_unavailable') throw error;
       await pause(ports.timer, OUTAGE_PAUSE_MS, signal);
       continue;

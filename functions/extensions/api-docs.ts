@@ -1,11 +1,11 @@
 import type { Extension } from '../app/extension.ts';
 import { openapiDocument } from '../http/openapi.ts';
 
-/** The document for each address of the API. Anyone may ask for it, so each further request must cost no more than a copy. */
+/** Caches the serialized document by API base path. The route is public, so repeated requests must be cheap. */
 const DOCUMENTS = new Map<string, string>();
 
 /**
- * Serves the OpenAPI document of the HTTP API at `/openapi.json`. Anyone may read it.
+ * Serves the HTTP API's OpenAPI document at `/openapi.json`, without authentication.
  *
  * @example leasehold({ jobs, use: [apiDocs] });
  */

@@ -1,4 +1,4 @@
-/** What the targets for events share: `relay`, `nats`, `sns` and `eventBridge`. */
+/** Code shared by the event targets `relay`, `nats`, `sns` and `eventBridge`. */
 import { textSetting } from '../../shared/lib/settings.ts';
 import type { Publisher } from '../../shared/outbox/publish.ts';
 import { relayPass } from '../../shared/outbox/relay.ts';
@@ -16,10 +16,10 @@ export const SOURCE = textSetting(
 ).default('/leasehold');
 
 /**
- * Creates the part for one target.
+ * Creates the extension for an event target.
  *
- * @param parse throws `config_invalid` for wrong options
- * @param create runs once per process, on first use
+ * @param parse validates the options, and throws `config_invalid` if they are invalid
+ * @param create creates the publisher. Called once per process, on first use.
  */
 export function defineTarget<Options extends object, Settings>(
   options: PartOptions<Options>,

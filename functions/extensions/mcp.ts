@@ -16,7 +16,7 @@ const messages: Route = {
   method: 'POST',
   path: '/mcp',
   access: 'any_token',
-  database: false, // it calls the API, and those calls check the schema
+  database: false, // The tools call the API, which checks the schema itself.
   idempotencyKey: 'ignored',
   handle: async (context, deps) => {
     requireOwnOrigin(context.req.header('origin'), context.req.url);
@@ -46,7 +46,7 @@ const messages: Route = {
  */
 export const mcp: Extension = { routes: [messages] };
 
-/** A token without a scope cannot call any tool, so do not even parse its message. */
+/** Rejects a token that has no scopes. It couldn't call any tool, so there is no point in parsing its message. */
 function requireAnyScope(scopes: ReadonlySet<string>): void {
   if (SCOPES.some((scope) => scopes.has(scope))) return;
   throw new LeaseholdError('forbidden', `The token needs one of the scopes ${SCOPES.join(', ')}.`);

@@ -18,28 +18,29 @@ import type { Extension, PartOptions } from '../app/extension.ts';
 import { defineTarget, SOURCE } from './event-target.ts';
 import type { TargetOptions } from './event-target.ts';
 
-/** Time-out for connecting to NATS, and for its acknowledgement of an event. */
+/** How long to wait for a NATS connection, and for NATS to acknowledge an event. */
 const NATS_TIMEOUT_MS = 5000;
 const MAX_TOKEN_CHARS = 1000;
 const MAX_CREDENTIALS_CHARS = 10_000;
 
 export interface NatsOptions extends TargetOptions {
-  /** The server, as `wss://…`. It is a WebSocket, because every platform can open one. */
+  /** The server's WebSocket URL (`wss://…`). Leasehold uses WebSockets because every platform supports them. */
   readonly url: string | undefined;
   /** The first part of each subject. Your stream must accept `<prefix>.>`. Default: `events`. */
   readonly prefix?: string | undefined;
-  /** The token for signing in to the server. */
+  /** The token used to authenticate with the server. */
   readonly token?: string | undefined;
-  /** The text of a `.creds` file, instead of `token`. */
+  /** The contents of a `.creds` file, as an alternative to `token`. */
   readonly credentials?: string | undefined;
-  /** Allows a `url` with `ws://`, such as one on your own machine. Default: `false`. */
+  /** Allows an unencrypted `ws://` URL, for example for local development. Default: `false`. */
   readonly allowHttp?: boolean | undefined;
 }
 
 /**
- * Publishes outbox events to NATS JetStream. Install `@nats-io/jetstream` and `@nats-io/nats-core`.
+ * Publishes outbox events to NATS JetStream. Requires the packages `@nats-io/jetstream` and `@nats-io/nats-core`.
  *
- * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
+ * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the error is thrown on first
+ * use.
  * @example leasehold({ jobs, use: [nats((env) => ({ url: 'wss://nats.example.com', token: env.NATS_TOKEN }))] });
  */
 export function nats(options: PartOptions<NatsOptions>): Extension {
@@ -94,8 +95,8 @@ function overWebSocket(target: ReturnType<typeof parseOptions>): Promise<NatsCon
 
 interface NatsPublisherOptions {
   /**
-   * Must set `reconnect: false`, because a client that reconnects could later send events that the relay has given up. After a
-   * lost connection, the next event opens a new one.
+   * Opens a connection. It must set `reconnect: false`, because a reconnecting client could send events that the relay has
+   * already given up on. If the connection is lost, the publisher opens a new one for the next event.
    */
   readonly connect: () => Promise<NatsConnection>;
   readonly prefix: string;
@@ -103,11 +104,12 @@ interface NatsPublisherOptions {
 }
 
 /**
- * Publishes to NATS JetStream, one message per event. The data is the text of the payload, and CloudEvents headers hold the
- * rest (binary mode). `Nats-Msg-Id` is the event's id, so the stream drops repeats within its duplicate window. An event counts
- * as published when the stream acknowledges it.
+ * Creates a publisher that sends one NATS JetStream message per event. It uses CloudEvents binary mode: the body is the JSON
+ * payload, and the other attributes are headers. `Nats-Msg-Id` is set to the event's id, so the stream deduplicates events within
+ * its duplicate window. An event counts as published once the stream acknowledges it.
  *
- * You create the stream, with subjects `<prefix>.>`, because you choose its retention, replicas and duplicate window.
+ * You have to create the stream yourself, with the subjects `<prefix>.>`, because its retention, replicas and duplicate window
+ * are up to you.
  */
 export function createNatsPublisher(options: NatsPublisherOptions): Publisher {
   let opened: Promise<NatsConnection> | undefined;
@@ -156,7 +158,7 @@ async function send(
   });
 }
 
-/** JetStream error codes that are about the message itself, such as "too large for the stream". */
+/** JetStream error codes that indicate a problem with the message itself, such as being too large for the stream. */
 const REJECTIONS = new Set([10054]);
 
 function toPublishOutcome(error: unknown, prefix: string): PublishOutcome {
@@ -189,7 +191,7 @@ function toPublishOutcome(error: unknown, prefix: string): PublishOutcome {
 
 const MAX_SERVER_MESSAGE_CHARS = 200;
 
-/** Whether no one subscribes to the subject: there is no stream, or no JetStream. */
+/** Returns true if nothing is subscribed to the subject, which means that the stream is missing or JetStream is disabled. */
 function hasNoStream(error: unknown): boolean {
   const cause = error instanceof Error ? error.cause : undefined;
   return cause instanceof errors.RequestError && cause.isNoResponders();
@@ -209,11 +211,11 @@ function away(code: string, message: string): PublishOutcome {
 }
 
 /**
- * Returns the subject of an event: `<prefix>.<aggregate type>.<aggregate id>.<event type>`. Type and id of the aggregate are
- * one token each. The event type keeps its dots, so `events.order.*.order.placed` and `events.order.42.>` both work as filters.
- * Characters with a meaning in subjects are percent-encoded, so two aggregates never share a subject.
+ * Returns an event's subject: `<prefix>.<aggregate type>.<aggregate id>.<event type>`. The aggregate's type and id are one token
+ * each. The event type keeps its dots, so both `events.order.*.order.placed` and `events.order.42.>` work as filters. Reserved
+ * characters are percent-encoded, so two aggregates never share a subject.
  *
- * The limits of the outbox keep subjects far below the 4 KB that a server accepts.
+ * The outbox's length limits keep subjects well below the server's 4 KB maximum.
  *
  * @example natsSubject('events', event) // 'events.order.42.order.placed'
  */
@@ -225,7 +227,7 @@ export function natsSubject(
   return [prefix, toToken(event.aggregateType), toToken(event.aggregateId), ...type].join('.');
 }
 
-/** Matches `%`, `*`, `.`, `>`, white space and control characters. Other characters stay as they are. */
+/** Matches the characters that must be escaped in a subject: `%`, `*`, `.`, `>`, whitespace and control characters. */
 const RESERVED = /[^!-$&-)+,\-/-=?-~\u{80}-\u{10ffff}]/gu;
 
 function toToken(text: string): string {

@@ -14,24 +14,31 @@ import { defineTarget, SOURCE } from './event-target.ts';
 import type { TargetOptions } from './event-target.ts';
 
 export interface RelayOptions extends TargetOptions {
-  /** The URL that receives each event as a POST request. You choose it, so it may be a private address. */
+  /**
+   * The URL that receives each event as a POST request. Private addresses are allowed, because the URL comes from your
+   * configuration.
+   */
   readonly url: string | undefined;
   /**
-   * One or two `whsec_…` keys. With two, requests carry both signatures, so the receiver can rotate keys without downtime. Sign nothing
-   * else with them, or whoever gets those requests could pass them on as events.
+   * One or two `whsec_…` signing keys. With two, requests carry both signatures, so the receiver can rotate keys without
+   * downtime. Don't use these keys for other webhooks, because their recipients could replay the signed requests as events.
    */
   readonly secrets: readonly (string | undefined)[];
-  /** With `binary`, the body is only the payload, and the rest is in headers, which are not signed. Default: `structured`. */
+  /**
+   * The CloudEvents content mode. With `binary`, the body contains only the payload, and the other attributes are sent as
+   * unsigned headers. Default: `structured`.
+   */
   readonly format?: HttpFormat | undefined;
-  /** Allows a `url` with `http://`, such as one on your own machine. Default: `false`. */
+  /** Allows an unencrypted `http://` URL, for example for local development. Default: `false`. */
   readonly allowHttp?: boolean | undefined;
 }
 
 /**
- * Publishes outbox events to a URL, as CloudEvents that are signed by Standard Webhooks. You don't need `relay` if you publish to a
- * broker, such as with `nats`.
+ * Publishes outbox events to a URL, as CloudEvents with Standard Webhooks signatures. You don't need `relay` if you publish to a
+ * broker, for example with `nats`.
  *
- * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
+ * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the error is thrown on first
+ * use.
  * @example leasehold({ jobs, use: [relay((env) => ({ url: env.EVENTS_URL, secrets: [env.EVENTS_KEY] }))] });
  */
 export function relay(options: PartOptions<RelayOptions>): Extension {
@@ -60,8 +67,8 @@ function parseOptions(options: RelayOptions) {
 }
 
 /**
- * Use this if another program reads your events from the database's log. It sends nothing, and only marks events as published, so that
- * old ones are deleted.
+ * Use this if another program reads your events from the database's write-ahead log. This extension doesn't send anything. It
+ * only marks events as published, so that old events get cleaned up.
  *
  * @example leasehold({ jobs, use: [changeDataCapture] });
  */

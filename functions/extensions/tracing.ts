@@ -1,6 +1,6 @@
 /**
- * Tracing, as a middleware on the app's own OpenTelemetry. It uses the global provider and propagator, so the app decides what
- * is sampled and where it goes. Spans hold names, ids, numbers and codes, and never payloads or error messages.
+ * Tracing middleware that builds on the app's OpenTelemetry setup. It uses the global provider and propagator, so the app
+ * controls sampling and export. Spans contain names, ids, numbers and codes, but never payloads or error messages.
  */
 import {
   context,
@@ -16,23 +16,24 @@ import type { Middleware } from '../../shared/handlers/context.ts';
 import { describeError } from '../../shared/jobs/attempt-error.ts';
 import type { AddingJob } from '../../shared/jobs/middleware.ts';
 
-/** Baggage comes from outside. A longer value is left out, so that it cannot make a job's headers too large. */
+/** Trace headers longer than this are dropped, so that baggage from an outside caller can't make a job's headers too large. */
 const MAX_HEADER_CHARS = 1024;
 
 /**
- * Records a span for each added job, and a child span for each attempt. The attempt's span is active in the handler, and is available
- * in `job.headers.traceparent`. Without a registered provider, it records nothing.
+ * Records an OpenTelemetry span for each job that you add, and a child span for each attempt. Inside the handler, the attempt's
+ * span is the active span, and is also available as `job.headers.traceparent`. Nothing is recorded unless you register a tracer
+ * provider.
  *
  * @example leasehold({ jobs, use: [tracing] });
  */
 export const tracing: Middleware = {
   enqueue: (job, next) => {
-    // A `traceparent` that the caller has given wins over the active span.
+    // An explicit `traceparent` from the caller takes precedence over the active span.
     const parent = propagation.extract(context.active(), job.headers);
     return inSpan('enqueue', job, parent, next);
   },
   run: (job, _context, next) => {
-    // The active span is that of whatever woke the worker, and has nothing to do with this job.
+    // Start from the root context, because the active span belongs to whatever woke the worker and is unrelated to this job.
     const parent = propagation.extract(ROOT_CONTEXT, job.headers);
     return inSpan('process', job, parent, async (span) => {
       span.setAttribute('leasehold.job.attempt', job.attempt);

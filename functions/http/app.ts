@@ -1,20 +1,22 @@
 /**
- * The HTTP app: the API, the dashboard, and the routes of extensions. It is the same on every platform.
+ * The HTTP app, which serves the API, the dashboard and any extension routes. It is the same on every platform.
  *
- * A request takes these steps:
+ * Each request goes through these steps:
  *
- * 1. It gets a request id. A service of its own insists on https.
- * 2. The router finds its route. auth.ts identifies the caller, and checks the route's scopes.
- * 3. A known caller may send a larger body, and counts against the rate limit.
- * 4. If the route uses the database, the version of the schema is checked.
- * 5. idempotency.ts replays the response to an `Idempotency-Key` that it has seen.
- * 6. The route runs. For a call of the API, operations.ts parses the input (body.ts), checks the queue, calls the handler in
- *    shared/api/<subject>.ts, and sends the wake-ups for what has changed. It masks signal URLs and watch tokens in the response.
- * 7. problems.ts turns any error into a problem document. Each response gets the security headers and a line in the log.
+ * 1. The request is assigned an id. If Leasehold runs as a standalone service, https is enforced.
+ * 2. The router finds the matching route. auth.ts identifies the caller and checks the scopes that the route requires.
+ * 3. If the caller is authenticated, the body size limit is raised and the request counts against the caller's rate limit.
+ * 4. If the route uses the database, the schema version is checked.
+ * 5. If the request repeats an `Idempotency-Key`, idempotency.ts replays the stored response.
+ * 6. The route runs. For an API call, operations.ts parses the input (body.ts), checks access to the queue, calls the handler in
+ *    shared/api/<subject>.ts, and sends any wake-ups that the changes require. It also masks signal URLs and watch tokens in the
+ *    response.
+ * 7. problems.ts turns any error into a problem document. Every response gets security headers and is logged.
  *
- * Routes have fixed paths, `/v1/…` and `/dashboard/…`. If an app serves Leasehold under a path, mount.ts translates.
+ * Routes are registered at the fixed paths `/v1/…` and `/dashboard/…`. If an app mounts Leasehold under a prefix, mount.ts maps
+ * between the public paths and the route paths.
  */
-// `Hono` itself would add two routers to the bundle that we don't use.
+// Import `HonoBase`, because `Hono` would add two unused routers to the bundle.
 import { HonoBase } from 'hono/hono-base';
 import { TrieRouter } from 'hono/router/trie-router';
 
@@ -47,10 +49,10 @@ export interface App {
 }
 
 /**
- * Creates the HTTP service for one invocation, on any platform. Requests share only the routes: each request gets its own
- * `deps`.
+ * Creates the HTTP app for one invocation, on any platform. Only the routes are shared between requests. Each request gets its
+ * own `deps`.
  *
- * @param routes replaces the product's routes in tests
+ * @param routes lets tests replace the default routes
  * @example const response = await createApp(deps).fetch(new Request('https://any/v1/health'));
  */
 export function createApp(deps: HttpDeps, routes: readonly Route[] = ROUTES): App {
@@ -67,7 +69,7 @@ export function createApp(deps: HttpDeps, routes: readonly Route[] = ROUTES): Ap
   };
 }
 
-/** Built on the first request and then reused: registering the routes takes longer than most requests. */
+/** Caches the Hono app after the first request, because registering the routes takes longer than serving most requests. */
 const PRODUCT_APPS = new WeakMap<HttpDeps['use'], HonoBase<AppEnv>>();
 
 function getProductApp(use: HttpDeps['use']): HonoBase<AppEnv> {
@@ -89,7 +91,7 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
     context.set('bodyLimit', OPEN_BODY);
     context.set('callApp', async (request) => await app.fetch(request, deps));
     await next();
-    // Not `context.header`, which copies the response for each header, and turns its body into a stream.
+    // Set headers directly, because `context.header` copies the response for each header and turns its body into a stream.
     const { headers } = context.res;
     headers.set('x-request-id', context.get('requestId'));
     if (!headers.has('cache-control')) headers.set('cache-control', 'no-store');
@@ -97,10 +99,10 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
     headers.set('cross-origin-resource-policy', 'same-origin');
     if (!headers.has('content-security-policy'))
       headers.set('content-security-policy', "frame-ancestors 'none'");
-    // HSTS for one year, and for this host only, because we do not control other hosts of the domain.
+    // Enable HSTS for one year. Leave out subdomains, because we don't control them.
     if (deps.mount === undefined && req.url.startsWith('https:'))
       headers.set('strict-transport-security', 'max-age=31536000');
-    // A HEAD response has no reader. Cancel the body, or a stream would run to its end.
+    // Nobody reads the body of a HEAD response, so cancel it. Otherwise a streaming route would keep running to completion.
     if (req.method === 'HEAD') await context.res.body?.cancel();
     deps.log.info('request_served', {
       request_id: context.get('requestId'),
@@ -164,7 +166,7 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
   return app;
 }
 
-/** Watching a job is the only call that pages of other origins may make (CORS). It takes no cookie. */
+/** Adds CORS headers for `/v1/watch`, the only route that pages on other origins may call. That route doesn't use cookies. */
 async function allowWatchOrigins(context: RouteContext, next: () => Promise<void>): Promise<void> {
   const origin = context.req.header('origin') ?? '';
   const isAllowed = context.env.watchOrigins?.includes(origin) === true;
@@ -179,7 +181,7 @@ async function allowWatchOrigins(context: RouteContext, next: () => Promise<void
   if (isAllowed) context.res.headers.set('access-control-allow-origin', origin);
 }
 
-/** Puts fixed paths first, because a pattern such as `/v1/jobs/:id` also matches `/v1/jobs/batch`. */
+/** Groups routes by path. Static paths come first, because a pattern such as `/v1/jobs/:id` would also match `/v1/jobs/batch`. */
 function groupByPath(routes: readonly Route[]): readonly (readonly [string, readonly Route[]])[] {
   const groups = [...groupBy(routes, ({ path }) => path)];
   const isPattern = (path: string) => (path.includes('*') ? 2 : Number(path.includes(':')));
@@ -187,23 +189,23 @@ function groupByPath(routes: readonly Route[]): readonly (readonly [string, read
 }
 
 /**
- * Returns the id that finds a request in the log: the caller's `X-Request-Id` if it is short and plain, otherwise a new one.
- * The check matters because the id is written to the log.
+ * Returns the caller's `X-Request-Id` if it is short and contains only safe characters, or a new id otherwise. The id has to be
+ * validated because it is written to the log.
  */
 function getRequestId(sent: string | undefined, ids: Ids): string {
   return sent !== undefined && /^[A-Za-z0-9._-]{1,64}$/.test(sent) ? sent : ids.uuidv7();
 }
 
 /**
- * For a service of its own. An app with Leasehold under a path decides about https itself.
+ * Enforces https when Leasehold runs as a standalone service. If Leasehold is mounted inside an app, that is left to the app.
  *
- * Rejects plain http from other machines before anything checks the credential, because others may have read it on the way.
- * A person who opens a page is redirected to https. Programs get an error, so that their authors notice.
+ * Plain http from other machines is rejected before authentication, because the credential may have been intercepted. Dashboard
+ * pages redirect to https. API calls get an error instead, so that the client's developer notices the problem.
  *
  * The protocol comes from the request's URL, which the platform sets. `x-forwarded-proto` is ignored, because any caller can
  * send it.
  *
- * @returns the redirect, or undefined to continue
+ * @returns a redirect, or undefined if the request may proceed
  * @throws {LeaseholdError} `https_required`
  */
 function requireHttps(context: RouteContext): Response | undefined {

@@ -1,12 +1,12 @@
 /**
- * Authentication and scopes. A caller has one of three credentials, which are tried in this order:
+ * Authentication and scopes. There are three kinds of credentials, which are tried in this order:
  *
- * 1. A token of Leasehold in the `Authorization` header. Programs send it.
- * 2. The dashboard's session cookie, which has the rights of such a token in one app.
- * 3. Anything that the app's `access` function accepts, such as its own cookie, or a token of a sign-in provider.
+ * 1. A Leasehold token in the `Authorization` header, as sent by API clients.
+ * 2. The dashboard's session cookie, which carries a token's permissions but is valid for only one app.
+ * 3. Anything that the app's `access` function accepts, such as the app's own cookie or a token from an identity provider.
  *
- * A browser adds cookies by itself, also to requests of a foreign page. So 2 and 3 are checked against CSRF.
- * This file checks scopes. Queues are checked later, when the input is parsed (shared/api/access.ts).
+ * Browsers attach cookies automatically, even to cross-site requests, so 2 and 3 also get a CSRF check. This file checks only
+ * scopes. Queue access is checked later, once the input has been parsed (shared/api/access.ts).
  */
 import { getCookie } from 'hono/cookie';
 
@@ -29,7 +29,7 @@ const ANONYMOUS: Caller = {
 };
 
 /**
- * Identifies the caller and checks its access. Without an access rule, a route rejects every request.
+ * Identifies the caller and checks that they may use the route. A route without an access rule rejects every request.
  *
  * @throws {LeaseholdError} `unauthenticated`, `forbidden`, `csrf_rejected`
  */
@@ -46,7 +46,7 @@ export async function authorise(
   }
   const oneOf = access === 'any_token' ? undefined : [access].flat();
   const header = context.req.header('authorization');
-  // With an `Authorization` header, the cookie does not count, even if the header holds no bearer token.
+  // If there is an `Authorization` header, ignore the session cookie, even if the header isn't a bearer token.
   const token = header === undefined ? readSessionToken(context) : parseBearerToken(header);
   const verify = header === undefined ? verifySession : verifyToken;
   const verified = token === undefined ? undefined : await verify(token, deps, letsSleep);
@@ -58,7 +58,7 @@ export async function authorise(
     context.set('tokenApps', verified.token.apps);
     return { actor: subject, queues, scopes, expiresAtMs };
   }
-  // The app may know the caller: by its own session cookie, or by a token that only the app can read.
+  // Fall back to the app's `access` function, which may recognise the caller from the app's own session cookie or token.
   const visitor = await deps.identify?.(toAppRequest(context));
   if (visitor) return authoriseVisitor(context, deps, visitor, oneOf);
   throw verified === undefined
@@ -70,14 +70,18 @@ export async function authorise(
       });
 }
 
-/** Returns the other apps of the deployment that the caller may read: by its token, or by their own `access`. */
+/**
+ * Returns the other apps in this deployment that the caller may read, according to either the caller's token or each app's
+ * `access` function.
+ */
 export async function listVisibleApps(context: RouteContext, deps: HttpDeps) {
   const tokenApps = (context.get('scopes').has('read') && context.get('tokenApps')) || [];
   const visible = (deps.getOtherApps?.() ?? []).map(async ({ name, path, identify }) => {
     const mount = parseMount(path) ?? AT_ROOT;
     const link = { name, path: mount.dashboard };
     if (namesApp(tokenApps, name)) return [link];
-    // The other app's `access` may need its database, whose outage must not close this dashboard.
+    // Use a timeout, because the other app's `access` function may query its database. An outage there must not take down this
+    // dashboard.
     const asked = await waitAtMost(deps.timer, OTHER_ACCESS_MS, async () => {
       const visitor = await identify?.(toAppRequest(context, mount));
       return visitor && authoriseVisitor(context, deps, visitor, ['read']);
@@ -89,7 +93,7 @@ export async function listVisibleApps(context: RouteContext, deps: HttpDeps) {
 
 const OTHER_ACCESS_MS = 1000;
 
-/** The request as the app knows it, with the address below its own path, and without the body. */
+/** Builds the request to pass to an app's `access` function. It has the public URL, including the mount path, and no body. */
 function toAppRequest(context: RouteContext, mount = context.env.mount): Request {
   const url = callerUrl(context);
   url.pathname = toAddress(url.pathname, mount);
@@ -115,7 +119,8 @@ function authoriseVisitor(
       `This action requires the scope "${oneOf.join('" or "')}".`,
     );
   }
-  // A browser adds the cookie of the app by itself, and says where the request comes from. Programs do neither.
+  // Only browsers need the CSRF check, because they attach the app's cookie automatically. We recognise them by these headers,
+  // which other clients don't send.
   const fromBrowser = context.req.header('sec-fetch-site') ?? context.req.header('origin');
   if (fromBrowser !== undefined) requireOwnPage(context);
   return {
@@ -126,7 +131,10 @@ function authoriseVisitor(
   };
 }
 
-/** Types don't protect here: `RIGHTS[user.role]` compiles, and so does the app's own user. No mistake may grant a right. */
+/**
+ * Validates the return value of `access` at run time, so that a mistake can never grant a permission. Types aren't enough,
+ * because an undefined `RIGHTS[user.role]` compiles, and so does returning the app's own user object.
+ */
 function findVisitorProblem(visitor: object): string | undefined {
   const { name, scopes, queues, ...others } = visitor as Readonly<Record<string, unknown>>;
   if (typeof name !== 'string' || !isValidName(name, MAX_OWNER_CHARS)) {
@@ -141,7 +149,7 @@ function findVisitorProblem(visitor: object): string | undefined {
   if (queues === undefined && scopes !== 'everything' && needsQueues(scopes as string[])) {
     return `"queues" along with the scope "enqueue" or "work": 'all', or a list of names`;
   }
-  // A misspelt `queues` would mean all queues.
+  // Reject unknown fields, because a misspelled `queues` would grant access to all queues.
   return Object.keys(others).length > 0 ? 'only "name", "scopes" and "queues"' : undefined;
 }
 
@@ -152,10 +160,10 @@ function isListOf(value: unknown, isItem: (item: unknown) => boolean): boolean {
 const PLAIN_NAME = 'leasehold_session';
 
 /**
- * The cookie that holds the session. The prefix `__Host-` binds it to this host, so no other host of the domain
- * can set it. Browsers allow it only for the path `/`. They reject both prefixes over plain http.
+ * Returns the session cookie's name and attributes. The `__Host-` prefix stops other hosts in the domain from setting the cookie,
+ * but browsers only allow it with the path `/`, so other paths use `__Secure-`. Over plain http, browsers reject both prefixes.
  *
- * A browser says in `Origin` whether the page that signs in or out came over https. So this is correct behind every proxy.
+ * We also detect https from the `Origin` header, which browsers send on sign-in and sign-out. That works behind any proxy.
  */
 export function sessionCookie(context: RouteContext) {
   const secure = usesHttps(context) || context.req.header('origin')?.startsWith('https:') === true;
@@ -165,14 +173,14 @@ export function sessionCookie(context: RouteContext) {
 
 function readSessionToken(context: RouteContext): string | undefined {
   const secure = getCookie(context, secureName(getCookiePath(context)));
-  // Over https, the plain cookie does not count: another site of the same domain could have set it.
+  // Over https, ignore the unprefixed cookie, because another site in the same domain could have set it.
   const token = secure ?? (usesHttps(context) ? undefined : getCookie(context, PLAIN_NAME));
   return token === '' ? undefined : token;
 }
 
 /**
- * Empty in an app: the browser then takes the folder of the sign-in page, which is correct behind every proxy. Apps on the same
- * host have different paths, so they do not see each other's sessions.
+ * Returns an empty path if Leasehold is mounted inside an app. The browser then defaults to the sign-in page's directory, which
+ * is correct behind any proxy. Apps on the same host have different paths, so they don't see each other's sessions.
  */
 function getCookiePath({ env }: RouteContext): string {
   return env.mount?.api ? '' : '/';
@@ -189,8 +197,8 @@ function secureName(path: string): string {
 const SAFE_METHODS = new Set(['GET', 'HEAD', 'OPTIONS']);
 
 /**
- * Rejects cross-origin browser requests (CSRF). Use it when the browser adds the credential by itself. A read is rejected
- * only if the browser says that another site sent it, because that site could time a search.
+ * Rejects cross-origin browser requests (CSRF). Use this for credentials that the browser attaches automatically. Reads are
+ * allowed unless the browser reports that another site sent them, since that site could learn something by timing a search.
  *
  * @throws {LeaseholdError} `csrf_rejected`
  */
@@ -200,8 +208,8 @@ function requireOwnPage(context: RouteContext): void {
 }
 
 /**
- * Checks that a page of this origin sent the request. Browsers say so in `Sec-Fetch-Site`, old ones only in `Origin`. A
- * request with neither is rejected.
+ * Checks that the request came from a same-origin page. Uses `Sec-Fetch-Site`, and falls back to `Origin` for older browsers. A
+ * request with neither header is rejected.
  *
  * @throws {LeaseholdError} `csrf_rejected`
  */
@@ -209,11 +217,12 @@ export function requireSameOrigin(context: RouteContext): void {
   const site = context.req.header('sec-fetch-site');
   const origin = context.req.header('origin');
   const { origin: own, host } = new URL(context.req.url);
-  // The second address is ours behind a proxy that ends TLS.
+  // Also accept the https version of our origin, in case we are behind a TLS-terminating proxy.
   const same =
     site === undefined ? origin === own || origin === `https://${host}` : site === 'same-origin';
   if (same) return;
-  // Over plain http, browsers send only `Origin`. `X-Forwarded-Host` does not count: with CORS, a foreign page could send it.
+  // Over plain http, browsers send only `Origin`, which won't match if a proxy rewrites `Host`. We can't trust `X-Forwarded-Host`
+  // instead, because CORS could let a cross-origin page set it.
   const remedy =
     site === undefined ? ' Behind a proxy, use https, or forward the Host header.' : '';
   const message = `The request did not come from a page on this origin.${remedy}`;
@@ -221,9 +230,10 @@ export function requireSameOrigin(context: RouteContext): void {
 }
 
 /**
- * Returns the URL of the request as the caller sees it. Behind a proxy that ends TLS, the request's own URL says `http:`.
+ * Returns the request URL as the caller sees it. Behind a TLS-terminating proxy, `req.url` starts with `http:` even though the
+ * caller used https.
  *
- * Use it for links and cookies, not to protect anything: any caller can send the header.
+ * Use this for links and cookies, but never for security checks, because any caller can forge `X-Forwarded-Proto`.
  */
 export function callerUrl({ req }: RouteContext): URL {
   const url = new URL(req.url);

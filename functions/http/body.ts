@@ -1,4 +1,4 @@
-/** Reads the input of a request: the JSON body, the query and the parts of the path. */
+/** Reads a request's input: the JSON body, the query string and the path parameters. */
 import type { z } from 'zod';
 
 import { waitAtMost } from '../../shared/lib/async.ts';
@@ -18,7 +18,7 @@ import type { BodyLimit, RouteContext } from './route.ts';
 /**
  * Parses the JSON body with a schema.
  *
- * @param isOptional an empty body counts as `{}`
+ * @param isOptional if true, an empty body is treated as `{}`
  * @throws {LeaseholdError} `unsupported_media_type`, `body_too_large`, `invalid_json`, `invalid_request`
  */
 export async function readJson<Value>(
@@ -44,8 +44,8 @@ export async function readJson<Value>(
 }
 
 /**
- * Fields with free text from machines and people, in the body or in the arguments of an MCP tool call. Their schemas clean the text
- * (`reportedText`, `textForPeople`, `attemptError`).
+ * Free-text fields in a request body or in MCP tool arguments. The JSON parser tolerates unstorable characters in these fields,
+ * because their schemas sanitize the text (`reportedText`, `textForPeople`, `attemptError`).
  */
 const REPORTED = new Set<string | number | undefined>([
   'code',
@@ -58,12 +58,12 @@ const REPORTED = new Set<string | number | undefined>([
   'result_problem',
 ]);
 
-/** Where the arguments of a call begin: in a tool call or a list of reports, two levels down. */
+/** Returns the depth of a call's fields in the body: 2 for an MCP tool call or a batch of reports, and 0 otherwise. */
 function fieldLevel([first, second]: JsonPath): number {
   return first === 'reports' || (first === 'params' && second === 'arguments') ? 2 : 0;
 }
 
-/** Parses a body. If the result in a report cannot be stored exactly, `result_problem` takes its place. */
+/** Parses a JSON body. If a worker reports a `result` that can't be stored losslessly, replaces it with a `result_problem`. */
 function parseBody(bytes: Uint8Array): JsonTextOutcome {
   const spoiled = new Map<unknown, JsonPath>();
   const json = parseJsonBytes(bytes, (path) => {
@@ -75,7 +75,8 @@ function parseBody(bytes: Uint8Array): JsonTextOutcome {
   if (!json.ok) return json;
   for (const path of spoiled.values()) {
     const report = valueAt(json.value, path) as Record<string, unknown>;
-    // Other results, such as the one that a person gives a step, are rejected like any input.
+    // Without a fencing token, this isn't a worker's report (it could be a step result entered by a person). Parse again
+    // strictly, so that it is rejected like any other invalid input.
     if (report['fencing_token'] === undefined) return parseJsonBytes(bytes);
     delete report['result'];
     report['result_problem'] =
@@ -84,23 +85,23 @@ function parseBody(bytes: Uint8Array): JsonTextOutcome {
   return json;
 }
 
-/** @throws {LeaseholdError} `invalid_request`, also for a repeated parameter, because we cannot know which value was meant */
+/** @throws {LeaseholdError} `invalid_request` if a parameter is invalid, or if it is repeated and therefore ambiguous */
 export function readQuery(context: RouteContext, schema: z.ZodType): unknown {
   const query = new URL(context.req.url).searchParams;
   const path = [...query.keys()].find((name) => query.getAll(name).length > 1);
   if (path !== undefined) throw invalidRequest([{ path, message: 'is given more than once' }]);
-  // Do not assign one by one: that would drop a parameter named __proto__ instead of rejecting it.
+  // Use `Object.fromEntries`, because plain assignment would silently drop a parameter named `__proto__` instead of rejecting it.
   return parseOrThrow(schema, Object.fromEntries(query));
 }
 
-/** @throws {LeaseholdError} `invalid_request` if this `:name` of the path does not fit the schema */
+/** @throws {LeaseholdError} `invalid_request` if the path parameter doesn't match the schema */
 export function readParam(context: RouteContext, name: string, schema: z.ZodType): unknown {
   const param = parseWith(schema, context.req.param(name));
   if (param.ok) return param.value;
   throw invalidRequest(param.problems.map(({ message }) => ({ path: name, message })));
 }
 
-/** The limit until the caller is known. It is the default of every request, so no route can forget it. */
+/** The body limit for unauthenticated callers. Every request starts with this limit, so a route can't forget to apply it. */
 export const OPEN_BODY: BodyLimit = {
   maxBytes: MAX_OPEN_BODY_BYTES,
   timeoutMs: OPEN_BODY_TIMEOUT_MS,
@@ -108,10 +109,10 @@ export const OPEN_BODY: BodyLimit = {
 export const TOKEN_BODY: BodyLimit = { maxBytes: MAX_BODY_BYTES, timeoutMs: BODY_TIMEOUT_MS };
 
 /**
- * Reads the body once and caches it for the request. The limit counts the bytes that arrive and ignores `Content-Length`, so
- * it also holds for chunked bodies.
+ * Reads the body once and caches it for the request. The size limit is enforced on the bytes actually received, not just on
+ * `Content-Length`, so it also applies to chunked bodies.
  *
- * @throws {LeaseholdError} `body_too_large`; `body_timeout`; `invalid_json` when the body breaks off
+ * @throws {LeaseholdError} `body_too_large`, `body_timeout`, or `invalid_json` if the body is cut off
  */
 export async function readBody(context: RouteContext): Promise<Uint8Array> {
   const cached = context.get('bodyBytes');
@@ -124,7 +125,7 @@ export async function readBody(context: RouteContext): Promise<Uint8Array> {
     readAtMost(body, maxBytes, signal),
   );
   if (read.kind === 'error') {
-    // The sender disconnected or sent a broken body. That is not a server error, so it gets no 500.
+    // The client disconnected or sent a malformed body. That isn't a server error, so don't respond with 500.
     const message = 'The request body was cut off.';
     const problems = [{ path: '$', message }];
     throw new LeaseholdError('invalid_json', message, { cause: read.error, problems });
@@ -143,10 +144,10 @@ function tooLarge(maxBytes: number): LeaseholdError {
 }
 
 /**
- * Reads a stream up to a limit. If there are more bytes, it stops reading and returns undefined. It counts the bytes that
- * arrive and ignores `Content-Length`. Rejects with the stream's own error when the stream breaks off.
+ * Reads a whole stream, or stops and returns undefined once it exceeds `maxBytes`. Counts the bytes actually received rather than
+ * trusting `Content-Length`. If the stream fails, rejects with the stream's error.
  *
- * @param signal cancels the stream; ignore the result then, because it is incomplete
+ * @param signal cancels the stream. If it fires, the result is incomplete and must be ignored.
  */
 export async function readAtMost(
   body: ReadableStream<Uint8Array> | null,

@@ -9,26 +9,29 @@ import { readBody } from './body.ts';
 import { knownError, problemResponse } from './problems.ts';
 import type { HttpDeps, Route, RouteContext } from './route.ts';
 
-/** Size of a response that is stored for its idempotency key. A larger one is created again from the same ids. */
+/**
+ * The maximum size of a response stored for an idempotency key. For a larger response, a retry runs the route again with the same
+ * ids.
+ */
 const MAX_STORED_RESPONSE_BYTES = 1024 * 1024;
 
-/** Headers that a replayed response needs, besides status and body. */
+/** The headers that are stored with the status and body, so that the response can be replayed. */
 const STORED_HEADERS = ['content-type', 'location'];
 const IN_FLIGHT_RETRY_SECONDS = 1;
 
 /**
- * Runs a request once per `Idempotency-Key`, however often it is repeated.
+ * Runs a request only once per `Idempotency-Key`, no matter how many times it is sent.
  *
- * The key is stored before the route runs, and the response afterwards. Rejections of the request are stored too. After a server
- * error (5xx), the key is free again. A 401, 403 or 404 stores nothing.
+ * The key is stored before the route runs, and the response is stored afterward. Client errors are stored too, except for 401,
+ * 403 and 404. A server error (5xx) releases the key, so that the request can be retried.
  *
- * If a call is cut off in between, the next call with the key runs the route again, with the same seed. The route then creates
- * the same ids, and so the same rows. A route that chooses its jobs by a filter gets the same ones from `keepPlan`.
+ * If a request is interrupted before its response is stored, the retry runs the route again with the same seed. The route then
+ * generates the same ids, and therefore writes the same rows. A route that selects jobs with a filter uses `keepPlan` to get the
+ * same selection again.
  *
- * Without the header, and on routes that ignore it, the route just runs.
+ * If the header is missing or the route ignores it, the route runs without deduplication.
  *
- * @throws {LeaseholdError} `invalid_request`, `idempotency_key_reused`, `idempotency_key_in_flight`, and errors of the
- *   route
+ * @throws {LeaseholdError} `invalid_request`, `idempotency_key_reused`, `idempotency_key_in_flight`, or any error from the route
  */
 export async function withIdempotencyKey(
   context: RouteContext,
@@ -58,7 +61,8 @@ export async function withIdempotencyKey(
   });
   const stored = await toStored(response);
   await callSql(deps.sql, 'end_request', { actor, key, status: null, ...stored }).catch(
-    // The work itself has ended. A repeat first finds the key in flight, and later runs the route again with the same seed.
+    // Only log this error, because the route has already run. A retry will see the key as in flight for a while, and after that
+    // will run the route again with the same seed.
     (error: unknown) =>
       deps.log.warn('idempotent_response_not_saved', {
         status: stored?.status ?? null,
@@ -103,7 +107,7 @@ function respondToRepeat(begun: Exclude<Begun, { outcome: 'new' }>): Response {
   }
 }
 
-/** Runs the route. A rejection becomes a problem document; a server error is returned as thrown. */
+/** Runs the route. A client error is converted to a problem response, and a server error is returned in `thrown`. */
 async function runRoute(
   context: RouteContext,
   route: Route,
@@ -120,9 +124,9 @@ async function runRoute(
 }
 
 /**
- * Returns what to store of a response. Undefined means: store nothing, so that the request can run again. That includes
- * responses that are too long to store. Only claims of many large jobs are so long, and a repeated claim id returns the same
- * leases.
+ * Converts a response to its stored form. Returns undefined for server errors and oversized responses, so that a retry runs the
+ * request again. Only a claim of many large jobs can be oversized, and rerunning it is safe because the same claim id returns the
+ * same leases.
  */
 async function toStored(response: Response | undefined): Promise<StoredResponse | undefined> {
   if (response === undefined || response.status >= 500) return undefined;
@@ -133,9 +137,10 @@ async function toStored(response: Response | undefined): Promise<StoredResponse 
 }
 
 /**
- * Returns the SHA-256 of method, path, allowed queues and raw body. Only the body, which comes last, can hold a line break, so
- * two different requests never match. The queues are part of it because a replay skips the route's queue check. Otherwise a
- * token for other queues could read the response to a token with wider access. The same holds for masking.
+ * Returns a SHA-256 hash of the method, path, allowed queues and raw body. The parts are joined with line breaks, which is
+ * unambiguous because only the last part can contain one. The allowed queues are included because a replay skips the route's
+ * queue check, so a restricted token could otherwise read a response meant for a broader token. For the same reason, the hash
+ * covers whether the caller's responses are masked.
  */
 async function fingerprint(context: RouteContext): Promise<string> {
   const { pathname, search } = new URL(context.req.url);
@@ -157,8 +162,8 @@ export const IDEMPOTENCY_KEY_RULE =
   'bare (order-17) or as a quoted string ("order-17")';
 
 /**
- * Reads an `Idempotency-Key` header. The IETF draft asks for a quoted string (RFC 8941), but most clients send the key
- * without quotes. Both forms mean the same key. Undefined: the header breaks the rule.
+ * Parses an `Idempotency-Key` header, and returns undefined if it is invalid. The IETF draft requires a quoted string (RFC 8941),
+ * but most clients omit the quotes, so both forms are accepted as the same key.
  */
 export function parseIdempotencyKey(header: string): string | undefined {
   const text = header.trim();
@@ -166,7 +171,9 @@ export function parseIdempotencyKey(header: string): string | undefined {
   return key && key.length <= MAX_IDEMPOTENCY_KEY_CHARS ? key : undefined;
 }
 
-/** RFC 8941, 3.3.3: only quotes and backslashes are escaped. Parameters after the string are not allowed. */
+/**
+ * Unquotes a string according to RFC 8941, 3.3.3, which escapes only quotes and backslashes. Trailing parameters aren't allowed.
+ */
 function unquoted(text: string): string | undefined {
   const inner = /^"((?:[\x20\x21\x23-\x5b\x5d-\x7e]|\\["\\])*)"$/.exec(text)?.[1];
   return inner?.replaceAll(/\\(["\\])/g, '$1');
@@ -176,25 +183,25 @@ function unquoted(text: string): string | undefined {
 const IDS_PER_MS = 4096;
 
 /**
- * Creates deterministic ids. If a request is cut off and the client retries it with the same
- * idempotency key, it therefore writes the same rows.
+ * Creates a deterministic id generator, so that an interrupted request writes the same rows when the client retries it with the
+ * same idempotency key.
  *
- * Each id is a UUID version 7: the time of the first request, a 12-bit counter, and 62 random bits from the seed. So the
- * ids sort in the order of creation, and two requests never share one.
+ * Each id is a UUIDv7 made of the first request's timestamp, a 12-bit counter, and 62 random bits from the seed. As a result, ids
+ * sort in creation order and don't collide between requests.
  *
- * @param seed a random UUID of this request, stored with its idempotency key
- * @param createdAt when the key was first seen, by the database clock
+ * @param seed a random UUID that is stored with the request's idempotency key
+ * @param createdAt when the key was first seen, according to the database clock
  */
 export function derivedIds(seed: string, createdAt: Date): Ids {
   let count = 0;
   return { uuidv7: () => derivedId(seed, createdAt.getTime(), count++) };
 }
 
-/** @param at position of the id within the request, from 0 */
+/** @param at the id's zero-based index within the request */
 export function derivedId(seed: string, createdAtMs: number, at: number): string {
   const time = (createdAtMs + Math.floor(at / IDS_PER_MS)).toString(16).padStart(12, '0');
   const count = (at % IDS_PER_MS).toString(16).padStart(3, '0');
-  // The first two bits of the fourth group are the variant, so it begins with 8, 9, a or b.
+  // Set the UUID variant in the top two bits of the fourth group, which makes the group start with 8, 9, a or b.
   const variant = ((Number.parseInt(seed.slice(19, 20), 16) & 0b0011) | 0b1000).toString(16);
   return `${time.slice(0, 8)}-${time.slice(8)}-7${count}-${variant}${seed.slice(20).toLowerCase()}`;
 }

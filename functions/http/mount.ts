@@ -1,20 +1,20 @@
-/** Where browsers and callers find the dashboard and the API. Routes do not depend on it: they stay `/dashboard/…` and `/v1/…`. */
+/** The public paths of the dashboard and the API. Internally, routes are always registered at `/dashboard/…` and `/v1/…`. */
 export interface Mount {
-  /** Path of the dashboard's first page. */
+  /** The path of the dashboard's home page. */
   readonly dashboard: string;
-  /** What comes before `/v1`. It may be empty. */
+  /** The path prefix before `/v1`. May be empty. */
   readonly api: string;
 }
 
 export const AT_ROOT: Mount = { dashboard: '/dashboard', api: '' };
 
-/** The first part of each path that is not a page of the dashboard. */
+/** Paths that start with one of these segments belong to the API. All other paths are dashboard pages. */
 const API_PARTS = new Set<string | undefined>(['v1', 'metrics', 'mcp', 'openapi.json']);
 
 /**
- * Returns the addresses of an app that serves Leasehold under a path.
+ * Returns the dashboard and API paths for an app that mounts Leasehold at `path`.
  *
- * @returns undefined for the path `/`: there, Leasehold is a service of its own
+ * @returns undefined if `path` is `/`, which means that Leasehold runs as a standalone service
  * @example parseMount('/leasehold') // the dashboard is at /leasehold, and the API at /leasehold/v1
  */
 export function parseMount(path: string): Mount | undefined {
@@ -23,7 +23,7 @@ export function parseMount(path: string): Mount | undefined {
 }
 
 /**
- * Turns a request of an app that serves Leasehold under a path into the request that `createApp` expects.
+ * Rewrites a request's URL from the public mount path to the internal route path that `createApp` expects.
  *
  * @returns undefined if the request is not for Leasehold
  * @example mountedRequest(new Request('https://app.test/leasehold/jobs'), '/leasehold')?.url // https://app.test/dashboard/jobs
@@ -38,7 +38,7 @@ export function mountedRequest(request: Request, path: string): Request | undefi
   return new Request(url, request);
 }
 
-/** Returns the path of the route behind an address, or undefined if the address is not below the mount. */
+/** Converts a public path to its internal route path. Returns undefined if the path is outside the mount. */
 export function toRoutePath(address: string, { api }: Mount = AT_ROOT): string | undefined {
   if (api === '') return address;
   if (address !== api && !address.startsWith(`${api}/`)) return undefined;
@@ -46,7 +46,7 @@ export function toRoutePath(address: string, { api }: Mount = AT_ROOT): string |
   return API_PARTS.has(rest.split('/')[1]) ? rest : `/dashboard${rest}`;
 }
 
-/** Returns the address of a route, for links, redirects and forms. The opposite of `toRoutePath`. */
+/** Converts an internal route path to its public path, for links, redirects and forms. The inverse of `toRoutePath`. */
 export function toAddress(route: string, { dashboard, api }: Mount = AT_ROOT): string {
   return isDashboardRoute(route)
     ? `${dashboard}${route.slice('/dashboard'.length)}`

@@ -1,4 +1,4 @@
-/** Builds the OpenAPI document from the operations and their schemas. Only the extension `apiDocs` loads this file. */
+/** Builds the OpenAPI document from the operations and their schemas. Only the `apiDocs` extension loads this file. */
 import * as z from 'zod';
 
 import { DATABASE_ERRORS } from '../../shared/api/operation.ts';
@@ -24,10 +24,10 @@ so your client must accept unknown ones.
 Errors are problem documents (RFC 9457) with a stable \`code\`. Every response has an \`X-Request-Id\`. Send an \`Idempotency-Key\` \
 with each POST. If you get no response, you can then repeat the request, and it is carried out only once.`;
 
-/** Describes the API in OpenAPI 3.1. It uses the same schemas with which the routes parse requests. */
+/** Returns the OpenAPI 3.1 document. It is built from the same schemas that the routes use to parse requests. */
 export function openapiDocument(): JsonObject {
   const schemas = jsonSchemas();
-  // Calls with the same error codes under one HTTP status share one response.
+  // Operations that have the same error codes for an HTTP status share a single response component.
   const problems = new Map<string, JsonObject>();
   const paths: Record<string, Record<string, JsonValue>> = {};
   for (const operation of OPERATIONS) {
@@ -109,7 +109,7 @@ const SECURITY_SCHEMES: JsonObject = {
 function security(access: DescribedCall['access']): JsonValue {
   if (access === 'public') return [];
   if (access === 'any_token') return [{ bearer: [] }];
-  // Only `wakeUrl` signs tokens with `wake`, so clients get no promise about it.
+  // Leave the `wake` scope out of the public contract, because only `wakeUrl` signs tokens with it.
   return [access]
     .flat()
     .filter((scope) => scope !== 'wake')
@@ -174,7 +174,7 @@ function acceptsIdempotencyKey({ method, idempotencyKey }: DescribedCall): boole
   return method === 'POST' && idempotencyKey !== 'ignored';
 }
 
-/** Every error code that the call can return: its own codes, and those of the middleware before it. */
+/** Lists every error code that an operation can return, including those from the middleware that runs before it. */
 function listErrorCodes(operation: DescribedCall): ErrorCode[] {
   const { errors = [], access, database, params, query, body } = operation;
   const codes: ErrorCode[] = ['internal_error', 'config_invalid', 'https_required', ...errors];
@@ -184,12 +184,12 @@ function listErrorCodes(operation: DescribedCall): ErrorCode[] {
   if (params || query) codes.push('invalid_request');
   if (body) codes.push('invalid_json', 'unsupported_media_type');
   if (hasKey) codes.push('idempotency_key_in_flight', 'idempotency_key_reused');
-  // The key is stored with a fingerprint of the body, so a body that is too large is rejected even if the call needs none.
+  // An idempotency key is stored with a hash of the body, so body errors are possible even if the operation doesn't take a body.
   if (body || hasKey) codes.push('invalid_request', 'body_too_large', 'body_timeout');
   return ERROR_CODES.filter((code) => codes.includes(code));
 }
 
-/** The schemas of all requests and responses, by their names in the document. */
+/** All request and response schemas, keyed by their name in the OpenAPI document. */
 export const MESSAGES = sortedByName(NAMED_SCHEMAS);
 
 const NAMES = new Map(Object.entries(MESSAGES).map(([name, schema]) => [schema, name]));
@@ -220,17 +220,18 @@ function sortedByName<Value>(named: ReadonlyMap<string, Value>): Record<string, 
 }
 
 /**
- * Converts the zod schemas to JSON Schema 2020-12. With `io: 'input'`, fields with a default are optional, and responses may have
- * more fields. JSON Schema cannot express a refinement, so each one states its rule in `.meta`.
+ * Converts the zod schemas to JSON Schema 2020-12. `io: 'input'` makes fields with a default optional, and allows additional
+ * fields in responses. JSON Schema can't express zod refinements, so each refinement describes its rule in `.meta`.
  *
- * @returns the messages by their names, and the parameters of each call as `params:<id>` and `query:<id>`
+ * @returns the message schemas keyed by name, plus each operation's parameters under `params:<id>` and `query:<id>`
  */
 function jsonSchemas(): Record<string, JsonObject> {
   const registry = z.registry<{ id: string }>();
   for (const [id, schema] of Object.entries(MESSAGES)) registry.add(schema, { id });
   for (const { id, params, query } of OPERATIONS) {
     if (params !== undefined) registry.add(z.strictObject(params), { id: `params:${id}` });
-    // Two calls may share one query schema, but a schema can have only one name. `z.lazy` makes a separate one.
+    // Two operations may share a query schema, but a schema can only be registered under one name. So wrap it in `z.lazy` to get
+    // a distinct instance.
     if (query !== undefined) z.lazy(() => query).register(registry, { id: `query:${id}` });
   }
   const { schemas } = z.toJSONSchema(registry, {
@@ -239,7 +240,7 @@ function jsonSchemas(): Record<string, JsonObject> {
     unrepresentable: 'any',
     uri: (id) => `#/components/schemas/${id}`,
     override: ({ zodSchema, jsonSchema }) => {
-      // These patterns add nothing: a date-time has its format, and an integer is text only while it is sent.
+      // Drop redundant patterns. A date-time is already described by its `format`, and an integer is only a string on the wire.
       if (jsonSchema.format === 'date-time' || jsonSchema.type === 'integer') {
         delete jsonSchema.pattern;
       }
@@ -249,7 +250,7 @@ function jsonSchemas(): Record<string, JsonObject> {
     },
   });
   return mapValues(schemas, (schema) => {
-    // The schema becomes a part of a larger document, so it loses its own dialect and id.
+    // Drop `$schema` and `$id`, because the schema is embedded in a larger document.
     const { $schema: _dialect, $id: _id, ...rest } = schema;
     return JSON.parse(JSON.stringify(rest), (key, value: JsonValue) =>
       key === 'properties' && isJsonObject(value) ? mapValues(value, withNote) : value,
@@ -257,7 +258,7 @@ function jsonSchemas(): Record<string, JsonObject> {
   });
 }
 
-/** Puts the note of `FIELD_NOTES` into the description of a field, before the rule for its values. */
+/** Builds a field's description from its `FIELD_NOTES` entry, followed by its validation rule. */
 function withNote(field: JsonValue, name: string): JsonValue {
   if (!isJsonObject(field)) return field;
   const { description, ...rest } = field;
@@ -270,7 +271,7 @@ function mapValues<From, To>(all: Record<string, From>, map: (value: From, key: 
   return Object.fromEntries(Object.entries(all).map(([key, value]) => [key, map(value, key)]));
 }
 
-/** Descriptions of fields by name. A name has the same meaning in the whole API. */
+/** Field descriptions, keyed by field name. A given name means the same thing throughout the API. */
 export const FIELD_NOTES: Readonly<Record<string, string> & Record<JobOptionName, string>> = {
   payload: 'The data of the job, event or signal.',
   priority:

@@ -1,4 +1,4 @@
-/** Turns the calls that the subjects define with `operation()` into routes. */
+/** Turns the API calls defined with `operation()` into HTTP routes. */
 import * as z from 'zod';
 
 import {
@@ -22,7 +22,7 @@ import { readJson, readParam, readQuery } from './body.ts';
 import { toAddress } from './mount.ts';
 import type { HttpDeps, Route, RouteContext } from './route.ts';
 
-/** Creates the routes of calls. It compiles only if the app has all that their handlers need. */
+/** Creates a route for each operation. The parameter type ensures that the HTTP app provides every dependency the handlers need. */
 export function toRoutes(api: Readonly<Record<string, Operation & Handled<AppCall>>>): Route[] {
   return Object.values(api).map((operation) => toRoute(operation, operation.handle as Handle));
 }
@@ -34,7 +34,7 @@ interface AnyReply {
   readonly status?: number;
   readonly location?: string;
   readonly changed?: Changed;
-  /** The body has the jobs that a worker has claimed. It needs their data whole. */
+  /** True if the body contains jobs that a worker claimed. Workers need the real data, so tokens in the body aren't masked. */
   readonly isForWorker?: boolean;
 }
 type Handle = (
@@ -70,13 +70,19 @@ function toRoute(operation: Operation, handle: Handle): Route {
   };
 }
 
-/** The readers of a stream share its events, so each event is masked once, where it is encoded. */
+/**
+ * Masks tokens in a response body. Event streams are skipped, because their events are shared between readers and were already
+ * masked when they were encoded.
+ */
 async function maskResponse(response: Response): Promise<Response> {
   if (response.headers.get('content-type')?.startsWith('text/event-stream')) return response;
   return new Response(maskTokens(await response.text()), response);
 }
 
-/** Runs cheap checks first. The check of the job's queue comes last, because it may query the database. */
+/**
+ * Parses an operation's input and checks queue access. Cheap checks run first. The job's queue is checked at the end, because
+ * that may need a database query.
+ */
 async function readInput(
   context: RouteContext,
   call: CallContext,
@@ -85,7 +91,8 @@ async function readInput(
   const parts = Object.fromEntries(
     Object.entries(params).map(([name, schema]) => [name, readParam(context, name, schema)]),
   );
-  // An expiry is logged under this actor, which is how `onCancel` tells it from a cancel by a caller.
+  // Reserve this actor name. Job expiry is logged under it, which is how `onCancel` distinguishes an expiry from a caller's
+  // cancel.
   if (call.actor === 'leasehold')
     throw new LeaseholdError(
       'forbidden',
@@ -98,10 +105,11 @@ async function readInput(
     ...(body === undefined ? {} : ((await readJson(context, body, bodyOptional)) as object)),
     ...parts,
   });
-  // A report is never rejected for what it says.
+  // Skip this check for calls made under a lease, because a worker's report must never be rejected for its content.
   if (!isUnderLease && context.get('bodyBytes')?.includes(ASTERISK)) rejectMasked(input);
   if (queueCheck === 'job') await requireJob(call, String(parts['id']));
-  // A caller may be named like a worker of the app, whose names all have a slash. Other callers pay nothing for this check.
+  // A caller could use the name of one of the app's own workers, so check that it may report on these jobs. Those worker names
+  // always contain a slash, so other callers can skip the check.
   if (isUnderLease && access !== 'human' && call.actor.includes('/'))
     for (const { id } of (input as { reports?: { id: string }[] }).reports ?? [parts])
       await requireReportable(call, String(id));
@@ -109,10 +117,13 @@ async function readInput(
 }
 
 const ASTERISK = 0x2a;
-/** People may quote a masked text in these fields. */
+/** Fields that may contain masked tokens, because a person might be quoting text that they saw. */
 const QUOTING = new Set(['reason', 'note', 'filter']);
 
-/** A form that sends back what it has read would store a link that does not work. */
+/**
+ * Rejects input that contains a masked token. Otherwise a form that resubmits data from a masked response would store a broken
+ * link.
+ */
 function rejectMasked(input: object): void {
   for (const [path, value] of Object.entries(input)) {
     if (QUOTING.has(path) || !hasMaskedToken(JSON.stringify(value))) continue;
@@ -138,18 +149,18 @@ function createCall(context: RouteContext, deps: HttpDeps): AppCall {
   };
 }
 
-/** Escapes make text up to three times as long: `é` can arrive as 6 bytes instead of 2, an emoji as 12 instead of 4. */
+/** JSON escaping can triple the size of text: `é` grows from 2 bytes to 6, and an emoji from 4 bytes to 12. */
 const ESCAPED = 3;
 const MAX_CHAR_BYTES = 12;
-/** Bytes for a number, an enum value, or a text with a pattern or format, such as an id. */
+/** The byte allowance for a number, an enum value, or a string with a pattern or format, such as an id. */
 const SHORT = 64;
-/** Bytes for white space and punctuation. */
+/** The byte allowance for whitespace and punctuation. */
 const SLACK = 1024;
 
-/** The largest body that a valid request can have, in bytes. It follows from the limits in the schema. */
+/** Computes the maximum size of a valid request body, in bytes, from the limits in its schema. */
 function largestBody(schema: z.ZodType | undefined): number {
   if (schema === undefined) return SLACK;
-  // The method of the same name needs zod 4.2, and npm would update the app's own zod for it.
+  // Avoid the `schema.toJSONSchema()` method. It requires zod 4.2, which would force npm to upgrade the app's zod.
   const json = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });
   return Math.min(MAX_BODY_BYTES, SLACK + largest(json as JsonObject));
 }

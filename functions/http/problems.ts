@@ -3,13 +3,13 @@ import { getErrorCode, errorFields, HttpError, LeaseholdError } from '../../shar
 import { maskTokens } from '../../shared/lib/mask.ts';
 import type { Logger } from '../../shared/lib/ports.ts';
 
-/** Every 429 and 503 has a Retry-After. This is its default. */
+/** The default for the `Retry-After` header, which every 429 and 503 response includes. */
 const DEFAULT_RETRY_AFTER_SECONDS = 5;
 
-/** Like `problemResponse`, and logs a failure of the server under the same request id. */
+/** Like `problemResponse`, but also logs server errors with the request id. */
 export function failureResponse(thrown: unknown, requestId: string, log: Logger): Response {
   const code = getErrorCode(thrown);
-  // The driver already logs an outage in a few lines. One more line per request would hide them.
+  // Skip database outages, because the driver already logs them. An extra line per request would drown out its messages.
   if (PROBLEMS[code].status >= 500 && code !== 'database_unavailable') {
     logInvalidSettings(thrown, log);
     log.error('request_failed', { request_id: requestId, ...errorFields(thrown) });
@@ -17,7 +17,7 @@ export function failureResponse(thrown: unknown, requestId: string, log: Logger)
   return problemResponse(thrown, requestId);
 }
 
-/** Logs each invalid setting that the error names. A response does not name them, for safety. */
+/** Logs each invalid setting listed in the error. For security, responses don't include these details. */
 export function logInvalidSettings(error: unknown, log: Logger): void {
   if (!(error instanceof LeaseholdError)) return;
   for (const { path, message } of error.problems) {
@@ -26,8 +26,8 @@ export function logInvalidSettings(error: unknown, log: Logger): void {
 }
 
 /**
- * Turns any thrown value into a response. Only the message of a `LeaseholdError` goes out, because it is safe by definition.
- * Causes, stacks and unexpected messages stay inside.
+ * Turns any thrown value into a response. Only `LeaseholdError` messages are exposed, because they are written to be safe for
+ * callers. Causes, stack traces and other errors' messages are never sent.
  */
 export function problemResponse(thrown: unknown, requestId: string): Response {
   const error = knownError(thrown);
@@ -41,10 +41,10 @@ export function problemResponse(thrown: unknown, requestId: string): Response {
   return new Response(maskTokens(JSON.stringify(body)), { status, headers });
 }
 
-/** Returns a problem document (RFC 9457) with our extension members. The facts of the error come as further members. */
+/** Returns a problem document (RFC 9457) with our extension members. The error's `facts` are included as additional members. */
 export function problemDocument(error: LeaseholdError, requestId: string) {
   const { status, title, remedy } = PROBLEMS[error.code];
-  // Invalid settings are for the operator, who finds them in the log. Callers must not see them.
+  // Hide the details of invalid settings from callers. The operator can find them in the log.
   const isHidden = error.code === 'config_invalid';
   return {
     ...error.facts,
@@ -59,7 +59,10 @@ export function problemDocument(error: LeaseholdError, requestId: string) {
   };
 }
 
-/** The app's own code may learn where its database is, but a browser with a watch token may not. */
+/**
+ * Removes the database address from an error message. The app's own code may see the address, but an HTTP caller, such as a
+ * browser with a watch token, must not.
+ */
 function withoutAddress(message: string): string {
   return message.replace(/Check that it is running at \S+$/, 'Try again.');
 }

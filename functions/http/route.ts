@@ -1,4 +1,4 @@
-/** What the HTTP app takes, and what a route is. Every other file of this folder builds on these types. */
+/** Types for the HTTP app's dependencies and routes, which the rest of this folder builds on. */
 import type { Context } from 'hono';
 
 import type { CallContext, Method, Operation } from '../../shared/api/operation.ts';
@@ -8,31 +8,34 @@ import type { Scope } from '../../shared/lib/names.ts';
 import type { MetricsSource } from '../../shared/metrics/metrics.ts';
 import type { Mount } from './mount.ts';
 
-/** What the HTTP app needs for one invocation. It includes the dispatcher's ports, because calls wake workers and run jobs. */
+/**
+ * The HTTP app's dependencies for one invocation. They include the dispatcher's dependencies, because API calls wake workers and
+ * run jobs.
+ */
 export interface HttpDeps extends DispatchDeps, Pick<CallContext, 'keepPlan' | 'waits'> {
-  /** Announces committed changes, and follows the event log. */
+  /** The live feed, which is notified of committed changes and streams the event log to viewers. */
   readonly feed: LiveFeed;
-  /** The numbers for `GET /metrics`. */
+  /** The data source for `GET /metrics`. */
   readonly metrics: MetricsSource;
-  /** The extensions. Pass the same array each time: the router is built once per array. */
+  /** The app's extensions. Always pass the same array instance, because it is the cache key for the router. */
   readonly use: readonly (DispatchDeps['use'][number] & { readonly routes?: readonly Route[] })[];
-  /** The app's `access`. Undefined: only tokens count. */
+  /** The app's `access` function. If undefined, callers can only authenticate with tokens. */
   readonly identify?: Identify;
-  /** The other apps of this deployment, to which the dashboard links. */
+  /** Returns the other apps in this deployment, so that the dashboard can link to them. */
   readonly getOtherApps?: () => readonly {
     name: string;
     path: string;
     identify: Identify | undefined;
   }[];
-  /** The token of `leasehold dev`, which has all scopes. Undefined: the app does not run under `leasehold dev`. */
+  /** The `leasehold dev` token, which has all scopes. Undefined unless the app is running under `leasehold dev`. */
   readonly devToken?: string;
-  /** The other origins whose pages may watch a job. */
+  /** Additional origins that may watch a job from a browser. */
   readonly watchOrigins?: readonly string[];
-  /** Where the app serves Leasehold. Undefined: it is a service of its own, which insists on https. */
+  /** Where the app mounts Leasehold. Undefined if Leasehold runs as a standalone service, in which case it enforces https. */
   readonly mount?: Mount | undefined;
 }
 
-/** Returns nothing for callers that the app does not let in. */
+/** Identifies the caller of a request. Returns null or undefined to deny access. */
 export type Identify = (request: Request) => Promise<Visitor | undefined | null>;
 
 /**
@@ -40,53 +43,64 @@ export type Identify = (request: Request) => Promise<Visitor | undefined | null>
  * invalid value, the caller gets a 403 and `access_invalid` is logged.
  */
 export interface Visitor {
-  /** The name under which their actions are recorded. */
+  /** The name to record for this caller's actions. */
   readonly name: string;
-  /** What they may do. With `['read']`, they can change nothing. There is no default. */
+  /** The caller's permissions. For example, `['read']` grants read-only access. There is no default. */
   readonly scopes: readonly Scope[] | 'everything';
-  /** The queues that they may use. Required if `scopes` lists `enqueue` or `work`; otherwise the default is all queues. An explicit `undefined` is rejected, so that a failed lookup can't grant access. */
+  /**
+   * The queues that the caller may use. Required if `scopes` lists `enqueue` or `work`, and defaults to all queues otherwise. An
+   * explicit `undefined` is rejected, so that a failed lookup can't grant access.
+   */
   readonly queues?: readonly string[] | 'all';
 }
 
-/** A route without `access` rejects every call. With `any_token`, the calls that it makes for the caller check the scope. */
+/**
+ * An HTTP route. If `access` is missing, the route rejects every request. If it is `any_token`, scopes are checked by the API
+ * calls that the route makes on the caller's behalf.
+ */
 export interface Route extends Pick<
   Operation,
   'access' | 'idempotencyKey' | 'isUnderLease' | 'letsSleep'
 > {
   readonly method: Method;
-  /** Path pattern of Hono, such as `/v1/jobs/:id`. */
+  /** A Hono path pattern, such as `/v1/jobs/:id`. */
   readonly path: string;
-  /** Whether the route uses the database. Then the schema is checked first. */
+  /** True if the route uses the database, in which case the schema version is checked before the route runs. */
   readonly database: boolean;
-  /** The largest body in bytes. Default: `MAX_BODY_BYTES`. */
+  /** Returns the maximum body size in bytes. Default: `MAX_BODY_BYTES`. */
   readonly largestBody?: () => number;
-  /** The app adds headers to the response. So don't return one of `fetch` or `Response.redirect`: theirs cannot change. */
+  /**
+   * Handles the request. Don't return a response from `fetch` or `Response.redirect`, because its headers are immutable and the
+   * app needs to add its own.
+   */
   handle(context: RouteContext, deps: HttpDeps): Response | Promise<Response>;
 }
 
-/** Each request brings its own ports, so the app is built only once. */
+/** Dependencies are passed as per-request bindings, so that the Hono app only has to be built once. */
 export type AppEnv = { Bindings: HttpDeps; Variables: RequestVariables };
 export type RouteContext = Context<AppEnv>;
 
 interface RequestVariables extends Caller {
   requestId: string;
-  /** The apps that the caller's token is for. Undefined: it has no token. */
+  /** The apps that the caller's token is valid for. Undefined if the caller has no token. */
   tokenApps: readonly string[] | 'all' | undefined;
-  /** When the request arrived, in local milliseconds. */
+  /** When the request arrived, in milliseconds on the local clock. */
   startedAt: number;
-  /** Pattern of the path. It is safe to log, because it holds no ids. */
+  /** The matched route's path pattern. It is safe to log, because it contains no ids. */
   route: string | undefined;
-  /** How much of the body may be read, and for how long. Small until the caller is known. */
+  /** The size limit and timeout for reading the body. Both are small until the caller is authenticated. */
   bodyLimit: BodyLimit;
-  /** The body, if something before the route has read it. */
+  /** The cached request body, if it has already been read. */
   bodyBytes: Uint8Array | undefined;
-  /** Sends another request of the same caller through the whole app, like a request from outside. */
+  /** Sends an internal request on the caller's behalf. It passes through all middleware, just like an external request. */
   callApp: (request: Request) => Promise<Response>;
 }
 
-/** The caller, as its token or the app describes it. On a public route, it has no scopes. */
+/**
+ * The caller's identity, taken from their token or from the app's `access` function. On a public route, the caller has no scopes.
+ */
 export interface Caller extends Pick<CallContext, 'actor' | 'scopes' | 'expiresAtMs'> {
-  /** The only queues that the caller may use. Undefined: all. */
+  /** The queues that the caller is restricted to. Undefined if the caller may use all queues. */
   readonly queues: ReadonlySet<string> | undefined;
 }
 

@@ -1,6 +1,7 @@
 /**
- * The tokens of `npx leasehold token` and `leasehold dev`, and the sessions for which the dashboard exchanges them. Tokens of other
- * issuers go to the app's `access`. A token is for all apps with its secret, unless it lists some. A session is for one app.
+ * Verifies tokens from `npx leasehold token` and `leasehold dev`, and the dashboard sessions created from them. Tokens from other
+ * issuers are left to the app's `access` function. A token is valid for every app that shares its signing secret, unless it lists
+ * specific apps. A session is valid for only one app.
  */
 import * as z from 'zod';
 
@@ -18,21 +19,21 @@ import {
 } from '../../shared/lib/limits.ts';
 import { isUuid, isValidName, needsQueues, SCOPES } from '../../shared/lib/names.ts';
 
-/** The content of a token, after its signature and times were checked. */
+/** A token's claims, after its signature and validity period have been checked. */
 export interface VerifiedToken {
   /** The caller's name in the log. */
   readonly subject: string;
   readonly scopes: readonly string[];
-  /** The only queues that the token may use. Undefined: all. */
+  /** The queues that the token is restricted to. Undefined if it may use all queues. */
   readonly queues: ReadonlySet<string> | undefined;
-  /** The names or ids of the apps that it is for. */
+  /** The names or ids of the apps that the token is valid for. */
   readonly apps: readonly string[] | 'all';
   readonly expiresAtMs: number;
 }
 
 type TokenOutcome =
   | { readonly ok: true; readonly token: VerifiedToken }
-  /** The reason, in a sentence for the caller. */
+  /** `message` tells the caller why the token was rejected. */
   | { readonly ok: false; readonly message: string };
 
 interface TokenDeps extends AppIdDeps {
@@ -46,7 +47,7 @@ const LAST_INSTANT_MS = 8.64e15;
 const INVALID =
   "The token is not valid. It must be signed with one of this deployment's keys and have sub, scope and exp.";
 
-/** Accepted tokens, for each set of settings. Callers send the same token with every request. */
+/** Caches verified tokens per config, because callers send the same token with every request. */
 const CACHES = new WeakMap<TokenDeps['config'], Map<string, VerifiedToken>>();
 export const MAX_CACHED_TOKENS = 100;
 
@@ -54,7 +55,7 @@ const queuesClaim = z.array(queueName).max(MAX_TOKEN_QUEUES).optional();
 const appsClaim = z.union([z.literal('all'), z.array(z.string())]).default('all');
 
 /**
- * Checks that a JWT was signed with the deployment's secret, and is for this app.
+ * Checks that a JWT was signed with the deployment's secret and is valid for this app.
  *
  * @param letsSleep see `isOwnAppId`
  */
@@ -71,12 +72,12 @@ export async function verifyToken(
   return reject(`The token is for another app${appName ? `, not "${appName}"` : ''}.`);
 }
 
-/** Whether a token is for all apps, or lists this name. */
+/** Returns true if a token's `apps` claim is `all` or includes this app name. */
 export function namesApp(apps: VerifiedToken['apps'], name: string | undefined): boolean {
   return apps === 'all' || (name !== undefined && apps.includes(name));
 }
 
-/** Returns the value of a session's cookie. It doesn't contain the token, which may open other apps too. */
+/** Creates a session cookie value. It doesn't embed the original token, because that token may also grant access to other apps. */
 export async function signSession(token: VerifiedToken, deps: TokenDeps): Promise<string> {
   const claims = {
     sub: token.subject,
@@ -89,7 +90,7 @@ export async function signSession(token: VerifiedToken, deps: TokenDeps): Promis
   return await signJwt(claims, getSessionKey(deps) ?? '');
 }
 
-/** As `verifyToken`, for the value of a session's cookie. */
+/** Like `verifyToken`, but for a session cookie value. */
 export async function verifySession(
   session: string,
   deps: TokenDeps,
@@ -103,7 +104,10 @@ export async function verifySession(
   return reject('The session belongs to another app. Sign in again.');
 }
 
-/** The token of `leasehold dev` comes first, so that a developer's session ends when the app runs without it. */
+/**
+ * Returns the session signing key. Prefers the `leasehold dev` token, so that a developer's session becomes invalid once the app
+ * runs without `leasehold dev`.
+ */
 function getSessionKey({ config, devToken }: TokenDeps): string | undefined {
   const secret = devToken ?? config.authSecret?.reveal();
   return secret && `leasehold-session ${secret}`;
@@ -133,7 +137,7 @@ async function verifySignature(token: string, deps: TokenDeps): Promise<TokenOut
   return outcome;
 }
 
-/** Compares with the token of `leasehold dev`, in constant time. */
+/** Returns true if `token` is the `leasehold dev` token. The comparison takes constant time. */
 export function isDevToken(token: string, { devToken }: Pick<TokenDeps, 'devToken'>): boolean {
   return devToken !== undefined && isSameSecret(token, devToken);
 }
@@ -149,7 +153,7 @@ function checkClaims(claims: JsonObject, nowSeconds: number): TokenOutcome {
   if (typeof sub !== 'string' || !isValidName(sub, MAX_OWNER_CHARS)) {
     return reject('The token has no usable subject (sub).');
   }
-  // An unreadable list must not mean "all queues".
+  // Reject a malformed `queues` claim rather than treating it as "all queues".
   const queues = queuesClaim.safeParse(claims['queues'] === 'all' ? undefined : claims['queues']);
   if (!queues.success) {
     return reject(

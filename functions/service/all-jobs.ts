@@ -1,6 +1,6 @@
 import { httpRequest } from '../package/http-request.ts';
 
-/** Without `WEBHOOK_HOSTS`, it calls no host. */
+/** The webhook job. It can only call the hosts listed in `WEBHOOK_HOSTS`, so it sends nothing if that variable is unset. */
 const sendWebhook = httpRequest(
   (env) => ({
     secrets: env['WEBHOOK_SECRETS']?.split(' ') ?? [],
@@ -9,5 +9,5 @@ const sendWebhook = httpRequest(
   { queue: 'http', lease: '30 s' },
 );
 
-/** The jobs of the service. Write each one in its own file in this folder, and add it here. */
+/** The service's jobs. To add a job, define it in its own file in this folder and list it here. */
 export const JOBS = [sendWebhook];

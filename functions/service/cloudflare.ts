@@ -4,7 +4,7 @@ import { OPTIONS } from './options.ts';
 
 export { LeaseholdTimer } from '../package/cloudflare.ts';
 
-/** Leasehold as a service of its own, on Cloudflare: nothing but the dashboard, the HTTP API and a few ready jobs. */
+/** Leasehold as a standalone service on Cloudflare, with just the dashboard, the HTTP API and the built-in jobs. */
 const jobs = leasehold({ ...OPTIONS, logger: createJsonLogger() });
 
 export default jobs.worker();

@@ -5,16 +5,19 @@ import { neonOverHttp } from '../package/neon.ts';
 import { lambdaLogger } from '../platforms/aws/leasehold.ts';
 import { OPTIONS } from './options.ts';
 
-/** The options of the service on AWS Lambda. */
+/** The standalone service's options on AWS Lambda. */
 export const LAMBDA_OPTIONS = {
   ...OPTIONS,
   database: neonOverHttp,
   use: [...OPTIONS.use, scheduler(getWakeUps), secretsManager, ssm],
-  // The alarms of the stack count events in the log.
+  // Set a logger explicitly so that all events are logged, because the stack's CloudWatch alarms count log events.
   logger: lambdaLogger,
 };
 
-/** The stack names its worker, its schedule group and its queue after its parameter `Name`. Only AWS knows the role's name. */
+/**
+ * Derives the `scheduler` options from the worker function's name. The stack names the worker, the schedule group and the
+ * dead-letter queue after its `Name` parameter. AWS generates the role's name, so that comes from `WAKE_ROLE_ARN`.
+ */
 export function getWakeUps(env: Readonly<Record<string, string | undefined>>) {
   const roleArn = env['WAKE_ROLE_ARN'];
   const name = env['LEASEHOLD_WORKER_FUNCTION']?.replace(/-worker$/, '');

@@ -6,19 +6,23 @@ import { metrics } from '../package/metrics.ts';
 import { relay } from '../package/relay.ts';
 import { JOBS } from './all-jobs.ts';
 
-/** Without `EVENTS_URL`, events wait in the outbox. For a broker, put `nats`, `sns` or `eventBridge` here instead. */
+/**
+ * Publishes events to `EVENTS_URL`. If that variable is unset, events stay in the outbox. To publish to a broker, replace this
+ * with `nats`, `sns` or `eventBridge`.
+ */
 const eventTarget = relay((env) => {
   const url = env['EVENTS_URL'];
   if (!url) return undefined;
   const allowHttp = isLoopback(plainUrl(url)?.hostname ?? '');
   const secrets = env['EVENTS_SECRETS']?.split(' ') ?? [];
-  // Whoever can add an `http.request` chooses what its keys sign, and could forge an event.
+  // Reject shared keys. Anyone who can add an `http.request` job can get arbitrary content signed with the webhook keys, and
+  // could use that to forge an event.
   if (env['WEBHOOK_SECRETS']?.split(' ').some((key) => secrets.includes(key)))
     throw settingError('EVENTS_SECRETS', 'must share no key with WEBHOOK_SECRETS');
   return { url, secrets, allowHttp };
 });
 
-/** The options of the service on both hosts. Add your own here, such as `maxConcurrency` or `schema`. */
+/** The service's options on both Cloudflare and Lambda. Add your own here, such as `maxConcurrency` or `schema`. */
 export const OPTIONS = {
   jobs: JOBS,
   path: '/',

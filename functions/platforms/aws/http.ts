@@ -1,4 +1,4 @@
-/** Requests and responses as a function URL or an HTTP API of API Gateway exchanges them with a function (payload format 2.0). */
+/** Converts web requests and responses to and from payload format 2.0, which Lambda function URLs and API Gateway HTTP APIs use. */
 import { isUtf8 } from 'node:buffer';
 import type { Writable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
@@ -9,14 +9,17 @@ export interface LambdaContext {
   getRemainingTimeInMillis(): number;
 }
 
-/** A handler that gets a stream for the response. Only Lambda's runtime can call it. */
+/** A handler that writes its response to a stream. Only the Lambda runtime can call it. */
 export type StreamHandler<Stream = unknown> = (
   event: unknown,
   stream: Stream,
   context: LambdaContext,
 ) => Promise<void>;
 
-/** A global of Lambda's runtime. The AWS SDK creates it too, with other content. */
+/**
+ * The Lambda runtime's `awslambda` global. The members are optional, because the AWS SDK also creates this global, with different
+ * contents.
+ */
 interface LambdaRuntime {
   readonly streamifyResponse?: (handler: StreamHandler<Writable>) => StreamHandler;
   readonly HttpResponseStream?: { from(stream: Writable, head: object): Writable };
@@ -40,14 +43,14 @@ export const httpEvent = z.looseObject({
 
 export type HttpEvent = z.infer<typeof httpEvent>;
 
-/** Stage of function URLs, and of HTTP APIs without stages. It is not part of the path. */
+/** The stage name used by function URLs and by HTTP APIs without named stages. It doesn't appear in the path. */
 const DEFAULT_STAGE = '$default';
 const WITHOUT_BODY = new Set(['GET', 'HEAD']);
 
 /**
- * Creates the request that the client sent from an event of payload format 2.0.
+ * Reconstructs the client's request from a Lambda event in payload format 2.0.
  *
- * @returns undefined for methods, hosts and headers that Lambda lets through, but `Request` rejects
+ * @returns undefined if the event has a method, host or header that Lambda accepts but `Request` rejects
  */
 export function toRequest(event: HttpEvent): Request | undefined {
   const { rawQueryString: query, requestContext } = event;
@@ -58,7 +61,7 @@ export function toRequest(event: HttpEvent): Request | undefined {
     return new Request(url, {
       method,
       headers: toHeaders(event),
-      // `Request` accepts no body for these methods.
+      // `Request` doesn't allow a body for GET or HEAD.
       body: WITHOUT_BODY.has(method) ? null : toBody(event),
     });
   } catch {
@@ -66,7 +69,7 @@ export function toRequest(event: HttpEvent): Request | undefined {
   }
 }
 
-/** API Gateway puts the stage in front of the path and decodes the path. This undoes both. */
+/** Returns the original request path. API Gateway prepends the stage and URL-decodes the path, so this reverses both. */
 export function getPath({ rawPath, requestContext: { stage = DEFAULT_STAGE } }: HttpEvent): string {
   const prefix = `/${stage}`;
   const hasStage =
@@ -74,7 +77,7 @@ export function getPath({ rawPath, requestContext: { stage = DEFAULT_STAGE } }: 
   return encodePath(hasStage ? rawPath.slice(prefix.length) : rawPath) || '/';
 }
 
-/** Encodes only characters that no encoded path contains, so a path that is already encoded stays unchanged. */
+/** Percent-encodes only the characters that can't appear in an encoded path, so that a path is never encoded twice. */
 function encodePath(path: string): string {
   const unencoded = /%(?![\da-f]{2})|[^\x21-\x7e]|[?#"<>\\^`{|}]/gi;
   return path.toWellFormed().replace(unencoded, encodeURIComponent);
@@ -83,7 +86,7 @@ function encodePath(path: string): string {
 function toHeaders({ headers, cookies = [] }: HttpEvent): Headers {
   const all = new Headers();
   for (const [name, value] of Object.entries(headers)) {
-    // AWS decodes the bytes of a header as UTF-8. `Headers` wants one character per byte.
+    // Convert to latin1, because AWS decodes header values as UTF-8 but `Headers` expects one character per byte.
     if (value !== undefined) all.set(name, Buffer.from(value).toString('latin1'));
   }
   if (cookies.length > 0) all.set('cookie', cookies.join('; '));
@@ -94,7 +97,7 @@ function toBody({ body, isBase64Encoded }: HttpEvent): Uint8Array<ArrayBuffer> |
   return body == null ? null : Buffer.from(body, isBase64Encoded ? 'base64' : 'utf8');
 }
 
-/** The body is sent as text if its bytes are text, and otherwise in base64. */
+/** Converts a response to Lambda's buffered format. The body is sent as text if it is valid UTF-8, and as base64 otherwise. */
 export async function toBufferedResponse(response: Response) {
   const bytes = Buffer.from(await response.arrayBuffer());
   const isText = isUtf8(bytes);
@@ -105,17 +108,17 @@ export async function toBufferedResponse(response: Response) {
   };
 }
 
-/** Sends a response while it is created. Resolves when it is complete. */
+/** Streams a response to the client. Resolves once the whole body has been sent. */
 export async function streamResponse(response: Response, stream: Writable): Promise<void> {
   const output = getLambdaRuntime()?.HttpResponseStream?.from(stream, toHead(response)) ?? stream;
-  // The runtime sends status and headers with the first write, and the body may begin much later.
+  // Flush the status and headers now. The runtime only sends them on the first write, and the body may not start for a while.
   output.write('');
   await pipeline(atLeastOneByte(response), output);
 }
 
 /**
- * In some accounts, a function URL never ends a stream without a body, such as a redirect. So that gets a line break.
- * See https://github.com/aws/aws-lambda-nodejs-runtime-interface-client/issues/95.
+ * Replaces an empty body with a line break. In some accounts, a function URL hangs on a streamed response that has no body, such
+ * as a redirect. See https://github.com/aws/aws-lambda-nodejs-runtime-interface-client/issues/95.
  */
 function atLeastOneByte({ body }: Response): ReadableStream<Uint8Array> | string[] {
   let isEmpty = true;
@@ -137,7 +140,7 @@ function toHead({ status, headers }: Response) {
   };
 }
 
-/** Marks a handler, so that the runtime passes a stream to it. */
+/** Marks a handler as streaming, so that the Lambda runtime passes it a response stream. */
 export function toStreamHandler(handler: StreamHandler<Writable>): StreamHandler {
   return getLambdaRuntime()?.streamifyResponse?.(handler) ?? (handler as StreamHandler);
 }

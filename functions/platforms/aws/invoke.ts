@@ -5,8 +5,8 @@ import { CLIENT_OPTIONS } from './sdk.ts';
 const client = new LambdaClient(CLIENT_OPTIONS);
 
 /**
- * Invokes a function without waiting for it. Lambda stores the event, and retries it if the function is throttled or fails.
- * This is a file of its own, so that requests which only read never load the client.
+ * Invokes a function asynchronously. Lambda queues the event, and retries it if the function is throttled or fails. This is in a
+ * separate file so that read-only requests never load the Lambda client.
  */
 export async function invokeFunction(functionName: string, event: object): Promise<void> {
   await client.send(

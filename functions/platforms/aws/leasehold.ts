@@ -1,4 +1,7 @@
-/** `leasehold()` for Lambda: the handlers, and what the invocations of one container share. `platform.ts` starts the jobs. */
+/**
+ * `leasehold()` for Lambda. Defines the handlers and the state that a container's invocations share. See `platform.ts` for how
+ * jobs are started.
+ */
 import process from 'node:process';
 import type { Writable } from 'node:stream';
 
@@ -36,15 +39,18 @@ import { createLaunchers, fitIntoQuota, parseWorkEvent } from './platform.ts';
 import type { WorkEvent } from './platform.ts';
 import { followRotation, readSettings } from './settings.ts';
 
-/** Longest stream on platforms that don't notice when a viewer leaves. There you pay for each stream until it ends. */
+/**
+ * The maximum duration of a live stream. Lambda doesn't notice when a viewer disconnects, and keeps billing until the stream
+ * ends.
+ */
 const MAX_UNWATCHED_STREAM_MS = 60 * 1000;
 
 export interface LambdaOptions<
   List extends readonly Job[] = readonly Job[],
 > extends LeaseholdOptions<List> {
   /**
-   * A `pg` Pool, a function that picks a URL from the environment variables and secrets, or `neonOverHttp` from `leasehold/neon` if
-   * hundreds of functions run at once. Default: a small pool for `DATABASE_URL`.
+   * The database to use: a `pg` Pool, or a function that picks a URL from the environment variables and secrets. If hundreds of
+   * functions run at once, use `neonOverHttp` from `leasehold/neon`. Default: a small pool for `DATABASE_URL`.
    */
   readonly database?: PgPool | ChooseDatabase;
 }
@@ -54,24 +60,27 @@ export interface LambdaOptions<
  * use the same file for both. If you call `leasehold()` several times, the handlers of any one instance serve all of them.
  */
 export interface LambdaJobs<List extends readonly Job[] = readonly Job[]> extends Jobs<List> {
-  /** Serves requests to the dashboard and the HTTP API, from a function URL or an HTTP API of API Gateway. */
+  /** Serves the dashboard and the HTTP API behind a function URL or an API Gateway HTTP API. */
   readonly api: (event: unknown, context: LambdaContext) => Promise<unknown>;
   /** Like `api`, but for a function URL with the invoke mode `RESPONSE_STREAM`. Live updates require this handler. */
   readonly stream: StreamHandler;
-  /** Runs jobs. New jobs invoke it at once. Let a schedule invoke it too: every minute, or every hour with `scheduler`. */
+  /**
+   * Runs jobs. Adding a job invokes this handler immediately. You should also invoke it on a schedule: every minute, or every
+   * hour if you use the `scheduler` extension.
+   */
   readonly work: (event: unknown, context: LambdaContext) => Promise<unknown>;
 }
 
-/** Time reserved at the end of an invocation, so that it ends by itself before Lambda stops it. */
+/** Time reserved at the end of an invocation, so that the handler returns before Lambda kills it. */
 const END_MARGIN_MS = 1000;
-/** The time-out of the function that runs jobs. A new function has three seconds, which is too short for most jobs. */
+/** The minimum timeout for the worker function. Lambda's default of three seconds is too short for most jobs. */
 const MIN_TIME_OUT_SECONDS = 10;
-/** Few, because Lambda may start hundreds of containers, and a Postgres accepts only some hundred connections. */
+/** Keep the pool small, because Lambda may start hundreds of containers and Postgres accepts only a few hundred connections. */
 const CONNECTIONS_PER_CONTAINER = 2;
 
 type Handle = (event: unknown, context: LambdaContext, stream?: Writable) => Promise<unknown>;
 
-/** A call of one of our handlers. */
+/** A single invocation of one of Leasehold's Lambda handlers. */
 interface HandlerRun {
   readonly deadline: number;
   readonly event?: WorkEvent;
@@ -79,16 +88,16 @@ interface HandlerRun {
 }
 
 /**
- * Writes one line of JSON per event. It does not use the console, because the runtime would put time, request id and level in
- * front. Metric filters only read lines that are JSON from the first character.
+ * Writes one JSON line per event directly to stdout. With `console`, the Lambda runtime would prefix each line with the time,
+ * request id and level, and CloudWatch metric filters only parse lines that are pure JSON.
  */
 export const lambdaLogger = createJsonLogger((_level, line) => {
   process.stdout.write(`${line}\n`);
 });
 
 /**
- * Runs jobs in AWS Lambda. If you use several functions, set `LEASEHOLD_WORKER_FUNCTION` to the function that has the `work` handler,
- * and give them permission to invoke it.
+ * Runs jobs in AWS Lambda. If you use several functions, set `LEASEHOLD_WORKER_FUNCTION` to the function that has the `work`
+ * handler, and give all of your functions permission to invoke that one.
  *
  * @example
  * export const jobs = leasehold({ jobs: [sendWelcome] });
@@ -99,10 +108,16 @@ export function leasehold<const List extends readonly Job[]>(
 ): LambdaJobs<List> {
   const { path = '/leasehold' } = options;
   const background = new Set<Promise<unknown>>();
-  /** A container runs one invocation at a time. Undefined: it runs a handler of the app, which only adds jobs. */
+  /**
+   * The invocation in progress (a container runs only one at a time). Undefined while the container is running one of the app's
+   * own Lambda handlers, which only adds jobs.
+   */
   let current: HandlerRun | undefined;
   let hasTime = false;
-  /** Code that an invocation leaves behind is frozen, and goes on during the next one. */
+  /**
+   * Shared across invocations, because job code that is still running when one invocation ends is frozen and resumes during the
+   * next.
+   */
   const liveJobs: LiveJobs = new Map();
 
   const waitUntil = (task: Promise<unknown>): void => {
@@ -125,7 +140,7 @@ export function leasehold<const List extends readonly Job[]>(
       rejectWriteInBuild(purpose);
       const { event, streams, deadline = Infinity } = current ?? {};
       const { runtime, createLauncher, workerName } = await getContainer();
-      // Lambda does not notice when a reader disconnects, and a stream costs money until it ends. So keep it short.
+      // Keep streams short, because Lambda doesn't notice when a reader disconnects and keeps billing until the stream ends.
       const leftMs = Math.max(0, deadline - webClock.now() - 2 * END_MARGIN_MS);
       const loadFeed = async () => {
         const feeds = await import('../../../shared/history/feed.ts');
@@ -149,7 +164,7 @@ export function leasehold<const List extends readonly Job[]>(
     },
   });
   const { log } = core;
-  /** What the invocations of one container share. */
+  /** Returns the state shared by all invocations in this container. */
   const getContainer = lazy(async () => {
     const settings = await readSettings(options.use ?? []);
     const { env } = settings;
@@ -187,7 +202,7 @@ export function leasehold<const List extends readonly Job[]>(
       stream?.end();
       return null;
     } finally {
-      // Lambda freezes the process after the handler, so nothing runs after that.
+      // Wait for background tasks now, because Lambda freezes the process as soon as the handler returns.
       const waited = await waitAtMost(webTimer, deadline - webClock.now() - END_MARGIN_MS, flush);
       if (waited.kind !== 'value') log.warn('background_tasks_timed_out', waitFields(waited));
       current = undefined;
@@ -200,7 +215,10 @@ export function leasehold<const List extends readonly Job[]>(
     const { problemResponse } = await import('../../http/problems.ts');
     return problemResponse(new LeaseholdError('invalid_request', message), webIds.uuidv7());
   };
-  /** Errors are thrown, so that Lambda retries the event and finally keeps it for an operator. */
+  /**
+   * Handles a non-HTTP event. Errors are rethrown, so that Lambda retries the event and eventually saves it for an operator to
+   * inspect.
+   */
   const work = async (event: WorkEvent | undefined, deadline: number): Promise<void> => {
     try {
       if (event === undefined) throw new TypeError('The event has an unknown shape.');
@@ -229,7 +247,7 @@ export function leasehold<const List extends readonly Job[]>(
     }
   };
 
-  /** Passes an event to the app that it is for. */
+  /** Routes an event to its target app. */
   const route: Handle = async (event, context, stream) => {
     const task = parseWorkEvent(event);
     if (task === undefined) {
@@ -245,7 +263,7 @@ export function leasehold<const List extends readonly Job[]>(
     return null;
   };
 
-  // The runtime passes a callback as the third argument.
+  // Drop the third argument, because the Lambda runtime passes a callback there and `route` would mistake it for a stream.
   const api = (event: unknown, context: LambdaContext): Promise<unknown> => route(event, context);
   const stream = toStreamHandler(async (event, out, context) => {
     await route(event, context, out);
@@ -254,10 +272,10 @@ export function leasehold<const List extends readonly Job[]>(
 }
 
 /**
- * How long a job may run in this function. Only a running function knows its limit.
+ * Derives a job's maximum run time from the function's timeout, which can only be discovered during an invocation.
  *
- * @param remainingMs at the start of an invocation
- * @throws {LeaseholdError} `config_invalid` when the function has too little time
+ * @param remainingMs the time remaining at the start of an invocation
+ * @throws {LeaseholdError} `config_invalid` if the function's timeout is too short
  */
 export function toTimeLimit(remainingMs: number): TimeLimit {
   const seconds = Math.ceil(remainingMs / 1000);

@@ -1,12 +1,14 @@
 /**
- * How jobs start on Lambda. Each task is one asynchronous invocation of the function whose handler is `work`. IAM decides who
- * may invoke it, so the events are not signed.
+ * Starts jobs on Lambda. Each task is an asynchronous invocation of the worker function (the one with the `work` handler). Events
+ * aren't signed, because IAM controls who may invoke that function.
  *
- * - **The timer.** EventBridge Scheduler is up to a minute late. So for a time within `LEADER_WAIT_MS`, a dispatcher is invoked at
- *   once and waits for it as the leader. Without Scheduler, the regular schedule finds what falls due later.
- * - **Loops.** Lambda drops an event after about 16 invocations in one chain, and tells only the account's owner. So each event
- *   counts its depth in the chain. Unless the function allows loops, a long chain ends here, and the timer starts the next.
- * - **The quota.** The app's own functions share it with the workers, so these get only a part.
+ * - **The timer.** EventBridge Scheduler can fire up to a minute late. So if work is due within `LEADER_WAIT_MS`, we invoke a
+ *   dispatcher immediately, which becomes the leader and waits until the work is due. Without Scheduler, work that is due later
+ *   is picked up by the recurring schedule.
+ * - **Loops.** Lambda's loop detection drops an event after about 16 chained invocations, and only notifies the account owner. So
+ *   each event carries its depth in the chain. Unless the function allows recursive loops, we end a chain before the limit and
+ *   let the timer start a new one.
+ * - **The quota.** Workers use only part of the account's concurrency quota, because the app's other functions need it too.
  */
 import * as z from 'zod';
 
@@ -17,21 +19,24 @@ import { DEFAULT_MAX_CONCURRENCY } from '../../../shared/lib/limits.ts';
 import type { LambdaSettings } from './settings.ts';
 
 const LEADER_WAIT_MS = 10_000;
-/** The longest chain. It leaves two to spare, because AWS says "approximately 16". */
+/** The maximum length of an invocation chain. AWS documents its limit as "approximately 16", so we leave a margin of two. */
 const MAX_DEPTH = 14;
-/** Times for Scheduler are rounded up to this, so that many requests share one schedule. */
+/** Wake-up times are rounded up to a multiple of this, so that many requests share one EventBridge schedule. */
 const GRID_MS = 10_000;
-/** A schedule in the past may never run, and the request itself takes some time. */
+/** Schedules are set at least this far ahead, because creating one takes time and a schedule in the past may never fire. */
 const LEAD_MS = 5000;
-/** One container invokes about one dispatcher in this time, however many commits it makes. */
+/** A container invokes roughly one dispatcher per interval of this length, no matter how many commits it makes. */
 const COALESCE_MS = 250;
-/** Fewer than the 50 sockets of a client of AWS. */
+/** The maximum number of concurrent invoke requests. Stays below the AWS client's limit of 50 sockets. */
 const INVOKES_AT_ONCE = 25;
-/** The workers' part of the account's quota. Dispatchers come on top: the leader, and others for a moment. */
+/**
+ * The share of the account's concurrency quota that workers may use. It doesn't include dispatchers (the leader, plus short-lived
+ * others).
+ */
 const WORKERS_SHARE = 0.4;
 
 const depth = z.int().min(1).default(1);
-/** The `name` of the app. A tick without one is for all apps. */
+/** The target app's `name`. A tick without a name goes to all apps. */
 const app = z.string().optional();
 const ownEvent = z.union([
   z.object({
@@ -49,22 +54,25 @@ const ownEvent = z.union([
     depth,
   }),
 ]);
-/** Sent by EventBridge when a schedule or rule has no input of its own. */
+/** The event that EventBridge sends when a schedule or rule has no custom input. */
 const scheduledEvent = z.object({
   source: z.enum(['aws.scheduler', 'aws.events']),
   'detail-type': z.literal('Scheduled Event'),
 });
 
-/** An event that is not a request. */
+/** A Lambda event other than an HTTP request: a task, a wake-up or a tick. */
 export type WorkEvent = z.infer<typeof ownEvent>;
 
-/** Returns undefined for an event of an unknown shape. */
+/** Parses a non-HTTP event. Returns undefined if its shape isn't recognised. */
 export function parseWorkEvent(event: unknown): WorkEvent | undefined {
   const isScheduled = scheduledEvent.safeParse(event).success;
   return ownEvent.safeParse(isScheduled ? { leasehold: 'tick' } : event).data;
 }
 
-/** Lowers `maxConcurrency` to the workers' part of the quota. In a small account, producers leave all launches to the dispatcher. */
+/**
+ * Caps `maxConcurrency` at the workers' share of the account quota. If the quota is small, also stops producers from invoking
+ * workers directly, so that only the dispatcher starts them.
+ */
 export function fitIntoQuota(config: Config, quota: number): Config {
   const most = Math.max(1, Math.floor(quota * WORKERS_SHARE));
   const fits = (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY) <= most;
@@ -81,30 +89,33 @@ type Launcher = Pick<
 >;
 
 /**
- * Returns the function that creates the launcher of one invocation. What the container remembers between them only spares
- * requests, and may be lost.
+ * Returns a factory that creates a launcher for each invocation. The state kept between invocations only avoids redundant AWS
+ * requests, so it is safe to lose.
  */
 export function createLaunchers(
   { workerFunction, allowsLoops, schedule, quota }: LambdaSettings,
   { clock, config, log }: Pick<DispatchDeps, 'clock' | 'config' | 'log'>,
   name?: string,
 ): (event?: WorkEvent) => Launcher {
-  /** The last schedule that this container has created. */
+  /** The fire time of the last schedule that this container created. */
   let scheduledAt = 0;
-  /** The last dispatcher that this container has invoked, and the time after which that one polls. */
+  /** The last dispatcher invocation that this container sent, and the earliest time that the dispatcher will poll. */
   let invoked = { pollsAt: 0, sent: Promise.resolve() };
 
   return (event) => {
     const next = (event?.depth ?? 0) + 1;
     const room = allowsLoops ? Infinity : MAX_DEPTH - next;
-    // A dispatcher always asks Scheduler again, so that it replaces a schedule that got lost.
+    // Clear the cached time in a dispatcher invocation, so that it always calls Scheduler and recreates any lost schedule.
     if (event?.leasehold === 'wake' || event?.leasehold === 'tick') scheduledAt = 0;
 
     const invoke = async (fields: object): Promise<void> => {
       const { invokeFunction } = await import('./invoke.ts');
       await invokeFunction(workerFunction, { ...fields, app: name, depth: next });
     };
-    /** The first call starts a dispatcher at once. One that follows closely starts another, which waits for all further ones. */
+    /**
+     * Invokes a dispatcher, coalescing bursts of calls. The first call starts a dispatcher immediately. A call shortly afterward
+     * starts a second one with a delay, which also covers all calls made during that delay.
+     */
     const invokeDispatcher = (): Promise<void> => {
       const now = clock.now();
       if (now < invoked.pollsAt) return invoked.sent;
@@ -135,14 +146,14 @@ export function createLaunchers(
     return {
       leaderWaitMs: LEADER_WAIT_MS,
       sweepMs: config.safetySweepMs,
-      // The chain needs room for the next dispatcher, and for its workers. And if all workers end at once, the quota must
-      // hold them, a dispatcher for each, and their successors.
+      // Workers may wake a dispatcher only if the invocation chain has room for that dispatcher and its workers. Divide the quota
+      // by three, because if all workers finish at once, each needs capacity for itself, a dispatcher and a successor.
       maxWakingWorkers: room < 2 || !config.timedWakes ? 0 : quota / 3,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());
         const errors: unknown[] = [];
         await inParallel(tasks, INVOKES_AT_ONCE, async ({ task, ...fields }) => {
-          // The SDK has tried three times, so further requests would only add to the throttling.
+          // Stop after the first failure. The SDK already tried three times, so more requests would only make throttling worse.
           if (errors.length > 0) return;
           await invoke({ leasehold: task, ...fields }).catch((error: unknown) =>
             errors.push(error),
@@ -153,7 +164,7 @@ export function createLaunchers(
       wakeAt: (time) => {
         if (!config.timedWakes) return Promise.resolve();
         if (time > clock.now() + LEADER_WAIT_MS) return askScheduler(time);
-        // The dispatcher's workers are one level deeper in the chain, so it needs room for one more.
+        // Only invoke a dispatcher if the chain has room for one more level, which the dispatcher needs to invoke its workers.
         return room < 1 ? endChain(time) : invokeDispatcher();
       },
     };

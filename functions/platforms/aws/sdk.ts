@@ -1,14 +1,14 @@
-/** What the clients of AWS share: their options, and the meaning of their errors. */
+/** Options and error classification shared by the AWS clients. */
 import { valueAt } from '../../../shared/lib/json.ts';
 import type { PublishOutcome } from '../../../shared/outbox/publish.ts';
 
-/** Options of all AWS clients. Their calls are small and safe to repeat. */
+/** Options for the AWS clients. Short timeouts and retries are safe, because the calls are small and idempotent. */
 export const CLIENT_OPTIONS = {
   maxAttempts: 3,
   requestHandler: { connectionTimeout: 1000, requestTimeout: 3000, throwOnRequestTimeout: true },
 } as const;
 
-/** Error names of AWS that mean an invalid message. A retry would fail too. */
+/** AWS errors that mean the message itself is invalid, so retrying wouldn't help. */
 const REJECTIONS = new Set([
   'InvalidArgument',
   'InvalidParameter',
@@ -18,7 +18,7 @@ const REJECTIONS = new Set([
   'MalformedDetail',
   'ValidationException',
 ]);
-/** Error names that mean a wrong setting. Every event fails in the same way until an operator corrects it. */
+/** AWS errors that indicate a misconfiguration. Every event will fail the same way until an operator fixes it. */
 const AWAY = new Set([
   'AccessDenied',
   'AccessDeniedException',
@@ -36,11 +36,11 @@ const AWAY = new Set([
 ]);
 
 /**
- * Decides the outcome of an event from the error that an AWS service returned. It uses only the error's name, because error
- * texts contain account numbers and names of resources.
+ * Converts an AWS error to a publish outcome. Uses only the error's name, because error messages contain account numbers and
+ * resource names.
  *
- * @param service prefix of the code, such as `sns`
- * @param remedy what to check when a setting is wrong
+ * @param service the prefix for the error code, such as `sns`
+ * @param remedy advice to include if the error indicates a misconfiguration
  */
 export function awsFailure(service: string, thrown: unknown, remedy: string): PublishOutcome {
   const name = thrown instanceof Error ? thrown.name : '';
@@ -48,7 +48,7 @@ export function awsFailure(service: string, thrown: unknown, remedy: string): Pu
   return toAwsFailure(service, responded || AWAY.has(name) ? name : undefined, remedy);
 }
 
-/** @param name the service's error name; undefined when the service could not be reached */
+/** @param name the service's error name, or undefined if the service couldn't be reached */
 export function toAwsFailure(
   service: string,
   name: string | undefined,

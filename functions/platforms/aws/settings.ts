@@ -1,4 +1,4 @@
-/** The variables that only Lambda has, and the secrets that one of them names. */
+/** Reads the Lambda-specific environment variables, and the secrets that `LEASEHOLD_SECRETS` points to. */
 import process from 'node:process';
 
 import { isLoginRejected } from '../../../shared/database/errors.ts';
@@ -12,25 +12,31 @@ export type Variables = Readonly<Record<string, string | undefined>>;
 type Schedule = (time: number, app?: string) => Promise<void>;
 
 export interface LambdaSettings {
-  /** The function whose handler is `work`. */
+  /** The name or ARN of the Lambda function with the `work` handler. */
   readonly workerFunction: string;
-  /** Whether that function has `RecursiveLoop: Allow`. */
+  /** True if the worker function is configured with `RecursiveLoop: Allow`. */
   readonly allowsLoops: boolean;
-  /** How many functions the account may run at once. Infinity: it is not known. */
+  /** The account's Lambda concurrency quota, or Infinity if it is unknown. */
   readonly quota: number;
-  /** Asks Scheduler for a wake-up at a whole second. Undefined: only the regular schedule wakes the function. */
+  /**
+   * Schedules a wake-up with EventBridge Scheduler. The time must be a whole second. If undefined, the recurring schedule is the
+   * function's only timer.
+   */
   readonly schedule: Schedule | undefined;
-  /** All variables of the function, with the secrets. */
+  /** The function's environment variables, merged with its secrets. */
   readonly env: Variables;
-  /** Reads the secrets into `env` again, and returns whether one has changed. Undefined: the function has none. */
+  /** Reloads the secrets into `env`, and returns true if any of them changed. Undefined if no secrets are configured. */
   readonly reloadSecrets?: (() => Promise<boolean>) | undefined;
 }
 
-/** An optional part for Lambda. Each part needs a different AWS client, so each has its own entry point. */
+/** An extension for Lambda. Each one has its own entry point, because each needs a different AWS client. */
 export interface LambdaExtension extends Extension {
-  /** @internal Reads variables from the secret or the path that `LEASEHOLD_SECRETS` names after this store's prefix. */
+  /**
+   * @internal Secret loaders, keyed by the store prefix in `LEASEHOLD_SECRETS`. A loader receives the secret name or path that
+   * follows the prefix.
+   */
   readonly secrets?: { readonly [store: string]: (name: string) => Promise<Variables> };
-  /** @internal It may throw `config_invalid`. */
+  /** @internal Creates the function that schedules wake-ups. May throw `config_invalid`. */
   readonly createScheduler?: (env: Variables, workerFunction: string) => Schedule | undefined;
 }
 
@@ -58,15 +64,15 @@ export const LAMBDA_SETTINGS = {
   ],
 } as const;
 
-/** @throws {LeaseholdError} `config_invalid` with all invalid settings, by name. It contains no secret */
+/** @throws {LeaseholdError} `config_invalid`, listing every invalid setting by name. The error never contains secrets. */
 export async function readSettings(
   use: readonly LambdaExtension[],
   env: Variables = process.env,
 ): Promise<LambdaSettings> {
-  // An empty variable counts as not set, so it does not replace a value from the secrets.
+  // Treat empty variables as unset, so that they don't override values from the secrets.
   const variables = Object.fromEntries(Object.entries(env).filter(([, value]) => value !== ''));
   const values = parseSettings(variables, LAMBDA_SETTINGS);
-  // Lambda sets the second one, so it is only missing elsewhere.
+  // Lambda always sets `AWS_LAMBDA_FUNCTION_NAME`, so the result can only be undefined outside Lambda.
   const workerFunction = values.workerFunction ?? variables['AWS_LAMBDA_FUNCTION_NAME'];
   if (workerFunction === undefined) {
     const message = 'is not set. Set it to the name of the function whose handler is `work`';
@@ -103,7 +109,7 @@ async function readSecrets(text: string, use: readonly LambdaExtension[]): Promi
     if (read) return await read(text.slice(store.length + 1));
   } catch (error) {
     if (error instanceof LeaseholdError) throw error;
-    // Only the name, such as AccessDeniedException, because the text may contain the account number.
+    // Report only the error's name, such as AccessDeniedException, because its message may contain the account number.
     const reason = error instanceof Error ? error.name : 'unknown';
     throw settingError(path, `cannot be read: ${reason}`);
   }
@@ -114,8 +120,8 @@ async function readSecrets(text: string, use: readonly LambdaExtension[]): Promi
 }
 
 /**
- * Opens the database, and opens it anew when it rejects the login and the secrets have changed, because a warm function outlives
- * the rotation of a password. The rejected statement has not run, so it is sent again.
+ * Opens the database and handles password rotation, which can happen while a function is warm. If a login is rejected, we reload
+ * the secrets and reconnect if they changed. The statement is then retried, which is safe because it never ran.
  */
 export async function followRotation(
   { reloadSecrets }: LambdaSettings,
@@ -124,7 +130,7 @@ export async function followRotation(
 ): Promise<Sql> {
   let current = await open();
   if (reloadSecrets === undefined) return current;
-  /** Statements that are rejected together share one read. */
+  /** The reload in progress, so that statements that fail concurrently reload the secrets only once. */
   let reopening: Promise<void> | undefined;
   const reopen = async (): Promise<void> => {
     try {

@@ -1,17 +1,21 @@
 /**
- * On the free plan, five jobs share 50 subrequests. Their reports, checkpoints and heartbeats are retried for as long as the
- * lease lasts, which would use those up in the first seconds of an outage. When the database is back, nothing could be
- * reported, and finished jobs would run again. So after a failure, all those statements of a task share one attempt per pause.
+ * A circuit breaker that conserves subrequests during a database outage. On Cloudflare's free plan, five jobs share 50
+ * subrequests. Their reports, checkpoints and heartbeats are retried until the lease expires, which would exhaust that budget
+ * within seconds. Once the database recovered, the jobs couldn't report their outcomes, so finished jobs would run again. So
+ * after a failure, the breaker lets only one of the task's statements through per backoff interval.
  */
 import type { CircuitBreaker, Sql, WaitPorts } from '../../../shared/lib/ports.ts';
 
-/** These make six attempts in a lease of 30 seconds, of the ten subrequests that a job has. */
+/** These pauses allow six attempts during a 30-second lease, which fits within a job's budget of ten subrequests. */
 const FIRST_PAUSES_MS = [500, 3000];
 const LATER_PAUSE_MS = 8000;
-/** A waiting statement looks this often whether another one has got through. */
+/** How often a waiting statement checks whether another statement has reached the database. */
 const RECHECK_MS = 250;
 
-/** Returns the database for one task. A claim does not wait, because its job would then have too little time. */
+/**
+ * Wraps the database in a circuit breaker for one task. Claims bypass the breaker, because a delayed claim would leave the job
+ * too little time to run.
+ */
 export function withBreaker(sql: Sql, { clock, timer }: Pick<WaitPorts, 'clock' | 'timer'>): Sql {
   let pauses = 0;
   let pausedUntil = 0;

@@ -8,21 +8,23 @@ import { webClock, webRandom, webTimer } from '../../../shared/lib/web-ports.ts'
 import { createJsonLogger } from '../../app/logger.ts';
 
 /**
- * Hyperdrive keeps the rows of each `select` for a minute, and does not see that our SQL functions write. It never keeps a
- * statement that calls a volatile function of Postgres. Postgres itself skips this part, because nothing uses it.
+ * A statement prefix that bypasses Hyperdrive's cache. Hyperdrive caches `select` results for a minute, and can't tell that our
+ * SQL functions write. But it never caches a statement that calls a volatile Postgres function, such as `random()`. Postgres
+ * doesn't evaluate this CTE, because nothing references it.
  */
 const UNCACHED = 'with uncached as (select random()) ';
 
 /**
- * Connects to any Postgres through Hyperdrive, for the `database` option. The Worker needs the compatibility flag `nodejs_compat`.
+ * Connects to any Postgres database through Hyperdrive. Use the result in the `database` option. Your Worker needs the
+ * `nodejs_compat` compatibility flag.
  *
- * @param binding the binding of the Worker, such as `env.HYPERDRIVE`
+ * @param binding the Worker's Hyperdrive binding, such as `env.HYPERDRIVE`
  * @example const sql = hyperdrive(env.HYPERDRIVE);
  */
 export function hyperdrive({ connectionString }: { readonly connectionString: string }): Sql {
   const source = {
     connect: () => connect(connectionString),
-    // Hyperdrive ends the statement itself, after a minute at the latest.
+    // Cancelling is a no-op, because Hyperdrive terminates any statement after at most a minute.
     cancel: () => Promise.resolve(),
     redact: createRedactor(connectionString),
   };
@@ -36,12 +38,12 @@ export function hyperdrive({ connectionString }: { readonly connectionString: st
 }
 
 /**
- * Opens a connection for one statement, because a Worker cannot use a connection that another request has opened. It leads only
- * to Hyperdrive nearby, which keeps the connections to Postgres open.
+ * Opens a connection for a single statement, because a Worker can't use a connection that another request opened. This is cheap,
+ * since it only connects to the nearby Hyperdrive proxy, which pools the Postgres connections.
  */
 async function connect(connectionString: string): Promise<SqlClient> {
   const client = new pg.Client({ connectionString, connectionTimeoutMillis: FIRST_TRY_TIMEOUT_MS });
-  // A connection can still break after its statement.
+  // Ignore connection errors, which can still be emitted after the statement has finished.
   client.on('error', () => undefined);
   await client.connect();
   return Object.assign(client, { release: () => void client.end().catch(() => undefined) });

@@ -20,22 +20,26 @@ import type { ObjectLocation } from './location.ts';
 import { TIMER, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } from './platform.ts';
 import type { Isolate, MountedApp, SelfProps, UserRequest, Workers } from './platform.ts';
 
-/** The shortest pause between two checks of the timer by one isolate: for requests to Leasehold, and for those to the app. */
+/**
+ * The minimum time between an isolate's checks of the wake-up timer. The first value applies to requests for Leasehold's routes,
+ * and the second to requests for the app's routes.
+ */
 const OWN_CHECK_MS = 1000;
 const APP_CHECK_MS = 60_000;
 /**
- * The hourly trigger of the guide. Cloudflare passes a trigger on as it is spelled, so `0-23` tells it from those of the app,
- * whose `scheduled` often does not look at which one has fired.
+ * The hourly cron trigger from the setup guide. Cloudflare passes the expression through verbatim, so the unusual `0-23`
+ * distinguishes our trigger from the app's. We don't forward it to the app, because many `scheduled` handlers don't check which
+ * trigger fired.
  */
 const OWN_CRON = '7 0-23 * * *';
 
-/** All apps share it, because they share the subrequests of a request. */
+/** Tracks the current incoming request. All apps share this storage, because they share that request's subrequest budget. */
 const requests = createAsyncStorage<UserRequest>();
 
 export interface CloudflareOptions<List extends readonly Job[] = readonly Job[]>
   extends LeaseholdOptions<List>, ObjectLocation {
   /**
-   * Returns `hyperdrive(…)`, or the URL of a Neon database. Default: Neon over HTTP, at `env.DATABASE_URL`.
+   * A function that returns `hyperdrive(…)` or a Neon database URL. Default: Neon over HTTP, at `env.DATABASE_URL`.
    *
    * @example database: (env) => hyperdrive(env.HYPERDRIVE)
    */
@@ -47,10 +51,10 @@ export interface CloudflareOptions<List extends readonly Job[] = readonly Job[]>
   readonly plan?: 'free' | 'paid';
 }
 
-/** A test in Node may pass an empty one. */
+/** The Worker's execution context. Its members are optional, because tests in Node may pass an empty object. */
 type Context = { readonly props?: SelfProps; waitUntil?(task: Promise<unknown>): void };
 
-/** Not every app binds this. */
+/** `DATABASE_URL` is optional, because not every app has this binding. */
 type WithUrl = { readonly DATABASE_URL?: string };
 
 /* oxlint-disable typescript/no-explicit-any -- the app decides the types of its bindings and events */
@@ -58,7 +62,7 @@ type WithUrl = { readonly DATABASE_URL?: string };
 export type WorkerApp = {
   fetch?(request: any, env: any, context: any): Response | Promise<Response>;
 } & object;
-/** Your Worker with the jobs beside it. */
+/** Your Worker, wrapped so that it also runs jobs. */
 export type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
   fetch(request: any, env: any, context: any): Promise<Response>;
   scheduled(event: any, env: any, context: any): Promise<void>;
@@ -68,7 +72,7 @@ export type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
 export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> {
   /** Adds the jobs, the dashboard and the HTTP API to your app. Use the result as your main file's default export. One call serves every `leasehold()` instance. */
   worker<App extends WorkerApp>(app?: App): WorkerWithJobs<App>;
-  /** Serves the dashboard and the HTTP API. `worker` does that itself, so you need it only under the dev server of a framework. */
+  /** Serves the dashboard and the HTTP API. `worker` already does this, so you only need `fetch` in a framework's dev server. */
   fetch(this: void, request: Request): Promise<Response>;
 }
 
@@ -94,14 +98,16 @@ export function leasehold<const List extends readonly Job[]>(
       const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
       const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
       const running = runTask({ ...deps, sql }, call.task);
-      // A deployment restarts the runner that holds this call. A short job still has the time to end.
+      // A deploy restarts the Durable Object (the runner) that keeps this call open. `waitUntil` gives a short job time to finish
+      // anyway.
       deps.platform.waitUntil(running);
       await running;
     },
     onRequest: async (isOwn, waitUntil) => {
       if (webClock.now() >= checkedAt + (isOwn ? OWN_CHECK_MS : APP_CHECK_MS))
         waitUntil(checkTimer());
-      // This points Neon's driver at a local database, also for the app's first statement. `checkTimer` logs its errors.
+      // Initialize before the app's handler runs. In development, this points Neon's driver at the local database, which the
+      // app's first query needs too. Ignore errors, because `checkTimer` logs them.
       if (cached === undefined) await loadIsolate().catch(() => undefined);
     },
     onCron: async () => {
@@ -110,7 +116,8 @@ export function leasehold<const List extends readonly Job[]>(
       await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
     },
   };
-  // In a Worker, a framework's bundle may have its own copies of the apps. Only those of the main file's bundle run jobs.
+  // In a Worker, keep a separate app registry per bundle. A framework's bundle may contain its own copies of the apps, but only
+  // the copies in the main file's bundle run jobs.
   const key = isInNode() ? 'cloudflare' : mounted;
   const isTest = isInNode() && globals['process']?.env['NODE_ENV'] === 'test';
   const apps = joinApps(options, { key, routesBy: ['name', 'path'], isTest }, own);
@@ -123,14 +130,15 @@ export function leasehold<const List extends readonly Job[]>(
       const { runtime, workers } = isolate;
       if (workers.DurableObject !== undefined)
         return { runtime, platform: createPlatform(isolate, requests?.getStore()) };
-      // A build may prerender pages with the same stub as the dev server.
+      // We are running in Node against a stub of `cloudflare:workers`, so start an in-process worker. Skip that in a production
+      // build, which may use the same stub to prerender pages.
       if (globals['process']?.env['NODE_ENV'] !== 'production') resident.startSoon();
       const platform = resident.getWorker()?.platform;
       return { runtime, platform: platform ?? createIdlePlatform(runtime, isolate.workerName) };
     },
   });
   const { log } = core;
-  // In Node, under the dev server of a framework, there are no durable objects. A worker in that process replaces them.
+  // A framework's dev server may run the app in Node, which has no Durable Objects. An in-process worker takes their place.
   const resident = createResident(options, {
     log,
     isDev: isInNode(),
@@ -172,7 +180,10 @@ export function leasehold<const List extends readonly Job[]>(
   };
 
   let checkedAt = -Infinity;
-  /** Lets the timer repair its alarm, and notice the schedules of a new deployment. Returns whether a timer has done so. */
+  /**
+   * Asks the timer object to repair its alarm and pick up schedules from a new deployment. Returns false if the check failed or
+   * the timer is disabled.
+   */
   const checkTimer = async (): Promise<boolean> => {
     checkedAt = webClock.now();
     try {
@@ -181,7 +192,7 @@ export function leasehold<const List extends readonly Job[]>(
       if (timedWakes) await getObject(isolate, TIMER).check();
       return timedWakes;
     } catch (error) {
-      // A timer that gets new code fails its calls, so the next request tries again.
+      // Calls to the timer fail while a deploy is updating its code, so let the next request retry immediately.
       if (!(error instanceof LeaseholdError)) checkedAt = -Infinity;
       log.error('timer_check_failed', errorFields(error));
       return false;
@@ -222,7 +233,7 @@ export function leasehold<const List extends readonly Job[]>(
           try {
             await runAll(apps.all(), (one) => one.onCron());
           } finally {
-            // The app's own crons must run even if the jobs have no database.
+            // Run the app's own cron handler even if Leasehold couldn't reach its database.
             if (event?.cron !== OWN_CRON) await scheduled?.call(app, event, ...rest);
           }
         },
@@ -236,13 +247,14 @@ const globals = globalThis as unknown as Record<
   { env: Record<string, unknown> } | undefined
 >;
 
-/** Imports on use, so that tests in Node can import the file that mounts the jobs. */
+/** Imports `cloudflare:workers` lazily, so that tests in Node can import the file that calls `leasehold()`. */
 async function importWorkers(): Promise<Workers> {
   try {
-    // Without the comment, Turbopack turns this into a `require`, which fails in a Worker.
+    // Without `webpackIgnore`, Turbopack turns this import into a `require`, which fails in a Worker.
     return (await import(/* webpackIgnore: true */ 'cloudflare:workers')) as unknown as Workers;
   } catch (cause) {
-    // Not every dev server has a stub for the module. Under `next dev`, OpenNext has the bindings.
+    // Some dev servers don't stub this module, so build `env` ourselves. Under `next dev`, the bindings come from OpenNext's
+    // global context.
     const env: Record<string, unknown> = {
       ...globals['process']?.env,
       ...globals[Symbol.for('__cloudflare-context__')]?.env,
@@ -261,14 +273,17 @@ function isInNode(): boolean {
   return 'process' in globalThis && !('WebSocketPair' in globalThis);
 }
 
-/** Copies the app with its methods, such as `queue` and `email`. A spread would drop those of a class. `this` stays the app. */
+/**
+ * Copies the app's handlers, such as `queue` and `email`, including class methods that a spread would drop. Those methods are
+ * still called with the original app as `this`.
+ */
 function copyHandlers<App extends object>(app: App): App {
   const copy = { ...app } as Record<string, unknown>;
   let owner: unknown = Object.getPrototypeOf(app);
   while (owner !== null && owner !== Object.prototype) {
     for (const [name, { value }] of Object.entries(Object.getOwnPropertyDescriptors(owner))) {
       if (typeof value !== 'function' || name === 'constructor') continue;
-      // Read from the app, where a subclass has replaced the method.
+      // Look the method up on the app rather than on this prototype, because a subclass may override it.
       copy[name] = (...args: unknown[]): unknown => (app as Methods)[name]?.(...args);
     }
     owner = Object.getPrototypeOf(owner);
@@ -278,5 +293,5 @@ function copyHandlers<App extends object>(app: App): App {
 
 type Methods = Readonly<Record<string, (...args: unknown[]) => unknown>>;
 
-/** Stands in for the durable object where there are none, as in a test in Node. */
+/** A placeholder for `LeaseholdTimer` in environments without Durable Objects, such as tests in Node. */
 export class NoTimer {}

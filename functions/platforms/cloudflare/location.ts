@@ -1,6 +1,7 @@
 /**
- * Where the durable objects live. Cloudflare creates an object near its first caller, which may be a continent away from the
- * database, and never moves it. So the location is part of each object's name, and a new location gets new objects.
+ * Controls where the Durable Objects are placed. Cloudflare creates an object near its first caller, which may be a continent
+ * away from the database, and never moves it. So we include the location in each object's name, and changing the location creates
+ * new objects.
  */
 import { parseSettings, textSetting } from '../../../shared/lib/settings.ts';
 
@@ -21,21 +22,24 @@ const JURISDICTIONS = ['eu', 'us', 'fedramp', 'fedramp-high'] as const;
 
 export interface ObjectLocation {
   /**
-   * The region of your database, such as `'enam'` for eastern North America or `'weur'` for western Europe. Cloudflare puts the
-   * timer and the runners near it. Default: near the request that first needs each of them.
+   * Your database's region, such as `'enam'` for eastern North America or `'weur'` for western Europe. Cloudflare places
+   * Leasehold's Durable Objects near this region. Default: near the first request that uses each object.
    */
   readonly locationHint?: (typeof HINTS)[number] | undefined;
   /** Keeps Leasehold's Durable Objects inside this jurisdiction. It does not restrict where your Worker runs. Default: none. */
   readonly jurisdiction?: (typeof JURISDICTIONS)[number] | undefined;
 }
 
-/** What we use of a `DurableObjectNamespace`. */
+/** The subset of `DurableObjectNamespace` that we use. */
 export interface Namespace<Stub> {
   getByName(name: string, options?: { readonly locationHint: string }): Stub;
   jurisdiction(name: string): Namespace<Stub>;
 }
 
-/** @throws {LeaseholdError} `config_invalid` for a value that Cloudflare doesn't have, which local workerd would accept */
+/**
+ * @throws {LeaseholdError} `config_invalid` if Cloudflare doesn't support a value. We check this ourselves because local workerd
+ * would accept it.
+ */
 export function parseLocation({ locationHint, jurisdiction }: ObjectLocation): ObjectLocation {
   return parseSettings(
     { locationHint, jurisdiction },
@@ -75,7 +79,8 @@ function restrict<Stub>(objects: Namespace<Stub>, jurisdiction: string): Namespa
   try {
     return objects.jurisdiction(jurisdiction);
   } catch (error) {
-    // `wrangler dev` has no jurisdictions. After any other error, an object outside of the jurisdiction would be wrong.
+    // `wrangler dev` doesn't support jurisdictions, so use the unrestricted namespace there. Rethrow any other error, because we
+    // must not create an object outside the jurisdiction.
     if (String(error).includes('not implemented in workerd')) return objects;
     throw error;
   }

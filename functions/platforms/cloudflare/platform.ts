@@ -1,13 +1,15 @@
 /**
- * How tasks start on Cloudflare. Each task is one call of the Worker to itself. Such a call lives only while its caller waits,
- * and all calls of a top-level request share its six connections, its subrequests (50 on the free plan) and 32 invocations.
- * So the question is who holds the call:
+ * Starts tasks on Cloudflare. For each task, the Worker calls itself. A self-call only stays alive while its caller is waiting
+ * for it. All calls under one top-level request also share that request's limits: six connections, 32 invocations, and its
+ * subrequests (50 on the free plan). There are two ways to keep a call open:
  *
- * - A request of a user holds one call for a short job that it has added, in `waitUntil`. That costs nothing, and lasts 30 s.
- * - A runner holds every other call. It is an object of the timer's class, and its alarm is a top-level request of 15 minutes.
- *   Up to five short jobs share a runner. A long job, the relay and the maintenance each get their own.
+ * - A user's request can keep one call open in `waitUntil`, for a short job that the request added. This is free, but only lasts
+ *   30 s.
+ * - All other calls are kept open by a *runner*, a Durable Object of the `LeaseholdTimer` class. Its alarm counts as a top-level
+ *   request and can run for 15 minutes. Up to five short jobs share a runner. Long jobs, the outbox relay and maintenance each
+ *   get a dedicated runner.
  *
- * The call goes through the runtime, because a Worker can't `fetch` its own hostname.
+ * Self-calls go through the runtime's `exports`, because a Worker can't `fetch` its own hostname.
  */
 import type { Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { setWakeTimer } from '../../../shared/dispatch/wake-timer.ts';
@@ -34,27 +36,32 @@ export const TIME_LIMIT = {
 };
 export const TIMER = 'timer';
 const FEED = 'feed';
-/** A runner that never gets a task, and so only wakes the timer. */
+/** The name of a runner that is never given tasks. Its only purpose is to wake the timer. */
 const BACKUP = 'runner-backup';
-/** An isolate that hears that the feed has no viewer sends it no hints for this long. */
+/** How long an isolate stops sending change notifications after it learns that the live feed has no viewers. */
 export const MUTE_MS = 10_000;
 export const WATCH_URL = 'https://leasehold.internal/watch';
-/** Shows that Leasehold has responded to a call, and not other code of the app. */
+/** A response header confirming that a self-call was handled by Leasehold, and not by the app's own code. */
 export const TASK_HEADER = 'leasehold-task';
 
 const WAIT_UNTIL_MS = 30_000;
-/** The calls that share a runner. One of its six connections stays free. */
+/** The maximum number of self-calls per runner. This leaves one of the runner's six connections free. */
 const CALLS_PER_RUNNER = 5;
-/** The steps that fit into a plan's subrequests, for all calls of a top-level request. A Worker can't ask for its plan. */
+/**
+ * How many steps fit within each plan's subrequest limit, shared by all calls under one top-level request. The app has to specify
+ * its plan, because a Worker can't detect it.
+ */
 const STEPS = { free: 10, paid: 2000 };
-/** A launch asks a runner out of so many. If that one is busy, it asks one out of four times as many. */
+/**
+ * The pool sizes for picking a random runner. Each time the chosen runner is busy, we pick again from a pool four times as large.
+ */
 const RUNNERS = [16, 64, 256, 1024, 4096, 16_384, 65_536];
-/** The rate limiting binding does not say how long to wait. Its window is one minute. */
+/** A fixed `Retry-After`, because Cloudflare's rate limiting binding doesn't report when its one-minute window resets. */
 const RATE_LIMIT_RETRY_SECONDS = 10;
 
-/** What we use of the module `cloudflare:workers`. It needs no binding. */
+/** The subset of the `cloudflare:workers` module that we use. None of it requires a binding. */
 export interface Workers {
-  /** Missing in the stub with which the dev server of a framework runs the app in Node. */
+  /** Undefined if a framework's dev server is running the app in Node, with a stub of this module. */
   readonly DurableObject?: unknown;
   readonly env: Env & { readonly LEASEHOLD_RATE_LIMIT?: RateLimit };
   readonly exports: {
@@ -64,7 +71,9 @@ export interface Workers {
   waitUntil(this: void, task: Promise<unknown>): void;
 }
 
-/** The properties of a call of the Worker to itself. A request from outside can't set them, so the call needs no secret. */
+/**
+ * The `props` that the Worker passes when it calls itself. External requests can't set props, so these calls don't need a secret.
+ */
 export interface SelfProps {
   readonly leasehold?: {
     readonly app: string | undefined;
@@ -78,11 +87,14 @@ export interface SelfProps {
 export interface TimerStub {
   /** @internal */
   readonly wakeAt: Platform['wakeAt'];
-  /** @internal Repairs the alarm if needed, and applies the schedules of a new deployment. */
+  /** @internal Repairs the alarm if needed, and applies the schedules from a new deployment. */
   check(): Promise<void>;
-  /** @internal Lets a runner start these tasks. False: it is busy, and has not taken them. */
+  /** @internal Asks a runner to start these tasks. Returns false if the runner is busy and didn't accept them. */
   run(tasks: readonly Task[]): Promise<boolean>;
-  /** @internal Reports that something was committed. False: the feed has no viewer, and needs no hints for `MUTE_MS`. */
+  /**
+   * @internal Notifies the live feed of a commit. Returns false if the feed has no viewers, in which case the caller can skip
+   * notifications for `MUTE_MS`.
+   */
   changed(): Promise<boolean>;
   /** @internal */
   metrics(options: { readonly fresh: boolean }): Promise<MetricsResult>;
@@ -90,9 +102,9 @@ export interface TimerStub {
   fetch(request: Request): Promise<Response>;
 }
 
-/** What an isolate keeps: constants, and values that may be lost. It holds no promise and no connection. */
+/** Per-isolate state, limited to constants and values that are safe to lose. It must not hold promises or connections. */
 export interface Isolate {
-  /** The `name` of the app. */
+  /** The app's `name` option. */
   readonly app: string | undefined;
   readonly workers: Workers;
   readonly runtime: Runtime;
@@ -101,29 +113,38 @@ export interface Isolate {
   readonly hints: Batch<true>;
   readonly plan: keyof typeof STEPS;
   readonly location: ObjectLocation;
-  /** Until then, the feed needs no hints. */
+  /** The isolate doesn't notify the live feed of changes until this time. */
   mutedUntil: number;
 }
 
-/** The request from outside in which the code runs. */
+/** The external request that the current code is serving. */
 export interface UserRequest {
-  /** Whether it holds a call already. Its other subrequests are the app's. */
+  /**
+   * True if this request has already started a task. It may start only one, so that the rest of its subrequests are left for the
+   * app.
+   */
   hasTask: boolean;
   respondedAt?: number;
 }
 
-/** One `leasehold()`, as the Worker's handlers and the objects see it. */
+/** The interface that the Worker's handlers and Durable Objects use to call into one `leasehold()` app. */
 export interface MountedApp {
   readonly location: ObjectLocation;
   getIsolate(workers: Workers): Isolate;
   runTask(call: NonNullable<SelfProps['leasehold']>): Promise<void>;
-  /** Checks the timer now and then. `isOwn`: the request is for this app's `path`. Never rejects. */
+  /**
+   * Called on every request, and periodically checks the timer. `isOwn` is true if the request is for this app's `path`. Never
+   * rejects.
+   */
   onRequest(isOwn: boolean, waitUntil: (task: Promise<unknown>) => void): Promise<void>;
   onCron(): Promise<void>;
   fetch(request: Request): Promise<Response>;
 }
 
-/** `jobs.worker(app)` sets this, and the objects read it. Cloudflare creates them by itself, so nothing can be passed to them. */
+/**
+ * Set by `jobs.worker(app)` and read by the Durable Objects. This has to be module state, because Cloudflare constructs the
+ * objects and we can't pass them arguments.
+ */
 export const mounted: { apps?: Apps<MountedApp> } = {};
 
 export function createPlatform(isolate: Isolate, request?: UserRequest): Platform {
@@ -137,7 +158,7 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
     await getObject(isolate, TIMER).wakeAt(time, keep);
   const isMuted = (): boolean => clock.now() < isolate.mutedUntil;
   const notify = async (): Promise<void> => {
-    // Count from before the call, so that the silence ends no later than the feed expects.
+    // Start the mute period before the call, so that it ends no later than the feed expects.
     const until = clock.now() + MUTE_MS;
     if (!isMuted() && !(await getObject(isolate, FEED).changed())) isolate.mutedUntil = until;
   };
@@ -170,7 +191,8 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
     wakeAt: async (time, keep) => {
       if (!config.timedWakes) return;
       if (keep) return await send(time, keep);
-      // One object serves all isolates. So of the times that come close together, each sends only the earliest.
+      // A single timer object serves all isolates. To limit its load, each isolate batches bursts of wake-up requests and sends
+      // only the earliest time.
       const pace = { pauseMs: WAKE_BATCH_MS, cutOffMs: 1000 };
       await sendBatched(time, { clock, timer, ...pace, batch: wakes, combine: Math.min, send });
     },
@@ -196,8 +218,8 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
 }
 
 /**
- * Gives tasks to a free runner. Nobody keeps a list of them: a busy runner says no at once. A quiet app so uses the same few
- * objects, and a burst finds more within a few calls.
+ * Hands tasks to an idle runner, found by trying runners at random. We don't need to track which ones are idle, because a busy
+ * runner declines immediately. A quiet app reuses the same few objects, while a burst reaches many more within a few calls.
  */
 async function startRunner(isolate: Isolate, tasks: readonly Task[]): Promise<void> {
   let failure: unknown = new Error('All runners are busy.');
@@ -207,16 +229,16 @@ async function startRunner(isolate: Isolate, tasks: readonly Task[]): Promise<vo
     try {
       if (await runner.run(tasks)) return;
     } catch (error) {
-      failure = error; // An object that moves or gets new code fails its calls.
+      failure = error; // Calls fail while an object is moving or being updated.
     }
   }
   throw failure;
 }
 
 /**
- * Runs a task in an invocation of its own, and waits for its end. Never rejects.
+ * Runs a task in a separate Worker invocation, and waits for it to finish. Never rejects.
  *
- * @param share.calls how many calls share the budgets of this top-level request
+ * @param share.calls the number of calls that share this top-level request's limits
  */
 export async function callWorker(
   isolate: Isolate,
@@ -239,14 +261,15 @@ export async function callWorker(
   }
 }
 
-/** Leaves a task that may be lost to the dispatcher. Never rejects. */
+/** Wakes the dispatcher, so that it picks up the work of a task that may not have run. Never rejects. */
 async function wakeSoon(isolate: Isolate): Promise<void> {
   const { ports } = isolate.runtime;
   await setWakeTimer({ ...ports, platform: createPlatform(isolate) }, ports.clock.now());
 }
 
 /**
- * Returns an object of our class. Get it for each call: a stub may stop working after a failed one.
+ * Returns a stub for the `LeaseholdTimer` object with this role. Get a new stub for each call, because a stub may stop working
+ * after a call fails.
  *
  * @throws {LeaseholdError} `config_invalid` if the timer is not set up
  */
@@ -261,12 +284,12 @@ export function getObject({ workers, app, location }: Isolate, role: string): Ti
   );
 }
 
-/** Each app has its own objects, such as `timer:eu`. */
+/** Returns a Durable Object's name, such as `timer:eu`. It includes the app name, so that each app has its own objects. */
 export function toObjectName(role: string, app?: string): string {
   return app ? `${role}:${encodeURIComponent(app)}` : role;
 }
 
-/** Returns the app in the name of an object, which may end with its location. */
+/** Extracts the app name from a Durable Object's name, ignoring any location suffix. */
 export function parseAppName(objectName = ''): string {
   return decodeURIComponent(/:([^@]*)/.exec(objectName)?.[1] ?? '');
 }

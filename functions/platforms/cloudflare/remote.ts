@@ -1,6 +1,6 @@
 /**
- * On Cloudflare, the live feed and the cache of the metrics run in a Durable Object (`timer.ts`). This file has the Worker's
- * side, and the formats that both sides share.
+ * On Cloudflare, the live feed and the metrics cache run in a Durable Object (`timer.ts`). This file contains the Worker-side
+ * clients, and the message formats that both sides share.
  */
 import type { LiveFeed } from '../../../shared/history/log.ts';
 import { feedFull } from '../../../shared/history/viewers.ts';
@@ -11,13 +11,13 @@ import { FEED_BATCH_MS, FEED_HINT_TIMEOUT_MS } from '../../../shared/lib/limits.
 import type { Clock, EventFeed, Timer } from '../../../shared/lib/ports.ts';
 import type { Metrics, MetricsSource } from '../../../shared/metrics/metrics.ts';
 
-/** Messages that one request sends on behalf of other requests of its isolate. */
+/** The maximum number of batches that one request sends on behalf of the other requests in its isolate. */
 const MAX_WAKE_BATCHES = 8;
 
-/** Status of the other object's response when it has no room for another stream. */
+/** The HTTP status that the feed's Durable Object returns when it can't accept another stream. */
 export const FEED_FULL_STATUS = 503;
 
-/** A feed that runs in another object. Its streams pass through this request unchanged. */
+/** Creates a client for a live feed that runs in a Durable Object. The object's streams are proxied unchanged. */
 export function createRemoteFeed(
   hints: EventFeed,
   fetch: (address: string) => Promise<Response>,
@@ -35,7 +35,7 @@ export function createRemoteFeed(
 
 const FEED_URL = 'https://leasehold.internal/stream';
 
-/** A Worker opens a stream of an object with `fetch`, so the arguments travel as JSON in the URL. */
+/** Encodes arguments as JSON in a URL, because the Worker uses `fetch` to open a stream from a Durable Object. */
 export function toObjectUrl(base: string, request: object): string {
   return `${base}?${encodeURIComponent(JSON.stringify(request))}`;
 }
@@ -44,24 +44,29 @@ export function parseObjectUrl(url: string): unknown {
   return JSON.parse(decodeURIComponent(new URL(url).search.slice(1)));
 }
 
-/** The result of a durable object to a query for metrics. Errors are values here, because thrown ones lose their class. */
+/**
+ * A Durable Object's response to a metrics query. Errors are returned as values, because thrown errors lose their class over RPC.
+ */
 export type MetricsResult =
   | { readonly ok: true; readonly metrics: Metrics }
   | ({ readonly ok: false } & Pick<LeaseholdError, 'code' | 'message' | 'retryAfterSeconds'>);
 
-/** Reads the metrics inside the durable object. */
+/** Reads the metrics and wraps them in a `MetricsResult`. Runs inside the Durable Object. */
 export async function toMetricsResult(read: () => Promise<Metrics>): Promise<MetricsResult> {
   try {
     return { ok: true, metrics: await read() };
   } catch (thrown) {
-    // An unexpected error reaches the Worker with its message, and is logged there.
+    // Rethrow unexpected errors. Their message still reaches the Worker, which logs them.
     if (!(thrown instanceof LeaseholdError)) throw thrown;
     const { code, message, retryAfterSeconds } = thrown;
     return { ok: false, code, message, retryAfterSeconds };
   }
 }
 
-/** Metrics that a durable object caches for all isolates. The object learns of changes by itself. */
+/**
+ * Creates a client for the metrics that a Durable Object caches for all isolates. `changed` is a no-op, because the object
+ * already receives the live feed's notifications.
+ */
 export function createRemoteMetrics(
   read: (options: { readonly fresh: boolean }) => Promise<MetricsResult>,
 ): MetricsSource {
@@ -86,8 +91,8 @@ interface BatchedEventFeedOptions extends Pick<
 }
 
 /**
- * Announces changes in the background. Changes that come close together are one notice. A lost notice only delays the feed: the
- * next one covers its change too.
+ * Notifies the live feed of changes in the background, coalescing bursts into a single notification. A lost notification only
+ * delays the feed, because the next one also picks up earlier changes.
  */
 export function createBatchedEventFeed(options: BatchedEventFeedOptions): EventFeed {
   const { waitUntil, notify, ...ports } = options;
@@ -102,11 +107,11 @@ export function createBatchedEventFeed(options: BatchedEventFeedOptions): EventF
   return { changed: () => waitUntil(announce()) };
 }
 
-/** What an isolate keeps between requests. These values may be lost. */
+/** Batching state that an isolate keeps between requests. It is safe to lose. */
 export interface Batch<Value> {
-  /** What was not sent yet. */
+  /** The combined value that hasn't been sent yet. */
   waiting?: Value | undefined;
-  /** When the sending request last sent something. Undefined: no request is sending. */
+  /** When the last batch was sent. Undefined if no request is currently acting as the sender. */
   sentAt?: number | undefined;
 }
 
@@ -114,19 +119,19 @@ interface SendBatchedOptions<Value> {
   readonly clock: Clock;
   readonly timer: Timer;
   readonly batch: Batch<Value>;
-  /** The time between two calls. */
+  /** The pause between calls to `send`. */
   readonly pauseMs: number;
-  /** A sender that has sent nothing for this long was cut off, so the next request takes over. */
+  /** If the sending request has been silent for this long, we assume that it was terminated, and the next request takes over. */
   readonly cutOffMs: number;
   readonly combine: (one: Value, other: Value) => Value;
   readonly send: (value: Value) => Promise<unknown>;
 }
 
 /**
- * Limits how often an isolate calls something, however many requests need it. The first request sends its value at once. For a
- * short while, it also sends the combined values of the requests after it, which do not wait for it.
+ * Throttles an isolate's calls to `send`, no matter how many requests need one. The first request sends its value immediately.
+ * For a short time, it then also sends the combined values of later requests, which return without waiting.
  *
- * @throws what `send` throws; the value is then kept for the next request
+ * @throws any error from `send`. The unsent value is kept for the next request.
  */
 export async function sendBatched<Value>(
   value: Value,
@@ -142,7 +147,7 @@ export async function sendBatched<Value>(
       const next = batch.waiting;
       if (next === undefined) break;
       batch.waiting = undefined;
-      // In the last round, hand over: the next request sends its own value.
+      // In the last round, give up the sender role, so that the next request sends its own value.
       batch.sentAt = round < MAX_WAKE_BATCHES ? clock.now() : undefined;
       await send(next).catch((error: unknown) => {
         keep(next);

@@ -29,22 +29,25 @@ import type { TimerStub, Isolate, Workers } from './platform.ts';
 import { FEED_FULL_STATUS, parseObjectUrl, toMetricsResult } from './remote.ts';
 import type { MetricsResult } from './remote.ts';
 
-/** The dev server of a framework may run the app in Node, with a stub for the module that has no such class. */
+/** Fall back to `Object`, because a framework's dev server may run the app in Node with a module stub that lacks this class. */
 const DurableObject: typeof workers.DurableObject = workers.DurableObject ?? Object;
-/** Storage key: the schedules and limits of the code that were applied last. */
+/** The storage key for the hash of the most recently applied schedules and limits. */
 const DECLARED = 'declared';
-/** Cloudflare ends an alarm after 15 minutes. */
+/** How long a runner's tasks may run. Cloudflare terminates an alarm handler after 15 minutes. */
 const RUNNER_MS = 15 * 60_000 - 10_000;
-/** How often a runner calls a timer that fails. */
+/** How long a runner waits before it retries a failed call to the timer. */
 const TIMER_RETRY_MS = 15_000;
-/** The reads of one response fit into the free plan's 50 subrequests. Then the browser sends a new request. */
+/**
+ * The maximum number of database reads per watch response, which stays within the free plan's 50 subrequests. After that, the
+ * browser reconnects.
+ */
 const WATCH_READS = 40;
-/** How often the feed reads for a new viewer while isolates are muted. */
+/** How often the feed polls for a new viewer while some isolates are still muted (not sending change notifications). */
 const MUTED_POLL_MS = 500;
 
 /**
- * Wakes your Worker when a job is due. It stores only a few numbers, and your database can sleep meanwhile. If its storage is
- * deleted, it starts again from the database.
+ * A Durable Object that wakes your Worker when a job is due, so that your database can sleep in the meantime. It stores only a
+ * few numbers, and recovers them from the database if its storage is deleted.
  *
  * Each Durable Object of this class plays one of four roles, depending on its name. That way you need only one export and one
  * migration.
@@ -85,12 +88,13 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
   override async alarm(info?: { readonly isRetry: boolean }): Promise<void> {
     const { apps } = mounted;
     const own = apps?.byName(this.#app, createJsonLogger());
-    // The app was renamed or removed. Its object sets no further alarm, so the timers of the others take over.
+    // This object's app was renamed or removed. Hand over to the remaining apps' timers, and don't set another alarm.
     if (apps && !own) return void (await runAll(apps.all(), (app) => app.onCron()));
-    // The timer of a former location counts as a runner without tasks: it wakes the current timer, and sets no further alarm.
+    // Treat every object except the current timer as a runner. A timer left over from a previous location then acts as a runner
+    // with no tasks, which wakes the current timer and stops.
     if (this.ctx.id.name !== withLocation(toObjectName(TIMER, this.#app), own?.location))
       return await this.#runner.alarm();
-    // A wrapper around this class may not pass the argument on.
+    // Assume a retry if `info` is missing, because a wrapper around this class may not forward it.
     return await this.#timer.fire(info?.isRetry ?? true);
   }
 
@@ -103,13 +107,13 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
 }
 
 /**
- * `timer` keeps the time. Each alarm is one poll of the dispatcher. It usually fires to the millisecond, but up to a minute
- * late when the object moves.
+ * The `timer` role, in which each alarm runs one dispatcher poll. Alarms are usually accurate to the millisecond, but can be up
+ * to a minute late when the object moves.
  */
 class WakeTimer extends AlarmTimer {
   readonly #storage: AlarmStorage;
   readonly #app: string;
-  /** Unknown while the settings are invalid. The timer must go on all the same. */
+  /** The safety sweep interval. Undefined while the settings are invalid, in which case the timer must still keep running. */
   #sweepMs: number | undefined;
 
   constructor(storage: AlarmStorage, app: string) {
@@ -135,7 +139,7 @@ class WakeTimer extends AlarmTimer {
     const deps = isolate.runtime.createDeps({
       ...createPlatform(isolate),
       wakeAt: (time) => this.wakeAt(time),
-      // Only one timer runs at a time, so its version of the code replaces all others at once.
+      // Only one timer runs at a time, so its declarations immediately replace those from other code versions.
       declarer: { seconds: 0 },
     });
     if (!(await this.#hasNewCode())) return await wake(deps, signal);
@@ -143,7 +147,10 @@ class WakeTimer extends AlarmTimer {
     await this.#storage.put(DECLARED, deps.declared?.hash);
   }
 
-  /** Reads the settings here and not in the constructor. If that failed, the object would lose its alarm. */
+  /**
+   * Returns true if the app's declarations have changed since they were last applied. Settings are read here because an error in
+   * the constructor would make the object lose its alarm.
+   */
   async #hasNewCode(): Promise<boolean> {
     const { config, declared } = getIsolate(this.#app).runtime;
     this.#sweepMs = config.safetySweepMs;
@@ -151,11 +158,14 @@ class WakeTimer extends AlarmTimer {
   }
 }
 
-/** `runner-0`, `runner-1` and so on hold calls of the Worker open while they run jobs. They store only their alarm. */
+/**
+ * The runner role (`runner-0`, `runner-1` and so on). A runner keeps the Worker's self-calls open while they run jobs. It stores
+ * nothing but its alarm.
+ */
 class Runner {
   readonly #storage: AlarmStorage;
   readonly #app: string;
-  /** What this runner holds, or will hold when its alarm fires. */
+  /** The tasks that this runner is running, or will start when its alarm fires. */
   #tasks: readonly Task[] = [];
 
   constructor(storage: AlarmStorage, app: string) {
@@ -174,11 +184,13 @@ class Runner {
     const tasks = this.#tasks;
     try {
       const isolate = getIsolate(this.#app);
-      // All calls begin now. A later one would count as part of the runner's newest request, and add to that one's depth.
+      // Start all calls right away. Cloudflare would attribute a later call to the runner's most recent request, and count it
+      // toward that request's call depth.
       const share = { deadline: webClock.now() + RUNNER_MS, calls: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
       if (tasks.length > 0) return;
-      // The alarm fires a second time, the runner has restarted, or it is the backup. The dispatcher finds what is left to do.
+      // There are no tasks, because this is a repeated alarm, the runner restarted, or it is the backup runner. Wake the
+      // dispatcher to find any remaining work.
       const deps = { ...isolate.runtime.ports, platform: createPlatform(isolate) };
       if (!(await askTimer(deps, webClock.now())) && this.#tasks.length === 0)
         await this.#storage.setAlarm(webClock.now() + TIMER_RETRY_MS);
@@ -189,8 +201,9 @@ class Runner {
 }
 
 /**
- * `feed` reads the event log for all viewers of the dashboard, and caches the metrics. When it restarts, the viewers reconnect with
- * their last cursor. While it has none, it mutes each isolate that sends a hint.
+ * The `feed` role, which reads the event log for all dashboard viewers and caches the metrics. If the object restarts, viewers
+ * reconnect with their last cursor. While there are no viewers, it mutes isolates, telling them to stop sending change
+ * notifications for a while.
  */
 class Feed {
   readonly #storage: AlarmStorage;
@@ -198,7 +211,7 @@ class Feed {
   readonly #startedAt = webClock.now();
   #hub: FeedHub | undefined;
   #metrics: MetricsCache | undefined;
-  /** Until then, an isolate may commit without a hint. */
+  /** Until this time, a muted isolate may commit changes without notifying the feed. */
   #mutedUntil = 0;
   #isPolling = false;
 
@@ -216,7 +229,8 @@ class Feed {
   }
 
   async metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
-    // A restart does not count here. Each scrape may start this object anew, and the database would never sleep.
+    // Unlike `#pollWhileMuted`, don't assume that isolates are muted after a restart. Every scrape may restart this object, so
+    // the cache would always be stale and the database would never sleep.
     const isMuted = webClock.now() < this.#mutedUntil;
     const result = await toMetricsResult(() => this.#storedMetrics().read(options));
     if (isMuted) await this.#storedMetrics().changed();
@@ -236,7 +250,10 @@ class Feed {
     }
   }
 
-  /** The last read begins after all isolates send hints again, also those that were muted before a restart. */
+  /**
+   * Polls for changes until every isolate is sending notifications again, including isolates that were muted before this object
+   * restarted. The final read starts after that point, so no change is missed.
+   */
   async #pollWhileMuted(hub: FeedHub): Promise<void> {
     this.#isPolling = true;
     while (
@@ -255,7 +272,10 @@ class Feed {
   }
 }
 
-/** `watch-<job id>` reads the output of one job for all who watch it, and stores nothing. For an unknown job, there is no body. */
+/**
+ * The `watch-<job id>` role, which reads one job's output for all of its watchers and stores nothing. Responds with 204 if the
+ * job doesn't exist.
+ */
 async function watchJob(watch: WatchRequest, app: string): Promise<Response> {
   const { ports } = getIsolate(app).runtime;
   const { openWatch } = await import('../../../shared/output/reader.ts');
@@ -268,7 +288,7 @@ async function watchJob(watch: WatchRequest, app: string): Promise<Response> {
   }
 }
 
-/** @throws {LeaseholdError} `config_invalid` for invalid settings, or if the main file does not call `jobs.worker` */
+/** @throws {LeaseholdError} `config_invalid` if the settings are invalid, or if the main file doesn't call `jobs.worker` */
 function getIsolate(name: string): Isolate {
   const app = mounted.apps?.byName(name, createJsonLogger());
   if (app !== undefined) return app.getIsolate(workers as unknown as Workers);

@@ -1,8 +1,11 @@
-/** A framework's build runs the app's code to prerender pages, often with the database of production. It may only read. */
+/**
+ * Blocks writes during a framework's build. A build runs the app's code to prerender pages, often against the production
+ * database.
+ */
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Purpose } from '../../app/leasehold.ts';
 
-/** Returns whether Next.js, TanStack Start or React Router builds the app. */
+/** Returns true if Next.js, TanStack Start or React Router is currently building the app. */
 export function isBuild(): boolean {
   const { NEXT_PHASE, TSS_PRERENDERING, IS_RR_BUILD_REQUEST } = process.env;
   return (
@@ -10,7 +13,7 @@ export function isBuild(): boolean {
   );
 }
 
-/** @throws {LeaseholdError} `config_invalid` during a build, unless the call only reads */
+/** @throws {LeaseholdError} `config_invalid` if a build is running and the call isn't read-only */
 export function rejectWriteInBuild(purpose: Purpose): void {
   const isRead = typeof purpose === 'string' ? purpose === 'read' : purpose.method === 'GET';
   if (isRead || !isBuild()) return;

@@ -1,4 +1,4 @@
-/** `leasehold dashboard`: the dashboard for any database, served on this machine. It runs no jobs. */
+/** Implements `leasehold dashboard`, which serves the dashboard locally for any database. It doesn't run jobs. */
 import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -17,32 +17,33 @@ import { ensureSchema } from '../../../shared/database/schema.ts';
 import type { Scope } from '../../../shared/lib/names.ts';
 
 const PATH = '/leasehold';
-/** Without `work`, because only workers and schedulers need that. */
+/** The local user's scopes. They exclude `work`, which only workers and schedulers need. */
 const OPERATOR: readonly Scope[] = ['read', 'operate', 'enqueue', 'human', 'signal'];
 
 interface DashboardOptions {
   readonly connectionString: string;
   readonly schema?: string | undefined;
-  /** 0: any free one. */
+  /** The port to listen on, or 0 to pick any free port. */
   readonly port: number;
   readonly isReadOnly: boolean;
-  /** The app that runs the jobs, and its secret. It is woken after each change. */
+  /** The URL and secret of the app that runs the jobs. If set, the dashboard wakes that app after each change. */
   readonly app?: { readonly url: string; readonly secret: string } | undefined;
 }
 
 /**
- * Starts the server on the loopback interface. Other users and web pages can reach that too, so it needs the secret of the link.
+ * Starts the server on the loopback interface. Other local users and web pages can also reach that interface, so access requires
+ * the secret in the sign-in link.
  *
- * @returns the link that signs in, and the function that stops the server
- * @throws {LeaseholdError} if the database is away or not migrated
+ * @returns the sign-in link, and a function that stops the server
+ * @throws {LeaseholdError} if the database is unavailable or hasn't been migrated
  */
 export async function startDashboard(options: DashboardOptions) {
   const { connectionString, port, isReadOnly, app } = options;
   const token = randomBytes(32).toString('base64url');
   const tokenHash = hash(token);
-  // Comparing hashes tells a caller nothing by its time.
+  // Compare hashes to prevent timing attacks.
   const isToken = (text: string | null | undefined): boolean => hash(text ?? '') === tokenHash;
-  // Browsers send a cookie to all ports of a host, so each dashboard has its own.
+  // Give each dashboard a unique cookie name, because browsers share cookies across all ports of a host.
   const cookie = `leasehold_dashboard_${tokenHash.slice(0, 8)}`;
   const cookiePattern = new RegExp(`${cookie}=([\\w-]+)`);
   const visitor = {
@@ -64,7 +65,7 @@ export async function startDashboard(options: DashboardOptions) {
   const sql = await openDatabase(undefined, { DATABASE_URL: connectionString }, core.log);
   const runtime = core.createRuntime({
     sql,
-    // Without the app's secret, only the link opens this dashboard: no bearer token, and no signal URL.
+    // Don't pass the app's secret. That disables bearer tokens and signal URLs, so the sign-in link is the only way in.
     env: {},
     defaultEnvironment: 'development',
   });
@@ -97,6 +98,6 @@ function getUserName(): string {
   try {
     return userInfo().username;
   } catch {
-    return 'dashboard'; // In a container, the user may have no name.
+    return 'dashboard'; // A container's user may not have a name.
   }
 }

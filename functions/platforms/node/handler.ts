@@ -1,4 +1,7 @@
-/** `jobs.handler`: turns a request of Express, Fastify or `node:http` into a web-standard one, and writes the response back. */
+/**
+ * Implements `jobs.handler`, which converts an Express, Fastify or `node:http` request to a web-standard `Request` and writes the
+ * response back.
+ */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 
 import { parseMount, toRoutePath } from '../../http/mount.ts';
@@ -6,27 +9,30 @@ import { parseMount, toRoutePath } from '../../http/mount.ts';
 /** Takes the request and response from `node:http`, or Fastify's wrappers. The types are loose, so that apps don't need Node's types. */
 export type NodeHandler = (request: object, response: object, next?: () => void) => void;
 
-/** What frameworks add to a request. */
+/** Properties that frameworks add to a request. */
 interface Added {
   readonly raw?: IncomingMessage;
   readonly body?: unknown;
-  /** Express cuts the path of the mount, `baseUrl`, from `url`. */
+  /** The full URL in Express, which strips the mount path (`baseUrl`) from `url`. */
   readonly originalUrl?: string;
   readonly baseUrl?: string;
 }
 
-/** A mount such as `/:tenant/jobs` takes text from the caller, and the path ends up in links and cookies. */
+/**
+ * Matches mount paths that are safe to put in links and cookies. With a mount such as `/:tenant/jobs`, the caller controls part
+ * of the path.
+ */
 const PLAIN_PATH = /^(?:\/[\w.~%@-]+)+$/;
 
 /**
- * @param serve gets the request, and the path under which Leasehold is mounted
- * @param path the option of `leasehold()`
+ * @param serve receives the request and the path where Leasehold is mounted
+ * @param path the `path` option passed to `leasehold()`
  */
 export function createHandler(
   serve: (request: Request, path: string) => Promise<Response>,
   path: string,
 ): NodeHandler {
-  // Not async, because Fastify rejects an async hook with three parameters.
+  // This function can't be async, because Fastify rejects async hooks that take three parameters.
   return (request, reply, next) => {
     const { raw, body, originalUrl, baseUrl = '' } = request as Added;
     const incoming = raw ?? (request as IncomingMessage);
@@ -45,7 +51,8 @@ export function createHandler(
     if (converted === undefined) return void outgoing.writeHead(400).end('Bad request');
     serve(converted, mount ?? path)
       .then((response) => {
-        // Otherwise the rest of a body that was rejected would block the next request of this connection.
+        // Close the connection if the body wasn't fully read. Otherwise the unread remainder would block the connection's next
+        // request.
         if (!incoming.complete) outgoing.setHeader('connection', 'close');
         return writeResponse(response, outgoing, closed.signal);
       })
@@ -53,7 +60,7 @@ export function createHandler(
   };
 }
 
-/** Returns undefined for methods, hosts and headers that Node lets through, but `Request` rejects. */
+/** Converts a Node request. Returns undefined if it has a method, host or header that Node accepts but `Request` rejects. */
 function toRequest(
   incoming: IncomingMessage,
   target: string,
@@ -81,7 +88,7 @@ function toRequest(
   }
 }
 
-/** A body parser has read the stream. So write its value again, in the format in which it came. */
+/** Serializes a parsed body back to its original format, for when a body parser has already consumed the stream. */
 function restoreBody(parsed: unknown, headers: Headers): string | Uint8Array<ArrayBuffer> | null {
   const wasEmpty = headers.get('content-length') === '0';
   for (const name of ['content-length', 'content-encoding']) headers.delete(name);
@@ -93,7 +100,10 @@ function restoreBody(parsed: unknown, headers: Headers): string | Uint8Array<Arr
     : JSON.stringify(parsed);
 }
 
-/** Reads only on demand. Cancelling leaves the socket open, so that the caller still gets the reason. */
+/**
+ * Wraps the body in a stream that reads on demand. Cancelling the stream leaves the socket open, so that the client still
+ * receives the error response.
+ */
 function toStream(incoming: IncomingMessage): ReadableStream<Uint8Array> {
   const chunks = incoming[Symbol.asyncIterator]() as AsyncIterator<Uint8Array, undefined>;
   return new ReadableStream(

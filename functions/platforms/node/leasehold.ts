@@ -1,6 +1,6 @@
 /**
- * `leasehold()` for a long-running process. It can add jobs and serve the dashboard at once. `start` adds a worker
- * (`functions/app/resident.ts`). A process without one can hand its wake-ups to another (`wake-url.ts`).
+ * `leasehold()` for a long-running process. The process can add jobs and serve the dashboard right away, and calling `start` adds
+ * a worker (`functions/app/resident.ts`). A process without a worker can forward its wake-ups to another process (`wake-url.ts`).
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { hostname } from 'node:os';
@@ -44,13 +44,13 @@ export interface NodeOptions<
   List extends readonly Job[] = readonly Job[],
 > extends LeaseholdOptions<List> {
   /**
-   * A `pg` Pool, a function that picks a URL from the environment variables, or `neonOverHttp` from `leasehold/neon`, which opens no
-   * connection. Default: a new pool for `process.env.DATABASE_URL`.
+   * The database to use: a `pg` Pool, a function that picks a URL from the environment variables, or `neonOverHttp` from
+   * `leasehold/neon`, which doesn't hold a Postgres connection. Default: a new pool for `process.env.DATABASE_URL`.
    */
   readonly database?: PgPool | ChooseDatabase;
   /**
-   * Where the jobs run: the URL of Leasehold in a worker process or on another host, such as `http://worker:3000/leasehold`. If this
-   * process hasn't called `start`, it requests that URL after each commit to wake the worker. Both processes need the same
+   * The Leasehold URL of the process or host that runs your jobs, such as `http://worker:3000/leasehold`. If this process hasn't
+   * called `start`, it sends a request to that URL after each commit to wake the worker. Both processes need the same
    * `LEASEHOLD_AUTH_SECRET`.
    */
   readonly wakeUrl?: string | undefined;
@@ -58,18 +58,19 @@ export interface NodeOptions<
 
 export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends Jobs<List> {
   /**
-   * Runs jobs in this process until `stop`. Without it, this process only adds jobs, and others run them. If the database is
-   * unreachable, it resolves within 5 s and keeps trying. A second call returns the same worker. During `next build`, it does nothing.
+   * Starts a worker that runs jobs in this process until you call `stop`. Without a worker, this process only adds jobs for other
+   * processes to run. If the database is unreachable, `start` still resolves within 5 s and retries in the background. Calling it
+   * again returns the same worker. During `next build`, it does nothing.
    *
-   * @throws {LeaseholdError} `config_invalid` for an invalid option, `schema_mismatch` if the database is not migrated. In a package
-   *   script named `dev` that runs without `leasehold dev`, it logs the error instead, and starts no worker.
+   * @throws {LeaseholdError} `config_invalid` if an option is invalid, or `schema_mismatch` if the database hasn't been migrated.
+   *   If your package's `dev` script runs without `leasehold dev`, the error is logged instead, and no worker starts.
    */
   start(options?: StartOptions): Promise<Running>;
-  /** Serves the dashboard and the HTTP API: a handler for web-standard requests under `path`. */
+  /** A web-standard request handler that serves the dashboard and the HTTP API under `path`. */
   fetch(this: void, request: Request): Promise<Response>;
   /**
-   * Serves the dashboard and the HTTP API in Express, Fastify and `node:http`. It works behind a body parser, and under any path at
-   * which Express mounts it. Requests for other paths go on to your app.
+   * Serves the dashboard and the HTTP API in Express, Fastify and `node:http`. It works even after a body parser has run, and at
+   * any Express mount path. Requests for other paths are passed on to your app.
    *
    * @example app.use('/leasehold', jobs.handler); // Express
    * @example app.addHook('onRequest', jobs.handler); // Fastify
@@ -77,33 +78,36 @@ export interface NodeJobs<List extends readonly Job[] = readonly Job[]> extends 
   readonly handler: NodeHandler;
 }
 
-/** A host that runs Node, but may freeze or end the process. */
+/** A host that runs Node, but may freeze or terminate the process. */
 interface NodeHost {
   readonly apps: Apps<unknown>;
-  /** The names of its own options. */
+  /** The names of the options that are specific to this host. */
   readonly options: readonly string[];
-  /** Whether a dev server runs the app. A request then starts a worker without `start`. */
+  /** True if the app is running in a dev server, where a request starts the worker even if the app never calls `start`. */
   readonly isDev: boolean;
   isInRequest(): boolean;
-  /** Called once, on first use. */
+  /** Returns the host's settings. Called once, on first use. */
   getSettings(): {
     readonly timeLimit: TimeLimit | undefined;
-    /** Both count only if the variables name none. */
+    /** `environment` and `databaseUrl` are fallbacks, used only if environment variables don't provide these values. */
     readonly environment: string | undefined;
     readonly databaseUrl: string | undefined;
   };
-  /** Replaces parts of the platform for the current invocation, unless a worker runs. */
+  /** Returns platform overrides for the current invocation. Not used while an in-process worker is running. */
   platform(config: Config, hasRequest: boolean): Partial<Platform>;
-  /** Serves the host's own routes below `path`. */
+  /** Serves host-specific routes under `path`. Returns undefined for any other request. */
   serve(request: Request, path: string): Promise<Response> | undefined;
 }
 
-/** Runs a function in the context in which Leasehold was imported. So it sees no `AsyncLocalStorage` of a request. */
+/**
+ * Runs a function in the async context in which Leasehold was imported, so that it doesn't inherit a request's
+ * `AsyncLocalStorage` values.
+ */
 const detach = AsyncLocalStorage.snapshot();
 
 const loadWakeUrl = () => import('./wake-url.ts');
 
-/** Returns whether a dev server runs this process. A test may want several workers in one. */
+/** Returns true if this process is a dev server. Tests don't count, because a test may need several workers in one process. */
 export function isDevServer(): boolean {
   const { env, execArgv } = process;
   const mode = env['NODE_ENV'];
@@ -112,25 +116,30 @@ export function isDevServer(): boolean {
   );
 }
 
-/** The app's script for development, without `leasehold dev`. It must keep working for a colleague who has no tables for jobs yet. */
+/**
+ * Returns true if the app's dev script is running without `leasehold dev`. That script must keep working for a teammate who
+ * hasn't created the job tables yet.
+ */
 function isPlainDevScript(env: NodeJS.ProcessEnv): boolean {
   const watches = isWatchScript(env['npm_lifecycle_script']) && env['NODE_ENV'] !== 'production';
   return (watches || /\bdev\b/.test(env['npm_lifecycle_event'] ?? '')) && !env['LEASEHOLD_DEV'];
 }
 
-/** Creates what `leasehold()` returns in Node, and `getDeps` for a host that has more ways in. */
+/** Creates the object that `leasehold()` returns in Node. Also returns `getDeps`, for hosts that have additional entry points. */
 export function createNodeJobs<const List extends readonly Job[]>(
   options: NodeOptions<List>,
   host?: NodeHost,
 ): { readonly jobs: NodeJobs<List>; readonly getDeps: () => Promise<DispatchDeps> } {
   const { path = '/leasehold', wakeUrl } = options;
   const isDev = host?.isDev ?? isDevServer();
-  // Each app has its own worker and handler, so only a hot reload looks for one by its name.
+  // In Node, each app has its own worker and handler, so no routing is needed. Apps are only looked up by name after a hot
+  // reload.
   const routesBy = isDev ? (['name'] as const) : [];
   const isTest = process.env['NODE_ENV'] === 'test' && !isDev;
   const core = createCore(options, {
     apps: host?.apps ?? joinApps(options, { key: 'node', routesBy, isTest }, undefined),
-    // Also at the root, a proxy may have ended TLS. So a process can never insist on https.
+    // Always set a mount, even at the root path, so that https isn't enforced. A Node process may be behind a TLS-terminating
+    // proxy.
     mount: parseMount(path) ?? AT_ROOT,
     options: ['database', 'wakeUrl', ...(host?.options ?? [])],
     getInvocation: async (purpose) => {
@@ -138,7 +147,8 @@ export function createNodeJobs<const List extends readonly Job[]>(
       const { runtime, idle } = await getProcess();
       if (isBuild()) return { runtime, platform: idle };
       const hasRequest = typeof purpose !== 'string';
-      // The first polls of this worker find the job that the current request adds. `leasehold dev` has asked for a worker.
+      // In a dev server, start a worker automatically during a request, or on any call under `leasehold dev`. The worker's first
+      // polls will find any job that the current request adds.
       const needsWorker =
         host?.isDev === true &&
         !wakeUrl &&
@@ -158,7 +168,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
       sql: await openDatabase(options.database, env, core.log, { isShared: isDev }),
       outbound: nodeOutbound,
       timeLimit,
-      defaultEnvironment: environment ?? 'development', // as is usual without NODE_ENV
+      defaultEnvironment: environment ?? 'development', // the usual default when NODE_ENV is unset
     });
     const workerName = getWorkerName(`${hostname()}/${process.pid}`, options, process.env);
     const idle: Platform = {

@@ -5,13 +5,13 @@ import { Readable } from 'node:stream';
 
 import type { Outbound } from '../../../shared/lib/ports.ts';
 
-/** Responses with these statuses have no body, and `Response` rejects one. */
+/** Statuses that can't have a body. The `Response` constructor throws if it is given one. */
 const WITHOUT_BODY = new Set([101, 204, 205, 304]);
 
 /**
- * Outbound requests in Node. The request connects to exactly the addresses that were looked up and checked. Without that,
- * `fetch` would look the name up again. Its owner could change the address in between and lead us into a private network (DNS
- * rebinding). The certificate must still match the name. Redirects are not followed.
+ * Sends outbound requests in Node, connecting only to the addresses that were already resolved and checked. `fetch` would resolve
+ * the hostname again, so the domain's owner could switch it to a private address after our check (DNS rebinding). The TLS
+ * certificate must still match the hostname. Redirects aren't followed.
  */
 export const nodeOutbound: Outbound = {
   lookup: async (host) => {
@@ -22,7 +22,7 @@ export const nodeOutbound: Outbound = {
   fetch: async (request, { addresses } = {}) => {
     const url = new URL(request.url);
     const body = Buffer.from(await request.arrayBuffer());
-    // Loaded on use, because they would double the time of a cold start.
+    // Import these modules lazily, because loading them would double the cold start time.
     const { request: send } = await (url.protocol === 'https:'
       ? import('node:https')
       : import('node:http'));
@@ -30,7 +30,7 @@ export const nodeOutbound: Outbound = {
       method: request.method,
       headers: { ...Object.fromEntries(request.headers), 'content-length': body.byteLength },
       signal: request.signal,
-      agent: false, // a reused connection could go to another address
+      agent: false, // A reused connection could point to a different address.
       ...(addresses === undefined ? {} : { lookup: createLookup(addresses) }),
     };
     const incoming = await new Promise<IncomingMessage>((resolve, reject) => {
@@ -42,7 +42,7 @@ export const nodeOutbound: Outbound = {
   },
 };
 
-/** Replaces the DNS look-up with addresses that are already known. */
+/** Creates a DNS lookup function that returns the given addresses instead of resolving the hostname. */
 function createLookup(addresses: readonly string[]): LookupFunction {
   const known = addresses.map((address) => ({ address, family: isIP(address) }));
   return (host, { all }, done) => {

@@ -5,8 +5,8 @@ import type { ReplaceHost, Runtime } from '../../app/leasehold.ts';
 import { createIdlePlatform } from '../../app/resident.ts';
 
 /**
- * Gives the `jobs` of any platform this database, and a host that starts nothing. Returns the app's ports, which use its schema, and
- * the function that undoes this.
+ * Points any platform's `jobs` object at a test database, with a host that never starts workers. Returns the app's dependencies
+ * (bound to its schema), and a function that restores the original host.
  *
  * @throws {LeaseholdError} `config_invalid`
  */

@@ -1,4 +1,6 @@
-/** `wakeUrl`: a process without a worker sends its wake-ups to `POST /v1/wake` of another process or host. */
+/**
+ * Implements `wakeUrl`, which lets a process without a worker forward its wake-ups to `POST /v1/wake` on another process or host.
+ */
 import type { Platform, WakeUp } from '../../../shared/dispatch/platform.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
@@ -9,17 +11,21 @@ import { settingError } from '../../../shared/lib/settings.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { getDevToken } from '../../app/leasehold.ts';
 
-/** Marks these requests. A process that would forward one again rejects it, because it might go round for ever. */
+/**
+ * The header that marks a forwarded wake-up. A process rejects such a request rather than forwarding it again, to prevent
+ * infinite loops.
+ */
 export const FORWARDED = 'leasehold-forwarded';
 const TOKEN_SECONDS = 60;
 const ADVICE =
   "wakeUrl must point to Leasehold's path in an app that runs jobs, and both apps need the same LEASEHOLD_AUTH_SECRET.";
 
 /**
- * One request is on its way at a time, and the wake-ups of that time share the next one. A failure is logged, once until the
- * next success. The jobs then start with the next poll.
+ * Returns a function that forwards wake-ups. Only one request is in flight at a time, and wake-ups that arrive in the meantime
+ * are batched into the next request. If a request fails, the jobs start at the worker's next poll. Only the first of a series of
+ * failures is logged.
  *
- * @throws {LeaseholdError} `config_invalid` if `wakeUrl` is no URL
+ * @throws {LeaseholdError} `config_invalid` if `wakeUrl` isn't a valid URL
  */
 export function createForward(
   wakeUrl: string,
@@ -43,7 +49,7 @@ export function createForward(
     while (waiting.length > 0) {
       const body = toBody(waiting);
       waiting = [];
-      // The server may have closed an idle connection just now, so try twice.
+      // Retry once, because the server may have just closed an idle keep-alive connection.
       const problem = await send(body)
         .catch(() => send(body))
         .then(({ status }) => (status === 202 ? undefined : { status }), errorFields);
@@ -61,7 +67,7 @@ export function createForward(
 function toBody(wakeUps: readonly WakeUp[]): string {
   const time = wakeUps.reduce((earliest, one) => Math.min(earliest, one.time), Infinity);
   return JSON.stringify({
-    // Any named queue also runs the dispatcher, which finds the others.
+    // Truncating the list is safe, because waking any queue also runs the dispatcher, which finds the remaining queues.
     queues: [...new Set(wakeUps.flatMap(({ queues }) => queues))].slice(0, MAX_WAKE_QUEUES),
     next_due_at: time < Infinity ? new Date(time) : null,
     events: wakeUps.some(({ relay }) => relay),
@@ -84,7 +90,10 @@ async function post(url: URL, body: string, token: string): Promise<Response> {
   return response;
 }
 
-/** It may travel over plain http, so it can only wake. Without a secret it is empty, and the response says 401. */
+/**
+ * Signs a token with only the `wake` scope, because it may be sent over plain http. If there is no secret, returns an empty
+ * token, which results in a 401.
+ */
 async function signToken({ authSecret }: Config): Promise<string> {
   if (authSecret === undefined) return '';
   const exp = Math.floor(webClock.now() / 1000) + TOKEN_SECONDS;

@@ -1,16 +1,17 @@
 /**
- * A host that runs Node only during an invocation: a request, and what it passes to `waitUntil`.
+ * Support for hosts that run Node only during an invocation, which consists of a request and any promises passed to `waitUntil`.
  *
- * Each worker and each dispatcher should have an invocation of its own. So the app sends itself a message, in the first way
- * that works:
+ * Each worker and dispatcher should get its own invocation, so the app starts them by sending itself a message. It uses the first
+ * of these options that works:
  *
- * 1. Through a message queue. That can also delay a message, so it is the timer.
- * 2. As a request to its own cron route. Then the cron is the timer, and the leader waits for what is due soon.
- * 3. Not at all, if neither does. Then the current invocation does the work, in the first half of its time.
- *    Outside of a request, the work waits instead: a script or a build has code that is not deployed, and may end at any time.
+ * 1. Send the message through a message queue. The queue can also delay messages, so it doubles as the wake-up timer.
+ * 2. Send a request to the app's own cron route. The cron then acts as the timer, and the lead dispatcher waits for work that is
+ *    due soon.
+ * 3. Do the work in the current invocation, as long as half of its time remains. This only happens during a request, because a
+ *    script or build runs undeployed code and may exit at any time. Otherwise the work waits for the next wake-up.
  *
- * Requests go to the newest deployment. Messages of a queue return to their sender, so that passes each wake-up on by a
- * request. Otherwise old code would wake itself for ever.
+ * HTTP requests reach the newest deployment, but queue messages return to the deployment that sent them. So a deployment forwards
+ * each wake-up message as an HTTP request. Otherwise an old deployment would keep waking itself forever.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
@@ -32,45 +33,60 @@ import { runAll } from '../../app/apps.ts';
 import type { Apps } from '../../app/apps.ts';
 import type { MessageQueue, QueueMessage } from '../../app/extension.ts';
 
-/** An app, as the routes of all apps see it. They have checked the sender. */
+/**
+ * The interface that the shared cron and queue routes use to hand a message to one app. The routes have already authenticated the
+ * sender.
+ */
 export interface Receiver {
   readonly name: string | undefined;
-  /** Starts the message of a request, and returns the status of the response. */
+  /** Starts processing a message that arrived by HTTP, and returns the response status. */
   accept(message: Message): Promise<number>;
-  /** Runs a message of the queue to its end. */
+  /** Processes a message from the queue, and resolves when the work has finished. */
   deliver(message: Message): Promise<void>;
 }
 
 interface FunctionSettings {
-  /** Each message carries it. */
+  /** The app's name, which is included in every message. */
   readonly name: string | undefined;
   readonly getApps: () => Apps<Receiver>;
-  /** Creates the ports for the current invocation, with this host's `platform`. */
+  /** Creates the dependencies for the current invocation, using this host's `platform`. */
   readonly deps: () => Promise<DispatchDeps>;
   readonly log: Logger;
-  /** Keeps the current request's invocation alive. Undefined: the host has no way. */
+  /** Keeps the current request's invocation alive. Undefined if the host doesn't support that. */
   readonly waitUntil: Platform['waitUntil'] | undefined;
   readonly isInRequest: () => boolean;
-  /** When the time of the current request's invocation has begun and will end, in local milliseconds. */
+  /** Returns the current invocation's start time and deadline, in milliseconds on the local clock. */
   readonly getLifetime: () => { readonly start: number; readonly deadline: number };
-  /** The cron route of the newest deployment. It gets the secret, so never take it from a request. False: the app wants none. */
+  /**
+   * Returns the URL of the newest deployment's cron route, or false if the app disabled self-calls. Never derive this URL from a
+   * request, because we send the secret to it.
+   */
   readonly getUrl: () => string | false | undefined;
   readonly secret: string | undefined;
-  /** What else a request needs to reach that route. */
+  /** Extra headers needed to reach the cron route. */
   readonly headers: Readonly<Record<string, string>>;
   readonly queue: MessageQueue | undefined;
-  /** Whether the queue wakes an idle app for the safety sweep. */
+  /** True if the message queue should wake an idle app for the periodic safety sweep. */
   readonly sweeps: boolean;
 }
 
 type Message = Task | { readonly task: 'wake' } | { readonly task: 'tick' };
 const WAKE = { task: 'wake' } as const;
 
-/** With a cron, the leader waits long enough for a first retry. */
+/**
+ * How long the lead dispatcher waits for upcoming work when a cron is the only timer. This is long enough to cover a job's first
+ * retry.
+ */
 const CRON_LEADER_WAIT_MS = 30_000;
-/** A queue's message comes up to 2 s early, and only once for each second. So the leader must wait for the rest. */
+/**
+ * How long the lead dispatcher waits for upcoming work when a message queue is the timer. Messages can arrive 2 s early and are
+ * deduplicated per second, so the dispatcher has to wait out the difference.
+ */
 const QUEUE_LEADER_WAIT_MS = 3000;
-/** The sweep's message may come early, so the next sweep is the first one after this time. */
+/**
+ * The next sweep is scheduled at least this far ahead. Otherwise a sweep message that arrived early would schedule the same sweep
+ * again.
+ */
 const EARLY_MS = 10_000;
 const MAX_SWEEP_MS = 5 * 86_400_000;
 
@@ -78,18 +94,21 @@ const atImport: Invocation['inRequest'] = AsyncLocalStorage.snapshot();
 
 interface Invocation {
   readonly deadline: number;
-  /** It begins no task after this time, so that each has time to end. */
+  /** The invocation doesn't start tasks after this time, so that every task has time to finish. */
   readonly halfway: number;
   readonly leaderWaitMs: number;
-  /** Runs a function in the request's context, which has the host's `waitUntil` and credentials. */
+  /** Runs a function in the request's async context, which provides the host's `waitUntil` and credentials. */
   readonly inRequest: NonNullable<Platform['detach']>;
-  /** Whether Leasehold has sent the request. Then handlers may see its context, because that has nothing of a user. */
+  /**
+   * True if Leasehold itself sent the request. Handlers may then run in the request's async context, because it contains no user
+   * data.
+   */
   readonly isOurs: boolean;
   readonly isRequest: boolean;
   hasFailedToSend?: boolean;
   /**
-   * Its open tasks. 0: it had some, and is over. Deno's `node:http` lets a request inherit the context of an earlier one, and the
-   * `waitUntil` of that one may keep nothing alive any more.
+   * The number of tasks in progress. Undefined before the first task, and 0 once the invocation is over. We track this because,
+   * with Deno's `node:http`, a request can inherit an earlier request's context, whose `waitUntil` may no longer work.
    */
   tasks?: number;
 }
@@ -127,7 +146,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     return invocation;
   };
 
-  /** Returns whether the newest deployment has taken the message. */
+  /** Posts a message to the newest deployment's cron route. Returns true if it was accepted. */
   const post = async (message: Message): Promise<boolean> => {
     const url = settings.getUrl();
     if (url === false) return false;
@@ -151,7 +170,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     return !failure;
   };
 
-  /** Returns the messages that may not have been sent. */
+  /** Sends messages through the queue, falling back to HTTP. Returns the messages that may not have been sent. */
   const send = async (messages: readonly Message[]): Promise<readonly Message[]> => {
     try {
       await queue?.send(messages.map((payload) => ({ payload })));
@@ -163,7 +182,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     return messages.filter((_, at) => isSent[at] !== true);
   };
 
-  /** Never rejects. */
+  /** Runs a message's task in the given invocation. Never rejects. */
   const run = async (
     invocation: Invocation,
     message: Message,
@@ -181,7 +200,8 @@ export function createFunctionHost(settings: FunctionSettings) {
     }
     const { task } = message;
     if (task === 'relay' || task === 'maintenance') return await runTask(current, { task });
-    // The leader must stop halfway through the invocation, because if sending fails, its workers run here and need the rest.
+    // Stop the dispatcher halfway through the invocation. If it can't send messages, its workers run in this invocation and need
+    // the remaining time.
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
     const shortened = { ...current, platform: { ...platform, deadline } };
     try {
@@ -192,7 +212,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     }
   };
 
-  /** @param hasRequest the caller serves a request, whatever the host says */
+  /** @param hasRequest true if the caller is known to be serving a request, even if the host doesn't report one */
   const platform = (config: Config, hasRequest: boolean): Partial<Platform> => {
     const current = invocations.getStore();
     const invocation =
@@ -202,7 +222,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     const { isRequest, inRequest, halfway, leaderWaitMs } = invocation;
     const waitUntil: Platform['waitUntil'] = (task) =>
       isRequest && inRequest(() => keepAlive(track(invocation, task)));
-    /** @param neededAt when the messages' work begins */
+    /** @param neededAt when the work for these messages is due to start */
     const start = async (messages: readonly Message[], neededAt = 0): Promise<void> => {
       const left = invocation.hasFailedToSend ? messages : await inRequest(() => send(messages));
       if (left.length === 0) return;
@@ -212,19 +232,20 @@ export function createFunctionHost(settings: FunctionSettings) {
           'Jobs will not run until your app next wakes up. To run them here, call jobs.runDue() or jobs.start().';
         return warnOnce('outside_of_request', { advice });
       }
-      // Without the time for it, the work waits for the next wake-up.
+      // If this invocation doesn't have enough time left, leave the work for the next wake-up.
       if (Math.max(webClock.now(), neededAt) > halfway) return;
       for (const message of left) waitUntil(run(invocation, message));
     };
 
-    // The first request to a deployment starts its timer, and later ones repair it. The queue drops repeats of a key.
+    // A deployment's first request starts its wake-up timer, and later requests restore the timer if it was lost. Repeating this
+    // is harmless, because the queue deduplicates messages by key.
     const sweepMs = settings.sweeps ? config.safetySweepMs : undefined;
     const period = Math.min(sweepMs ?? Infinity, MAX_SWEEP_MS);
     const sweepAt = Math.ceil((webClock.now() + EARLY_MS) / period) * period;
     if (queue && sweepAt !== nextSweep) {
       nextSweep = sweepAt;
       const sweep = sweepMs === undefined ? [] : [{ payload: WAKE, at: sweepAt }];
-      // An app that gets no request has schedules too.
+      // Wake every app, because an app that never receives a request may still have schedules.
       const starts = getApps()
         .all()
         .map((app) => ({ payload: WAKE, key: 'start', app: app.name }));
@@ -256,8 +277,9 @@ export function createFunctionHost(settings: FunctionSettings) {
     name,
     accept: async (message) => {
       const invocation = open(true);
-      await invocations.run(invocation, deps); // Wrong settings fail the request.
-      // A process whose time counts from its start may be too old. The next wake-up finds the work again.
+      await invocations.run(invocation, deps); // Fails the request if the settings are invalid.
+      // On hosts where the time limit applies to the whole process, there may not be enough time left. Drop the message, because
+      // the next wake-up will find the work again.
       if (webClock.now() > invocation.halfway) return 202;
       return await new Promise<number>((respond) => {
         const running = run(invocation, message, () => respond(202)).finally(() => respond(503));
@@ -271,7 +293,7 @@ export function createFunctionHost(settings: FunctionSettings) {
         await track(invocation, run(invocation, message));
     },
   };
-  /** @param forAll what all apps get if the body is for none of them, as that of the cron */
+  /** @param forAll the message to send to every app if the body doesn't target a known app, as with a cron request */
   const route = (body: unknown, forAll: Message) => {
     const message = parseMessage(body);
     const app = message && getApps().byName((body as { app?: string }).app, log);
@@ -282,7 +304,10 @@ export function createFunctionHost(settings: FunctionSettings) {
     platform,
     receiver,
     isInRequest: () => invocations.getStore()?.isRequest === true || settings.isInRequest(),
-    /** Serves the cron, and the app's own requests. It responds with 202 or 401. The cron gets 503 if its tick cannot poll. */
+    /**
+     * Serves cron requests and the app's self-calls. Responds with 202 if accepted, 401 if the secret is wrong, or 503 if a cron
+     * tick fails to poll the database.
+     */
     serveCron: async (request: Request): Promise<Response> => {
       const authorization = request.headers.get('authorization') ?? '';
       if (!secret || !isSameSecret(authorization, `Bearer ${secret}`)) {
@@ -294,7 +319,7 @@ export function createFunctionHost(settings: FunctionSettings) {
       const statuses = await runAll(apps, (app) => app.accept(message));
       return new Response(null, { status: Math.max(...statuses) });
     },
-    /** Serves a delivery of the queue. Without the secret, the queue is not used. */
+    /** Handles a delivery from the message queue. Responds with 404 if the queue or the secret isn't configured. */
     serveQueue: async (request: Request): Promise<Response> => {
       if (queue === undefined) return new Response('Not found', { status: 404 });
       return await queue.receive(request, async (payload) => {
@@ -305,7 +330,10 @@ export function createFunctionHost(settings: FunctionSettings) {
   };
 }
 
-/** Counts a task while it is open. An invocation that is over stays so. */
+/**
+ * Counts a task in `invocation.tasks` until it settles. Once the count drops to 0, the invocation is over and the count stays at
+ * 0.
+ */
 function track(invocation: Invocation, task: Promise<unknown>): Promise<unknown> {
   if (invocation.tasks === 0) return task;
   invocation.tasks = (invocation.tasks ?? 0) + 1;
@@ -326,8 +354,9 @@ function parseMessage(body: unknown): Message | undefined {
 }
 
 /**
- * Signs each message, and runs only signed ones: a host hides the queue's route only if its trigger is set up. A message returns
- * to the deployment that has sent it, so a new secret loses none.
+ * Wraps a queue so that it signs outgoing messages and rejects unsigned ones, because the queue's route is public unless its
+ * trigger is configured. Rotating the secret doesn't lose messages, because each message returns to the deployment that signed
+ * it.
  */
 function withSignatures(queue: MessageQueue, secret: string, name?: string): MessageQueue {
   const key = `leasehold-queue ${secret}`;

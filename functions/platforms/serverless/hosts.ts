@@ -1,23 +1,23 @@
-/** The hosts that `leasehold/serverless` recognises. On any other one, the app passes `waitUntil` and `maxDuration` itself. */
+/** The hosts that `leasehold/serverless` detects. On any other host, the app has to pass `waitUntil` and `maxDuration`. */
 import { webClock } from '../../../shared/lib/web-ports.ts';
 
 type WaitUntil = (task: Promise<unknown>) => void;
 
-/** What a host would otherwise need as options. */
+/** Built-in settings for a known host, which the app would otherwise have to pass as options. */
 export interface KnownHost {
-  /** Begins the names of its workers. */
+  /** The prefix for worker names on this host. */
   readonly name: string;
   readonly waitUntil: WaitUntil;
   isInRequest(): boolean;
-  /** The default of `maxDuration`. */
+  /** The default for `maxDuration`. */
   readonly seconds: number;
-  /** Only if those seconds count for the life of the process, and not per request: when that began. */
+  /** When the process started. Only set if the time limit applies to the whole process rather than to each request. */
   readonly startedAt?: number;
-  /** When the host ends the current invocation, if it tells that. */
+  /** Returns the current invocation's deadline, on hosts that expose it. */
   getDeadline?(): number;
-  /** Where the newest deployment of this environment is. */
+  /** Returns the URL of this environment's newest deployment. */
   getUrl(): string | undefined;
-  /** What else a request needs to get there. */
+  /** Extra headers needed to reach the URL from `getUrl`. */
   readonly headers?: Readonly<Record<string, string>>;
   getEnvironment(): string | undefined;
   readonly databaseUrl?: string | undefined;
@@ -38,14 +38,16 @@ interface Globals {
 const host = globalThis as unknown as Globals;
 const importedAt = webClock.now();
 
-/** Returns the host on which this process runs, if we know it. */
+/** Returns the host that this process is running on, or undefined if it isn't a known host. */
 export function detectHost(): KnownHost | undefined {
   return vercel(process.env) ?? netlify() ?? supabase(process.env);
 }
 
-/** It reads what `@vercel/functions` reads, so that apps need not install that. */
+/**
+ * Detects Vercel. Reads the same global request context as `@vercel/functions`, so that apps don't have to install that package.
+ */
 function vercel(env: NodeJS.ProcessEnv): KnownHost | undefined {
-  // `vercel env pull` brings most variables of Vercel to a laptop, but not this one.
+  // Check `VERCEL_REGION` because, unlike most of Vercel's variables, `vercel env pull` doesn't copy it to a developer's machine.
   if (!env['VERCEL_REGION'] || env['NODE_ENV'] === 'development') return undefined;
   const getContext = () => host[Symbol.for('@vercel/request-context')]?.get?.();
   const domain =
@@ -82,13 +84,16 @@ function netlify(): KnownHost | undefined {
   };
 }
 
-/** A function sees its own name as the first part of the path. So one that is called `leasehold` needs no `path`. */
+/**
+ * Detects Supabase. Request paths there start with the function's name, so a function named `leasehold` works with the default
+ * `path`.
+ */
 function supabase(env: NodeJS.ProcessEnv): KnownHost | undefined {
   if (host.EdgeRuntime?.waitUntil === undefined) return undefined;
   return {
     name: 'supabase',
     seconds: 150,
-    isInRequest: () => true, // Only a request starts this runtime.
+    isInRequest: () => true, // This runtime is only ever started by a request.
     startedAt: importedAt,
     waitUntil: (task) => host.EdgeRuntime?.waitUntil?.(task),
     getUrl: () => env['SUPABASE_URL'] && `${env['SUPABASE_URL']}/functions/v1`,

@@ -1,9 +1,9 @@
 /**
- * `leasehold()` for any host that runs Node or Deno, calls the app with requests, and has a `waitUntil`. It runs in three ways:
+ * `leasehold()` for any request-driven Node or Deno host that has a `waitUntil`. It has three modes:
  *
- * - As a function (`function-host.ts`), on the hosts of `hosts.ts` and wherever `start` was not called.
- * - On a server, `start` runs a worker. A framework may load the app's modules several times, and all copies use that one worker.
- * - Under a dev server, the newest code starts a worker by itself.
+ * - On the hosts in `hosts.ts`, and anywhere `start` wasn't called, jobs run in function invocations (`function-host.ts`).
+ * - On a server, `start` runs a worker. If a framework loads the app's modules several times, all copies share that worker.
+ * - In a dev server, the most recently loaded code starts a worker automatically.
  */
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
@@ -26,45 +26,56 @@ import { detectHost } from './hosts.ts';
 export interface ServerlessOptions<
   List extends readonly Job[] = readonly Job[],
 > extends NodeOptions<List> {
-  /** Keeps the current invocation alive until the task ends. It should throw outside a request. If you set it, set `maxDuration` too. Default: the `waitUntil` of Vercel, Netlify or Supabase. */
+  /**
+   * A function that keeps the current invocation alive until a promise settles. It should throw if called outside a request. If
+   * you set this option, also set `maxDuration`. Default: the host's `waitUntil` on Vercel, Netlify and Supabase.
+   */
   readonly waitUntil?: (task: Promise<unknown>) => void;
   /**
-   * How many seconds a function may run. A job's `timeout` must be at least 5 s shorter than this, or on Supabase, 5 s shorter than half
-   * of this. Default: 300 on Vercel, 60 on Netlify, 150 on Supabase.
+   * Your function's time limit, in seconds. A job's `timeout` must be at least 5 s below this limit. On Supabase, it must be at
+   * least 5 s below half the limit. Default: 300 on Vercel, 60 on Netlify, 150 on Supabase.
    */
   readonly maxDuration?: number;
   /**
-   * The URL at which the app can call itself, such as `https://www.example.com`, with its base path. Leasehold sends `CRON_SECRET`
-   * there. With `false`, jobs run in the invocation that adds or finds them. Default: the address of this environment on Vercel, Netlify
-   * and Supabase.
+   * The URL that the app uses to call itself, including any base path, such as `https://www.example.com`. Leasehold sends
+   * `CRON_SECRET` to this URL. Pass `false` to run jobs in the invocation that adds or finds them. Default: the current
+   * environment's URL on Vercel, Netlify and Supabase.
    */
   readonly url?: string | false | undefined;
 }
 
-/** What `leasehold()` returns on a serverless host. `fetch` and `handler` also serve `/leasehold/cron`, for a scheduler that sends `CRON_SECRET` as a bearer token. */
+/**
+ * The object that `leasehold()` returns on a serverless host. `fetch` and `handler` also serve `/leasehold/cron`, which your
+ * scheduler calls with `CRON_SECRET` as a bearer token.
+ */
 export interface ServerlessJobs<
   List extends readonly Job[] = readonly Job[],
 > extends NodeJobs<List> {
-  /** The route that Vercel Queues call. It responds with 404 unless both `vercelQueues` and `CRON_SECRET` are set. */
+  /**
+   * The route that receives messages from Vercel Queues. It responds with 404 unless you use `vercelQueues` and set
+   * `CRON_SECRET`.
+   */
   readonly queueRoute: { readonly POST: (request: Request) => Promise<Response> };
 }
 
 type App = Receiver & Pick<NodeJobs, 'fetch'>;
 
-/** What all copies of the app in this process share. */
+/** State shared by all copies of the app in this process. */
 interface Shared {
-  /** Instances of a function may have the same host name and process id. */
+  /** A random id for the worker name, because different instances of a function may have the same hostname and process id. */
   readonly id: string;
   readonly ofWorkers: Pick<Platform, 'recovered' | 'liveJobs'>;
-  /** That of the worker. */
+  /** The in-process worker's platform, once `start` has been called. */
   platform?: Platform;
 }
 
 /**
- * Runs jobs in functions: on Vercel, Netlify, Supabase, or any other host with a `waitUntil`. Route `/leasehold/*` to `jobs.fetch`,
- * set `CRON_SECRET`, and let a scheduler call `/leasehold/cron` (docs/run/deploy-serverless.md). A dev server needs neither.
+ * Runs jobs in serverless functions on Vercel, Netlify, Supabase, or any other host with a `waitUntil`. Route `/leasehold/*` to
+ * `jobs.fetch`, set `CRON_SECRET`, and have a scheduler call `/leasehold/cron` (docs/run/deploy-serverless.md). In a dev server,
+ * you don't need the secret or the scheduler.
  *
- * @throws {LeaseholdError} `config_invalid` if `maxDuration` is missing, or not a whole number of seconds
+ * @throws {LeaseholdError} `config_invalid` if you set `waitUntil` without `maxDuration` on an unrecognised host, or if
+ * `maxDuration` isn't a whole number of seconds
  * @example
  * export const jobs = leasehold({ jobs: [sendWelcome] });
  * app.all('/leasehold/*', (c) => jobs.fetch(c.req.raw));
@@ -75,7 +86,9 @@ export function leasehold<const List extends readonly Job[]>(
   return createServerlessJobs(options);
 }
 
-/** @param ofFramework the `waitUntil` of a framework, which also works on a server, and throws outside of a request */
+/**
+ * @param ofFramework a framework's version of `waitUntil`, which also works on a long-running server and throws outside a request
+ */
 export function createServerlessJobs<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
   ofFramework?: Platform['waitUntil'],
@@ -89,7 +102,8 @@ export function createServerlessJobs<const List extends readonly Job[]>(
       "is required with waitUntil: set it to your host's function timeout, in seconds";
     throw settingError('maxDuration', message);
   }
-  // A process begins jobs only in the first half of its life.
+  // If the time limit applies to the whole process, jobs may start as late as the halfway point, so they can only count on half
+  // the time.
   const usable =
     seconds === undefined || host?.startedAt === undefined ? seconds : Math.floor(seconds / 2);
   if (usable !== undefined && usable <= OVERHEAD_SECONDS)
@@ -161,7 +175,8 @@ export function createServerlessJobs<const List extends readonly Job[]>(
       shared.platform ?? { ...functions.platform(...args), ...name, ...shared.ofWorkers },
     serve: (request, path) => {
       const { pathname } = new URL(request.url);
-      // The cron keeps its usual address when the apps move to paths below it.
+      // Also serve the default `/leasehold/cron`, so that the cron URL stays the same when apps move to subpaths such as
+      // `/leasehold/eu`.
       if (pathname === toCron(path) || pathname === toCron()) return functions.serveCron(request);
       const app = apps.byPath(pathname);
       return app === own ? undefined : app?.fetch(request);
@@ -192,8 +207,9 @@ function accepts(
 }
 
 /**
- * Returns whether a client is connected to a server of this process. Plain Node and Next's Pages Router give a request no
- * context, so only this tells them from a script. A diagnostics channel would miss the request that imports the app.
+ * Returns true if a client is connected to a server in this process. Plain Node and Next's Pages Router have no request context,
+ * so this is the only way to distinguish them from a script. A diagnostics channel wouldn't work, because it would miss the
+ * request that first imports the app.
  */
 function hasClient(): boolean {
   const node = process as { _getActiveHandles?(): { server?: unknown }[] };

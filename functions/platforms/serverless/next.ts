@@ -1,5 +1,6 @@
-/** Next.js is `leasehold/serverless` with `after` as its `waitUntil`, and with the exports of a route. */
-// Next.js has no `exports`, so outside of its bundler, as in a script or a test, Node needs the extension.
+/** The Next.js adapter. It wraps `leasehold/serverless`, uses `after` as the `waitUntil`, and adds route handler exports. */
+// Next.js has no `exports` map, so Node needs the `.js` extension when this runs outside Next's bundler, such as in a script or
+// test.
 import * as server from 'next/server.js';
 
 import type { Job } from '../../../shared/handlers/define-job.ts';
@@ -10,15 +11,18 @@ import type { ServerlessJobs, ServerlessOptions } from './leasehold.ts';
 export interface NextJobs<
   List extends readonly Job[] = readonly Job[],
 > extends ServerlessJobs<List> {
-  /** The exports of `app/leasehold/[[...path]]/route.ts`: the dashboard, the HTTP API and `/leasehold/cron`. Only `watchOrigins` needs `OPTIONS`. */
+  /**
+   * Route handlers to export from `app/leasehold/[[...path]]/route.ts`. They serve the dashboard, the HTTP API and
+   * `/leasehold/cron`. You only need `OPTIONS` if you use `watchOrigins`.
+   */
   readonly route: Readonly<Record<Method, (request: Request) => Promise<Response>>>;
 }
 
 type Method = 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE' | 'OPTIONS';
 
 /**
- * Runs jobs in a Next.js app. On your own server, call `jobs.start()` in `instrumentation.ts`. On Vercel, set `CRON_SECRET`, and
- * add `vercelQueues` or a cron; there, `start` does nothing. `next dev` needs none of this.
+ * Runs jobs in a Next.js app. On your own server, call `jobs.start()` in `instrumentation.ts`. On Vercel, where `start` does
+ * nothing, set `CRON_SECRET` and add either `vercelQueues` or a cron. `next dev` doesn't need any of this setup.
  *
  * @throws {LeaseholdError} `config_invalid` if `maxDuration` is not a whole number of seconds, or Next.js is older than 15.1
  * @example

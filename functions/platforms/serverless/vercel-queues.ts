@@ -4,17 +4,17 @@ import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import type { Extension, QueueMessage } from '../../app/extension.ts';
 
-/** `vercel.json` names this topic. */
+/** Must match the topic in the app's `vercel.json`. */
 const TOPIC = 'leasehold';
 const MAX_BATCH = 100;
 const DAY_SECONDS = 86_400;
-/** Vercel keeps a message for at most 7 days, its delay included. One day is left for the delivery. */
+/** Vercel keeps a message for at most 7 days, including its delay. Capping the delay at 6 leaves a day for delivery. */
 const MAX_DELAY_DAYS = 6;
 
 /**
- * Lets Vercel Queues wake your app. Then delays, retries and schedules are on time without a cron, and an idle database
- * can sleep. A message holds no job and no payload: it only starts a function. It needs the package `@vercel/queue`, `CRON_SECRET`,
- * and a route with a trigger (docs/run/deploy-serverless.md). Outside of Vercel, it does nothing.
+ * Uses Vercel Queues to wake your app, so that delayed jobs, retries and schedules run on time without a cron, and an idle
+ * database can sleep. Messages only start a function, and never contain jobs or payloads. Requires the `@vercel/queue` package,
+ * `CRON_SECRET`, and a route with a queue trigger (docs/run/deploy-serverless.md). Has no effect outside Vercel.
  *
  * @example
  * export const jobs = leasehold({ jobs: [sendWelcome], use: [vercelQueues] }); // lib/jobs.ts

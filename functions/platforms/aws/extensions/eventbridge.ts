@@ -9,19 +9,20 @@ import type { TargetOptions } from '../../../extensions/event-target.ts';
 import { awsFailure, toAwsFailure } from '../sdk.ts';
 
 export interface EventBridgeOptions extends TargetOptions {
-  /** The name or the ARN of the bus. */
+  /** The event bus's name or ARN. */
   readonly bus: string | undefined;
 }
 
 /**
- * Publishes outbox events to an EventBridge bus. It uses the region and the credentials of the function. Install
+ * Publishes outbox events to an EventBridge bus, using the Lambda function's region and credentials. Requires the package
  * `@aws-sdk/client-eventbridge`.
  *
- * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
+ * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the error is thrown on first
+ * use.
  * @example leasehold({ jobs, use: [eventBridge({ bus: 'orders' })] });
  */
 export function eventBridge(options: PartOptions<EventBridgeOptions>): Extension {
-  // The client makes only one attempt, because the relay retries events itself.
+  // Disable the SDK's retries, because the outbox relay retries failed events itself.
   return defineTarget(options, parseOptions, (target) =>
     createEventBridgePublisher({ ...target, client: new EventBridgeClient({ maxAttempts: 1 }) }),
   );
@@ -37,15 +38,16 @@ function parseOptions(options: EventBridgeOptions) {
 interface EventBridgePublisherOptions {
   readonly client: Pick<EventBridgeClient, 'send'>;
   readonly bus: string;
-  /** `source` of the CloudEvents and `Source` of the entries. It must not start with `aws.`, which is reserved. */
+  /** Used as both the CloudEvents `source` and the EventBridge `Source`. Must not start with the reserved prefix `aws.`. */
   readonly source: string;
 }
 
 /**
- * Publishes to an EventBridge bus. `DetailType` is the event's type, and `Detail` is the event as CloudEvents JSON. So rules
- * can match `detail-type`, `detail.aggregatetype` and `detail.data`.
+ * Creates a publisher for an EventBridge bus. `DetailType` is the event type and `Detail` is the event as CloudEvents JSON, so
+ * rules can match on `detail-type`, `detail.aggregatetype` and `detail.data`.
  *
- * EventBridge may deliver an event twice and in any order. So consumers need the inbox, with a policy if the order matters.
+ * EventBridge may deliver events more than once and out of order. Consumers should deduplicate them with the inbox, and set an
+ * inbox `policy` if order matters.
  */
 export function createEventBridgePublisher(options: EventBridgePublisherOptions): Publisher {
   const { client, bus, source } = options;
@@ -65,7 +67,7 @@ export function createEventBridgePublisher(options: EventBridgePublisherOptions)
         ],
       });
       try {
-        // The call can succeed although its only entry was rejected.
+        // Check the entry's result, because `PutEvents` can succeed even if it rejected its only entry.
         const { Entries: [entry] = [] } = await client.send(command, { abortSignal: signal });
         if (entry?.EventId !== undefined) return { outcome: 'published' };
         return toAwsFailure('eventbridge', entry?.ErrorCode ?? 'NoAnswer', remedy);

@@ -12,23 +12,24 @@ import type { PartOptions } from '../../../app/extension.ts';
 import { CLIENT_OPTIONS } from '../sdk.ts';
 import type { LambdaExtension } from '../settings.ts';
 
-/** Scheduler retries a wake-up for this long. After that, the hourly tick has found the work. */
+/** EventBridge Scheduler retries a wake-up for up to an hour. By then, the hourly tick will have picked up the work anyway. */
 const RETRIES = { MaximumEventAgeInSeconds: 3600, MaximumRetryAttempts: 8 };
 
 export interface SchedulerOptions {
-  /** The name of the schedule group for the wake-ups. */
+  /** The name of the schedule group in which Leasehold creates its one-time schedules. */
   readonly group: string | undefined;
-  /** The role with which Scheduler invokes the function that runs jobs. */
+  /** The ARN of the IAM role that EventBridge Scheduler assumes to invoke your worker function. */
   readonly roleArn: string | undefined;
-  /** A standard SQS queue for wake-ups that Scheduler could not deliver. */
+  /** The ARN of a standard SQS queue that receives any invocations EventBridge Scheduler couldn't deliver. */
   readonly deadLetterArn?: string | undefined;
 }
 
 /**
- * Wakes the function that runs jobs for delays, retries and crons, so that the database can sleep in between. Install
- * `@aws-sdk/client-scheduler`.
+ * Uses EventBridge Scheduler to invoke your worker function when a delayed job, retry or cron is due, so that the database can
+ * sleep in between. Requires the package `@aws-sdk/client-scheduler`.
  *
- * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
+ * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the error is thrown on first
+ * use.
  * @example leasehold({ jobs, use: [scheduler((env) => ({ group: env.WAKE_GROUP, roleArn: env.WAKE_ROLE_ARN }))] });
  */
 export function scheduler(options: PartOptions<SchedulerOptions>): LambdaExtension {
@@ -59,18 +60,18 @@ type WakeTarget = ReturnType<typeof parseOptions> & { readonly functionArn: stri
 let client: SchedulerClient | undefined;
 
 /**
- * Each schedule is named after its time and app. The first request for a time creates it, the others get a conflict and are done.
- * After it has run, the schedule deletes itself.
+ * Creates a one-time schedule that deletes itself after it fires. Its name is derived from the time and the app, which
+ * deduplicates requests: the first one creates the schedule, and later ones get a conflict that we ignore.
  *
- * This code never reads, changes or deletes schedules, because Scheduler has no compare-and-set. If two callers moved one
- * schedule, the later time could replace the earlier one. docs/internals/hosts.md has the numbers.
+ * We never read, update or delete schedules, because Scheduler has no compare-and-set. If two callers updated the same schedule,
+ * a later time could overwrite an earlier one. See docs/internals/hosts.md for the numbers.
  */
 async function createSchedule(target: WakeTarget, time: number, app?: string): Promise<void> {
-  // `at(…)` has no time zone and no fractions of a second.
+  // An `at(…)` expression doesn't accept a time zone or fractional seconds.
   const text = new Date(time).toISOString().slice(0, 19);
-  // A hash, because the name of a schedule is short and allows few characters.
+  // Hash the app name, because schedule names have a length limit and a restricted character set.
   const suffix = app ? `-${createHash('sha256').update(app).digest('hex').slice(0, 16)}` : '';
-  // The SDK adds a token, so its retry after a lost response creates no second schedule.
+  // The SDK adds an idempotency token, so retrying after a lost response doesn't create a second schedule.
   const command = new CreateScheduleCommand({
     Name: `wake-${text.replaceAll(/[-:]/g, '')}Z${suffix}`,
     GroupName: target.group,

@@ -6,8 +6,8 @@ import { CLIENT_OPTIONS } from '../sdk.ts';
 import type { LambdaExtension } from '../settings.ts';
 
 /**
- * Reads variables from one secret in Secrets Manager, if `LEASEHOLD_SECRETS` is `secretsmanager:<ARN>`. The secret is a JSON
- * object with text values. Install `@aws-sdk/client-secrets-manager`.
+ * Loads environment variables from a Secrets Manager secret when `LEASEHOLD_SECRETS` is `secretsmanager:<ARN>`. The secret must
+ * be a JSON object with string values. Requires the package `@aws-sdk/client-secrets-manager`.
  *
  * @example leasehold({ jobs, use: [secretsManager] });
  */
@@ -19,7 +19,7 @@ async function readSecret(id: string): Promise<Record<string, string>> {
   try {
     return z.record(z.string(), z.string()).parse(JSON.parse(text ?? ''));
   } catch {
-    // The parser's own error could quote the secret.
+    // Discard the parser's error, because its message could contain the secret.
     const message = 'refers to a secret whose value is not a JSON object with string values';
     throw settingError('LEASEHOLD_SECRETS', message);
   }

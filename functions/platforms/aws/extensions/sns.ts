@@ -15,18 +15,20 @@ import type { TargetOptions } from '../../../extensions/event-target.ts';
 import { awsFailure } from '../sdk.ts';
 
 export interface SnsOptions extends TargetOptions {
-  /** The ARN of the topic. A `.fifo` topic keeps each aggregate's events in order. */
+  /** The topic's ARN. A `.fifo` topic keeps each aggregate's events in order. */
   readonly topic: string | undefined;
 }
 
 /**
- * Publishes outbox events to an SNS topic. It uses the region and the credentials of the function. Install `@aws-sdk/client-sns`.
+ * Publishes outbox events to an SNS topic, using the Lambda function's region and credentials. Requires the package
+ * `@aws-sdk/client-sns`.
  *
- * @throws {LeaseholdError} `config_invalid` for an invalid option: immediately, or on first use if `options` is a function
+ * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the error is thrown on first
+ * use.
  * @example leasehold({ jobs, use: [sns({ topic: 'arn:aws:sns:eu-west-1:123456789012:orders.fifo' })] });
  */
 export function sns(options: PartOptions<SnsOptions>): Extension {
-  // The client makes only one attempt, because the relay retries events itself.
+  // Disable the SDK's retries, because the outbox relay retries failed events itself.
   return defineTarget(options, parseOptions, ({ topic, source }) =>
     createSnsPublisher({ topicArn: topic, source, client: new SNSClient({ maxAttempts: 1 }) }),
   );
@@ -44,7 +46,7 @@ function parseOptions(options: SnsOptions) {
 
 interface SnsPublisherOptions {
   readonly client: Pick<SNSClient, 'send'>;
-  /** A topic that ends in `.fifo` keeps the order of each aggregate and drops repeats within five minutes. */
+  /** A `.fifo` topic keeps each aggregate's events in order, and deduplicates them within a five-minute window. */
   readonly topicArn: string;
   readonly source: string;
 }
@@ -81,7 +83,10 @@ export function createSnsPublisher({ client, topicArn, source }: SnsPublisherOpt
   };
 }
 
-/** SNS accepts up to 128 printable ASCII characters. Other names are hashed; a hash has no slash, so it matches no name. */
+/**
+ * Returns a valid SNS message group id, which is limited to 128 printable ASCII characters. Subjects that don't fit are hashed. A
+ * hash can't collide with an unhashed subject, because subjects always contain a slash.
+ */
 function messageGroup(subject: string): string {
   if (/^[!-~]{1,128}$/.test(subject)) return subject;
   return createHash('sha256').update(subject).digest('hex');

@@ -4,8 +4,8 @@ import { CLIENT_OPTIONS } from '../sdk.ts';
 import type { LambdaExtension } from '../settings.ts';
 
 /**
- * Reads variables from the parameters under a path in Systems Manager, if `LEASEHOLD_SECRETS` is `ssm:/path`. Install
- * `@aws-sdk/client-ssm`.
+ * Loads environment variables from the Systems Manager parameters under a path when `LEASEHOLD_SECRETS` is `ssm:/path`. Requires
+ * the package `@aws-sdk/client-ssm`.
  *
  * @example leasehold({ jobs, use: [ssm] });
  */

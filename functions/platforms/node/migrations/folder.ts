@@ -3,8 +3,9 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 /**
- * Finds `migrations/`: at the top of this repository, or of the installed package. The compiled code may lie deeper in the
- * package than its sources do here. An app can have a folder of the same name, so the routines must be inside.
+ * Finds the `migrations/` folder at the root of this repository or of the installed package. It searches upward, because compiled
+ * files may be nested more deeply than their sources. It looks for `migrations/routines`, so that it doesn't pick up an app's own
+ * `migrations` folder.
  */
 export function migrationsFolder(): string {
   let top = dirname(fileURLToPath(import.meta.url));

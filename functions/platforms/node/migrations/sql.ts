@@ -1,15 +1,16 @@
 /**
- * Builds the one statement that installs or updates the schema. `migrate`, `migrate --print` and PGlite all run it.
+ * Builds the single statement that installs or updates the schema. `migrate`, `migrate --print` and PGlite all use it.
  *
- * The number of the newest migration is the version of tables and routines alike: a release that only mends a routine brings
- * a migration with only a comment. The statement compares that number and the hashes with `leasehold.migrations`, and then
+ * The newest migration's number is the version of both the tables and the routines. So a release that only fixes a routine still
+ * includes a migration, containing just a comment. The statement compares the version and hashes with `leasehold.migrations`, and
+ * then:
  *
- * 1. stops if the database is newer, so that an older app never removes a fix;
- * 2. locks the tables that new migrations name, and runs these;
- * 3. writes the routines if they differ, and retires the functions that this release does not have;
- * 4. mends the grants.
+ * 1. stops if the database is newer, so that an older app never reverts a fix;
+ * 2. locks the tables that the new migrations refer to, and runs those migrations;
+ * 3. writes the routines if they differ, and retires any functions that aren't in this release;
+ * 4. repairs the grants.
  *
- * It leaves the indexes of large tables to `migrate`, because no transaction can build them concurrently.
+ * Indexes on large tables are left to `migrate`, because they can't be built concurrently inside a transaction.
  */
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -20,9 +21,9 @@ import { ADD_TRIGGERS, CITUS_SETTINGS, JOIN_CLUSTER, TABLES_WITHOUT_TRIGGER } fr
 import { migrationsFolder } from './folder.ts';
 import { readRoutines } from './routines.ts';
 
-/** The oldest major version of Postgres that has all that the SQL functions use. */
+/** The oldest major Postgres version that supports every feature our SQL functions use. */
 export const OLDEST_POSTGRES = 15;
-/** The lock that all migrators of this schema use, and `leasehold.begin_grant` too. The app never takes this lock. */
+/** The advisory lock that serializes migrations of this schema. `leasehold.begin_grant` also takes it, but the app never does. */
 export const MIGRATE_LOCK_ID = "hashtextextended('leasehold.migrate', 0)";
 export const START_AGAIN =
   'This database has the tables of a development version of Leasehold, which cannot be upgraded. Nothing was changed. ' +
@@ -40,7 +41,10 @@ const FUNCTIONS = "pg_proc p where p.pronamespace = 'leasehold'::regnamespace an
 const CURRENT = `${FUNCTIONS} and not starts_with(p.proname, 'retired_')`;
 export const RETIRED = `${FUNCTIONS} and starts_with(p.proname, 'retired_')`;
 
-/** A hash of the routines as Postgres has them, which reveals changes by hand. It ignores the schema's name, which a search path can hide. */
+/**
+ * SQL that hashes the routines as stored in Postgres, to detect manual edits. It strips the schema name, because Postgres may
+ * omit that name depending on the search path.
+ */
 export const CATALOG_HASH = `(
   select encode(sha256(string_agg(line, '' order by line)), 'hex') from (
     select convert_to(replace(concat_ws(' ', p.proname, pg_get_function_arguments(p.oid), pg_get_function_result(p.oid), p.prosrc,
@@ -49,7 +53,10 @@ export const CATALOG_HASH = `(
     from ${CURRENT}
   ) lines)`;
 
-/** A statement whose snapshot is older than the retirement may still run the function, and would fail if it were dropped. */
+/**
+ * Drops retired functions, but only once no snapshot predates their retirement. A statement with an older snapshot may still be
+ * running the function, and would fail if it were dropped.
+ */
 export const DROP_RETIRED = `declare
     v_retired regprocedure;
   begin
@@ -68,8 +75,9 @@ export const DROP_RETIRED = `declare
   end;`;
 
 /**
- * The owner of a schema can replace any table in it, and its triggers would run with the migrator's rights. A superuser has the
- * rights of every owner, so for one that proves nothing.
+ * Aborts the migration if an untrusted role owns the schema or its objects. A schema's owner can replace any table in it, and
+ * that table's triggers would run with the migrator's privileges. Normally it's enough that the migrator has the owner's
+ * privileges. That is always true for a superuser, so then the owner must be a superuser too.
  */
 const CHECK_OWNER = `for r in
     select o.owner::regrole as owner, o.what
@@ -89,8 +97,9 @@ const CHECK_OWNER = `for r in
   end loop;`;
 
 /**
- * A migration revokes rights in the whole schema, and drops the functions that its release does not have. So it installs only
- * into an empty schema, and later stops at a function of someone else. Ours have a comment, unless they were restored by hand.
+ * Aborts the migration if the schema contains someone else's objects, because migrations revoke privileges across the whole
+ * schema and drop unknown functions. A first install requires an empty schema, and later migrations check only functions. We
+ * recognise our functions by their comment, or by name if they were restored by hand.
  */
 const CHECK_OTHERS = `for v_text in
     select pg_describe_object(classid, objid, 0) from pg_depend
@@ -149,16 +158,17 @@ export interface MigrationSqlOptions {
   /** The app's `schema` option. If the schema already exists, it must be empty or belong to Leasehold. Default: `leasehold`. */
   readonly schema?: string | undefined;
   /**
-   * How long to wait for transactions that use the tables, from 1 to 600 seconds. The app's calls are blocked during that wait. Default:
-   * 30 tries of at most half a second, which never succeed if longer transactions overlap.
+   * How long to wait for transactions that are using the tables, from 1 to 600 seconds. Your app's calls to Leasehold are blocked
+   * during that wait. Default: 30 attempts of up to half a second each, which all fail if longer transactions keep overlapping.
    */
   readonly lockTimeoutSeconds?: number | undefined;
 }
 
 /**
- * Returns what `migrate` does as one SQL statement, for a migration tool of your own. It installs the schema, or updates it
- * from any earlier release, with the grants. It is idempotent, and leaves a newer schema alone. It builds no new index on a
- * table above 1 MB, because that would block the app: it warns, and `migrate` builds the index.
+ * Returns the equivalent of `migrate` as a single SQL statement, for use with your own migration tool. The statement installs the
+ * schema or updates it from any earlier release, including grants. It is idempotent, and leaves a newer schema unchanged. It
+ * doesn't build new indexes on tables larger than 1 MB, because that would block your app. Instead, it warns you to run
+ * `migrate`, which builds them.
  *
  * @example await db.query(await migrationSql());
  */
@@ -174,7 +184,8 @@ export function buildStatement(
   if (lockTimeoutSeconds !== undefined && !(lockTimeoutSeconds >= 1 && lockTimeoutSeconds <= 600))
     throw new Error('lockTimeoutSeconds: must be a number from 1 to 600.');
   const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
-  // Writing a function moves its row in the catalogue. So those that have not moved are not part of this release.
+  // Replacing a function changes the `ctid` of its `pg_proc` row. So any function whose `ctid` is unchanged isn't part of this
+  // release, and can be retired.
   const retire = (condition: string): string => `for v_text in
           select format('alter function %s rename to %I', p.oid::regprocedure, concat('retired_', p.oid, '_', p.proname))
           from ${CURRENT} and p.ctid = any (v_unwritten) and ${condition}
@@ -365,10 +376,10 @@ function quote(text: string): string {
 export interface Release {
   readonly version: number;
   readonly migrations: readonly Migration[];
-  /** The indexes that exist after the last migration, by name. */
+  /** The indexes that exist after the last migration, keyed by name. */
   readonly indexes: ReadonlyMap<string, Index>;
   readonly routines: ReadonlyMap<string, string>;
-  /** Of the routines. */
+  /** A hash of the routines' source. */
   readonly hash: string;
 }
 
@@ -376,9 +387,9 @@ interface Migration {
   readonly version: number;
   readonly name: string;
   readonly hash: string;
-  /** Without the indexes of tables that existed before. */
+  /** The migration's SQL, without the `create index` statements for tables from earlier migrations. */
   readonly text: string;
-  /** The objects that the text names. */
+  /** The names of the database objects that `text` refers to. */
   readonly names: readonly string[];
 }
 
@@ -387,7 +398,7 @@ interface Index {
   create(mode: '' | 'concurrently'): string;
 }
 
-/** Reads the SQL files of this code. */
+/** Reads this release's migrations and routines from disk. */
 export function readRelease(): Release {
   const indexes = new Map<string, Index>();
   const files = readdirSync(migrationsFolder()).filter((file) => MIGRATION_FILE.test(file));
@@ -416,7 +427,7 @@ export function readRelease(): Release {
   return { version: migrations.at(-1)?.version ?? 0, migrations, indexes, routines, hash };
 }
 
-/** Ignores the kind of white space, because a checkout on Windows may have other line ends. */
+/** Hashes text with its whitespace normalized, because a Windows checkout may have different line endings. */
 function hashOf(text: string): string {
   return createHash('sha256')
     .update(text.trim().replaceAll(/\s+/g, ' '))
