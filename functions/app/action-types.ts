@@ -30,7 +30,7 @@ export interface JobFilter {
   readonly queue?: QueueRef;
   /** A job type or a job definition. */
   readonly type?: string | Pick<Job, 'type'>;
-  /** A job state, such as `'dead'`, or a list of states, such as `['scheduled', 'queued']`. See docs/concepts.md for all nine. */
+  /** One of the nine job states, such as `'dead'`, or a list of states, such as `['scheduled', 'queued']` (docs/concepts.md). */
   readonly state?: JobState | readonly JobState[];
   /** Matches jobs whose `tags` include this tag. */
   readonly tag?: string;
