@@ -1,14 +1,15 @@
 /**
- * `onAlert`: tells the app when a problem begins, and when it is over. Only an app with that option loads this file.
+ * Implements `onAlert`, which notifies the app when a problem starts and when it is resolved. This file is only loaded if the app
+ * sets that option.
  *
- * 1. Each poll of the dispatcher calls `watchProblems`. Once a minute, that reads the problems, in the background.
- * 2. `leasehold.record_alerts` compares them with what the app was told, and adds a job for each change.
- * 3. A worker runs that job like any other. `readAlert` turns its payload into what `onAlert` gets.
+ * 1. The dispatcher calls `watchProblems` after every poll. Once a minute, it reads the current problems in the background.
+ * 2. `leasehold.record_alerts` compares the problems with the alerts sent so far, and enqueues a job for each change.
+ * 3. A worker runs that job like any other. `readAlert` converts its payload to the argument for `onAlert`.
  *
- * Each check also tries a write. If that keeps failing, `outage.ts` tells the app without a job.
+ * Each check also makes a test write. If writes keep failing, `outage.ts` calls `onAlert` directly, without a job.
  *
- * The timer is set only if something has happened since the last check, or if time alone can change a problem. So an idle
- * database can sleep, even while a problem lasts.
+ * We only set the timer for another check if there has been activity since the last check, or if a problem could start or end
+ * just because time passes. This lets an idle database sleep, even while a problem is unresolved.
  */
 import { callRow, underLease } from '../database/call-sql.ts';
 import { POOL_EXHAUSTED } from '../database/pool.ts';
@@ -24,23 +25,29 @@ import { ALERT_TYPE } from '../lib/names.ts';
 import { getDashboardUrl } from './outage.ts';
 import type { Alert } from './types.ts';
 
-/** The shortest pause between two checks of one process. */
+/** Minimum interval between problem checks in a process. */
 const MIN_CHECK_MS = 15_000;
-/** An alert that has waited this long for a slot gets a worker of its own. */
+/** If an alert job has waited this long for a free slot, we start a dedicated worker for it. */
 const SLOT_WAIT_MS = 10_000;
-/** A message lists at most this many queues, one per line. */
+/** Maximum number of queues listed in an alert message, one per line. */
 const MAX_LINES = 20;
-/** A pool that is full for this long counts as an outage, like a queue without a worker. */
+/** If the connection pool stays exhausted for this long, we report an outage, as we do for a queue with no worker. */
 const FULL_POOL_MS = 120_000;
 const DELIVERY = { task: 'work', queue: ALERT_TYPE } as const;
 
-/** Per process: the latest check, with what its poll saw; the next one; and when an alert last got a worker of its own. */
+/**
+ * Per-process state: when the last check ran and what activity it saw, when the next check is due, and when we last started a
+ * dedicated worker for an alert.
+ */
 const WATCHES = new WeakMap<
   object,
   Record<'checkedAt' | 'nextAt' | 'pushedAt', number> & { activity: string; poolFullSince?: number }
 >();
 
-/** Starts a check if one is due. Returns when the dispatcher must poll again for the next one, in local milliseconds. */
+/**
+ * Starts a problem check if one is due. Returns the time at which the dispatcher must poll again to trigger the next check, in
+ * milliseconds on the local clock.
+ */
 export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unknown }): number {
   const { clock, sent, platform } = deps;
   const now = clock.now();
@@ -52,7 +59,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
     const since = (state.poolFullSince ??= now);
     if (now >= Math.max(since + FULL_POOL_MS, state.checkedAt + ALERT_CHECK_MS)) {
       Object.assign(state, { checkedAt: now, activity: '' });
-      // Holders of leases have spare connections beside the pool, so the check and the alert borrow those.
+      // The pool is exhausted, so run the check and deliver the alert on the spare connections reserved for lease holders.
       const spare = { ...deps, sql: underLease(deps.sql) };
       platform.waitUntil(check(spare, state, now - since).then(() => runTask(spare, DELIVERY)));
     }
@@ -60,7 +67,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
   }
   delete state.poolFullSince;
 
-  // The alert may be about jobs that occupy all slots, so after a while it runs without one.
+  // The jobs that caused the alert may be occupying every slot. So if the alert job waits too long, run it without a slot.
   const waiting = poll.queues.find(({ queue, startable }) => queue === ALERT_TYPE && startable > 0);
   const waitedMs = Number(poll.now) - Number(waiting?.oldest_due_at ?? poll.now);
   if (Math.min(waitedMs, now - state.pushedAt) >= SLOT_WAIT_MS) {
@@ -69,7 +76,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
     platform.waitUntil(starting.catch((error: unknown) => logFailure(deps, error)));
   }
 
-  // No poll would follow by itself while all slots are taken.
+  // Schedule a poll for the end of that wait, because nothing else triggers a poll while all slots are busy.
   const pushAt = waiting ? Math.max(now - waitedMs, state.pushedAt) + SLOT_WAIT_MS : Infinity;
 
   const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
@@ -77,7 +84,8 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
   const outage = deps.writes?.outage;
   const isQuiet = activity === state.activity && !outage;
   if (now < dueAt) return Math.min(pushAt, isQuiet ? state.nextAt : dueAt);
-  // No job can start during an outage. Workers get a minute to catch up, or they would be blamed for it.
+  // Jobs can't start during a database outage. Give workers a minute to catch up before checking the queues again, or the backlog
+  // would be reported as a worker problem.
   const onlyWrites = outage?.sent && outage.failedAt >= state.checkedAt;
   const nextAt = onlyWrites ? now + ALERT_CHECK_MS : Infinity;
   Object.assign(state, { activity, checkedAt: now, nextAt });
@@ -85,19 +93,19 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
   return Math.min(pushAt, nextAt);
 }
 
-/** Polls only read, so they would not show that the writes of producers fail. Never rejects. */
+/** Makes a test write, because polls only read and wouldn't reveal that producers' writes are failing. Never rejects. */
 async function checkWrites(deps: DispatchDeps): Promise<void> {
   await callRow(deps.sql, 'check_writes', {}).catch((error: unknown) => logFailure(deps, error));
 }
 
-/** Records the problems, and sets the timer. Never rejects. */
+/** Records the current problems and sets the timer for the next check. Never rejects. */
 async function check(deps: DispatchDeps, state: { nextAt: number }, poolFullMs = 0): Promise<void> {
   const { sql, clock } = deps;
   await checkWrites(deps);
   try {
     const found = await readProblems(sql);
     const report = { ...found, problems: [...found.problems] };
-    // The database may see nothing wrong, because the app cannot add jobs either.
+    // Report the exhausted pool explicitly. The app can't enqueue jobs either, so the database may have no backlog to detect.
     if (poolFullMs > 0) {
       const since = new Date(Date.parse(found.at) - poolFullMs).toISOString();
       report.problems.push({
@@ -128,11 +136,11 @@ function logFailure({ log }: DispatchDeps, error: unknown): void {
 
 type Stored = Problem & { readonly at: string };
 
-/** What `leasehold.record_alerts` stores. `problems` has each queue's problem, at its worst. */
+/** An alert job's payload, as stored by `leasehold.record_alerts`. `problems` describes each queue's problem at its worst point. */
 interface Payload extends Pick<Alert, 'status'> {
   readonly problems: readonly [Stored, ...Stored[]];
   readonly is_repeat: boolean;
-  /** At the end: how long it has lasted, and how the jobs of its queues have ended since it began. */
+  /** Set on resolved alerts: how long the problem lasted, and how the affected queues' jobs ended during that time. */
   readonly seconds: number | null;
   readonly outcomes: Readonly<Record<'done' | 'dead' | 'expired', number | null>>;
 }
@@ -140,7 +148,10 @@ interface Payload extends Pick<Alert, 'status'> {
 type AlertJob = { readonly id: string; readonly payload: unknown };
 type AlertDeps = Pick<DispatchDeps, 'config' | 'mount' | 'handlers' | 'declared'>;
 
-/** Returns what `onAlert` gets for a job. Steps and error codes are not stored, so it reads them now, and leaves them out if it can't. */
+/**
+ * Builds the argument for `onAlert` from an alert job. The payload doesn't include step names or error codes, so they are read
+ * from the database now, and omitted if that fails.
+ */
 export async function readAlert(
   job: AlertJob,
   deps: AlertDeps & Pick<DispatchDeps, 'sql'>,
@@ -157,12 +168,12 @@ export async function readAlert(
   return { ...alert, problems };
 }
 
-/** Builds the alert from what its job has stored. */
+/** Builds an alert from the alert job's payload alone. */
 export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
   const { config, handlers, declared } = deps;
   const { status, problems, is_repeat: isRepeat, seconds, outcomes } = payload as Payload;
-  // A producer could put mentions or links into a name, and the message may go to a chat. So quote only names from the app's
-  // code.
+  // Only quote names that are defined in the app's code. The message may be posted to a chat, and a producer could inject
+  // mentions or links through any other name.
   const isOurs = (name: string | null | undefined) =>
     handlers.jobs.some(({ type, queue }) => name === type || name === queue) ||
     declared?.hasSettings?.(name ?? '');

@@ -1,13 +1,14 @@
 /**
- * The alert `database`. Other alerts are jobs, which a failing database cannot store. So each process judges the outcomes of its
- * own statements, in memory, and calls `onAlert` directly (docs/internals/health.md).
+ * Implements the `database` alert. Other alerts are delivered as jobs, but a failing database can't store a job. So each process
+ * tracks in memory whether its statements succeed, and calls `onAlert` directly (docs/internals/health.md).
  *
- * 1. A failure opens an `Outage`, and sets the timer, so that the dispatcher tries a write too (`alerts.ts`).
- * 2. If such a statement succeeds again, and the failures don't return soon, it was a blip, and is forgotten.
- * 3. If failures go on for a minute, the alert fires, and this process's monitor fails.
- * 4. A write that succeeds two minutes after the last failure resolves it.
+ * 1. A failed statement opens an `Outage` and sets the timer, so that the dispatcher also makes a test write (`alerts.ts`).
+ * 2. If the same kind of statement then succeeds and the failures don't recur soon, the outage is discarded as a blip.
+ * 3. If the failures continue for a minute, the alert fires and this process's monitor starts reporting a failure.
+ * 4. The alert is resolved when a write succeeds at least two minutes after the last failure.
  *
- * The statement that causes an alert waits for `onAlert`, because a host may freeze the process as soon as its caller returns.
+ * The query that triggers an alert doesn't settle until `onAlert` finishes, because the host may freeze the process as soon as
+ * the query's caller returns.
  */
 import { errorWithState } from '../database/adapters.ts';
 import { DISK_FULL, getRemedy, READ_ONLY } from '../database/errors.ts';
@@ -21,20 +22,32 @@ import { LeaseholdError } from '../lib/errors.ts';
 import { ALERT_CHECK_MS } from '../lib/limits.ts';
 import type { Alert, OnAlert } from './types.ts';
 
-/** Failures within `ROUND_MS` count once. So an alert takes at least a minute, and two blips raise none. */
+/**
+ * Number of failure rounds before the alert fires. All failures within `ROUND_MS` count as one round, so an alert takes at least
+ * a minute, and two brief failures aren't enough to trigger it.
+ */
 const ROUNDS = 3;
 const ROUND_MS = 30_000;
 const QUIET_MS = 120_000;
-/** An alert repeats, because another process may have resolved its key. Failures further apart than this are unrelated. */
+/**
+ * How often a firing alert is resent, in case another process has resolved the alert with the same key. Failures that are further
+ * apart than this count as separate outages.
+ */
 const REPEAT_MS = 15 * 60_000;
 const SEND_MS = 10_000;
-/** After an outage, a failing `onAlert` keeps the database awake no longer than this. */
+/** How long we retry a failing `onAlert` after an outage ends. This is limited because retries keep the database awake. */
 const GIVE_UP_MS = 60 * 60_000;
 
-/** What a success proves. A read-only database still answers, and the probe passes while the table of jobs is locked. */
+/**
+ * How much a successful statement proves about the database, from weakest to strongest. The levels are needed because a read-only
+ * database still responds, and the test write succeeds even while the jobs table is locked.
+ */
 const PROOF = { answers: 0, writes: 1, storesJobs: 2 };
 
-/** Connection, login, missing database, resources, locks, shutdown or time-out, I/O; and Prisma's codes for a connection. */
+/**
+ * SQLSTATE classes that indicate an outage: connection, authentication, missing database, resources, locks, shutdown or timeout,
+ * and I/O. `P10` matches Prisma's connection errors.
+ */
 const OUTAGE_STATE = /^(?:08|28|3D|53|55|57|58|P10)/;
 const NO_CONNECTION = /connect|ECONN|ENOTFOUND|EAI_AGAIN|EPIPE|timed? ?out/i;
 
@@ -44,7 +57,7 @@ interface App {
   readonly onAlert: OnAlert | undefined;
 }
 
-/** Takes the outcome of a statement, and sends the alert that is due. */
+/** Records whether a statement succeeded or failed, and sends an alert if one is due. */
 export async function record(
   watch: WriteWatch,
   app: App,
@@ -55,14 +68,14 @@ export async function record(
   if (failure && !cause) return;
   const deps = await app.getDeps();
   const proof = getProof(text);
-  // A dispatcher reports its own full pool, through a spare connection.
+  // Ignore an exhausted pool where the dispatcher will report it instead, using a spare connection (`alerts.ts`).
   if (cause === POOL_EXHAUSTED && (deps.platform.worker || proof < PROOF.storesJobs)) return;
   await (cause ? onFailure(watch, app, deps, proof, cause) : onSuccess(watch, app, deps, proof));
 }
 
 /**
- * Describes the cause in our own words, because the driver's message may quote values. Returns undefined if the statement itself
- * is at fault.
+ * Describes the cause of an outage without using the driver's message, which may contain user data. Returns undefined if the
+ * error was caused by the statement rather than by an outage.
  */
 function describeCause(error: unknown): string | undefined {
   const own = error instanceof LeaseholdError ? error : undefined;
@@ -105,7 +118,7 @@ async function onFailure(
   outage.isFailing = outage.rounds >= ROUNDS;
   if (outage.isFailing) await send(app, deps, outage, 'firing');
   if (!isNewRound || !app.onAlert) return;
-  // This process may get no further request, so the dispatcher takes over.
+  // This process may never get another request, so ask the dispatcher to keep checking the database.
   const time = now + ALERT_CHECK_MS;
   await (deps.platform.forward?.({ queues: [], time, relay: false }) ??
     setWakeTimer(deps, time, true));
@@ -125,9 +138,12 @@ async function onSuccess(watch: WriteWatch, app: App, deps: DispatchDeps, proof:
   if (isDone && watch.outage?.failedAt === failedAt) delete watch.outage;
 }
 
-/** A database that flaps has successes too. So the failures must stay away for as long as they lasted, or for a round. */
+/**
+ * Returns true if the outage was only a blip. One success isn't enough, because a flapping database also succeeds at times. It
+ * must also go without failures for as long as the outage lasted, up to `ROUND_MS`.
+ */
 function wasBlip({ since, failedAt, cause, hasSucceeded, sent }: Outage, now: number): boolean {
-  // On a full disk, some rows still fit into old pages, so one success proves nothing.
+  // A full disk never counts as a blip, because some writes still succeed by fitting into existing pages.
   if (!hasSucceeded || sent || cause === getRemedy({ sqlState: DISK_FULL })) return false;
   return now - failedAt >= Math.min(failedAt - since, ROUND_MS);
 }

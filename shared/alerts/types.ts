@@ -1,39 +1,60 @@
 import type { JobContext } from '../handlers/context.ts';
 import type { Problem } from '../health/problems.ts';
 
-/** A notice that a problem has started or is resolved. */
+/** A notification that a problem has started or has been resolved. */
 export interface Alert {
-  /** The id of this message, and of the job that delivers it, if any. It stays the same on a retry, so you can use it as an idempotency key. */
+  /**
+   * The alert's id. If a job delivers the alert, this is also the job's id. It stays the same across retries, so you can use it
+   * as an idempotency key.
+   */
   readonly id: string;
   /** Set only for `database` alerts, which every process sends separately. They all use the same key, such as `shop/production/database`, so your pager can group them. */
   readonly key?: string;
-  /** The `name` of the app that sent the alert. `message` starts with it too. Include it in your incident key. */
+  /** The `name` of the app that sent the alert, which also appears at the start of `message`. Include it in your incident key. */
   readonly app?: string | undefined;
-  /** You get one `firing` and then one `resolved` alert per kind, queue and severity. `dead` fires again for a new group of errors, and `database` every 15 minutes. */
+  /**
+   * Whether the problem has started or ended. You get one `firing` alert and then one `resolved` alert per kind, queue and
+   * severity. There are two exceptions: `dead` fires again for each new error group, and `database` repeats every 15 minutes.
+   */
   readonly status: 'firing' | 'resolved';
-  /** Page a person for `critical`. A warning that becomes critical fires again, and each of the two is resolved on its own. */
+  /**
+   * How urgent the problem is. Page someone for `critical` alerts. If a warning becomes critical, a second alert fires, and the
+   * two alerts are resolved separately.
+   */
   readonly severity: Problem['severity'];
-  /** The kind of problem, named as in `leasehold status` and the metrics. `database` appears only in alerts, and means that writes keep failing. */
+  /**
+   * The kind of problem. `leasehold status` and the metrics use the same names, except for `database`, which appears only in
+   * alerts and means that writes keep failing.
+   */
   readonly kind: Problem['kind'] | 'database';
-  /** The queues in which the problem started or ended at the same time. Empty for problems with the relay, the database or a full pool. */
+  /**
+   * The affected queues. One alert covers all queues where the problem started or ended at the same time. Empty if the problem is
+   * with the outbox relay, the database or an exhausted connection pool.
+   */
   readonly queues: readonly string[];
-  /** The facts, per queue. Unlike `message`, they can hold text that a caller has chosen, so escape them. */
+  /**
+   * Details for each queue. Unlike `message`, these can contain text supplied by callers, so escape them before displaying them.
+   */
   readonly problems: readonly (Pick<
     Problem,
     'queue' | 'since' | 'count' | 'capped' | 'total' | 'type' | 'step' | 'version'
   > & {
-    /** The code of the most common error. Like `step`, it is known only while the problem lasts. */
+    /** The code of the most common error. Like `step`, it is only available while the problem is ongoing. */
     readonly errorCode?: string | undefined;
   })[];
-  /** Plain text for a person, with a line for each of the first 20 queues. It quotes only names from your code. When the problem is resolved, it sums up the incident. */
+  /**
+   * A human-readable description in plain text, with one line per queue for up to 20 queues. It only includes names that are
+   * defined in your code. In a `resolved` alert, it summarizes the incident.
+   */
   readonly message: string;
-  /** The page of the dashboard. Without `LEASEHOLD_URL`, it is only a path. */
+  /** A link to the relevant dashboard page. If `LEASEHOLD_URL` isn't set, this is a path rather than a full URL. */
   readonly url: string;
 }
 
 /**
- * Sends an alert to a person. If it throws, it is retried for about an hour, and later alerts wait for it. It should not need the
- * database: for a `database` alert, it is called outside a job and gets 10 seconds.
+ * A callback that delivers an alert to a person. If it throws, it is retried for about an hour, and later alerts are held back in
+ * the meantime. Avoid using the database in it, because it also reports database outages. For those `database` alerts, it runs
+ * outside a job, with a 10-second timeout.
  *
  * @example const onAlert: OnAlert = ({ message, url }) => page(`${message} ${url}`);
  */

@@ -1,10 +1,13 @@
-/** The part of `outage.ts` that runs for every statement. The rest loads with the first error, so a cold start doesn't pay for it. */
+/**
+ * The part of outage detection that runs for every statement. The rest is in `outage.ts`, which isn't loaded until the first
+ * error so that it doesn't slow down cold starts.
+ */
 import type { DispatchDeps, WriteWatch } from '../dispatch/platform.ts';
 import type { Env } from '../handlers/context.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { OnAlert } from './types.ts';
 
-/** Returns the watch of one process, and the database whose statements report to it. */
+/** Creates this process's `WriteWatch`, and wraps the database client so that it reports query outcomes to the watch. */
 export function watchWrites(
   plain: Sql,
   app: { getDeps(): Promise<DispatchDeps>; env: Env; onAlert: OnAlert | undefined },
@@ -13,7 +16,7 @@ export function watchWrites(
     record: (text, failure) =>
       import('./outage.ts')
         .then((outages) => outages.record(writes, app, text, failure))
-        // The caller must get the outcome of its own statement, whatever happens here.
+        // Ignore errors from outage tracking, so that the caller always gets its statement's result or error.
         .catch(() => undefined),
   };
   const query: Sql['query'] = async (text, values, options) => {

@@ -8,11 +8,11 @@ import {
 } from '../lib/limits.ts';
 import type { WaitPorts } from '../lib/ports.ts';
 
-/** Storage with one alarm, like that of a durable object. */
+/** Key-value storage with a single alarm, such as a Durable Object's storage. */
 export interface AlarmStorage {
   get<Value = unknown>(key: string): Promise<Value | undefined>;
   put<Value>(key: string, value: Value): Promise<void>;
-  /** When the alarm will fire. Null: it is not set, or it is firing now. */
+  /** Returns the time the alarm will fire, or null if it isn't set or is currently firing. */
   getAlarm(): Promise<number | null>;
   setAlarm(at: number): Promise<void>;
   deleteAlarm(): Promise<void>;
@@ -20,35 +20,43 @@ export interface AlarmStorage {
 
 interface AlarmTimerOptions extends WaitPorts {
   readonly storage: AlarmStorage;
-  /** Runs the tick. Before it ends, the tick requests the next time from this timer. */
+  /** Runs a dispatcher tick. Before it returns, the tick schedules its next wake-up on this timer. */
   readonly tick: (signal: AbortSignal) => Promise<void>;
-  /** Milliseconds until the next tick, even if no one requests one. Undefined: no such tick. */
+  /**
+   * Returns the milliseconds until the safety sweep, a tick that runs even if nothing requests it, or undefined if there is no
+   * sweep.
+   */
   readonly sweepMs: () => number | undefined;
 }
 
-/** What the timer stores beside its alarm. */
+/** The state that the timer stores in addition to its alarm. */
 interface State {
-  /** Whether an alarm should be set. Its time is not stored, because that would double the writes, which Cloudflare bills. */
+  /**
+   * Whether an alarm should be set. We don't store the alarm's time, because that would double the number of writes that
+   * Cloudflare bills for.
+   */
   readonly isSet: boolean;
-  /** Times that no earlier tick may drop. */
+  /** Wake-up times that must still fire even if another tick runs before them. */
   readonly kept: readonly number[];
 }
 
 const STATE = 'timer';
 
 /**
- * The wake-up timer, on storage with one alarm. The alarm is set to the earliest requested time. When it fires, the tick runs
- * here, never twice at a time.
+ * Implements the wake-up timer on storage that has a single alarm. The alarm is set to the earliest requested time. When it
+ * fires, this class runs the tick, and ensures that ticks don't overlap.
  *
- * A tick drops the times that were requested before it. Their work was committed earlier, so the tick sees it in the database
- * and requests the next time itself. It cannot see a claim that is still in flight, so a watchdog asks to `keep` its time.
+ * A tick discards all wake-up times that were requested before it started. This is safe because their work is already committed,
+ * so the tick finds it in the database and schedules the next wake-up itself. The exception is a claim that is still in flight,
+ * which the tick can't see. So the watchdog wake-up for a claim is requested with `keep`.
  *
- * Durable Objects retry an alarm whose handler fails or dies, but only six times. So a retry first sets a new alarm, while a
- * first try relies on those retries and saves the write. If an alarm is lost or stuck all the same, any call runs a tick.
+ * Durable Objects retry an alarm whose handler fails or crashes, but only six times. The first try relies on those retries, which
+ * saves a write, but each retry starts by setting a new alarm. If the alarm still gets lost or stuck, the next call to the timer
+ * triggers a tick.
  */
 export class AlarmTimer {
   readonly #options: AlarmTimerOptions;
-  /** The earliest time requested since the running tick began. Undefined: no tick is running. */
+  /** The earliest wake-up time requested since the current tick started, or undefined if no tick is running. */
   #askedMeanwhile: number | undefined;
   #endedAt = -Infinity;
   #updating: Promise<unknown> = Promise.resolve();
@@ -57,7 +65,10 @@ export class AlarmTimer {
     this.#options = options;
   }
 
-  /** @param keep also fires if other ticks come first. The time is rounded down to a second, so that many claims share it */
+  /**
+   * @param keep fire at this time even if other ticks run first. The time is rounded down to the second, so that many claims
+   * share one stored entry
+   */
   async wakeAt(time: number, keep = false): Promise<void> {
     const at = keep ? time - (time % 1000) : time;
     if (this.#askedMeanwhile !== undefined) {
@@ -66,14 +77,17 @@ export class AlarmTimer {
     await this.#update((kept) => ({ at, kept: keep && !kept.includes(at) ? [...kept, at] : kept }));
   }
 
-  /** Repairs the alarm, without a query of the database. A timer that has stored nothing runs a tick now. */
+  /**
+   * Restores a lost or stuck alarm without querying the database. If the timer has no stored state yet, it triggers a tick
+   * immediately.
+   */
   async check(): Promise<void> {
     const { storage, clock, sweepMs } = this.#options;
     const isNew = (await storage.get(STATE)) === undefined;
     await this.wakeAt(clock.now() + (isNew ? 0 : (sweepMs() ?? Infinity)));
   }
 
-  /** Handles the alarm. Rejects only when the storage fails; then the platform fires again. */
+  /** Handles the alarm by running a tick. Only rejects if the storage fails, in which case the platform retries the alarm. */
   async fire(isRetry: boolean): Promise<void> {
     const { storage, clock, timer, log, tick, sweepMs } = this.#options;
     const startedAt = clock.now();
@@ -85,7 +99,8 @@ export class AlarmTimer {
       if (ticked.kind !== 'value') log.error('poll_failed', waitFields(ticked));
       await this.#update((before) => {
         this.#endedAt = clock.now();
-        // A failed tick asks for its own retry, unless it hangs, or has failed before it reached the dispatcher.
+        // A failed tick normally schedules its own retry. Set a fallback in case it hung, or failed before it reached the
+        // dispatcher.
         const next =
           ticked.kind === 'value'
             ? startedAt + (sweepMs() ?? Infinity)
@@ -100,7 +115,10 @@ export class AlarmTimer {
     }
   }
 
-  /** Changes the state, one caller at a time, and sets the alarm to match. During a tick, the alarm is only set at its end. */
+  /**
+   * Updates the stored state and sets the alarm to match. Calls are serialized. If a tick is running, the alarm isn't set until
+   * the tick ends.
+   */
   #update(
     change: (kept: State['kept']) => { at: number; kept: State['kept'] },
     mayPostpone = false,

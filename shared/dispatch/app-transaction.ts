@@ -1,10 +1,11 @@
 /**
- * `{ tx }`: writes in an open transaction, and starts the work when that commits (docs/internals/jobs.md).
+ * Implements the `{ tx }` option, which writes inside an open transaction and starts the work once the transaction commits
+ * (docs/internals/jobs.md).
  *
- * If the app opened the transaction, its library doesn't tell us about the commit. We find out in two ways:
- * - The producer asks Postgres how the transaction has ended, on another connection and for about a second. That is the quick way.
- * - Each statement announces the commit (`announce_commit.sql`), and the timer is set before the call returns. So the dispatcher
- *   finds the jobs if the transaction takes longer, or if the producer is dead or frozen by then.
+ * If the app opened the transaction, its database library doesn't notify us of the commit. We detect it in two ways:
+ * - The producer polls the transaction's status on another connection for about a second. This is the fast path.
+ * - Each statement announces the upcoming commit to the dispatcher (`announce_commit.sql`), and the timer is set before the call
+ *   returns. This lets the dispatcher find the jobs if the transaction takes longer, or if the producer dies or is frozen.
  */
 import { errorWithState, readText, selectJson, toAdapter } from '../database/adapters.ts';
 import type { Transaction } from '../database/adapters.ts';
@@ -20,23 +21,32 @@ import { watchAppStatement } from '../transaction/watch.ts';
 import type { DispatchDeps } from './platform.ts';
 import { armBeforeClaim } from './wake-ups.ts';
 
-/** The pauses between polls of the transaction's status. They are few, because a Worker may have only 50 subrequests. */
+/**
+ * Delays between polls of the transaction's status. The list is short because a Cloudflare Worker may be limited to 50
+ * subrequests.
+ */
 const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
-/** The app's transaction waits at most this long for anything outside of it. */
+/** Maximum time that we hold up the app's transaction while waiting for an operation outside it. */
 const WAIT_MS = 1000;
-/** When the deployment behind `wakeUrl` looks for the jobs. For a nearer time, a coarse timer would keep a function running. */
+/**
+ * Delay before the deployment at `wakeUrl` checks for the new jobs. With a shorter delay, a host with a coarse timer would have
+ * to keep a function running until then.
+ */
 const FORWARDED_WATCHDOG_MS = 40_000;
 
 const STATUS = 'select pg_catalog.pg_xact_status($1::text::xid8) as status';
 
-/** By app and transaction id: what the calls have added so far. So a transaction has one watcher, however many calls it makes. */
+/**
+ * The changes made so far in each watched transaction, keyed by app and transaction id. This ensures that a transaction has only
+ * one watcher, no matter how many calls it makes.
+ */
 const WATCHED = new WeakMap<DispatchDeps['sent'], Map<string, Changed[]>>();
 
 /**
- * Returns the `sql` that writes in the app's transaction, and the `start` to call before its commit.
+ * Returns an `sql` client that writes in the app's transaction, and a `start` function to call before the transaction commits.
  *
- * @param freezes the host stops the process with the app's response, so nothing can watch in the background
- * @throws {LeaseholdError} `invalid_request` if `tx` is no open transaction
+ * @param freezes true if the host freezes the process once the app responds, so we can't watch for the commit in the background
+ * @throws {LeaseholdError} `invalid_request` if `tx` isn't an open transaction
  */
 export async function useAppTransaction(
   deps: DispatchDeps,
@@ -51,7 +61,8 @@ export async function useAppTransaction(
   const adapter: Transaction = {
     run: (statement) => watchAppStatement(deps, statement.text, plain.run(statement)),
   };
-  // This needs a second connection, and `tx` may hold the pool's last one. So limit the wait; it then runs after the commit.
+  // `applyOnCancel` needs a second connection, but `tx` may be holding the last one in the pool. Limit the wait to avoid a
+  // deadlock. If the wait times out, the query runs after the commit instead.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
   if (own)
     return {
@@ -70,10 +81,10 @@ export async function useAppTransaction(
 }
 
 /**
- * A statement runs only in the transaction `xid`. On a pool, or after the commit, each statement has another id, so nothing is
- * written.
+ * Creates a client whose statements only take effect inside transaction `xid`. If the app passed a pool, or has already
+ * committed, each statement gets a different transaction id and writes nothing.
  *
- * @param xid undefined for a transaction of ours, whose adapter has such a check
+ * @param xid undefined if we opened the transaction ourselves, because our adapter already makes this check
  */
 function createTransactionSql(adapter: Transaction, xid?: string): Sql {
   return {
@@ -94,7 +105,10 @@ function createTransactionSql(adapter: Transaction, xid?: string): Sql {
   };
 }
 
-/** `callSql` casts only `jsonb`, and Postgres converts text to no other type by itself. Our routines name their parameters alike. */
+/**
+ * Infers a parameter's SQL type from its value and name, relying on the consistent naming in our routines. The cast is needed
+ * because `callSql` only casts `jsonb`, and Postgres doesn't implicitly convert text to other types.
+ */
 function toType(parameter: string, value: unknown): string {
   if (typeof value === 'boolean') return 'boolean';
   if (typeof value === 'number') return 'int';
@@ -108,7 +122,8 @@ async function selectText(adapter: Transaction, text: string, values: (string | 
     const value = readText(await adapter.run({ text, values }));
     if (value !== undefined) return value;
   } catch (error) {
-    // Other errors stay as they are, because the app or its library may repeat the transaction after them.
+    // Rethrow anything but "transaction is aborted" unchanged, because the app or its library may use the error to decide whether
+    // to retry the transaction.
     if (!errorWithState(error, '25P02')) throw error;
   }
   throw new LeaseholdError(
@@ -141,7 +156,10 @@ async function startAfterCommit(
   await armed;
 }
 
-/** Ensures a poll even if this process dies. A process with its own worker needs none, because it polls when it restarts. */
+/**
+ * Ensures that the dispatcher polls even if this process dies. A process that runs its own worker can skip this, because it polls
+ * when it restarts.
+ */
 async function armBeforeCommit(deps: DispatchDeps): Promise<void> {
   const { platform, clock, timer } = deps;
   if (platform.forward) {
@@ -149,12 +167,12 @@ async function armBeforeCommit(deps: DispatchDeps): Promise<void> {
     const sending = platform.forward({ queues: [], time, relay: false });
     await waitAtMost(timer, WAIT_MS, () => sending);
   } else if (!platform.worker) {
-    // Without a queue, the watchdog has the time of the default lease.
+    // With an empty queue name, the watchdog timer uses the default lease duration.
     await armBeforeClaim(deps, '');
   }
 }
 
-/** Returns `committed`, `aborted`, or nothing if that is not known in time. Never rejects. */
+/** Polls the transaction's status. Returns `committed`, `aborted`, or null if the outcome isn't known in time. Never rejects. */
 async function watch({ sql, timer }: DispatchDeps, xid: string): Promise<string | null> {
   for (const pauseMs of PAUSES_MS) {
     await timer.sleep(pauseMs);

@@ -1,4 +1,4 @@
-/** Reads the schedules and settings out of an app's options, and checks them. `declarations.ts` stores them. */
+/** Extracts and validates the schedules and settings in an app's options. `declarations.ts` stores them. */
 import type { CronOptions, Job } from '../handlers/define-job.ts';
 import { hasKeys } from '../jobs/defined-options.ts';
 import { encodePayload, newestVersion, readPayload } from '../jobs/payload.ts';
@@ -24,9 +24,9 @@ export interface App {
 }
 
 /**
- * Returns what the code of an app says, as `leasehold.resolve_declarations` takes it.
+ * Returns the app's declarations in the format that `leasehold.resolve_declarations` expects.
  *
- * @throws {LeaseholdError} `config_invalid` naming the schedule or limit that is wrong
+ * @throws {LeaseholdError} `config_invalid` if a schedule or limit is invalid. The message says which one
  */
 export function collectDeclarations(app: App) {
   const { name, jobs, queues = {}, limits: shared = [] } = app;
@@ -39,7 +39,7 @@ export function collectDeclarations(app: App) {
   const settings = new Map<string, object>(
     Object.entries(limits).map(([queue, options]) => [queue, toSettings(queue, options)]),
   );
-  // These belong to a type, but are stored, merged and removed like the limits of its queue.
+  // These options apply to a job type, but they are stored, merged and removed in the same way as its queue's limits.
   for (const { type, queue, '~options': options } of own) {
     const { onDead, onCancel, internal } = options;
     const toPeriod = (option: 'sla' | 'expectSuccessEvery', sla = options[option]) =>
@@ -90,7 +90,10 @@ function checkIsObject(what: string, options: unknown): void {
     throw invalid(what, 'must be an object, such as { concurrency: 5 }');
 }
 
-/** Checks what the rules of single settings cannot see. The API has the same rule for `delivery`. */
+/**
+ * Checks that jobs in pull queues have no handler or `limit`, which validating each setting separately can't catch. The HTTP API
+ * enforces the same rule for `delivery`.
+ */
 function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
   for (const { type, queue, '~options': options } of jobs) {
     if (queues[queue]?.delivery !== 'pull') continue;
@@ -105,7 +108,10 @@ function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
   }
 }
 
-/** Other jobs must not be in a queue with fair share: they would skip the rotation of the keys, or lose the order of their keys. */
+/**
+ * Adds the queue settings for `fairShare`. Every job in the queue must use the option, because other jobs would either bypass the
+ * rotation among keys or lose their per-key ordering.
+ */
 function withFairShare(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };
   for (const { queue, '~options': options } of jobs) {
@@ -122,7 +128,10 @@ function withFairShare(queues: Queues, jobs: readonly Job[]) {
   return limits;
 }
 
-/** A new queue stops each attempt after 15 minutes. If a job may run longer, its queue gets the longest `timeout`. */
+/**
+ * Raises each queue's timeout to the longest `timeout` among its jobs, because by default a queue stops attempts after 15
+ * minutes.
+ */
 function withTimeouts(queues: Queues, jobs: readonly Job[]): Queues {
   const limits = { ...queues };
   for (const { queue, '~options': options } of jobs) {
@@ -142,7 +151,10 @@ const DEFINED_LIMITS = [
   'backoff',
 ] as const;
 
-/** A limit in a definition holds for the whole queue, where it would also throttle other types. `queues` wins over it. */
+/**
+ * Copies limits from job definitions to their queues. Settings in `queues` take precedence. Throws if the queue is shared,
+ * because the limit would also throttle the other job types.
+ */
 function withDefinedLimits(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };
   for (const { type, queue, '~options': options } of jobs) {
@@ -159,7 +171,7 @@ function withDefinedLimits(queues: Queues, jobs: readonly Job[]) {
   return limits;
 }
 
-/** A queue to which the app only adds jobs may belong to another app, so it gets no defaults. */
+/** Applies `defaults` to the app's queues. Skips queues that the app only enqueues to, because they may belong to another app. */
 function withDefaults(queues: Queues, { jobs, defaults, queues: named = {} }: App): Queues {
   if (defaults === undefined) return queues;
   checkIsObject('defaults', defaults);
@@ -188,8 +200,8 @@ function getSchedules({ type, queue, '~options': options }: Job): [name: string,
     const checked = schema?.['~standard'].validate(
       readPayload({ payload: JSON.parse(text) as JsonValue, payload_types: payloadTypes }),
     );
-    // `leasehold()` is synchronous, and cannot await an asynchronous schema. A wrong payload then fails the schedule's first
-    // job.
+    // `leasehold()` is synchronous, so it can't await an async schema. In that case, an invalid payload isn't detected until the
+    // schedule's first job fails.
     if (checked instanceof Promise) checked.catch(() => undefined);
     else if (checked?.issues !== undefined) {
       const problems = toFieldProblems(checked.issues, ['payload']);

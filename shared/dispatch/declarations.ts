@@ -1,7 +1,8 @@
 /**
- * *Declarations* are the job types, schedules and queue settings in an app's code. A process reports them before its first claim,
- * and at each tick. The database decides the rest (`resolve_declarations`): it merges the versions that run during a deploy, and
- * refuses an app if another one owns one of its types. The process only remembers whether it was accepted.
+ * *Declarations* are the job types, schedules and queue settings defined in an app's code. A process reports them to the database
+ * before its first claim and on every tick. There, `resolve_declarations` merges the code versions that are running during a
+ * deploy, and rejects an app that declares a type owned by another app. The process only remembers whether its declarations were
+ * accepted.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
@@ -10,30 +11,36 @@ import { collectDeclarations } from './collect-declarations.ts';
 import type { App } from './collect-declarations.ts';
 import type { DeclareDeps, Declared, Declarer } from './platform.ts';
 
-/** A version of the code counts as gone when its next tick is this late. */
+/** We assume that a code version has stopped running once its next tick is overdue by this long. */
 export const GONE_AFTER_SECONDS = 120;
-/** A serverless function cannot report its end, so it counts as running until its tick, expected every minute, is overdue. */
+/**
+ * A serverless function can't report that it has stopped. So we expect a tick every minute, and assume that its code is running
+ * until a tick is overdue.
+ */
 const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
-/** The pause between two pages of jobs that move to another queue. */
+/** Delay between batches when moving jobs to another queue. */
 const NEXT_MOVE_MS = 1000;
-/** What `leasehold.claim_as_app` says after a reset of the database. */
+/** The error message that `leasehold.claim_as_app` raises after the database has been reset. */
 const SETTINGS_GONE = 'the settings of this queue are gone';
 
-/** Stores only the `onCancel` flags, and records no code version, so that a script that adds a job changes no schedule or limit. */
+/**
+ * Stores only the `onCancel` flags, without recording a code version. This way, a script that just enqueues a job doesn't change
+ * any schedules or limits.
+ */
 const APPLY_ON_CANCEL = `select from leasehold.apply_declarations(null, '{}',
   case when $2::text is null or leasehold.check_environment($2::text) is null then $1::jsonb else '{}' end)`;
 
 type Warning = [event: string, fields: Record<string, string | number>];
-/** A type that had another queue in an earlier version of the code. */
+/** A job type whose queue has changed since an earlier version of the code. */
 type Move = Readonly<Record<'type' | 'from' | 'to', string>>;
 
-/** @throws {LeaseholdError} `config_invalid` naming the schedule or limit that is wrong */
+/** @throws {LeaseholdError} `config_invalid` if a schedule or limit is invalid. The message says which one */
 export function createDeclared(app: App): Declared {
   const declarations = collectDeclarations(app);
   const { queues, types, details } = declarations;
   let state: 'unreported' | 'accepted' | 'refused' = 'unreported';
   let onCancel = pickSettings(queues, /^on_cancel:/);
-  /** The database may return a warning again, but a process logs it once. */
+  /** Warnings that this process has already logged. The database may return the same warning repeatedly. */
   const logged = new Set<string>();
 
   const hasSettings = (queue: string): boolean => Object.hasOwn(queues, queue);
@@ -44,7 +51,8 @@ export function createDeclared(app: App): Declared {
     if_new = false,
   ) => {
     const { sql, log, environment, build } = deps;
-    // Later ticks don't check, so that a schedule that a person has deleted stays deleted until the next start.
+    // Only check the stored rows until the declarations are accepted. That way, a manually deleted schedule stays deleted until
+    // the process restarts.
     const caller = {
       process,
       seconds,
@@ -67,12 +75,13 @@ export function createDeclared(app: App): Declared {
   return {
     hash: hashCode(declarations),
     hasSettings,
-    // Built-in jobs have no owner, and the alert about a refusal is one of them.
+    // A rejected app can still run built-in jobs. They have no owner, and they include the alert that reports the rejection.
     isRefused: (queue) => state === 'refused' && !queue.startsWith('leasehold.'),
     getApp: ({ type = '', queue, unique_key }) => {
       if (!unique_key) return undefined;
       if (types[type] === queue) return app.name ?? '';
-      // An app with neither a handler nor a name may be adding jobs for another service, which has its own keys.
+      // If the app has no name and no handler for this type, it may be enqueuing for another service, which has separate unique
+      // keys. So no app is returned in that case.
       return details.only_added[type] === queue ? app.name : undefined;
     },
     forJobs: new Map(
@@ -83,10 +92,11 @@ export function createDeclared(app: App): Declared {
       const reportAndClaim = async () => {
         try {
           const row = state === 'accepted' ? undefined : await report(deps, declarer, true);
-          // Changed settings may unblock ordering keys, and new schedules need their first run time. The dispatcher does both.
+          // Wake the dispatcher, because changed settings may unblock ordering keys, and new schedules need their first run time.
           if (row?.changed || row?.recheck_ms) wake();
         } catch (error) {
-          // A queue must not run without its limits. The caller logs a wrong environment, and only once a minute.
+          // Rethrow if the queue has settings, because it must not run without its limits. Also rethrow an environment mismatch,
+          // which the caller logs at most once a minute.
           if (hasSettings(queue) || getErrorCode(error) === 'environment_mismatch') throw error;
           logFailure(deps, error);
         }
@@ -104,7 +114,7 @@ export function createDeclared(app: App): Declared {
       await deps.sql
         .query(APPLY_ON_CANCEL, [keys, deps.environment ?? null])
         .catch((error: unknown) => {
-          // In an outage, fail now. Otherwise the caller's own statement would go through the same retries again.
+          // Fail immediately during an outage. Otherwise the caller's statement would go through the same retries all over again.
           if (getErrorCode(error) === 'database_unavailable') throw error;
           logFailure(deps, error);
         });
@@ -113,7 +123,7 @@ export function createDeclared(app: App): Declared {
   };
 }
 
-/** Returns the settings that match and are set, by queue. */
+/** Returns each queue's settings whose names match `pattern`, excluding those set to false. */
 function pickSettings(queues: Readonly<Record<string, object>>, pattern: RegExp) {
   return Object.entries(queues).flatMap(([queue, settings]) => {
     const found = Object.entries(settings).filter(
@@ -123,7 +133,7 @@ function pickSettings(queues: Readonly<Record<string, object>>, pattern: RegExp)
   });
 }
 
-/** Lets unfinished jobs follow their type to its new queue. Returns whether any have moved: then more may be left. */
+/** Moves a batch of unfinished jobs to their type's new queue. Returns true if any jobs moved, in which case there may be more. */
 async function moveJobs({ sql, log }: DeclareDeps, moves: readonly Move[]): Promise<boolean> {
   let hasMoved = false;
   for (const move of moves) {

@@ -1,33 +1,35 @@
 /**
- * The dispatcher starts workers. One *pass* polls what is due and what runs, launches the workers that are missing, and says
- * when the next pass is needed. It never waits for a job. The wake-up timer calls `wake`, and the host's cron calls `tick`.
- * Either call may be lost or duplicated, because only the database says what is due.
+ * The dispatcher starts workers. In each *pass*, it polls the database for due and running jobs, launches any additional workers
+ * that are needed, and works out when to run the next pass. It never waits for a job to finish. The wake-up timer calls `wake`,
+ * and the host's cron calls `tick`. It is safe for either call to be lost or duplicated, because the database alone determines
+ * what is due.
  *
- * **While anything has a due time, a wake-up is set for it.** Each run ends by setting the timer, even if it fails. The host's
- * sweep is only for jobs that were added without a poke, and for a timer that the host has lost.
+ * **As long as anything has a due time, a wake-up is scheduled for it.** Every run ends by setting the timer, even if the run
+ * fails. The host's safety sweep is only needed if jobs were added without a poke, or if the host loses a timer.
  *
- * What a pass finds is its `Load`:
- * - `idle`: nothing can start. It sets the timer to the next due time, and the database can sleep until then.
- * - `maintenance`: a schedule, an expired lease or deferred work needs a statement of the dispatcher itself.
- * - `backlog`: workers are starting. It keeps polling, so that it sees their claims.
+ * Each pass classifies the current `Load` as one of these:
+ * - `idle`: no work can start. The dispatcher sets the timer to the next due time, and the database can sleep until then.
+ * - `maintenance`: the dispatcher itself has to fire a schedule, reap an expired lease or run deferred work.
+ * - `backlog`: workers are starting. The dispatcher keeps polling so that it sees their claims.
  *
- * The *wake-up timer* is whatever lets the host call us at a given time. An exact one fires for each pass. A coarse one, such
- * as a cron, would be too late. There, one invocation takes a lease as the *leader*, and runs passes while the next one is
- * near.
+ * The *wake-up timer* is the host's mechanism for calling us at a given time. An *exact* timer fires once for each pass. A
+ * *coarse* timer, such as a cron, would fire too late for that. So on those hosts, one invocation takes a lease to become the
+ * *leader*, and keeps running passes as long as the next pass is due soon.
  *
- * A *task* is what one invocation is started for. The dispatcher *launches* a task and records that in the database, so that
- * the next pass counts it. A *poke* is the same task without a record: a producer sends it, so that a new job need not wait for
- * a pass.
+ * A *task* is the work that an invocation is started to do. When the dispatcher *launches* a task, it records the launch in the
+ * database so that the next pass can count it. A *poke* is a task that a producer sends directly, without recording it, so that a
+ * new job doesn't have to wait for a pass.
  *
- * Most invocations only add or run a job, so the hosts load this file on first use.
+ * Hosts load this file lazily, because most invocations only enqueue or run a job.
  *
- * - `platform.ts`: what a host provides, above all `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
- * - `poll.ts`: the statements of a pass. `launches.ts` shares the slots, and `tasks.ts` is what a launched invocation does.
- * - `wake-timer.ts`: sets the timer, and stands in for one that the host refuses.
- * - `wake-ups.ts`: what a producer does after its commit, and the watchdog that recovers the job of a poked worker that dies.
- * - `app-transaction.ts`: the same for `{ tx }`, where the app commits. `successors.ts`: the same after the end of a job.
- * - `loop.ts`: the platform of a process that runs its jobs itself, for `start` and `runDue`.
- * - `declarations.ts` and `maintenance.ts`: the rest of a tick. It writes the code's schedules and limits, and deletes old data.
+ * - `platform.ts`: the interface that hosts implement, mainly `launch` and `wakeAt`. The hosts are in `functions/platforms/`.
+ * - `poll.ts`: the queries in a pass. `launches.ts` divides the slots among queues, and `tasks.ts` runs a launched task.
+ * - `wake-timer.ts`: sets the timer, with a fallback in case the host rejects the request.
+ * - `wake-ups.ts`: the wake-ups that a producer sends after it commits, and the watchdog that recovers a job if a poked worker
+ *   dies.
+ * - `app-transaction.ts`: wake-ups for `{ tx }`, where the app commits. `successors.ts`: wake-ups after a job ends.
+ * - `loop.ts`: the platform that `start` and `runDue` use to run jobs in the current process.
+ * - `declarations.ts` and `maintenance.ts`: the rest of a tick, which stores the app's schedules and limits and deletes old data.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import { checkEnvironment, ensureSchema, reportMismatch } from '../database/schema.ts';
@@ -44,29 +46,32 @@ import { runMaintenance } from './maintenance.ts';
 import { askTimer, handOver } from './wake-timer.ts';
 import { afterCommit } from './wake-ups.ts';
 
-/** A wake-up is a full tick if this process has had none for this long. */
+/** A wake-up runs a full tick if this process's last tick was at least this long ago. */
 const TICK_MS = 60_000;
-/** The longest pause between two passes. */
+/** Maximum delay between dispatcher passes, for each kind of load. */
 const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_RETRY_MS };
 /**
- * The leader's lease, and its longest pause. Followers exit at once, so the jobs that woke them wait for the leader's next
- * pass.
+ * The leader's lease duration, and its maximum delay between passes. The delay is short because other dispatchers exit
+ * immediately, so the jobs that woke them have to wait for the leader's next pass.
  */
 const LEADER_SECONDS = 5;
 const LEADER_PAUSE_MS = 500;
-/** With a coarse timer, retries of failed runs are rounded to multiples of this, so that they all share one wake-up. */
+/** With a coarse timer, retry times are rounded up to a multiple of this, so that failed runs share a single wake-up. */
 const RETRY_GRID_MS = 20_000;
-/** A run that has not polled after this time may hang until the host ends it. */
+/** If a run hasn't completed a poll after this long, we assume that it may hang until the host kills it. */
 const SLOW_MS = 5000;
-/** Per pass: queues that it reads, queues whose leases it reaps or whose keys it frees, and rows for each of those. */
+/**
+ * Limits for one pass: how many queues it reads, in how many queues it reaps leases or frees keys, and how many rows each of
+ * those calls processes.
+ */
 const MAX_QUEUES = 1000;
 const MAX_MAINTAINED = 20;
 const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
 
 /**
- * What the timer calls. At most once a minute it is a full tick, and otherwise it only dispatches.
+ * Entry point for the wake-up timer. Runs a full tick at most once a minute, and otherwise only dispatches due work.
  *
- * @throws {Error} as `tick` does
+ * @throws {Error} in the same cases as `tick`
  */
 export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
   const last = deps.dispatcher.tick;
@@ -75,12 +80,14 @@ export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<vo
 }
 
 /**
- * What the scheduled trigger calls. It writes the schedules and limits of the code, starts the maintenance in the background, and
- * dispatches. In a database of another environment, it only logs that. Ticks may overlap, come late and stop anywhere.
+ * Entry point for the host's scheduled trigger. Stores the app's schedules and limits, starts maintenance in the background, and
+ * dispatches due work. If the database belongs to another environment, it only logs the mismatch. It is safe for ticks to
+ * overlap, run late or be interrupted at any point.
  *
- * @param signal stops after the current transaction
- * @param onPolled called when the database has said what is due. The tick may go on for long after that
- * @throws {Error} if the database or the timer fails. The next try is already set, unless the host refuses every way to do so
+ * @param signal stops the tick after the current transaction
+ * @param onPolled called once the first poll has returned. The tick may keep running long after that
+ * @throws {Error} if the database or the timer fails. A retry has already been scheduled, unless the host rejected every way of
+ * scheduling one
  */
 export async function tick(
   deps: DispatchDeps,
@@ -90,7 +97,7 @@ export async function tick(
   await runAndSetTimer(deps, signal, () => runTick(deps, signal, onPolled));
 }
 
-/** Runs one pass, or many as the leader, and sets the timer for the next. */
+/** Runs one pass, or several if this dispatcher becomes the leader, and then sets the timer for the next pass. */
 export async function dispatch(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
   await runAndSetTimer(deps, signal, async () => {
     await ensureSchema(deps.sql, deps.schema);
@@ -99,12 +106,15 @@ export async function dispatch(deps: DispatchDeps, signal?: AbortSignal): Promis
 }
 
 interface RunResult {
-  /** When the next pass is needed, in local milliseconds. */
+  /** When the next pass should run, in milliseconds on the local clock. */
   readonly nextAt: number;
   readonly failure?: { readonly error: unknown } | undefined;
 }
 
-/** The one way out of the dispatcher, on every host: however `run` ends, the timer is set for what comes next. */
+/**
+ * Calls `run`, and then sets the timer for the next wake-up even if `run` failed. Every dispatcher run on every host goes through
+ * this function.
+ */
 async function runAndSetTimer(
   deps: DispatchDeps,
   signal: AbortSignal | undefined,
@@ -112,7 +122,8 @@ async function runAndSetTimer(
 ): Promise<void> {
   const { clock, timer, dispatcher, platform, log } = deps;
   const { tick: before, activity } = dispatcher;
-  // An exact timer fires again if its run is killed. A coarse one does not, so a slow run sets its retry beforehand.
+  // If the host kills this run, an exact timer fires again but a coarse timer doesn't. So with a coarse timer, a slow run
+  // schedules its retry in advance.
   const cancel = timer.after(SLOW_MS, () => {
     if (platform.leaderWaitMs !== undefined && dispatcher.activity === activity)
       platform.waitUntil(askTimer(deps, getRetryAt(deps, clock.now())));
@@ -122,7 +133,8 @@ async function runAndSetTimer(
     .catch((error: unknown): RunResult => ({ nextAt: Infinity, failure: { error } }))
     .finally(cancel);
   if (failure) {
-    // The pause depends on how long ticks have failed, and not on how often. Otherwise each new job would lengthen it.
+    // Base the backoff on how long ticks have been failing, not on the number of failures. Otherwise each new job would trigger
+    // another failure and lengthen the backoff.
     const last = before.state === 'failed' ? before : { since: clock.now(), until: 0 };
     const until = last.until > clock.now() ? last.until : getRetryAt(deps, last.since);
     dispatcher.tick = { state: 'failed', since: last.since, until };
@@ -131,12 +143,13 @@ async function runAndSetTimer(
   const wakeAt = Math.min(nextAt, getNextTickAt(deps));
   const successor = wakeAt < Infinity ? await handOver(deps, wakeAt, signal) : undefined;
   if (failure === undefined) return;
-  // A host repeats an invocation that throws. Wake-ups on the timer merge into one, but dispatchers that we invoke directly would multiply.
+  // Don't throw if another dispatcher is taking over. The host retries an invocation that throws, and each retry would invoke yet
+  // another dispatcher. Throwing is safe with the timer, which merges duplicate wake-ups.
   if (successor !== 'dispatcher') throw failure.error;
   log.error('poll_failed', errorFields(failure.error));
 }
 
-/** When to repeat a tick that has been failing `since` then. */
+/** Returns when to retry a failed tick. `since` is the time of the first failure. */
 function getRetryAt({ clock, platform }: DispatchDeps, since: number): number {
   const now = clock.now();
   if (platform.leaderWaitMs === undefined)
@@ -145,8 +158,8 @@ function getRetryAt({ clock, platform }: DispatchDeps, since: number): number {
 }
 
 /**
- * When a tick is needed even if no job is due. It lies beyond `leaderWaitMs`, or a coarse timer would start a dispatcher at once,
- * which would ask for the same time again, in a busy loop.
+ * Returns when the next tick must run even if no jobs are due. The time is kept more than `leaderWaitMs` away. Otherwise a coarse
+ * timer would immediately start a dispatcher, which would request the same time again and cause a busy loop.
  */
 function getNextTickAt(deps: DispatchDeps): number {
   const { clock, dispatcher, platform } = deps;
@@ -192,13 +205,14 @@ async function declare(deps: DispatchDeps): Promise<void> {
   dispatcher.tick = { state: 'deploying', until: Math.min(until, recheckAt), recheckAt };
 }
 
-/** Finishes a pass, and runs more as the leader. Returns when the next one is needed. */
+/** Finishes the current pass, and runs more passes if this dispatcher becomes the leader. Returns when the next pass should run. */
 async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<number> {
   const { leaderWaitMs } = deps.platform;
   if (leaderWaitMs === undefined) return await startWork(deps, work, signal);
   const needsLeader = work.load !== 'idle' || work.nextAt <= deps.clock.now() + leaderWaitMs;
   const dueAt = work.ours.filter(isDue).map(({ oldest_due_at: at }) => Number(at));
-  // Monitoring can alert on this line. It repeats while jobs are due, because each wake-up for a standby or a lease comes here.
+  // Log how long jobs have been waiting, so that monitoring can alert on it. The line repeats as long as jobs are due, because
+  // every standby or lease-expiry wake-up reaches this code.
   if (needsLeader || dueAt.length > 0) {
     const waitedMs = Number(work.now) - Math.min(Number(work.now), ...dueAt);
     deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
@@ -206,7 +220,10 @@ async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
   return needsLeader ? await lead(deps, leaderWaitMs, signal) : work.nextAt;
 }
 
-/** Runs passes under the leader's lease, and returns the time of the next one. A follower leaves that to the leader. */
+/**
+ * Tries to become the leader, and runs passes while it holds the lease. Returns when the next pass should run, or Infinity if
+ * another dispatcher is the leader and will take care of that.
+ */
 async function lead(
   deps: DispatchDeps,
   leaderWaitMs: number,
@@ -222,12 +239,12 @@ async function lead(
   do {
     if (clock.now() >= renewedAt + (LEADER_SECONDS * 1000) / 3) {
       renewedAt = clock.now();
-      // If the leader dies, nothing else would run the next pass. So keep a standby wake-up set.
+      // Keep a standby wake-up scheduled, because nothing else would run the next pass if the leader died.
       const standby = askTimer(deps, renewedAt + 2 * leaderWaitMs);
       const [isLeader] = await Promise.all([elect(LEADER_SECONDS), standby]);
       if (!isLeader) return Infinity;
     }
-    // Poll again even the first time, because the previous leader may have launched workers since our first poll.
+    // Poll again even on the first iteration, because the previous leader may have launched workers since our earlier poll.
     work = await findWork(deps);
     nextAt = await startWork(deps, work, signal);
   } while (
@@ -235,7 +252,8 @@ async function lead(
     (await pause(timer, Math.min(nextAt - clock.now(), LEADER_PAUSE_MS), signal))
   );
   await elect(0);
-  // A follower may have found new work after our last pass, and left it to us. So look once more after giving up the lease.
+  // Poll once more after releasing the lease. Another dispatcher may have found new work since our last pass, and exited because
+  // we were still the leader.
   const last = await findWork(deps);
   return last.load !== 'idle' && last.load !== work.load
     ? clock.now()
@@ -248,11 +266,14 @@ interface Work extends Poll {
   readonly ours: readonly DueQueue[];
   readonly keysToFree: readonly string[];
   readonly plans: readonly LaunchPlan[];
-  /** When something new falls due, in local milliseconds. */
+  /** When more work becomes due, in milliseconds on the local clock. */
   readonly nextAt: number;
 }
 
-/** The first half of a pass. It includes the deferred work, because only that shows whether it makes any job due. */
+/**
+ * Runs the first half of a pass, which polls and plans launches. It also runs the deferred work, because that is the only way to
+ * find out whether the deferred work makes any jobs due.
+ */
 async function findWork(deps: DispatchDeps): Promise<Work> {
   const { sql, clock, log, dispatcher } = deps;
   const served = getServed(deps);
@@ -267,7 +288,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   });
   const readAt = clock.now();
   const deferred = poll.has_deferred_work ? await runDeferredWork(sql) : { failed: [] };
-  // The poll came too early to see these jobs. A process need not wait for the next, because its worker shares the slots itself.
+  // These jobs became due after the poll. An in-process worker allocates its own slots, so we can wake it now instead of waiting
+  // for the next poll.
   if (deferred.woken && deps.platform.worker) afterCommit(deps, { queues: deferred.woken });
   const failed = [...poll.failed, ...deferred.failed];
   for (const part of failed) log.error('poll_query_failed', part);
@@ -280,7 +302,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const hasChanged = Boolean(
     deferred.woken || deferred.cancelled || deferred.expired || deferred.promoted,
   );
-  // If a part of the poll has failed, we cannot know that nothing is due, so keep polling.
+  // Keep polling if part of the poll failed, because we can't be sure that nothing is due.
   const needsPass =
     hasChanged ||
     deferred.keys_to_free ||
@@ -295,14 +317,15 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const isActive =
     hasChanged || logEnd !== before.logEnd || (load !== 'idle' && before.load === 'idle');
   const changedAt = isActive ? readAt : before.changedAt;
-  // Time on the network isn't a sign of load, but waiting for a connection is. We can only measure their sum, so the estimate of
-  // the network time falls immediately, but rises by only a millisecond per poll.
+  // Estimate the network latency, so that it isn't mistaken for load. Our measurement also includes the wait for a connection,
+  // which does indicate load. So the estimate can drop immediately, but only rises by one millisecond per poll.
   const outsideMs = Math.max(0, readAt - sentAt - (Number(poll.ended_at) - Number(poll.now)));
   const networkMs = Math.min(outsideMs, (before.networkMs ?? Infinity) + 1);
   const minPauseMs = (readAt - sentAt - networkMs) * slots.pauseFactor;
   dispatcher.activity = { load, logEnd, changedAt, minPauseMs, networkMs };
 
-  // A `Date` drops the microseconds of Postgres. Add a millisecond, so that we don't wake just before the job is due.
+  // `Date` truncates the microseconds in a Postgres timestamp. Add a millisecond so that we don't wake just before the job is
+  // due.
   const toLocal = (time: Date | null | undefined): number =>
     time ? readAt + time.getTime() - poll.now.getTime() + 1 : Infinity;
   const nextAt = Math.min(
@@ -315,11 +338,15 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   return { ...poll, failed, load, ours, keysToFree, plans, nextAt };
 }
 
-/** The second half of a pass. Returns when the next one is needed, in local milliseconds. */
+/**
+ * Runs the second half of a pass, which launches workers and does maintenance. Returns when the next pass should run, in
+ * milliseconds on the local clock.
+ */
 async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<number> {
   const { clock, log, platform, dispatcher } = deps;
   if (work.load === 'idle') return work.nextAt;
-  // A launch that fails must not stop the rest. Its record expires, and a later pass repeats it.
+  // Only log a failed launch, so that the rest of the pass continues. The launch record will expire, and a later pass will retry
+  // it.
   const logLaunch = (error: unknown): void => log.warn('worker_start_failed', errorFields(error));
   const started = await Promise.all(work.plans.map((plan) => plan.start().catch(logLaunch)));
   const tasks = started.flatMap((ofPlan) => ofPlan ?? []);
@@ -331,7 +358,8 @@ async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
 
 async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<void> {
   const { sql, clock, log, dispatcher } = deps;
-  // No worker here claims from these queues, so nothing else would end their expired leases, or the jobs of a deleted queue.
+  // Reap the queues that this deployment's workers don't claim from. Otherwise nothing would clean up their expired leases, or
+  // the jobs left in a deleted queue.
   const toReap = work.queues.filter((queue) => isDue(queue) && !work.ours.includes(queue));
   const fire = async () => (await fireSchedules(deps, signal)).decided;
   const free = async (queue: string) =>
@@ -345,7 +373,7 @@ async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): P
   await inParallel(parts.slice(0, MAX_MAINTAINED), 3, async ([part, run]) => {
     try {
       if (signal?.aborted || !(await run())) return;
-      // It may have made jobs due, so the next pass comes soon.
+      // This call may have made jobs due, so record it as activity to bring the next pass forward.
       dispatcher.activity = { ...dispatcher.activity, changedAt: clock.now() };
       deps.feed.changed();
     } catch (error) {
@@ -354,7 +382,10 @@ async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): P
   });
 }
 
-/** Backs off to a tenth of the time since the last activity. So a freed slot idles for about a tenth of its job's run time. */
+/**
+ * Returns the time of the next pass. The delay is a tenth of the time since the last activity, so a freed slot sits idle for
+ * about a tenth of its last job's run time.
+ */
 export function nextPassAt(
   { changedAt, minPauseMs }: Activity,
   now: number,
@@ -363,7 +394,7 @@ export function nextPassAt(
   return now + Math.min(Math.max((now - changedAt) / 10, minPauseMs, MIN_POLL_MS), maxPauseMs);
 }
 
-/** The queues in which this app has a handler that it may run. */
+/** Returns the queues that this app has handlers for and is allowed to run. */
 function getServed({ handlers, declared }: DispatchDeps): string[] {
   return handlers.queues.filter((queue) => !declared?.isRefused?.(queue));
 }

@@ -1,11 +1,14 @@
 /**
- * On a serverless host, each slot is an invocation. This file decides how many to start, for which queues, and whether the
- * dispatcher must stay. A queue with due jobs is in one of three situations:
+ * On a serverless host, each slot is a separate invocation. This file decides how many invocations to start for which queues, and
+ * whether the dispatcher must keep polling. A queue with due jobs is in one of three states:
  *
- * - Its workers are starting. The dispatcher polls fast, because their claims bring new due times: leases, and a rate's next start.
- * - Its jobs wait for a slot. The dispatcher leaves. The worker that frees one wakes it, or else the timer for that worker's lease.
- * - It is *stalled*: its launches don't become claims, because the host throttles or loses them, or because they get no job. It
- *   then gets one launch at a time, a *probe*, with growing pauses. Their number doubles for as long as probes arrive promptly.
+ * - Its workers are starting. The dispatcher polls frequently, because their claims create new due times: when a lease expires,
+ *   and when a rate limit allows the next start.
+ * - Its jobs are waiting for a slot. The dispatcher exits, and the next worker to free a slot wakes it. If that fails, the timer
+ *   wakes it at the end of that worker's lease.
+ * - It is *stalled*: launches aren't leading to claims, because the host is throttling or dropping them, or because the workers
+ *   find no job. The dispatcher then sends one launch at a time, called a *probe*, with increasing delays. As long as probes
+ *   claim jobs promptly, it doubles their number each round.
  */
 import { callSql } from '../database/call-sql.ts';
 import { weightedOrder } from '../lib/collections.ts';
@@ -17,21 +20,24 @@ import {
 } from '../lib/limits.ts';
 import type { DispatchDeps, DueQueue, Launched, LaunchPlan, PollFacts, Slots } from './platform.ts';
 
-/** A producer does not learn when a poked worker elsewhere ends, so the poke counts against `MAX_POKED_WORKERS` for this long. */
+/**
+ * How long a poke counts against `MAX_POKED_WORKERS`. It is a fixed time because the producer can't tell when a worker in another
+ * process finishes.
+ */
 const POKE_MS = 1000;
-/** A launch that has not claimed within this time is overdue. */
+/** A launched worker is overdue if it hasn't made a claim within this time. */
 const LAUNCH_MS = 10_000;
-/** The dispatcher polls this long for the claim of a probe. */
+/** How long the dispatcher keeps polling to see whether a probe has claimed a job. */
 const PROBE_MS = 3000;
 /**
- * A new leader costs an invocation. So after its last launch, a leader waits this long for a free slot, and longer if more workers
- * are running.
+ * How long the leader waits for a slot to free up after its last launch. It waits because starting a new leader costs an
+ * invocation. The more workers are running, the longer it waits.
  */
 const LINGER_MS = { perWorker: 1000, max: 5000 };
-/** The shortest pause between two launches of the relay. */
+/** Minimum interval between launches of the outbox relay. */
 const RELAY_MS = 1000;
 
-/** A process that runs its own worker has other slots: see `loop.ts`. */
+/** Returns the in-process worker's slots if there is such a worker (see `loop.ts`). Otherwise, each slot is an invocation. */
 export function getSlots({ platform }: Pick<DispatchDeps, 'platform'>): Slots {
   return platform.worker ?? INVOCATIONS;
 }
@@ -47,17 +53,20 @@ const INVOCATIONS: Slots = {
     sent.pokes.push(...pokes.map(() => ({ until: now + POKE_MS })));
     return pokes;
   },
-  // Enough to fill all slots, also with calls of `runBatch`.
+  // Count enough due jobs to fill every slot, even if each slot takes a full `runBatch` batch.
   countWanted: ({ config, handlers }) =>
     (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY) * handlers.maxJobsPerCall,
   plan: planLaunches,
 };
 
-/** Counts a poke for as long as its worker runs in this process. Returns the function to call at its end. */
+/**
+ * Counts a poke against `MAX_POKED_WORKERS` while its worker is running in this process. Returns a function to call when the
+ * worker finishes.
+ */
 export function trackPoke({ sent, platform }: DispatchDeps): () => void {
   const poke = sent.pokes.find(({ isRunning }) => !isRunning) ?? { until: 0 };
   poke.isRunning = true;
-  // If the host cancels the invocation, the function below is never called, so the poke must also expire by itself.
+  // Also expire the poke at the deadline, because the returned function is never called if the host cancels the invocation.
   poke.until = platform.deadline();
   return () => void (poke.until = 0);
 }
@@ -75,7 +84,8 @@ function planLaunches(
   const isFull = slots >= (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY);
   const lingerMs =
     platform.leaderWaitMs === undefined ? 0 : Math.min(slots * LINGER_MS.perWorker, LINGER_MS.max);
-  // Lambda repeats a throttled probe after 1, 3 and 7 seconds. If the leader had left by then, each would invoke a new one.
+  // A leader waits longer for a probe, because Lambda retries a throttled invocation after 1, 3 and 7 seconds. If the leader had
+  // already exited, each retried probe would invoke a new leader.
   const probeMs = platform.leaderWaitMs === undefined ? PROBE_MS : LAUNCH_MS;
   const mustPoll = slots > (platform.maxWakingWorkers ?? Infinity);
   const isWatched = ({ isDue, launching, stalledMs, last }: Demand): boolean => {
@@ -83,7 +93,8 @@ function planLaunches(
     if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < probeMs;
     return launching > 0 || (isDue && (mustPoll || sinceLaunchMs < lingerMs));
   };
-  // A launch of any queue may hold the slot that a due job needs. If no job is due, nothing depends on launches.
+  // If any job is due, watch the launches in all queues, because any of them may be holding the slot that the job needs. If no
+  // jobs are due, launches can be ignored.
   const relevant = demands.some(({ isDue }) => isDue) ? demands : [];
 
   const start: LaunchPlan['start'] = async () => {
@@ -115,7 +126,7 @@ const STALLED =
 
 type Demand = ReturnType<typeof getDemand>;
 
-/** How many workers a queue should get now, if there are slots for them. */
+/** Calculates how many more workers a queue should get now, assuming that there are enough free slots. */
 function getDemand(
   { clock, dispatcher, handlers }: DispatchDeps,
   queue: DueQueue,
@@ -140,7 +151,8 @@ function getDemand(
     retryAt: Infinity,
   };
 
-  // The database knows of launches that have not arrived. Only this process knows about launches that arrived but got no job.
+  // Check for both kinds of stall. The database tracks launched workers that never started, but only this process can tell that
+  // workers started and found no job.
   const inVain = last?.seen === seen ? last : undefined;
   const stalledMs = Math.max(
     queue.overdue_since ? Number(poll.now) - Number(queue.overdue_since) + LAUNCH_MS : 0,
@@ -165,7 +177,7 @@ function noteLaunch(last: Launched | undefined, launch: Omit<Launched, 'since'>)
   return { ...launch, since: last?.seen === launch.seen ? last.since : launch.at };
 }
 
-/** The relay is launched once a second while events are due, and less often if its launches claim nothing. */
+/** Plans to launch the outbox relay once a second while events are due. Backs off if the relay isn't claiming any events. */
 export function planRelay({ clock, dispatcher }: DispatchDeps, poll: PollFacts): LaunchPlan {
   const now = clock.now();
   const { relay: last } = dispatcher;
@@ -184,8 +196,8 @@ export function planRelay({ clock, dispatcher }: DispatchDeps, poll: PollFacts):
 }
 
 /**
- * Returns one queue name for each worker to launch. Each free slot goes to the queue that has the fewest slots for its weight.
- * Ties are broken at random, by weight.
+ * Returns one queue name for each worker to launch. Each free slot goes to the queue with the fewest slots relative to its
+ * weight. Ties are broken by a weighted random draw.
  */
 function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]) {
   const { maxConcurrency = DEFAULT_MAX_CONCURRENCY } = config;
@@ -196,8 +208,8 @@ function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]
   );
   let free = shares.reduce((left, { slots }) => left - slots, maxConcurrency);
   if (free < 0 && config.maxConcurrency === undefined) {
-    // Claims don't enforce the default limit, so the pokes of a busy queue can exceed it for good. To prevent starvation, a few
-    // queues without any worker still get one each.
+    // Claims don't enforce the default concurrency limit, so a busy queue's poked workers can exceed it indefinitely. To prevent
+    // starvation, we still launch one worker each for a few queues that have none.
     const served = shares.filter(({ slots, canStart }) => slots > 0 && canStart).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)

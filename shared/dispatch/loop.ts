@@ -1,6 +1,7 @@
 /**
- * The dispatcher and one worker in the same process: the loop behind `start` and `runDue`. It replaces the host's platform with
- * one that launches no invocation: a task runs here, a poke wakes the worker, and the wake-up timer is a `setTimeout`.
+ * The loop behind `start` and `runDue`, which runs the dispatcher and one worker in the same process. It swaps the host's
+ * platform for one that never starts an invocation. Instead, tasks run in this process, a poke wakes the local worker, and the
+ * wake-up timer is a `setTimeout`.
  */
 import { waitAtMost } from '../lib/async.ts';
 import { MIN_POLL_MS, TIMER_GAP_MS } from '../lib/limits.ts';
@@ -9,15 +10,15 @@ import { createWorker, runTask } from './tasks.ts';
 import type { SqlWorkerOptions } from './tasks.ts';
 
 interface LoopOptions extends SqlWorkerOptions {
-  /** Runs the dispatcher. Returns the latest time for the next poll, in local milliseconds. Must not reject. */
+  /** Runs the dispatcher. Returns the time by which the next poll must run, in milliseconds on the local clock. Must not reject. */
   readonly poll: (deps: DispatchDeps, stopping: AbortSignal) => Promise<number>;
-  /** While it returns false, only the dispatcher wakes the worker. */
+  /** If this returns false, the worker ignores pokes, and only the dispatcher can wake it. */
   readonly takesPokes?: () => boolean;
-  /** Called with each time for which the dispatcher or a job sets the timer. */
+  /** Called with the requested time whenever the dispatcher or a job sets the timer. */
   readonly onWakeAt?: (time: number) => void;
 }
 
-/** The loop begins with the first `platform.wakeAt` or `drain`. */
+/** Creates the loop. It doesn't start until the first call to `platform.wakeAt` or `drain`. */
 export function createLoop(outer: DispatchDeps, options: LoopOptions) {
   const { clock, timer } = outer;
   const { leaderWaitMs: _coarse, ...host } = outer.platform;
@@ -30,9 +31,9 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     void task.then(() => tasks.delete(task));
   };
 
-  // The timer runs one poll at a time, at the earliest time that was asked for.
+  // The next poll runs at the earliest requested time. Polls never overlap.
   let next = Infinity;
-  /** The earliest time of the next poll. Infinity: one is running. */
+  /** The earliest time that the next poll may start, or Infinity while a poll is running. */
   let freeAt = 0;
   let cancel: (() => void) | undefined;
   const wakeAt = (time: number): void => {
@@ -53,7 +54,10 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     setTimer(Math.min(next, latest));
   };
 
-  /** Only one relay and one maintenance task run at a time. True means that the task was launched again meanwhile. */
+  /**
+   * Tracks the running relay and maintenance tasks, so that only one of each runs at a time. The value is true if the task was
+   * launched again while it was running, and so must run once more.
+   */
   const again = new Map<Task['task'], boolean>();
   const runAlone = async (task: Task): Promise<void> => {
     if (again.has(task.task)) return void again.set(task.task, true);
@@ -69,7 +73,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
       if (task.task !== 'work') waitUntil(runAlone(task));
       else if (options.takesPokes?.() !== false) worker.wake(task.queue);
     }
-    // If a rate limit rejects the claim, the worker does not learn when to try again. A poll finds that out.
+    // Schedule a poll too. If a rate limit blocks the claim, the worker isn't told when to retry, but the poll finds that time.
     wakeAt(clock.now() + MIN_POLL_MS);
   };
 
@@ -78,13 +82,14 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     isProducerOnly: false,
     forward: undefined,
     waitUntil,
-    // The worker fills its slots itself, so one poke or one due job per queue is enough. Polls get at most a tenth of the time.
+    // The worker fills its own slots, so it is enough to send one poke, or find one due job, per queue. `pauseFactor` keeps the
+    // loop from spending more than a tenth of its time polling.
     worker: {
       pauseFactor: 10,
       countPokes: () => 1,
       admitPokes: (_, wanted) => wanted,
       countWanted: () => 1,
-      // Other processes send no hint when they free a slot, so the polls go on while any job is due.
+      // Keep polling as long as any job is due, because other processes don't notify us when they free a slot.
       plan: (_, queues) => ({
         isBusy: queues.some(({ due }) => due > 0),
         retryAt: Infinity,
@@ -105,13 +110,13 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
 
   return {
     platform,
-    /** Polls at once, and resolves when no job, task or poll runs. No poll may be running at the call. */
+    /** Polls immediately, and resolves once no jobs, tasks or polls are running. Don't call this during a poll. */
     drain: async () => {
       await poll();
       do await Promise.all(tasks).then(() => worker.idle());
       while (tasks.size > 0);
     },
-    /** Stops the timer and the worker, and waits for what runs. */
+    /** Stops the timer and the worker, and waits up to `timeoutMs` for running jobs and tasks. */
     stop: async (timeoutMs: number) => {
       const endsAt = clock.now() + timeoutMs;
       stopping.abort();

@@ -4,20 +4,21 @@ import { MAX_RETENTION_CALLS, MAX_RETENTION_ROWS } from '../lib/limits.ts';
 import { MAX_ROLL_UP_CALLS_PER_PASS, rollUpStats } from '../stats/roll-up.ts';
 import type { DispatchDeps } from './platform.ts';
 
-/** Log lines per tick about jobs that were quarantined. */
+/** Maximum number of quarantined jobs to log per tick. */
 const MAX_QUARANTINED_LOGGED = 10;
-/** The database records successful ticks only this often, so that the row is not updated all the time. */
+/** Minimum interval for recording a successful tick in the database, to avoid updating the row constantly. */
 const TICK_NOTED_EVERY_SECONDS = 5 * 60;
 const RETENTION_EVERY_SECONDS = 60 * 60;
-/** Responses are stored for their idempotency keys for at least this long. */
+/** Minimum time that we keep the stored response for an idempotency key. */
 const IDEMPOTENCY_KEY_HOURS = 24;
 
 /**
- * The part of a tick that starts no job: it names broken jobs in the log, updates the charts, and once per hour deletes old
- * data. Each call is bounded, and launches another one if there is more to do. If a part fails, the others still run, and
- * the next tick tries again. Never rejects.
+ * Runs a tick's housekeeping: logs quarantined jobs, updates the chart data, and deletes old data once an hour. Each call does a
+ * bounded amount of work, and launches another maintenance task if more remains. If one part fails, the other parts still run,
+ * and the next tick tries again. Never rejects.
  *
- * @param isTickHealthy if the rest of the tick has succeeded too, it is recorded as `last_tick_at` (see `GET /v1/ready`)
+ * @param isTickHealthy whether the rest of the tick succeeded. If it did, and maintenance succeeds too, `last_tick_at` is updated
+ * (see `GET /v1/ready`)
  */
 export async function runMaintenance(
   deps: Pick<DispatchDeps, 'sql' | 'log' | 'config' | 'platform'>,
@@ -51,14 +52,16 @@ export async function runMaintenance(
 }
 
 /**
- * Deletes data whose retention time is over, once per hour. It never deletes live jobs, dead jobs or unpublished events, and may
- * be cut off after any call. If jobs fail, outbox and inbox are still cleaned up before the error is thrown.
+ * Deletes data that is past its retention period, once an hour. Never deletes live jobs, dead jobs or unpublished events, and can
+ * safely be interrupted after any statement. If deleting jobs fails, the outbox and inbox are still cleaned up before the error
+ * is thrown.
  *
- * @returns `ran`: false if another tick has done this hour's pass. `finished`: false if the pass has reached its limit
+ * @returns `ran` is false if another tick already did this hour's cleanup. `finished` is false if the cleanup stopped at its
+ * limit
  */
 export async function retainHourly(deps: Pick<DispatchDeps, 'sql' | 'log' | 'config'>) {
   const { sql, log, config } = deps;
-  // Of all callers within one interval, only one gets true.
+  // `begin` returns true for only one caller per interval.
   const begin = (seconds: number) =>
     callValue(sql, 'begin_maintenance', { name: 'retention', every_seconds: seconds });
   if (!(await begin(RETENTION_EVERY_SECONDS))) return { ran: false, removed: 0, finished: true };
@@ -79,7 +82,7 @@ export async function retainHourly(deps: Pick<DispatchDeps, 'sql' | 'log' | 'con
         const result = await retainSome();
         removed += result.removed ?? 0;
         more = result.more === true;
-        // Mark retention as due again, so that the next caller continues if this pass is cut off.
+        // Mark retention as due again, so that the next caller picks it up if this run is interrupted.
         if (more) await begin(0);
       }
       finished &&= !more;

@@ -14,118 +14,150 @@ import type { LiveJobs } from '../worker/live-code.ts';
 import type { RecoveredJobs } from '../worker/policy.ts';
 import type { SqlStoreDeps } from '../worker/sql-store.ts';
 
-/** What one invocation is started for. A task is only a hint: it may get lost, or arrive twice. */
+/** The work that an invocation is started to do. Delivery is best effort, so a task may be lost or arrive twice. */
 export type Task =
-  /** Runs jobs of a queue in one slot. With a `launch_id`, the dispatcher has sent it. Without one, it is a producer's poke. */
+  /**
+   * Runs a queue's jobs in one slot. `launch_id` is set if the dispatcher sent the task, and absent if it is a poke from a
+   * producer.
+   */
   | {
       readonly task: 'work';
       readonly queue: string;
       readonly launch_id?: string | undefined;
-      /** The time of a watchdog that the producer has set, in milliseconds since 1970. The worker then needs none of its own. */
+      /**
+       * The time of the crash-recovery wake-up that the producer already scheduled, in epoch milliseconds. This saves the worker
+       * from scheduling another one.
+       */
       readonly watchdog_at?: number | undefined;
     }
-  /** `relay` publishes events of the outbox. `maintenance` goes on with charts and retention. */
+  /** `relay` publishes outbox events. `maintenance` continues updating the chart data and deleting old data. */
   | { readonly task: 'relay' | 'maintenance' };
 
-/** What a commit needs: workers for these queues, the dispatcher at this time (Infinity: never), and perhaps the relay. */
+/**
+ * The wake-ups needed after a commit: the queues that need workers, the time to run the dispatcher (Infinity if it isn't needed),
+ * and whether to run the outbox relay.
+ */
 export interface WakeUp {
   readonly queues: readonly string[];
   readonly time: number;
   readonly relay: boolean;
 }
 
-/** All that differs between hosts, for one invocation. `createDeps` adds it to what the invocations of a process share. */
+/**
+ * The host-specific capabilities for one invocation. `createDeps` combines them with the dependencies shared by the whole
+ * process.
+ */
 export interface Platform {
-  /** The owner of this process's leases: the host or function, and the version of the app. */
+  /** The owner name recorded on this process's leases. It identifies the host or function, and the app's version. */
   readonly workerName: string;
-  /** When the host ends this invocation, in local milliseconds. */
+  /** Returns the time at which the host will terminate this invocation, in milliseconds on the local clock. */
   deadline(): number;
-  /** Keeps the invocation alive until the task ends, also after the response. The task must not reject. */
+  /** Keeps the invocation alive until the task finishes, even after the response is sent. The task must not reject. */
   waitUntil(task: Promise<unknown>): void;
   /**
-   * Starts one invocation per task, with time and budgets of its own, which calls `runTask`. It does not wait for them.
+   * Starts one invocation per task, without waiting for it to finish. Each invocation calls `runTask`, and has its own time and
+   * resource limits.
    *
-   * @throws {Error} if a task may not have been sent
+   * @throws {Error} if it isn't certain that every task was sent
    */
   launch(tasks: readonly Task[]): Promise<void>;
   /**
-   * Calls `wake` at this time, in local milliseconds. A timer may also fire earlier, and then forget the time: the dispatcher
-   * asks for the next one itself.
+   * Schedules a call to `wake` at `time`, in milliseconds on the local clock. The timer is allowed to fire earlier and then
+   * discard this request, because the dispatcher always schedules its next wake-up.
    *
-   * @param keep the time is for a lease that a poll can't see yet, so a timer that fires earlier must not forget it
-   * @throws {Error} if the timer may not have been set
+   * @param keep true if the timer must keep this request even if it fires earlier. Used for a lease that a poll can't see yet
+   * @throws {Error} if it isn't certain that the timer was set
    */
   wakeAt(time: number, keep?: boolean): Promise<void>;
   /**
-   * Only for a coarse timer. For a time within this many milliseconds, `wakeAt` starts a dispatcher at once, which waits for it
-   * as the leader. Undefined: the timer is exact, and runs one dispatcher at a time.
+   * Set this only if the host's timer is coarse. If the requested time is within this many milliseconds, `wakeAt` immediately
+   * starts a dispatcher, which becomes the leader and waits until that time. Leave it undefined if the timer is exact and runs
+   * one dispatcher at a time.
    */
   readonly leaderWaitMs?: number;
-  /** The host's cron ticks at least this often, whatever happens to the timer. Undefined: there is no such cron. */
+  /** The host's cron runs a tick at least this often, even if the timer fails. Undefined if the host has no cron. */
   readonly sweepMs?: number | undefined;
-  /** Only for an exact timer. After `wakeAt` has failed, this asks a backup to keep calling it until it succeeds. */
+  /** Called after `wakeAt` fails, to have a backup retry `wakeAt` until it succeeds. Only for hosts with an exact timer. */
   readonly wakeByBackup?: () => Promise<unknown>;
   /**
-   * How many workers may each start a dispatcher when they end. With more workers, the current dispatcher stays and polls for their
-   * slots. Default: any number.
+   * Maximum number of workers that may each invoke a dispatcher when they finish. If more workers are running, the current
+   * dispatcher keeps polling for free slots instead. Default: no limit.
    */
   readonly maxWakingWorkers?: number;
-  /** This process only adds jobs, so `launch` and `wakeAt` do nothing. Unless it has `forward`, it has nobody to wake. */
+  /**
+   * True if this process only enqueues jobs. `launch` and `wakeAt` are then no-ops, so no wake-ups are sent unless `forward` is
+   * set.
+   */
   readonly isProducerOnly?: boolean;
-  /** The default of `suspendGrace`, on a host that bills the time for which an invocation waits. */
+  /** The default for `suspendGrace`. Set by hosts that bill for the time an invocation spends waiting. */
   readonly suspendGraceMs?: number;
-  /** How many steps one invocation may run, on a host that limits subrequests. */
+  /** Maximum number of steps per invocation. Set by hosts that limit subrequests. */
   readonly maxSteps?: number;
-  /** The slots of this process's own worker (`loop.ts`). Default: each slot is an invocation. */
+  /** The in-process worker's slots (`loop.ts`). If undefined, each slot is a separate invocation. */
   readonly worker?: Slots;
-  /** Whether one request may await a promise of another, and so share its reads. Cloudflare forbids that. */
+  /** Whether a request may await another request's promise, which lets them share database reads. Cloudflare doesn't allow this. */
   readonly sharesPromises?: boolean;
-  /** Lets concurrent calls of `jobs.enqueue` share a statement. Only for a long-running process. */
+  /** Batches concurrent `jobs.enqueue` calls into one statement. Only set in long-running processes. */
   readonly enqueueTogether?: EnqueueTogether;
-  /** Hands all wake-ups after a commit to another deployment, which runs the jobs. Never rejects. */
+  /** Forwards all of a commit's wake-ups to the separate deployment that runs the jobs. Never rejects. */
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
   /**
-   * Shared by the workers of a process. Leave it out if the host can cancel a single invocation, because that invocation's jobs would
-   * stay counted forever.
+   * Tracks the running jobs that were recovered after a crash, across all workers in the process. Omit it if the host can cancel
+   * a single invocation, because that invocation's jobs would be counted forever.
    */
   readonly recovered?: RecoveredJobs;
-  /** Shared in the same way. Leave it out if the host kills an invocation's code when the invocation ends. */
+  /**
+   * Tracks the jobs whose code is still running, across all workers in the process. Omit it if the host kills an invocation's
+   * code when the invocation ends.
+   */
   readonly liveJobs?: LiveJobs;
-  /** Runs a function outside of the request's asynchronous context, where a job can start in the process of a request. */
+  /**
+   * Runs a function outside the current request's async context. Needed on hosts where jobs can start in the same process as a
+   * request.
+   */
   readonly detach?: <Value>(run: () => Value) => Value;
-  /** How long this version of the code counts as running after a tick. Default: a function with a tick every minute. */
+  /**
+   * Determines how long this code version is considered to be running after a tick. The default assumes a serverless function
+   * that ticks every minute.
+   */
   readonly declarer?: Declarer;
-  /** How viewers of the dashboard follow the event log. */
+  /** The live feed that delivers the event log to dashboard viewers. */
   readonly feed: LiveFeed;
-  /** Opens the stream of a watched job elsewhere, on a host whose requests cannot share a read. Undefined: there is no such job. */
+  /**
+   * Delegates a watched job's stream to another part of the deployment, on hosts where requests can't share a database read.
+   * Resolves to undefined if the job doesn't exist.
+   */
   readonly openWatch?: (request: WatchRequest) => Promise<ReadableStream<Uint8Array> | undefined>;
-  /** Whether the host sends a response only when it is complete. */
+  /** True if the host buffers the whole response instead of streaming it. */
   readonly buffersResponses?: boolean;
-  /** Where all processes share the metrics, and the feed tells them of changes. Default: each process caches its own. */
+  /**
+   * A metrics source that all processes share, and that the feed notifies of changes. By default, each process caches its own
+   * metrics.
+   */
   readonly metrics?: MetricsSource;
-  /** Limits the requests per caller. Undefined: the host has no shared counter. */
+  /** Rate-limits requests per caller. Undefined if the host has no shared counter. */
   readonly rateLimit?: RateLimit | undefined;
 }
 
-/** Where jobs run, as the dispatcher sees it: in invocations, or in the worker of this process. */
+/** The dispatcher's interface to the slots that run jobs. The slots are either invocations or part of an in-process worker. */
 export interface Slots {
-  /** The pause after a poll is at least this many times as long as the poll, without its time on the network. */
+  /** Minimum delay after a poll, as a multiple of the poll's duration excluding network latency. */
   readonly pauseFactor: number;
-  /** How many pokes a queue needs for this many calls of its handlers. */
+  /** Returns how many pokes a queue needs for the given number of handler calls. */
   countPokes(calls: number): number;
-  /** Returns the pokes that a producer may send now. The dispatcher does the rest. */
+  /** Returns the subset of `wanted` that a producer may send now. The remaining work is left to the dispatcher. */
   admitPokes(deps: Pick<DispatchDeps, 'clock' | 'sent'>, wanted: Task[]): Task[];
-  /** Up to how many due jobs a poll counts per queue. */
+  /** Returns the maximum number of due jobs that a poll should count per queue. */
   countWanted(deps: DispatchDeps): number;
-  /** Decides which of these queues get the free slots. It changes nothing. */
+  /** Decides which of these queues get the free slots. Has no side effects. */
   plan(deps: DispatchDeps, queues: readonly DueQueue[], poll: PollFacts): LaunchPlan;
 }
 
-/** What one pass starts, and when it must look again. */
+/** The tasks that a dispatcher pass will launch, and when the dispatcher must poll again. */
 export interface LaunchPlan {
-  /** Whether workers are starting, so that the next pass should come soon. */
+  /** True if workers are starting, in which case the next pass should run soon. */
   readonly isBusy: boolean;
-  /** When a backoff ends, in local milliseconds. */
+  /** When the backoff for stalled launches ends, in milliseconds on the local clock. */
   readonly retryAt: number;
   /** Records the launches, and returns the tasks that the dispatcher must send. */
   start(): Promise<Task[]>;
@@ -133,14 +165,14 @@ export interface LaunchPlan {
 
 type QueueTime = 'oldest_due_at' | 'launching_until' | 'overdue_since';
 
-/** A row of `leasehold.due_queues`, which explains the columns. */
+/** A row returned by `leasehold.due_queues`. See that function for a description of the columns. */
 export type DueQueue = Omit<Routines['due_queues']['row'], QueueTime> &
   Readonly<Record<QueueTime, Date | null>>;
 
-/** What launches and alerts need of a poll. */
+/** The parts of a poll result that are used to plan launches and check for alerts. */
 export interface PollFacts {
   readonly queues: readonly DueQueue[];
-  /** The time of the database's clock. */
+  /** The current time on the database's clock. */
   readonly now: Date;
   /** Changes when the event log grows. */
   readonly log_end?: string | null;
@@ -150,7 +182,7 @@ export interface PollFacts {
   readonly is_schedule_due?: boolean;
 }
 
-/** What the dispatcher and its tasks need. */
+/** The dependencies of the dispatcher and its tasks. */
 export interface DispatchDeps extends SqlStoreDeps, Pick<TokenDeps, 'devToken' | 'mount'> {
   readonly ids: Ids;
   readonly random: Random;
@@ -158,64 +190,73 @@ export interface DispatchDeps extends SqlStoreDeps, Pick<TokenDeps, 'devToken' |
   readonly dispatcher: DispatchState;
   readonly sent: SentHints;
   readonly schema: SchemaGate;
-  /** Sends the requests of handlers. */
+  /** Sends outgoing HTTP requests for handlers. */
   readonly outbound: Outbound;
   readonly declared?: Declared;
   readonly enqueueHooks?: Chain;
-  /** Only with `onAlert`. Each poll calls it, also one that fails, and learns the latest time for the next one (`shared/alerts/`). */
+  /**
+   * Checks for problems to alert on (`shared/alerts/`). Only set if the app has `onAlert`. It is called after every poll,
+   * including failed ones, and returns the time by which the next poll must run.
+   */
   readonly watchProblems?: (
     deps: DispatchDeps,
     poll: PollFacts | { error: unknown },
   ) => Promise<number>;
   readonly writes?: WriteWatch;
-  /** Where the relay publishes events of the outbox. Undefined: this deployment publishes none. */
+  /** Where the relay publishes outbox events. Undefined if this deployment doesn't publish events. */
   readonly publisher?: Publisher;
   readonly use: readonly { readonly relayPass?: typeof relayPass }[];
 }
 
-/** Notices that the writes of this process keep failing (`shared/alerts/outage.ts`). */
+/** Detects when this process's database writes keep failing (`shared/alerts/outage.ts`). */
 export interface WriteWatch {
   outage?: Outage;
-  /** Takes the outcome of a statement. A success matters only during an outage. Never rejects. */
+  /** Records whether a statement succeeded or failed. Successes only need to be recorded during an outage. Never rejects. */
   record(text: string, failure?: { error: unknown }): Promise<void>;
 }
 
-/** The failures of the database that a process has seen lately. Times are local milliseconds. */
+/** The database failures that this process has seen recently. Times are in milliseconds on the local clock. */
 export interface Outage {
   readonly since: number;
-  /** The latest failure, and the sentences that explain it. */
+  /** The time of the last failure, and a human-readable explanation of it. */
   failedAt: number;
   cause: string;
-  /** How many rounds had a failure, and when the latest began. */
+  /** The number of 30-second rounds that had a failure, and when the last round began. */
   rounds: number;
   roundAt: number;
-  /** What a success must prove to count against these failures. */
+  /** The `PROOF` level that a successful statement must reach to count as a sign of recovery (`shared/alerts/outage.ts`). */
   proof: number;
-  /** Such a success has followed the latest failure. */
+  /** True if a statement at the required `proof` level has succeeded since the last failure. */
   hasSucceeded?: boolean;
-  /** It is more than a blip, and no such success has followed the latest failure. */
+  /** True if the failures have lasted long enough to raise an alert, and there has been no sign of recovery since the last one. */
   isFailing?: boolean;
-  /** The latest call of `onAlert`. */
+  /** The most recent call to `onAlert`. */
   sent?: { id: string; status: string; at: number; isDelivered: boolean };
 }
 
-/** What the dispatcher remembers between the invocations of a process. All of it may be lost. Times are local milliseconds. */
+/**
+ * The dispatcher's in-memory state, which is kept between invocations in the same process. It is safe to lose. Times are in
+ * milliseconds on the local clock.
+ */
 export interface DispatchState {
   tick:
     | { readonly state: 'due' }
-    /** Until then, a wake-up only dispatches. */
+    /** A tick ran recently, so wake-ups before `until` only dispatch due work. */
     | { readonly state: 'done'; readonly until: number }
-    /** Another version of the code may be gone at `recheckAt`, so a tick is needed then even if no job is due. */
+    /**
+     * A deploy is in progress. Another code version may have stopped by `recheckAt`, so a tick must run then even if no jobs are
+     * due.
+     */
     | { readonly state: 'deploying'; readonly until: number; readonly recheckAt: number }
-    /** Ticks have been failing `since` then. The next one is due at `until`. */
+    /** Ticks started failing at `since`. The next retry is due at `until`. */
     | { readonly state: 'failed'; readonly until: number; readonly since: number };
   activity: Activity;
-  /** By queue, for those that have work. */
+  /** The most recent launches for each queue that has work, keyed by queue name. */
   launched: ReadonlyMap<string, Launched>;
   relay: Launched | undefined;
 }
 
-/** What a process knows before its first pass. */
+/** Creates the initial dispatcher state for a process. */
 export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'> {
   return {
     dispatcher: {
@@ -228,42 +269,51 @@ export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'>
   };
 }
 
-/** The latest launches for a queue, or of the relay. */
+/** The most recent batch of launches for a queue or for the outbox relay. */
 export interface Launched {
   readonly at: number;
   readonly count: number;
-  /** What the poll before these launches saw, and since when launches have failed to change that. */
+  /**
+   * `seen` is a fingerprint of the poll before these launches. `since` is the time of the first launch with that fingerprint,
+   * which shows how long launches have had no effect.
+   */
   readonly seen: string;
   readonly since: number;
 }
 
-/** The top of `dispatcher.ts` explains these. */
+/** How busy a pass found the system to be. The values are explained at the top of `dispatcher.ts`. */
 export type Load = 'idle' | 'maintenance' | 'backlog';
 
-/** What the latest pass has seen. The pause before the next one follows from it. */
+/** The activity observed by the last pass, which determines the delay before the next pass. */
 export interface Activity {
   readonly load: Load;
   readonly logEnd?: string | null;
-  /** When the event log last grew, or work fell due. */
+  /** The last time that the event log grew or work became due. */
   readonly changedAt: number;
   readonly minPauseMs: number;
-  /** The round trip to the database. */
+  /** Estimated network round-trip time to the database. */
   readonly networkMs?: number;
 }
 
-/** The wake-ups that a process has sent lately, so that it does not repeat them for each job. All of it may be lost. */
+/** The wake-ups that this process sent recently, tracked to avoid resending them for every job. This state is safe to lose. */
 export interface SentHints {
-  /** The poked workers that count against `MAX_POKED_WORKERS`, and until when. `isRunning`: in this process. */
+  /**
+   * The poked workers that count against `MAX_POKED_WORKERS`, each with an expiry time. `isRunning` is set if the worker is
+   * running in this process.
+   */
   pokes: { until: number; isRunning?: true }[];
-  /** The times of the watchdogs that are known to be set. */
+  /** The times of the crash-recovery wake-ups that the timer has confirmed. */
   watchdogs: readonly number[];
 }
 
 /** The process that declares schedules and limits. */
 export interface Declarer {
-  /** Names the process. Default: one name for all functions that cannot report their end. */
+  /** Identifies the process. By default, all serverless functions share one name, because they can't report when they stop. */
   readonly process?: string;
-  /** How long it counts as running without another call. Null: it stops now. Default: 0, so the next version replaces it. */
+  /**
+   * How long the process is considered to be running without reporting again, or null if it is stopping now. Defaults to 0, which
+   * lets the next code version replace it immediately.
+   */
   readonly seconds?: number | null;
 }
 
@@ -271,42 +321,46 @@ export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'bu
 
 /** The schedules and limits that the app's code declares (`declarations.ts`). */
 export interface Declared extends KeyScope {
-  /** A hash of the declarations, so that the wake-up timer notices a deploy without a query. */
+  /** A hash of the declarations, which lets the wake-up timer detect a deploy without querying the database. */
   readonly hash: number;
   hasSettings?(queue: string): boolean;
-  /** Whether this app must not run the queue, because another app owns one of its job types. */
+  /** Returns true if this app is barred from running the queue because another app owns one of its job types. */
   isRefused?(queue: string): boolean;
-  /** The settings that a job copies when it is added, by its queue. */
+  /** The queue settings that are copied to a job when it is enqueued, keyed by queue name. */
   readonly forJobs?: ReadonlyMap<string | undefined, object>;
   /**
-   * Runs a claim once the declarations are stored, so that their limits apply to the first job, also after a reset of the database.
+   * Ensures that the declarations are stored, and then runs the claim. This way, the declared limits apply from the very first
+   * job, even after a database reset.
    *
-   * @param claimer `wake` is called if the dispatcher has work now
-   * @param claim gets the argument `declared` of `leasehold.claim_as_app`
-   * @throws {LeaseholdError} if they cannot be stored, and the code has settings for this queue
+   * @param claimer its `wake` callback is called if storing the declarations created work for the dispatcher
+   * @param claim receives the value to pass as `declared` to `leasehold.claim_as_app`
+   * @throws {LeaseholdError} if the declarations can't be stored and they include settings for this queue
    */
   guardClaim?<Claimed>(
     deps: DeclareDeps,
     claimer: { queue: string; declarer?: Declarer | undefined; wake: () => void },
     claim: (declared?: string) => Promise<Claimed>,
   ): Promise<Claimed>;
-  /** Tells the database which types have an `onCancel`, once per process: a cancel or a replacement may come before any claim. */
+  /**
+   * Tells the database which job types have an `onCancel`, once per process. This can't wait for the first claim, because a job
+   * may be cancelled or replaced before then.
+   */
   applyOnCancel?(deps: DeclareDeps): Promise<void>;
   /**
-   * Tells the database that this code runs, and writes what has changed. Each tick calls it.
+   * Tells the database that this code version is running, and stores any changed declarations. Called on every tick.
    *
-   * @param declarer default: a function with a tick every minute
-   * @returns in how many milliseconds to call it again, because another version of the code may be gone by then
+   * @param declarer defaults to a serverless function that ticks every minute
+   * @returns the milliseconds until it should be called again, to check whether another code version has stopped
    */
   apply(deps: DeclareDeps, declarer?: Declarer): Promise<number | null | undefined>;
 }
 
-/** A call that a rate limit may reject. */
+/** An HTTP request to check against the rate limit. */
 export interface RateLimitedCall {
-  /** Subject of the token. For a watch token or a signal URL: `watch:` or `signal:`, and the id of its job. */
+  /** The token's subject. For a watch token or a signal URL, this is `watch:` or `signal:` followed by the job's id. */
   readonly actor: string;
   readonly method: string;
-  /** Pattern of the path, such as `/v1/jobs/:id`. */
+  /** The route pattern, such as `/v1/jobs/:id`. */
   readonly route: string;
 }
 
@@ -314,10 +368,10 @@ export type RateVerdict =
   { readonly outcome: 'allow' } | { readonly outcome: 'deny'; readonly retryAfterSeconds: number };
 
 /**
- * Limits the requests per caller, after sign-in and before the database. On Cloudflare it uses the rate limiting binding of
- * Workers. Platforms whose processes share no counter have no rate limit.
+ * Rate-limits requests per caller. The check runs after authentication and before any database access. On Cloudflare, it uses the
+ * Workers rate limiting binding. Platforms without a counter shared between processes have no rate limit.
  *
- * If `check` throws, the call is allowed: a broken limiter must not stop the queue.
+ * If `check` throws, the request is allowed, so that a broken limiter can't stop the queue.
  */
 export interface RateLimit {
   check(call: RateLimitedCall): Promise<RateVerdict>;

@@ -1,28 +1,31 @@
-/** The dispatcher's statements: one reads what is due, and one does the work that commits have deferred to it. */
+/**
+ * The dispatcher's two queries. One reads what is due, and the other runs work that earlier transactions deferred to the
+ * dispatcher.
+ */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { DueQueue, PollFacts } from './platform.ts';
 
 interface DueQuery {
-  /** At most this many queues. */
+  /** Maximum number of queues to return. */
   readonly limit: number;
-  /** Counts at most this many due jobs per queue. */
+  /** Maximum number of due jobs to count per queue. */
   readonly perQueue: number;
-  /** The queues for which the caller has handlers; default: all. */
+  /** The queues that the caller has handlers for. Defaults to all queues. */
   readonly served?: readonly string[];
-  /** The environment of the app. A database of another one throws `environment_mismatch`. Default: no check. */
+  /** The app's environment. If set, the poll throws `environment_mismatch` when the database belongs to a different environment. */
   readonly environment?: string | undefined;
-  /** Whether to read when events of the outbox are due. */
+  /** Whether to also read the time that the next outbox event is due. */
   readonly withOutbox?: boolean;
 }
 
-/** The columns that have failed, by the names of their SQL functions. Their values are missing. */
+/** The optional columns that failed, identified by their SQL function names. These columns are missing from the result. */
 type Failures = { readonly failed: { task: string; sql_state: string | undefined }[] };
 
 export interface Poll extends PollFacts, Failures {
-  /** When the next job or schedule falls due, apart from what is due now. */
+  /** When the next job or schedule becomes due, not counting those that are already due. */
   readonly next_at: Date | null;
-  /** When the database finished the poll that it began at `now`. */
+  /** When the database finished the poll. `now` is when it started. */
   readonly ended_at: Date;
   readonly has_deferred_work?: boolean;
 }
@@ -32,7 +35,7 @@ const OUTBOX_COLUMNS = [
   '(select leasehold.outbox_claims()) as outbox_claims',
 ];
 
-/** Reads the queues with work, and when more work is due, from one snapshot. It changes no job. */
+/** Reads which queues have work and when more work will be due, from a single snapshot. Doesn't modify any jobs. */
 export async function readPoll(sql: Sql, input: DueQuery): Promise<Poll> {
   const { limit, perQueue, served, environment = null } = input;
   const optional = [
@@ -53,38 +56,42 @@ export async function readPoll(sql: Sql, input: DueQuery): Promise<Poll> {
       [limit, perQueue, served ? JSON.stringify(served) : null, environment],
     ),
   );
-  // Each row has the other columns too. Without due work, there is one row whose queue is null.
+  // The poll-wide columns are repeated in every row, so read them from the first. If no work is due, there is a single row with a
+  // null queue.
   return { ...(rows[0] as unknown as Poll), queues: rows.filter((row) => row.queue !== null) };
 }
 
 type Deferred = {
-  /** The queues of the jobs that it has made due. */
+  /** The queues in which the deferred work made jobs due. */
   readonly woken?: readonly string[] | null;
-  /** How many jobs it has cancelled. Their `onCancel` jobs and parents may be due. */
+  /** Number of jobs cancelled. Their `onCancel` jobs and parents may now be due. */
   readonly cancelled?: number;
-  /** The same for jobs and leases that have expired. */
+  /** Number of expired jobs and leases that were ended. This can also make other jobs due. */
   readonly expired?: number;
-  /** How many wait lists of limits it advanced. */
+  /** Number of shared-limit wait lists that were advanced. */
   readonly promoted?: number;
-  /** The queues for which `leasehold.free_keys` must be called. That takes locks, so each needs a transaction of its own. */
+  /** The queues that need a call to `leasehold.free_keys`. That function takes locks, so each call needs a separate transaction. */
   readonly keys_to_free?: readonly string[] | null;
 };
 
-/** Does one page of what `leasehold.has_deferred_work` lists. */
+/** Runs one batch of the work that `leasehold.has_deferred_work` checks for. */
 export async function runDeferredWork(sql: Sql): Promise<Deferred & Failures> {
   const parts = [
     '(select leasehold.queues_to_free()) as keys_to_free',
     '(select c.count from leasehold.continue_cancel() c) as cancelled',
     '(select leasehold.expire_jobs()) as expired',
     '(select leasehold.promote_waiting()) as promoted',
-    // Last, so that the undos and parents of the jobs that have just ended need no further pass.
+    // This runs last, so that jobs ended by the calls above have their undos and parents woken in the same pass.
     '(select leasehold.wake_parents()) as woken',
   ];
   const select = (columns: string[]) => sql.query(`select ${[...columns, 1].join(', ')}`, []);
   return (await selectWith<Deferred>(sql, parts, select))[0];
 }
 
-/** Runs a query with optional columns. If Postgres rejects that, each column runs on its own, so that a broken one stops no job. */
+/**
+ * Runs a query with optional columns. If Postgres rejects it, falls back to selecting each optional column separately, so that
+ * one broken column doesn't stop jobs from running.
+ */
 async function selectWith<Row extends object>(
   sql: Sql,
   columns: string[],
@@ -106,7 +113,10 @@ async function selectWith<Row extends object>(
   return [{ ...(first as Row), ...more }, ...rest];
 }
 
-/** The SQLSTATE with which Postgres has rejected a statement. Undefined for an outage, in which more statements are useless. */
+/**
+ * Returns the SQLSTATE if Postgres rejected the statement. Returns undefined for an outage, because sending more statements
+ * wouldn't help.
+ */
 function getRejection(error: unknown): string | undefined {
   const state = error instanceof LeaseholdError ? error.sqlState : undefined;
   return /^(?:08|53|57P)/.test(state ?? '') ? undefined : state;

@@ -1,4 +1,4 @@
-/** `jobs.runDue()`: the loop of `start` in the caller's own process, until nothing is due. */
+/** Implements `jobs.runDue()`, which runs the same loop as `start` in the caller's process until no more jobs are due. */
 import { checkEnvironment, ensureSchema } from '../database/schema.ts';
 import { DEFAULT_CONCURRENCY } from '../lib/limits.ts';
 import { delayMilliseconds } from '../lib/time.ts';
@@ -9,29 +9,35 @@ import { createLoop } from './loop.ts';
 import type { DispatchDeps, DispatchState } from './platform.ts';
 
 export interface RunDueOptions {
-  /** How many handlers run at the same time, 1 to 10,000. Default: `maxConcurrency` if you set it, or 10. */
+  /** Maximum number of handlers to run concurrently, from 1 to 10,000. Default: `maxConcurrency` if you set it, otherwise 10. */
   readonly concurrency?: number;
-  /** Starts no new jobs after this much time. Running jobs may finish. Default: half of a serverless function's remaining time, otherwise no limit. */
+  /**
+   * Stop starting new jobs after this much time. Running jobs are allowed to finish. Default: half of the remaining time in a
+   * serverless function, and no limit elsewhere.
+   */
   readonly stopAfter?: Duration;
 }
 
 /** The outcomes of the attempts in one `runDue` call. */
 export interface RunDueResult {
   readonly succeeded: number;
-  /** Attempts that failed. Their jobs are tried again later, are dead, or need a person. */
+  /** Number of attempts that failed. Each of these jobs will be retried later, is dead, or needs a person. */
   readonly failed: number;
-  /** Attempts that ended in another way, for example at a `sleep`. */
+  /** Number of attempts that neither succeeded nor failed, for example because the job reached a `sleep`. */
   readonly other: number;
   /** When to call `runDue` again, or undefined if nothing is scheduled. */
   readonly nextRunAt: Date | undefined;
 }
 
-/** One poll without a job is not enough to stop: it may have fired a schedule or woken a parent, which the next one runs. */
+/**
+ * Stop after this many consecutive polls that run no jobs. One isn't enough, because a poll may fire a schedule or wake a parent
+ * job, and that job doesn't run until the next poll.
+ */
 const QUIET_POLLS = 2;
-/** The longest pause between two polls while jobs run. */
+/** Maximum interval between polls while jobs are running. */
 const POLL_MS = 2000;
 
-/** @throws {LeaseholdError} if the database fails, is not migrated, or belongs to another environment */
+/** @throws {LeaseholdError} if the database fails, hasn't been migrated, or belongs to another environment */
 export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promise<RunDueResult> {
   const { clock, config } = outer;
   const { concurrency = config.maxConcurrency ?? DEFAULT_CONCURRENCY, stopAfter } = options;
@@ -55,7 +61,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
       claimsUntil,
       poll: async (deps) => {
         nextAt = Infinity;
-        // Throw only after the loop has stopped, so that no handler outlives this call.
+        // Collect errors and throw after the loop has stopped, so that no handler outlives this call.
         await wake(deps).catch((error: unknown) => errors.push(error));
         return nextPassAt(dispatcher.activity, clock.now(), POLL_MS);
       },
@@ -70,13 +76,13 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   );
   while (quietPolls < QUIET_POLLS && errors.length === 0) {
     quietPolls += 1;
-    // Skip the recheck of a deploy, because its time would otherwise be returned as `nextRunAt`.
+    // Skip the follow-up tick that a deploy schedules, because its time would be returned as `nextRunAt`.
     if (dispatcher.tick.state === 'deploying')
       dispatcher.tick = { ...dispatcher.tick, state: 'done' };
     dispatcher.relay = undefined;
     await loop.drain();
   }
-  await loop.stop(0); // Don't wait for handlers that have ignored their signal.
+  await loop.stop(0); // Don't wait for handlers that ignored their abort signal.
   if (errors.length > 0) throw errors[0];
   if (nextAt === Infinity) return { ...counts, nextRunAt: undefined };
   await setWakeTimer(outer, nextAt);

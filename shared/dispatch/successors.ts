@@ -1,10 +1,10 @@
 /**
- * The end of a job may let others start, such as its parent. The worker that has reported it starts them, so that they need not
- * wait for a poll. This is only a hint: if it is lost, the wake-up that was set for the job's lease finds them.
- * `migrations/routines/dispatch/wake_successors.sql` has the rule. This file calls that function, unless the answer is already
- * known, and acts on the result.
+ * When a job ends, other jobs such as its parent may be able to start. We call these its *successors*. The worker that reported
+ * the outcome starts them, so that they don't have to wait for a poll. This is best effort: if it fails, the wake-up scheduled
+ * for the end of the job's lease finds them. `migrations/routines/dispatch/wake_successors.sql` decides what to wake. This file
+ * calls that function, unless the result is known in advance, and sends the wake-ups.
  *
- * It is a statement of its own, so that no report fails, or holds its locks for longer, because of another job.
+ * The call is a separate statement from the report, so that another job can't make a report fail or hold its locks longer.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -14,19 +14,19 @@ import type { ReportResult } from '../worker/report.ts';
 import type { DispatchDeps } from './platform.ts';
 import { afterCommit } from './wake-ups.ts';
 
-/** What `wake_successors` must know of a report. */
+/** The details of a finished attempt that `wake_successors` needs. */
 interface Ended {
   readonly job: ClaimedJob;
   readonly mayPoke: boolean;
   readonly needsPoll: boolean;
 }
 
-/** Returns what a worker calls after each report. That never throws. */
+/** Creates the callback that a worker calls after each report to wake the job's successors. The callback never throws. */
 export function createSuccessorWaker(
   deps: DispatchDeps,
 ): (job: ClaimedJob, end: ReportResult) => void {
   const { platform } = deps;
-  // Jobs that end while a statement is in flight share the next one.
+  // Jobs that end while a statement is in flight are batched into the next statement.
   const ended: Ended[] = [];
   const wake = async (): Promise<void> => {
     while (ended.length > 0) {
@@ -35,28 +35,34 @@ export function createSuccessorWaker(
       ended.splice(0, batch.length);
     }
   };
-  /** Whether other jobs may wait for the slot of this function. Only the first claim of a launch tells us that. */
+  /**
+   * True if other jobs may be waiting for this invocation's slot. We remember it because only a launched worker's first claim
+   * reports it.
+   */
   let isLimited = false;
   return (job, end) => {
     isLimited ||= !platform.worker && job.is_limited === true;
     const isSuccess = end.outcome === 'succeeded';
     const hasSuccessors = makesOthersDue(job, end);
     const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(end.outcome);
-    // A process claims the next job of a key by itself, and a limited slot must return to the dispatcher.
+    // Poke after a success, with two exceptions: an in-process worker claims the key's next job itself, and a limited slot must
+    // go back to the dispatcher.
     const mayPoke = mayHaveParent || (isSuccess && !platform.worker && !isLimited);
-    // With nobody to poke, and on a host that has no leader, the rule can only say to wake the dispatcher.
+    // If we can't poke a worker and the host doesn't use a leader, skip the query, because it could only tell us to wake the
+    // dispatcher.
     const dispatch = hasSuccessors && !mayPoke && platform.leaderWaitMs === undefined;
     if (dispatch || end.runAt) afterCommit(deps, { dispatch, runAt: end.runAt ? [end.runAt] : [] });
-    // A success has asked about its slot in its report, and a paused job is due, and so wakes the dispatcher anyway.
+    // Check whether other jobs are waiting for this slot. A success already checked as part of its report. A paused job is due
+    // again immediately, which wakes the dispatcher anyway.
     const mayFreeSlot = isLimited && !isSuccess && !end.isPaused;
     if (dispatch || !(hasSuccessors || mayFreeSlot)) return;
-    // Any end but a success may be a problem, which the dispatcher's health check should see at once.
+    // Any outcome other than success may indicate a problem, so have the dispatcher poll and run its health check right away.
     const needsPoll = hasSuccessors && !isSuccess;
     if (ended.push({ job, mayPoke, needsPoll }) === 1) platform.waitUntil(wake());
   };
 }
 
-/** The end of a job may unblock its ordering key, wake its parent, or add an `onDead` or `onCancel` job. */
+/** Returns true if the job's end may have unblocked its ordering key, woken its parent, or added an `onDead` or `onCancel` job. */
 function makesOthersDue(job: ClaimedJob, { moreDue, outcome }: ReportResult): boolean {
   return (
     moreDue === true ||
@@ -71,7 +77,8 @@ async function findSuccessors(
   { sql, config, handlers, platform }: DispatchDeps,
   ended: readonly Ended[],
 ): Promise<Changed> {
-  // A process shares its slots itself, and its polls cost no invocation.
+  // With an in-process worker, just wake the parents and poll. The worker allocates its own slots, and a poll doesn't cost an
+  // invocation.
   if (platform.worker) {
     const queues: string[] | null = await callValue(sql, 'wake_parents', {});
     return { queues: queues ?? [], dispatch: true };

@@ -1,16 +1,20 @@
 /**
- * Sets the wake-up timer, with a fallback for when the host refuses.
+ * Sets the wake-up timer, with a fallback in case the host rejects the request.
  *
- * A coarse timer has two ways to wake, and each backs up the other. For a near time it starts a dispatcher at once, and for a
- * later one it stores the time. If starting fails, we store the earliest time that we can. If storing fails, we start a
- * dispatcher, which finds the time in the database, and waits for it in place of the timer.
+ * A coarse timer has two mechanisms, and each is the fallback for the other. If the wake-up is due soon, the timer starts a
+ * dispatcher immediately. Otherwise it schedules the wake-up with the host. If starting a dispatcher fails, we schedule the
+ * earliest possible wake-up. If scheduling fails, we start a dispatcher, which reads the due time from the database and waits
+ * until then.
  */
 import { callValue } from '../database/call-sql.ts';
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
 import { REPORT_MARGIN_MS, WAKE_TIMEOUT_MS } from '../lib/limits.ts';
 import type { DispatchDeps, Platform } from './platform.ts';
 
-/** A dispatcher that waits in place of the timer asks it again this often. Its lease covers two such rounds. */
+/**
+ * How often a dispatcher that is standing in for a failed timer tries to set the timer again. Its lease is long enough for two of
+ * these rounds.
+ */
 const ROUND_MS = 10_000;
 const STAND_IN_SECONDS = 30;
 const REFUSED = 'The host refused to wake the dispatcher. See wake_failed in the log.';
@@ -19,7 +23,9 @@ type TimerDeps = Pick<DispatchDeps, 'clock' | 'log' | 'timer'> & {
   readonly platform: Pick<Platform, 'wakeAt' | 'wakeByBackup' | 'leaderWaitMs'>;
 };
 
-/** Asks for a wake-up, and uses the fallback if necessary. Returns whether the timer accepted exactly this time. Never rejects. */
+/**
+ * Requests a wake-up, using the fallback if necessary. Returns true only if the timer accepted the requested time. Never rejects.
+ */
 export async function setWakeTimer(
   deps: TimerDeps,
   time: number,
@@ -32,9 +38,10 @@ export async function setWakeTimer(
 }
 
 /**
- * Ensures a successor for a dispatcher that is about to end. Returns who that is: the timer, or a dispatcher that runs already.
+ * Ensures that the next pass will run after this dispatcher exits. Returns `timer` if a wake-up is scheduled, or `dispatcher` if
+ * another running dispatcher is taking over.
  *
- * @throws {Error} if the host refuses, and only its cron is left
+ * @throws {Error} if the host rejects the requests, which leaves only its cron to wake the dispatcher
  */
 export async function handOver(
   deps: DispatchDeps,
@@ -45,7 +52,8 @@ export async function handOver(
   if (platform.leaderWaitMs === undefined) return await platform.wakeAt(time).then(() => 'timer');
   if (!isNear(deps, time)) {
     if (await askTimer(deps, time)) return 'timer';
-    // A tick comes long before that time, and asks again. Otherwise a missing permission would keep a function up for good.
+    // Don't wait for a distant time, because a cron tick will retry the timer well before then. Otherwise a missing permission
+    // would keep a function running forever.
     if (time > clock.now() + 2 * (platform.sweepMs ?? Infinity)) throw new Error(REFUSED);
     const successor = await standIn(deps, time, platform.leaderWaitMs / 2, signal);
     if (successor) return successor;
@@ -56,8 +64,9 @@ export async function handOver(
 }
 
 /**
- * Waits in place of the timer until `earlyMs` before the time, or until this invocation must end. Returns a successor if it finds one
- * meanwhile. If several dispatchers wait for about the same time, only one stays, because otherwise they would fill the host's quota.
+ * Stands in for a failed timer by waiting until `earlyMs` before `time`, or until this invocation has to end. Returns early if
+ * the timer or another dispatcher can take over. If several dispatchers are waiting for about the same time, all but one exit so
+ * that they don't use up the host's quota.
  */
 async function standIn(
   deps: DispatchDeps,
@@ -67,7 +76,7 @@ async function standIn(
 ): Promise<'timer' | 'dispatcher' | undefined> {
   const { sql, clock, timer, handlers, ids, platform } = deps;
   const lease = { served: [...handlers.queues, Math.floor(time / earlyMs)], holder: ids.uuidv7() };
-  // Without the database, we can't tell whether another dispatcher is waiting.
+  // If the database doesn't respond, we can't tell whether another dispatcher is waiting, so assume that none is.
   const hasRival = async (seconds: number): Promise<boolean> => {
     const elected = await waitAtMost(timer, REPORT_MARGIN_MS, (stop) =>
       callValue(sql, 'elect_leader', { ...lease, seconds }, { signal: stop }),
@@ -86,8 +95,8 @@ async function standIn(
 }
 
 /**
- * Asks the timer in the one way that fits the time, and logs a failure. It tries twice, because a Durable Object fails its running
- * calls when it moves or gets new code.
+ * Sets the timer without any fallback, and logs a failure. It tries twice, because calls in flight to a Durable Object fail when
+ * the object is moved or redeployed.
  */
 export async function askTimer(
   { log, timer, platform }: TimerDeps,

@@ -1,14 +1,14 @@
 /**
- * What a producer does after its commit: it pokes a few workers, and sets the wake-up timer so that the dispatcher does the
- * rest.
+ * The wake-ups that a producer sends after it commits. It starts a few workers directly (*pokes* them), and sets the wake-up
+ * timer so that the dispatcher handles the remaining jobs.
  *
- * If a worker dies right after its claim, something must poll when the lease expires. The dispatcher sees to that for the
- * workers that it launches. It does not know of poked workers, so these need a *watchdog*: a wake-up that is set before the
- * claim.
+ * If a worker dies right after claiming a job, a poll is needed when the lease expires. The dispatcher schedules that poll for
+ * the workers it launches, but it doesn't know about poked workers. So a poked worker needs a *watchdog*, which is a wake-up
+ * scheduled before the claim.
  *
- * Any wake-up between the claim and the end of the lease will do, because its poll finds the lease and sets the timer to its
- * end. So a process remembers the watchdogs that it has set, and its jobs share them. Alerts share them too, because any poll
- * after a commit schedules the next health check.
+ * Any wake-up between the claim and the lease's expiry can act as the watchdog, because its poll finds the lease and sets the
+ * timer for the expiry. So a process remembers the watchdogs it has set, and reuses them for later jobs. Alerts reuse them too,
+ * because any poll after a commit schedules the next health check.
  */
 import type { Changed } from '../jobs/changed.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
@@ -22,10 +22,13 @@ import { getSlots } from './launches.ts';
 import type { DispatchDeps, Task } from './platform.ts';
 import { setWakeTimer } from './wake-timer.ts';
 
-/** Jobs of one batch are due a few microseconds apart, to keep their order. They all count as due now. */
+/**
+ * Jobs due within this time of being enqueued count as due now. The tolerance is needed because jobs in a batch get due times a
+ * few microseconds apart to preserve their order.
+ */
 const DUE_AT_ONCE_MS = 50;
 
-/** What the wake-ups after a commit need. They don't use the database. */
+/** The dependencies for sending wake-ups after a commit, which doesn't require the database. */
 export type WakeDeps = Pick<
   DispatchDeps,
   | 'clock'
@@ -40,8 +43,8 @@ export type WakeDeps = Pick<
 >;
 
 /**
- * Sends the wake-ups after a commit, in the background: pokes for a few jobs that are due now, and the timer for all else.
- * Never throws.
+ * Sends the wake-ups for a commit in the background. Pokes workers for a few of the jobs that are due now, and sets the timer for
+ * everything else. Never throws.
  *
  * @example afterCommit(deps, { queues: ['emails'] });
  */
@@ -51,12 +54,13 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const isOurs = (queue: string): boolean =>
     handlers.serves(queue) || platform.forward !== undefined;
   const added = (changed.added ?? []).filter(({ queue }) => isOurs(queue));
-  // `run_at` must be compared with the database's clock. Use the latest `created_at`, because a deduplicated job has an old
-  // one.
+  // `run_at` must be compared with the database's clock, so use `created_at` as the current time. Take the latest value, because
+  // a deduplicated job has an older `created_at`.
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
-  // If one of our own jobs cannot start, a poll follows and finds its expiry. No poll follows for jobs that other workers run.
+  // Schedule a wake-up for the expiry of jobs that run outside this deployment. Our own jobs don't need one, because if they
+  // can't start, the dispatcher polls and sees their expiry time.
   const expiries = (changed.added ?? []).flatMap((job) =>
     job.expires_at && !handlers.serves(job.queue) ? [job.expires_at] : [],
   );
@@ -64,7 +68,7 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     (first, time) => Math.min(first, time.getTime()),
     Infinity,
   );
-  // A delayed job may have replaced another one, whose `onCancel` is due now.
+  // Also poke for a delayed job whose type has an `onCancel`. If it replaced another job, that job's `onCancel` is due now.
   const needsPoke = (job: EnqueuedJob): boolean =>
     isDue(job) || Boolean(handlers.getQueue(job.queue)?.find(job.type)?.onCancel);
   const due = [...(changed.queues ?? []), ...added.filter(needsPoke).map(({ queue }) => queue)];
@@ -76,8 +80,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     return;
   }
 
-  // Any commit can begin or end a problem, also in a queue whose jobs run elsewhere, so a health check must follow. The timer
-  // of `loop.ts` ignores `keep`, so there an earlier watchdog may be gone, and cannot be shared.
+  // Schedule a health check, because any commit can start or resolve a problem, even in a queue whose jobs run elsewhere. With an
+  // in-process worker, we can't reuse an earlier watchdog, because the timer in `loop.ts` ignores `keep` and may have dropped it.
   if (deps.watchProblems && platform.worker)
     platform.waitUntil(setWakeTimer(deps, now + ALERT_CHECK_MS, true));
   else if (deps.watchProblems && takePermit(sent, 'alerts', now, ONE_PER_BURST))
@@ -111,18 +115,24 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
 }
 
 const DEFAULT_LEASE_SECONDS = 30;
-/** A claim waits at most this long for its watchdog to be set. */
+/** Maximum time that we delay a claim while its watchdog timer is being set. */
 const WAIT_MS = 1000;
-/** Concurrent requests cannot share a watchdog that is still being set, so only one per second sets it. */
+/**
+ * Allow only one request per second to set a watchdog. Concurrent requests can't reuse a watchdog that is still being set, so
+ * otherwise each would set another.
+ */
 const ONE_PER_BURST = { max: 1, ms: WAIT_MS };
-/** A timer may fire this much too early. */
+/** A timer may fire up to this many milliseconds early. */
 const EARLY_MS = 2000;
-/** A watchdog that fires before the claim finds no lease. So one is shared only if it leaves the claim this much time. */
+/**
+ * An existing watchdog is only reused if it is at least this far in the future. If it fired before the claim committed, its poll
+ * wouldn't find the lease.
+ */
 const CLAIM_MS = 10_000;
 
 /**
- * Sets the watchdog while a producer stores its jobs, so that their workers need not wait for that. Pass the result to
- * `afterCommit`. It never rejects.
+ * Sets the watchdog timer in parallel with the enqueue, so that the workers don't have to set it before they claim. Pass the
+ * result to `afterCommit`. Never rejects.
  */
 export function armDuringEnqueue(
   deps: WakeDeps,
@@ -141,9 +151,10 @@ export function armDuringEnqueue(
 }
 
 /**
- * Ensures a watchdog for a claim that follows at once. Never rejects, because the job should run even if the timer fails.
+ * Ensures that a watchdog timer is set for the claim that is about to run. Never rejects, because the job should run even if the
+ * timer fails.
  *
- * @param ofProducer the time of a watchdog that the sender of the poke has set
+ * @param ofProducer the time of the watchdog that the producer already set, if any
  */
 export async function armBeforeClaim(
   deps: WakeDeps,
@@ -159,8 +170,8 @@ export async function armBeforeClaim(
 }
 
 /**
- * Sets a watchdog unless one fires within `ms`. A claim may have taken so long that its watchdog already fired, or may have
- * got a shorter lease than expected.
+ * Sets a watchdog unless one is already due to fire within `ms`. This is needed after a claim, because the claim may have been so
+ * slow that its watchdog already fired, or the lease may be shorter than expected.
  */
 export function armWithin(deps: WakeDeps, ms: number): void {
   const time = toWatchdogTime(deps, ms);
@@ -168,7 +179,10 @@ export function armWithin(deps: WakeDeps, ms: number): void {
     deps.platform.waitUntil(setWatchdog(deps, time));
 }
 
-/** Returns the time for a claim's new watchdog, and the time of an existing watchdog that it can share instead. */
+/**
+ * Returns the `time` at which a new watchdog for this claim would fire. If an existing watchdog can be reused instead, its time
+ * is returned as `shared`.
+ */
 function planWatchdog(deps: WakeDeps, queue: string) {
   const leaseSeconds = deps.handlers.getQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
   const time = toWatchdogTime(deps, leaseSeconds * 1000 + EARLY_MS);
@@ -176,7 +190,10 @@ function planWatchdog(deps: WakeDeps, queue: string) {
   return { time, shared: findWatchdog(deps, earliest, time + WAIT_MS) };
 }
 
-/** Keeps the time beyond `leaderWaitMs`. Otherwise each job would keep a leader running, for a crash that rarely happens. */
+/**
+ * Returns a watchdog time that is more than `leaderWaitMs` away. With an earlier time, every job would keep a leader running just
+ * to guard against a rare crash.
+ */
 function toWatchdogTime({ clock, platform }: WakeDeps, inMs: number): number {
   return clock.now() + Math.max(inMs, 2 * (platform.leaderWaitMs ?? 0));
 }

@@ -1,9 +1,12 @@
-/** The ways in which work fails to happen, in the words that all surfaces share. `leasehold.problems` defines them. */
+/**
+ * The problems that can keep work from getting done, and the descriptions that all of our interfaces use for them.
+ * `leasehold.problems` defines when each problem applies.
+ */
 import { callValue } from '../database/call-sql.ts';
 import type { Sql } from '../lib/ports.ts';
 import { describeLimit, NO_WORKER_ADVICE, roughly } from './wait-reason.ts';
 
-/** The worst comes first. */
+/** The kinds of problems, from most to least serious. */
 export const PROBLEM_KINDS = [
   'no_worker',
   'failing',
@@ -24,7 +27,10 @@ export const PROBLEM_KINDS = [
   'check_failed',
 ] as const;
 
-/** What shows that a type is `failing`, that it is `late` although no job waits for a slot, or that an undo is stuck. Only alerts have `pool`. */
+/**
+ * The specific reasons why a job type is `failing`, why it is `late` even though no jobs are waiting for a slot, or why an undo
+ * is stuck. `pool` only appears in alerts.
+ */
 export const PROBLEM_CAUSES = [
   'attempts',
   'some_jobs',
@@ -41,34 +47,43 @@ export const PROBLEM_CAUSES = [
 /** Something that keeps work from getting done. There is at most one per kind and queue. */
 export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
-  /** `critical`: most work of a type or queue fails or stands still, or an `sla` or an expected success is missed. */
+  /**
+   * A problem is `critical` if most jobs of a type or in a queue are failing or stuck, or if an `sla` or an expected success was
+   * missed.
+   */
   readonly severity: 'warning' | 'critical';
-  /** Null for the relay and the inbox, for a failed check, and for a full pool. */
+  /**
+   * The affected queue. Null if the problem is with the outbox relay, the inbox, a failed health check or an exhausted connection
+   * pool.
+   */
   readonly queue: string | null;
-  /** When the problem started, in ISO 8601. It can change while the problem lasts, for example if the oldest job is cancelled. */
+  /**
+   * When the problem started, in ISO 8601 format. This can change while the problem is ongoing, for example if the oldest job is
+   * cancelled.
+   */
   readonly since: string;
-  /** How many jobs, schedules, keys or events it concerns. */
+  /** The number of affected jobs, schedules, keys or events. */
   readonly count: number;
   /** True if the real number is higher than `count`. */
   readonly capped: boolean;
   readonly cause?: (typeof PROBLEM_CAUSES)[number] | undefined;
-  /** The number of outcomes, of which `count` were bad. */
+  /** The total number of outcomes that were checked. `count` is how many of them were bad. */
   readonly total?: number | undefined;
-  /** The name of a step that has failed. */
+  /** The name of a step that failed. */
   readonly step?: string | undefined;
-  /** The code of the most common error, and the version of the workers that had it. */
+  /** The code of the most common error. `version` is the version of the workers that reported it. */
   readonly error_code?: string | undefined;
   readonly version?: string | undefined;
-  /** How many ordering keys or tenants have only failures, and one of them. */
+  /** The number of ordering keys or tenants whose jobs are all failing. `key` is one example. */
   readonly keys?: number | undefined;
   readonly key?: string | undefined;
-  /** The name of a limit whose wait list grows or does not move. `key` is then its key. */
+  /** The name of a limit whose wait list is growing or stuck. If this is set, `key` is the limit's key. */
   readonly limit?: string | undefined;
   /** The most affected job type. */
   readonly type?: string | undefined;
   /** The schedule that has had the problem the longest. */
   readonly schedule?: string | undefined;
-  /** Why that schedule cannot add its job. */
+  /** The error that is preventing `schedule` from enqueuing its job. */
   readonly error?: string | undefined;
   /** A job whose dashboard page explains the problem. */
   readonly job_id?: string | undefined;
@@ -77,17 +92,17 @@ export interface Problem {
 export interface Problems {
   readonly at: string;
   readonly problems: readonly Problem[];
-  /** Before this time, only a write can begin or end a problem. Null: nothing waits for a time. */
+  /** The earliest time that a problem could start or end without a database write, or null if there is no such time. */
   readonly check_at: string | null;
 }
 
-/** @param queues only these queues, and not the relay */
+/** @param queues if set, checks only these queues and skips the outbox relay */
 export async function readProblems(sql: Sql, queues?: readonly string[]): Promise<Problems> {
   return await callValue(sql, 'problems', { queues });
 }
 
 /**
- * Returns one sentence that names the queue, without a full stop.
+ * Describes a problem in one sentence that includes the queue's name, with no trailing period.
  *
  * @example describeProblem(problem, Date.now()) // 'email.send has been failing for 10 min: 200 jobs are retrying'
  */
@@ -98,7 +113,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     `${count.toLocaleString('en-US')}${problem.capped ? '+' : ''} ${count === 1 ? one : many}`;
   const jobsAre = some('job is', 'jobs are');
   const typeInQueue = type === queue ? type : `${type} in ${queue}`;
-  // Jobs that have ended don't show that the failure goes on, because the traffic may have stopped since.
+  // Say "started failing" when the evidence comes from finished jobs. They don't prove that the failure is ongoing, because
+  // traffic may have stopped since then.
   const began = `${typeInQueue} started failing ${age} ago`;
   const share = `${count.toLocaleString('en-US')} of ${total?.toLocaleString('en-US')}`;
   const whose =
@@ -164,12 +180,12 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     case 'check_failed':
       return 'A health check is failing, so other problems may go unnoticed';
     default:
-      // The database may be newer than this code.
+      // The database may be newer than this code and report a kind that we don't recognize.
       return `${queue ?? 'Leasehold'} has a problem: ${String(kind)}`;
   }
 }
 
-/** What a person can do about each kind, without a full stop. */
+/** Advice on how to fix each kind of problem, with no trailing period. */
 export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   failing: 'Read its errors, and check the services that it calls',
   no_worker: NO_WORKER_ADVICE,
@@ -194,7 +210,10 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   check_failed: 'Run "select leasehold.problems()" in psql, which prints the error as a warning',
 };
 
-/** Returns the page on which a person can act, as a path after the dashboard's address, such as `/errors?queue=emails`. */
+/**
+ * Returns the dashboard page for dealing with a problem, as a path relative to the dashboard's URL, such as
+ * `/errors?queue=emails`.
+ */
 export function toDashboardPath({ kind, queue, job_id }: Problem): string {
   if (kind === 'check_failed') return '/';
   if (queue === null)

@@ -1,8 +1,8 @@
-/** Why jobs do not start, in the words that the dashboard and the command line share. `leasehold.wait_reasons` finds the cause. */
+/** Descriptions of why jobs aren't starting, shared by the dashboard and the CLI. `leasehold.wait_reasons` determines the cause. */
 import type { Job, JobSummary, WaitReason } from '../jobs/schemas.ts';
 import type { CappedCount } from '../lib/fields.ts';
 
-/** What is in front of a job with an ordering key, by its state. */
+/** Describes the earlier job that is blocking an ordering key, keyed by that job's state. */
 const EARLIER_JOB: Readonly<Record<string, string>> = {
   dead: ', which is dead',
   escalated: ', which needs a person',
@@ -10,9 +10,9 @@ const EARLIER_JOB: Readonly<Record<string, string>> = {
 };
 
 /**
- * Returns one sentence, without a full stop.
+ * Describes why a job or queue is waiting, in one sentence with no trailing period.
  *
- * @param job the job that waits; without it, the sentence is about a queue
+ * @param job the waiting job. If omitted, the sentence describes a queue
  * @example describeWait({ cause: 'concurrency_limit', limit: 2 }, Date.now()) // 'At its limit of 2 jobs at once'
  */
 export function describeWait(
@@ -49,7 +49,7 @@ export function describeWait(
   }
 }
 
-/** A job's place in line, and the pauses that hold the line up, as sentences without full stops. */
+/** Describes a job's place in line and any pauses that are holding it up, as sentences with no trailing periods. */
 export function describeLine({ line }: Pick<Job, 'line'>, nowMs: number): string[] {
   if (!line) return [];
   const { ahead, paused_until, queue_pause: pause } = line;
@@ -64,12 +64,12 @@ export function describeLine({ line }: Pick<Job, 'line'>, nowMs: number): string
   ].filter((text) => typeof text === 'string');
 }
 
-/** Such as `the limit "plan" of "acme"`. */
+/** Formats a limit's name and key for a message, such as `the limit "plan" of "acme"`. */
 export function describeLimit(limit: { name: string; key: string | undefined }): string {
   return `the limit "${limit.name}"${limit.key ? ` of "${limit.key}"` : ''}`;
 }
 
-/** The jobs that are not due yet, by their `waiting_for`. */
+/** Labels for jobs that aren't due yet, keyed by `waiting_for`. */
 export const DELAY_WORDS: Readonly<Record<string, string>> = {
   signal: 'Waiting for a signal',
   question: 'Waiting for an answer',
@@ -80,7 +80,7 @@ export const DELAY_WORDS: Readonly<Record<string, string>> = {
   time: 'Delayed',
 };
 
-/** Such as `['261 waiting for a signal', '3 sleeping']`. */
+/** Formats the counts of jobs that aren't due yet, such as `['261 waiting for a signal', '3 sleeping']`. */
 export function describeDelays(counts: Readonly<Record<string, CappedCount>>): string[] {
   return Object.entries(DELAY_WORDS).flatMap(([kind, words]) => {
     const jobs = counts[kind];
@@ -88,14 +88,15 @@ export function describeDelays(counts: Readonly<Record<string, CappedCount>>): s
   });
 }
 
-/** What to check after `no_worker`. */
+/** The advice shown for a `no_worker` problem. */
 export const NO_WORKER_ADVICE =
   'Check that a worker is running, and that its code defines this job type';
 
 /**
- * What has gone wrong with a job that seems only to wait, without a full stop. Undefined: nothing.
+ * Describes what went wrong with a job that appears to be just waiting, with no trailing period. Returns undefined if nothing is
+ * wrong.
  *
- * @param timeText puts a time into words, such as `at 21:14` or `5 min ago`
+ * @param timeText formats a time, such as `at 21:14` or `5 min ago`
  */
 export function describeSetback(
   { lost_worker: lost, dead_children: dead }: JobSummary,
@@ -108,13 +109,16 @@ export function describeSetback(
 
 const STANDSTILL_MS = 60_000;
 
-/** Such as `unchanged for 7 min`. Undefined while the progress of a job moves. */
+/**
+ * Describes how long a job's progress has been stuck, such as `unchanged for 7 min`. Returns undefined if it changed in the last
+ * minute.
+ */
 export function describeStandstill(progressAt: string | null, nowMs: number): string | undefined {
   const ms = nowMs - Date.parse(progressAt ?? '');
   return ms >= STANDSTILL_MS ? `unchanged for ${roughly(ms)}` : undefined;
 }
 
-/** A length of time in one unit, such as `7 min`. */
+/** Formats a duration using a single unit, such as `7 min`. */
 export function roughly(ms: number): string {
   const seconds = Math.max(1, Math.round(ms / 1000));
   if (seconds < 120) return `${seconds} s`;
@@ -124,7 +128,7 @@ export function roughly(ms: number): string {
     : `${Math.floor(seconds / 86_400)} days`;
 }
 
-/** Why a plain retry is refused, by `retry.undone_by`. */
+/** Explanations of why an ordinary retry is rejected, keyed by `retry.undone_by`. */
 export const UNDONE_BY = {
   handler: 'its handler took a different branch than before',
   parent: 'its parent already received its error, and may have refunded or fallen back',

@@ -1,9 +1,11 @@
 /**
- * The ways in which an attempt can end. Three types describe that, in this order:
+ * The ways an attempt can end. Three types describe the successive stages:
  *
- * - A `StopReason` says why the worker tells a running handler to stop. Most attempts have none.
- * - A `HandlerResult` is what the worker has seen: the handler returned, threw, or had to stop. `worker/attempt.ts` decides it.
- * - A `ReportResult` is what the database made of that: `failed` becomes `retrying` or `dead`. `worker/report.ts` returns it.
+ * - A `StopReason` is why the worker told a running handler to stop. Most attempts don't have one.
+ * - A `HandlerResult` is what the worker observed: the handler returned, threw, or was stopped. It comes from
+ *   `worker/attempt.ts`.
+ * - A `ReportResult` is the outcome that the database recorded. For example, `failed` becomes `retrying` or `dead`. It comes from
+ *   `worker/report.ts`.
  */
 import { describeError } from '../jobs/attempt-error.ts';
 import type { AttemptError } from '../jobs/attempt-error.ts';
@@ -28,29 +30,32 @@ export type HandlerResult =
       readonly kind: 'failed';
       readonly error: AttemptError;
       readonly failureClass: FailureClass;
-      /** The wait that the other service asked for, in milliseconds from now. */
+      /** The retry delay requested by the external service, in milliseconds from now. */
       readonly retryAfterMs?: number;
     }
   /** This deployment has no handler for the job's type, schema version or payload. Another deployment may have one. */
   | { readonly kind: 'declined'; readonly error: AttemptError }
   | { readonly kind: 'snoozed'; readonly delayMs: number; readonly reason: string | undefined }
-  /** The job goes back to its queue, and no attempt is spent. */
+  /** The job returns to its queue without using up an attempt. */
   | { readonly kind: 'released'; readonly reason: string }
-  /** The job needs a person. */
+  /** The handler escalated the job to a person. */
   | { readonly kind: 'asked'; readonly question: string }
   /**
-   * This invocation has no steps or no time left. The job is due again at once, and its outcome is `suspended`. That spends an
-   * attempt only if no step has finished.
+   * This invocation reached its step limit or ran out of time. The job is due again immediately, and the outcome is recorded as
+   * `suspended`. This only uses up an attempt if no step finished.
    */
   | { readonly kind: 'paused' }
-  /** A wait has ended the lease, so there is nothing to report. A job in a wait list has no `runAt`. */
+  /**
+   * The job started a wait, which already ended the lease, so there is nothing to report. `runAt` is null if the job is on a
+   * limit's wait list.
+   */
   | { readonly kind: 'suspended'; readonly runAt: Date | null }
-  /** A wait has found that the job was cancelled, and has ended it. */
+  /** The job tried to start a wait, but it had been cancelled, so the database ended it instead. */
   | { readonly kind: 'cancelled' }
-  /** The database said that the lease is lost, so there is nothing to report. */
+  /** The database responded that the lease was lost, so there is nothing to report. */
   | { readonly kind: 'lease_lost' };
 
-/** The report of a worker that has stopped because its job was cancelled. */
+/** The result that a worker reports when it stops a handler because the job was cancelled. */
 export const CANCELLED = failed(
   'cancelled',
   'The job was cancelled while it was running.',
@@ -59,12 +64,15 @@ export const CANCELLED = failed(
 
 export const SHUTTING_DOWN = { kind: 'released', reason: 'The worker is shutting down.' } as const;
 
-/** Creates a failure with one of our own codes. */
+/** Creates a `failed` result with one of Leasehold's error codes. */
 export function failed(code: string, message: string, failureClass: FailureClass): HandlerResult {
   return { kind: 'failed', error: { code, message }, failureClass };
 }
 
-/** Only the database knows whether another build runs, which might accept the payload. Otherwise the failure is permanent. */
+/**
+ * Creates the result for a payload that fails validation. The job is declined rather than failed, because another running build
+ * might accept the payload. Only the database knows whether there is one. If not, it makes the failure permanent.
+ */
 export function invalidPayload(problems: readonly FieldProblem[]): HandlerResult {
   const listed = problems.map(({ path, message }) => ({
     path: safeText(path, 200),
@@ -81,16 +89,17 @@ export function invalidPayload(problems: readonly FieldProblem[]): HandlerResult
 }
 
 /**
- * Decides how an attempt ends after its handler threw. Errors without a failure class are `unknown`. This function never throws.
+ * Converts a value thrown by a handler to the attempt's result. Errors without a failure class are classified as `unknown`. Never
+ * throws.
  *
- * @param nowMs local milliseconds, to convert dates to delays
+ * @param nowMs the current time on the local clock, used to convert dates to delays
  * @example resultOfThrow(new PermanentError('no', { code: 'card_declined' }), clock.now()) // failed, permanent
  */
 export function resultOfThrow(thrown: unknown, nowMs: number): HandlerResult {
   try {
     return classify(thrown, nowMs);
   } catch {
-    // A property of the thrown error may be a getter that throws.
+    // `classify` can fail if the error has a getter that throws.
     return { kind: 'failed', error: describeError(thrown), failureClass: 'unknown' };
   }
 }
@@ -120,7 +129,7 @@ function classify(thrown: unknown, nowMs: number): HandlerResult {
   return {
     kind: 'failed',
     error,
-    // Our own database was not available, so this is not a bug of the handler.
+    // Treat an outage of our database as transient, because it isn't a bug in the handler.
     failureClass:
       isKind(thrown, LeaseholdError) && thrown.code === 'database_unavailable'
         ? 'transient'
@@ -132,7 +141,7 @@ function boundedRetryAfter(after: Duration | Date, nowMs: number): number {
   return Math.min(millisecondsUntil(after, nowMs), MAX_RETRY_AFTER_SECONDS * 1000);
 }
 
-/** Thrown inside a handler whose lease is lost, so that it stops. */
+/** Thrown inside a handler to stop it after its lease is lost. */
 export class LeaseLost extends Error {
   override readonly name = 'LeaseLost';
 
@@ -141,7 +150,9 @@ export class LeaseLost extends Error {
   }
 }
 
-/** Our own code throws this to end the attempt in a certain way, such as from inside a step. A user's handler never sees it. */
+/**
+ * Thrown internally, for example from inside a step, to end the attempt with a specific result. The user's handler never sees it.
+ */
 export class Interruption extends Error {
   readonly result: HandlerResult;
 
@@ -155,7 +166,7 @@ export class Interruption extends Error {
   }
 }
 
-/** Whether the worker still holds the lease after this result, and has to report. */
+/** Returns true if the worker still holds the lease after this result, and so must report the result. */
 export function keepsLease({ kind }: HandlerResult): boolean {
   return kind !== 'suspended' && kind !== 'cancelled' && kind !== 'lease_lost';
 }

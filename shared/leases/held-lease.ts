@@ -6,10 +6,11 @@ type Claim = Pick<
 >;
 
 /**
- * The lease of one attempt, as its worker holds it. Steps, output, transactions and the report all write under it, and it
- * remembers what the database has acknowledged, so that each write can say what it builds on (`leases/fence.sql`).
+ * The worker's handle on an attempt's lease. Steps, output, transactions and the report are all written under this lease. It
+ * tracks the writes that the database has acknowledged, so that each new write can specify the earlier writes it depends on
+ * (`leases/fence.sql`).
  *
- * A handler sees its three plain fields as `ctx.lease`. The getters are the arguments of a write.
+ * Handlers see the three public fields as `ctx.lease`. The getters provide the SQL arguments for each write.
  */
 export class HeldLease implements Lease, LeaseArgs {
   readonly jobId: string;
@@ -38,22 +39,28 @@ export class HeldLease implements Lease, LeaseArgs {
     return this.#claim.claim_id;
   }
 
-  /** After `giveUp`, this names a step that cannot exist, so the database rejects every write even if the lease is still valid there. */
+  /**
+   * The writes acknowledged so far. After `giveUp`, this refers to a step that can't exist, so the database rejects every write
+   * even if it still considers the lease valid.
+   */
   get seen(): Seen | undefined {
     return this.#state === 'given_up' ? { ...this.#seen, position: 0, name: '' } : this.#seen;
   }
 
-  /** What added the job. */
+  /** Where the job came from, such as a parent job. */
   get origin(): Claim['origin'] {
     return this.#claim.origin;
   }
 
-  /** Whether an earlier attempt may have stored steps or output. An undo has a step from its start. */
+  /**
+   * True if the job may already have stored steps or output. They usually come from an earlier attempt, but an undo job is
+   * created with a step.
+   */
   get mayReplay(): boolean {
     return this.#claim.is_first_lease !== true || this.#claim.has_steps === true;
   }
 
-  /** Whether the handler only waits for the `commit` of `ctx.transaction` or `ctx.finish`. */
+  /** True while the handler is just waiting for `ctx.transaction` or `ctx.finish` to commit. */
   get isCommitting(): boolean {
     return this.#state === 'committing';
   }
@@ -66,7 +73,7 @@ export class HeldLease implements Lease, LeaseArgs {
     if (this.#state !== 'given_up') this.#seen = { ...this.#seen, ...seen };
   }
 
-  /** The lease has ended as far as we know. If a failover brings it back, nothing more may be written under it. */
+  /** Marks the lease as ended, so that nothing more can be written under it even if a database failover restores it. */
   giveUp(): void {
     this.#state = 'given_up';
   }

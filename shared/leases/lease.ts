@@ -1,11 +1,11 @@
 /**
- * A lease as its holder sees it.
+ * The worker's side of a lease.
  *
- * - `LocalLease` knows how long it lasts.
- * - `Heartbeats` renews it, from the start of the handler until its report is stored, and says when the handler must stop.
- *   `Progress` says whether it may.
- * - `confirmLease` renews it before the handler begins, if the claim was slow.
- * - `sendUntilKnown` repeats a write while it lasts.
+ * - `LocalLease` tracks when the lease expires.
+ * - `Heartbeats` renews the lease from when the handler starts until the report is stored, and signals when the handler must
+ *   stop. `Progress` decides whether a renewal is allowed.
+ * - `confirmLease` renews the lease before the handler starts, if the claim was slow.
+ * - `sendUntilKnown` retries a write for as long as the lease lasts.
  */
 import type { StopReason } from '../jobs/errors.ts';
 import type { JobProgress } from '../jobs/job-status.ts';
@@ -25,39 +25,43 @@ import {
 import type { Clock, Timer, WaitPorts } from '../lib/ports.ts';
 import type { Heartbeat } from './store.ts';
 
-/** Shortest pause between two heartbeats, even for a very short lease. */
+/** Minimum interval between heartbeats, even for a very short lease. */
 const MIN_BEAT_INTERVAL_MS = 200;
-/** While a heartbeat is withheld, the worker checks this often for new progress. */
+/** How often the worker checks for new progress while it is withholding heartbeats from a stalled handler. */
 const RECHECK_MS = 1000;
 
 /**
- * The worker's own copy of its lease. Only the database clock decides who holds a lease. This copy always ends a little
- * earlier, because we count the remaining time from when we *sent* the request. So our clock need not match the database's.
+ * The worker's local copy of its lease. Only the database's clock determines who holds a lease. This copy always expires slightly
+ * earlier, because we count the remaining time from when we *sent* the request. As a result, our clock doesn't have to be in sync
+ * with the database's.
  */
 export class LocalLease {
-  /** The writes to the job's row that are in flight. */
+  /** In-flight writes to the job's row. */
   writes: Set<Promise<unknown>> | undefined;
-  /** Set while a transaction of the handler must be the only writer of that row (`transaction/isolation.ts`). */
+  /** Set while the handler's transaction needs exclusive write access to the job's row (`transaction/isolation.ts`). */
   exclusive: Promise<void> | undefined;
   #grantedAt: number;
   #remainingMs: number;
 
   /**
-   * @param sentAt local milliseconds when the claim was sent
-   * @param remainingMs left on the lease by the database clock
+   * @param sentAt when the claim was sent, in milliseconds on the local clock
+   * @param remainingMs the time left on the lease, as measured by the database
    */
   constructor(sentAt: number, remainingMs: number) {
     this.#grantedAt = sentAt;
     this.#remainingMs = remainingMs;
   }
 
-  /** Call this when the database has confirmed a heartbeat or a step. */
+  /** Extends the local lease. Call this after the database confirms a heartbeat or a step. */
   renew(sentAt: number, remainingMs: number): void {
     this.#grantedAt = sentAt;
     this.#remainingMs = remainingMs;
   }
 
-  /** Runs something that changes the job's row, such as a heartbeat or a checkpoint, as soon as no transaction forbids that. */
+  /**
+   * Sends a write to the job's row, such as a heartbeat or a checkpoint. If the handler's transaction has exclusive access to the
+   * row, the write waits until it ends.
+   */
   write<Value>(send: () => Promise<Value>): Promise<Value> {
     if (this.exclusive) return this.exclusive.then(() => this.write(send));
     const sending = send();
@@ -67,12 +71,12 @@ export class LocalLease {
     return sending;
   }
 
-  /** What was left of the lease when it was granted, in milliseconds. */
+  /** The lease's duration when it was granted or last renewed, in milliseconds. */
   get lengthMs(): number {
     return this.#remainingMs;
   }
 
-  /** Local milliseconds at which the work must stop: the end of the lease minus a margin. */
+  /** When work must stop, in milliseconds on the local clock. This is the lease's expiry minus a safety margin. */
   get stopAt(): number {
     return this.#grantedAt + this.#remainingMs - this.marginMs;
   }
@@ -81,26 +85,30 @@ export class LocalLease {
     return Math.min(LEASE_MARGIN_MS, this.#remainingMs / 10);
   }
 
-  /** Local milliseconds at which the next heartbeat is due. */
+  /** When the next heartbeat is due, in milliseconds on the local clock. */
   get nextBeatAt(): number {
     return this.#grantedAt + this.beatInterval;
   }
 
-  /** Milliseconds between two heartbeats: a third of the lease. */
+  /** The interval between heartbeats in milliseconds, which is a third of the lease's duration. */
   get beatInterval(): number {
     return Math.max(MIN_BEAT_INTERVAL_MS, this.#remainingMs / 3);
   }
 }
 
-/** The longest lease, in seconds, that ends with the invocation. If the host ends the function at its time limit, its job is due at once. */
+/**
+ * Returns the longest lease, in seconds, that won't outlast the invocation. This way, if the host kills the function at its time
+ * limit, the job is due again immediately.
+ */
 export function leaseAtMost(now: number, deadline: number): number {
   const secondsLeft = Math.floor((deadline - now) / 1000);
   return Math.min(Math.max(secondsLeft, MIN_LEASE_SECONDS), MAX_LEASE_SECONDS);
 }
 
 /**
- * The proof of progress in a heartbeat: a higher `step`, or another `progress`. The database renews a lease only with one of
- * them, which makes heartbeats idempotent. `step` only numbers the heartbeats; it has nothing to do with `shared/steps/`.
+ * The proof of progress sent with a heartbeat. The database only renews the lease if `step` has increased or `progress` has
+ * changed, which makes heartbeats idempotent. `step` is just the heartbeat's sequence number, and is unrelated to
+ * `shared/steps/`.
  */
 export interface Evidence {
   readonly step: number;
@@ -112,18 +120,18 @@ interface KeepLeaseInput extends WaitPorts {
   readonly heartbeat: (evidence: Evidence, signal: AbortSignal) => Promise<Heartbeat>;
   readonly local: LocalLease;
   readonly progress: Progress;
-  /** Returns the number of the next heartbeat. */
+  /** Returns the next heartbeat's sequence number. */
   readonly count: () => number;
-  /** Local milliseconds at which the heartbeats end, even if the lease lasts longer. */
+  /** When to stop sending heartbeats even if the lease is still valid, in milliseconds on the local clock. */
   readonly deadlineAt: number;
 }
 
 type HeartbeatsInput = Omit<KeepLeaseInput, 'deadlineAt'> & {
-  /** Called when the heartbeats end by themselves. */
+  /** Called with the reason if heartbeats end without a call to `stop`, for example because the lease was lost. */
   readonly onStop: (reason: StopReason) => void;
 };
 
-/** The heartbeats of one attempt. Most jobs are reported before the first one is due, and so cost only one timer. */
+/** Sends the heartbeats for one attempt. Most jobs finish before the first heartbeat is due, so they only cost a single timer. */
 export class Heartbeats {
   readonly #input: HeartbeatsInput;
   #deadlineAt = 0;
@@ -134,7 +142,7 @@ export class Heartbeats {
     this.#input = input;
   }
 
-  /** Starts the heartbeats, or moves their end to a later time, in local milliseconds. */
+  /** Starts sending heartbeats, or extends their deadline. `deadlineAt` is in milliseconds on the local clock. */
   keepUntil(deadlineAt: number): void {
     const { clock, timer, local, onStop } = this.#input;
     this.#deadlineAt = deadlineAt;
@@ -156,16 +164,15 @@ export class Heartbeats {
 }
 
 /**
- * Renews the lease, as far as `progress` allows. It sends a heartbeat after each third of the lease.
+ * Keeps renewing the lease for as long as `progress` allows. Sends a heartbeat each time a third of the lease has elapsed.
  *
- * - The database says `lease_lost`: the handler must stop at once, and no further heartbeat is sent.
- * - The database says that the job was cancelled: the handler must stop too. The lease is still valid, so that the attempt
- *   can be reported.
- * - A heartbeat gets no response: the handler continues, and the heartbeat is repeated until our copy of the lease ends.
+ * - If the database returns `lease_lost`, the handler must stop immediately, and no more heartbeats are sent.
+ * - If the job was cancelled, the handler must also stop, but the lease stays valid so that the attempt can be reported.
+ * - If a heartbeat gets no response, the handler keeps running, and the heartbeat is retried until the local lease expires.
  *
  * Heartbeats never extend `deadlineAt`.
  *
- * @param ended ends the heartbeats
+ * @param ended stops the heartbeats when aborted
  * @returns why the handler must stop, or undefined if `ended` fired first
  */
 async function keepLease(
@@ -182,9 +189,10 @@ async function keepLease(
     const now = clock.now();
     if (now >= input.deadlineAt) return 'run_deadline_exceeded';
     if (now >= local.stopAt) return isWithheld ? 'no_progress' : 'lease_expired';
-    // A step may have renewed the lease meanwhile.
+    // A step may have renewed the lease in the meantime, which postpones the next heartbeat.
     beatAt = Math.max(beatAt, local.nextBeatAt);
-    // Look again instead of waiting for the transaction, which renews or ends the lease if it commits.
+    // If the handler's transaction has exclusive access to the row, check again shortly instead of queuing a heartbeat behind it.
+    // Its commit will renew or end the lease.
     if (local.exclusive) beatAt = Math.max(beatAt, now + local.beatInterval / 10);
     if (now < beatAt) continue;
 
@@ -205,7 +213,7 @@ async function keepLease(
   return undefined;
 }
 
-/** Sends one heartbeat and repeats it until it gets a response or time is up. Repeats have the same number. */
+/** Sends one heartbeat, and retries it until it gets a response or runs out of time. Retries use the same sequence number. */
 async function beat(
   input: KeepLeaseInput,
   evidence: Evidence,
@@ -239,8 +247,9 @@ async function beat(
 }
 
 /**
- * A connection can go silent without closing, and the driver would wait longer than the lease lasts. So the request is hedged:
- * it is sent again after each quarter of `timeoutMs`. Earlier tries go on, because the database may only be slow.
+ * Sends a hedged request, starting another try each time a quarter of `timeoutMs` passes without a response. A connection can go
+ * silent without closing, and the driver wouldn't time out until after the lease expired. Earlier tries aren't cancelled, because
+ * the database may just be slow.
  */
 function sendHedged<Value>(
   timer: Timer,
@@ -261,24 +270,25 @@ function sendHedged<Value>(
 }
 
 interface ConfirmLeaseInput extends WaitPorts {
-  /** Our copy of the lease, counted from when the claim was sent. This function renews it. */
+  /** The local copy of the lease, measured from when the claim was sent. `confirmLease` renews it. */
   readonly local: LocalLease;
-  /** Local milliseconds after which it would be too late to begin. */
+  /** The latest time that the handler may start, in milliseconds on the local clock. */
   readonly until: number;
   /** Renews the lease. Returns the milliseconds left on it, or undefined if the lease is lost. */
   readonly renew: (signal: AbortSignal) => Promise<number | undefined>;
 }
 
 /**
- * Checks that we still hold the lease after a claim whose response came late. By then the lease may have ended, and another
- * worker may hold the job. So we renew the lease, and begin only after the database has confirmed it.
+ * Verifies that we still hold the lease after a slow claim. By the time the claim's response arrives, the lease may have expired
+ * and another worker may have the job. So we renew the lease, and only start the handler once the database has confirmed the
+ * renewal.
  *
- * @returns whether we hold the lease; also false if no response came before the lease must have ended
+ * @returns true if we hold the lease, or false if it was lost or expired before the database responded
  * @example if (!(await confirmLease({ clock, timer, log, local, until, renew }))) return;
  */
 export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
   const { clock, timer, log, local } = input;
-  // The database measured the remaining time before its response arrived, so the lease cannot last longer than this.
+  // This is an upper bound on the lease's expiry, because the database measured the remaining time before we got its response.
   let endsAt = Math.min(clock.now() + local.lengthMs, input.until);
   while (clock.now() < endsAt) {
     const sentAt = clock.now();
@@ -297,9 +307,9 @@ export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
 }
 
 /**
- * Tracks the progress of a handler. If the handler declares `progressEvery`, its lease is renewed only within that time,
- * or after new progress. So if it hangs, its lease runs out, even though its process is alive. The lease of any other handler
- * is renewed until its timeout.
+ * Tracks a handler's progress. If the job sets `progressEvery`, the lease is only renewed if the handler has made progress within
+ * that interval or since the last heartbeat. This lets a hung handler's lease expire even though its process is alive. Without
+ * `progressEvery`, the lease is renewed until the handler times out.
  */
 export class Progress {
   readonly #clock: Clock;
@@ -316,7 +326,10 @@ export class Progress {
     this.#movedAt = clock.now();
   }
 
-  /** Takes the arguments of `ctx.progress`. Returns undefined if they are the same as last time, which doesn't count as progress. */
+  /**
+   * Records a `ctx.progress` call and returns the value to store. Returns undefined if the arguments are the same as last time,
+   * which doesn't count as progress.
+   */
   report(...args: unknown[]): (JobProgress & JsonObject) | undefined {
     const object = args.find((one) => typeof one === 'object');
     const [value, label] = args.filter((one) => typeof one !== 'object');
@@ -333,18 +346,18 @@ export class Progress {
     return { fraction, text, ...(data && { data }) };
   }
 
-  /** Reports progress without a new marker, such as a finished step. */
+  /** Records progress without changing the progress text, for example when a step finishes. */
   move(): void {
     this.#movedAt = this.#clock.now();
     this.#moves += 1;
   }
 
-  /** An ended handler reports no progress, but the lease must last until the report is stored. So lift the limit. */
+  /** Stops requiring progress. A finished handler can't report any, but its lease must last until the report is stored. */
   end(): void {
     this.#everyMs = Infinity;
   }
 
-  /** Whether the lease may be renewed now. */
+  /** Returns true if the handler has made enough recent progress for the lease to be renewed. */
   hasEvidence(): boolean {
     return this.#moves > this.#movesSent || this.#clock.now() - this.#movedAt < this.#everyMs;
   }
@@ -357,10 +370,10 @@ export class Progress {
 }
 
 /**
- * Sends a report or a checkpoint, and retries it while its outcome is unknown. The outcome `unknown` means that no response
- * came, so the database may or may not have stored the report.
+ * Sends a report or a checkpoint, and retries until the database responds. If time runs out first, it returns `unknown`, meaning
+ * that the write may or may not have been stored.
  *
- * @param getUntil returns the local milliseconds after which it is not repeated. Heartbeats may move them
+ * @param getUntil returns the retry deadline, in milliseconds on the local clock. Heartbeats may extend it
  * @throws {LeaseholdError} if the database rejects the report
  */
 export async function sendUntilKnown<Outcome>(

@@ -1,7 +1,8 @@
 /**
- * All that a worker asks of the database, as types. Fields have their SQL names.
+ * Types for all of the calls that a worker makes to the database. Fields use their SQL names.
  *
- * There are two stores: `shared/worker/sql-store.ts` calls the SQL functions, and `shared/client/work.ts` calls the HTTP API.
+ * `Store` has two implementations: `shared/worker/sql-store.ts` calls the SQL functions, and `shared/client/work.ts` calls the
+ * HTTP API.
  */
 import type { Args } from '../database/call-sql.ts';
 import type { FailureClass } from '../jobs/errors.ts';
@@ -10,15 +11,18 @@ import type { JobState } from '../jobs/states.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
 import type { Limit, LimitUse, StoredUse } from '../jobs/define-limit.ts';
 
-/** Identifies a lease. Every call about the lease must send all three values; otherwise the lease is treated as lost. */
+/** Identifies a lease. Every call that uses the lease must include all three values, or the lease is treated as lost. */
 export interface Lease {
   readonly jobId: string;
   readonly owner: string;
-  /** From the claim. A 64-bit number as text. */
+  /** The fencing token issued when the job was claimed. It is a 64-bit integer, encoded as a string. */
   readonly fencingToken: string;
 }
 
-/** The worker's last acknowledged writes, by which the database detects a failover: see `migrations/routines/leases/fence.sql`. */
+/**
+ * The worker's last acknowledged writes. The database uses them to detect writes lost in a failover (see
+ * `migrations/routines/leases/fence.sql`).
+ */
 export type Seen = Readonly<{
   position?: number | undefined;
   name?: string;
@@ -26,12 +30,12 @@ export type Seen = Readonly<{
   log?: number;
 }>;
 
-/** Picks the fields that each write under a lease sends. */
+/** Extracts the fields that must be sent with every write under a lease. */
 export function toLeaseArgs({ job_id, fencing_token, claim_id, seen }: LeaseArgs): LeaseArgs {
   return { job_id, fencing_token, claim_id, seen };
 }
 
-/** A job and the lease on it, as `leasehold.claim` returns them. */
+/** A job and its lease, as returned by `leasehold.claim`. */
 export type ClaimedJob = {
   readonly job_id: string;
   readonly queue: string;
@@ -40,27 +44,30 @@ export type ClaimedJob = {
   readonly payload_types?: JsonValue;
   readonly headers: JsonObject;
   readonly schema_version: number;
-  /** Grows with each claim of the job. A 64-bit number as text. */
+  /** Increases each time the job is claimed. It is a 64-bit integer, encoded as a string. */
   readonly fencing_token: string;
   readonly attempt: number;
   readonly max_attempts: number;
   readonly lease_seconds: number;
-  /** Milliseconds that were left when the database responded, as text. Unlike a time, they don't depend on clock skew. */
+  /**
+   * The milliseconds remaining when the database responded, as a string. Unlike a timestamp, a duration isn't affected by clock
+   * skew.
+   */
   readonly lease_remaining_ms: string;
   readonly run_remaining_ms: string;
   readonly run_deadline_at: Date;
   readonly created_at: Date;
   readonly ordering_key: string | null;
   readonly note: string | null;
-  /** Whether a lease of the job has expired before. */
+  /** True if one of the job's earlier leases expired. */
   readonly recovered: boolean;
   readonly origin?: Origin | null;
-  /** Whether other jobs may wait for its slot. */
+  /** True if other jobs may be waiting for this job's slot. */
   readonly is_limited?: boolean;
-  /** Whether an earlier attempt has recorded a step. */
+  /** True if an earlier attempt recorded a step. */
   readonly has_steps?: boolean;
   readonly is_first_lease?: boolean;
-  /** If this lease expires, the job has reached its `max_crashes`. */
+  /** True if the job would reach its `max_crashes` if this lease expired. */
   readonly stops_at_crash?: boolean;
   /** Set by the worker, not by the database. */
   claim_id?: string | undefined;
@@ -68,22 +75,25 @@ export type ClaimedJob = {
 
 export interface Claimed {
   readonly jobs: readonly ClaimedJob[];
-  /** When the request that took the jobs was sent, in local milliseconds. Leases are counted from there. */
+  /** When the claim request was sent, in milliseconds on the local clock. Lease durations are measured from this time. */
   readonly sentAt: number;
-  /** Whether it has met a job that must not be prefetched: see `migrations/routines/leases/prefetch.sql`. */
+  /**
+   * True if the claim encountered a job on its last attempt, which must not be prefetched (see
+   * `migrations/routines/leases/prefetch.sql`).
+   */
   readonly metLastChance?: boolean;
 }
 
-/** The routines that end an attempt without a success. */
+/** The SQL functions that end an attempt with an outcome other than success. */
 export type ReportName = 'fail' | 'decline' | 'escalate' | 'snooze' | 'release' | 'pause';
 
-/** The arguments of a routine, without the owner: the store knows it. */
+/** An SQL function's arguments except `owner`, which the store fills in. */
 export type Request<Name extends ReportName | 'claim_as_app' | 'complete' | 'heartbeat'> = Omit<
   Args<Name>,
   'owner'
 >;
 
-/** What the report of an attempt says about its steps. `leasehold.fail` explains the fields. */
+/** The step-related fields in an attempt's report. They are documented in `leasehold.fail`. */
 export type StepFacts = Pick<Request<'fail'>, 'step' | 'has_work'>;
 
 export type Success = Pick<
@@ -104,7 +114,7 @@ export type Reported = {
 
 export const LEASE_LOST = { outcome: 'lease_lost' } as const;
 
-/** Another transaction holds the row of the job, and nothing has changed. */
+/** The write was skipped because another transaction has locked the job's row. */
 export type Locked = { readonly outcome: 'locked' };
 
 export type Completed = Reported | Locked;
@@ -116,7 +126,7 @@ export type Heartbeat = {
   readonly cancel_requested: boolean;
 };
 
-/** A piece of a job's output. `leasehold.append_output` explains the fields. */
+/** A piece of a job's output. The fields are documented in `leasehold.append_output`. */
 export interface Chunk {
   readonly seq: number;
   readonly kind: 'log' | 'stream' | 'progress';
@@ -134,13 +144,16 @@ export type OutputStored = {
 };
 
 /**
- * Where a worker claims jobs and reports on them: the SQL functions, or the HTTP API. Any call may reject with its outcome
- * unknown, so each is idempotent.
+ * The backend that a worker uses to claim jobs and report outcomes, either the SQL functions or the HTTP API. Every call is
+ * idempotent, because a call that fails may still have taken effect.
  */
 export interface Store {
-  /** The owner of its leases. */
+  /** The owner name for the leases claimed through this store. */
   readonly owner: string;
-  /** @param stop fires when the worker stops. Jobs that were claimed all the same must be returned, so that it releases them */
+  /**
+   * @param stop aborts when the worker stops. If jobs were claimed anyway, they must still be returned so that the worker can
+   * release them
+   */
   claim(
     request: Request<'claim_as_app'> & { readonly queue: string; readonly claim_id: string },
     stop: AbortSignal,
@@ -149,65 +162,78 @@ export interface Store {
   /**
    * Reports 1 to 100 successes in one commit. Returns their outcomes in the same order.
    *
-   * @param mayWait only for a single success: it may wait for a lock, instead of returning `locked`
+   * @param mayWait true to wait for a lock instead of returning `locked`. Only allowed when reporting a single success
    */
   complete(successes: readonly Success[], mayWait: boolean): Promise<readonly Completed[]>;
   report<Name extends ReportName>(name: Name, request: Request<Name>): Promise<Reported>;
-  /** Undefined: the jobs have no handler of their own, so nothing is stored. */
+  /** Stores job output. Undefined if the jobs don't have their own handler, in which case no output is stored. */
   readonly output?:
     | {
         readonly append: (lease: LeaseArgs, chunks: readonly Chunk[]) => Promise<OutputStored>;
-        /** The shortest pause between two calls of an attempt, if it is longer than usual. */
+        /** Minimum interval between an attempt's `append` calls. Only set if it is longer than the default. */
         readonly intervalMs?: number | undefined;
       }
     | undefined;
-  /** Undefined over HTTP, because the API has no calls for steps. */
+  /** Stores steps. Undefined for the HTTP store, because the API doesn't support steps. */
   readonly steps?: StepStore;
 }
 
-/** The routines of steps: in the database, or in memory for `leasehold/testing`. Each call is idempotent. */
+/** Storage for steps, backed by the database, or by memory in `leasehold/testing`. Every call is idempotent. */
 export interface StepStore {
-  /** Only in the test kit, which has no app: returns the limits of these uses, as if an app had listed them. */
+  /**
+   * Returns the limits that `uses` refers to, as if an app had declared them. Only the test kit implements this, because it has
+   * no app.
+   */
   declareLimits?(uses: readonly LimitUse[]): readonly Limit[];
-  /** Reads a page of what the job has recorded. `leasehold.load_steps` explains the rows. */
+  /** Reads a page of the job's recorded steps. The rows are documented in `leasehold.load_steps`. */
   load(
     lease: LeaseArgs,
     page: Pick<Args<'load_steps'>, 'after' | 'after_position'>,
   ): Promise<readonly LoadedRow[]>;
   write(lease: LeaseArgs, write: StepWrite): Promise<StepWritten>;
-  /** Writes 1 to 100 steps of any jobs in one commit, and waits for no lock. Returns their outcomes in the same order. */
+  /**
+   * Saves 1 to 100 steps in one commit, without waiting for locks. The steps may belong to different jobs. Returns their outcomes
+   * in the same order.
+   */
   readonly saveAll?: (
     steps: readonly (LeaseArgs & Extract<StepWrite, { routine: 'save_step' }>)[],
   ) => Promise<readonly (StepWritten | Locked)[]>;
-  /** Opens and decides waits. `leasehold.wait` explains the rows. */
+  /** Starts new waits and resolves those that are over. The rows are documented in `leasehold.wait`. */
   wait(
     lease: LeaseArgs,
     waits: readonly Wait[],
     suspend: boolean,
     known: number,
   ): Promise<readonly (StepWritten | StillOpen)[]>;
-  /** Takes or gives back the limits of 1 to 100 jobs or steps. Only `acquire_limits` returns a row for each, in their order. */
+  /**
+   * Acquires or releases limits for 1 to 100 jobs or steps. Only `acquire_limits` returns one row per request, in the same order.
+   */
   callLimits(
     routine: 'acquire_limits' | 'release_limits',
     requests: readonly LimitRequest[],
   ): Promise<readonly (Acquired | Locked)[]>;
-  /** Records that the handler has acted on the errors of these steps. Returns false if the lease is lost. */
+  /** Records that the handler has acted on these steps' errors. Returns false if the lease was lost. */
   keepErrors?(lease: LeaseArgs, names: readonly string[]): Promise<boolean>;
-  /** Wakes the dispatcher to start undos that are now owed, and to advance wait lists that the losers of a race have left. */
+  /**
+   * Wakes the dispatcher so that it starts any undos that now need to run, and advances any wait lists that a race's losing
+   * branches were removed from.
+   */
   wakeDispatcher?(): void;
-  /** For `shared/steps/late-code.ts`. */
+  /** Support for handler code that keeps running after its job is suspended (`shared/steps/late-code.ts`). */
   readonly lateCode?: {
-    /** The option `suspendGrace`. */
+    /** The value of the `suspendGrace` option. */
     readonly graceMs: number;
-    /** Keeps the invocation until this task has ended. The task holds no slot. */
+    /** Keeps the invocation alive until the task finishes. The task doesn't occupy a slot. */
     keepAlive(task: Promise<unknown>): void;
-    /** Makes a job due whose attempt has ended too early. `leasehold.resume` explains it. */
+    /** Makes a job due again because it was suspended too early. See `leasehold.resume`. */
     resume(lease: LeaseArgs, idleMs: number): void;
-    /** For a job that another attempt would not help. `leasehold.record_stall` explains it. */
+    /** Records that the job is stalled, for cases where another attempt wouldn't help. See `leasehold.record_stall`. */
     recordStall(lease: LeaseArgs): Promise<unknown>;
   };
   loadConcurrentOutput?(lease: LeaseArgs): Promise<readonly ConcurrentOutput[]>;
-  /** Reads a page of the list of a spawn or a join, after its first `after` entries. Only if the step has no result. */
+  /**
+   * Reads a page of a spawn's or join's children, skipping the first `after` entries. Only used if the step has no stored result.
+   */
   loadChildren?(
     lease: LeaseArgs,
     page: { readonly name: string; readonly after: number },
@@ -218,17 +244,20 @@ export type LeaseArgs = Readonly<
   Pick<ClaimedJob, 'job_id' | 'fencing_token' | 'claim_id'> & { seen?: Seen | undefined }
 >;
 
-/** A routine that writes a step, and its arguments. Inside a loop, the name starts with `<loop>/<iteration>/`. */
+/**
+ * The name of an SQL function that writes a step, along with its arguments. Inside a loop, the step's `name` starts with
+ * `<loop>/<iteration>/`.
+ */
 export type StepWrite = { readonly name: string } & (
   | (StepValue & {
       readonly routine: 'save_step';
       readonly state:
         'done' | 'failed' | 'retrying' | 'begun' | 'not_done' | 'rejected' | 'committed';
-      /** How often the step has failed so far. */
+      /** The number of times the step has failed so far. */
       readonly failures: number;
       readonly took_ms: number;
       readonly backoff_ms?: number | undefined;
-      /** With an error. `leasehold.count_step_error` explains it. */
+      /** Set if the step threw an error. The fields are documented in `leasehold.count_step_error`. */
       readonly retry?: {
         readonly class: FailureClass;
         readonly retry_after_ms: number | undefined;
@@ -240,7 +269,10 @@ export type StepWrite = { readonly name: string } & (
       };
       readonly result_problem?: string;
     })
-  /** Ends an iteration of a loop, and deletes its steps. `iteration` comes next and starts with `value`. Null ends the loop, and so does `is_last`. */
+  /**
+   * Ends a loop iteration and deletes its steps. `iteration` is the next iteration's number, and `value` is its input. The loop
+   * ends if `value` is null or `is_last` is true.
+   */
   | (Omit<StepValue, 'result'> & {
       readonly routine: 'next_iteration';
       readonly iteration: number;
@@ -249,7 +281,8 @@ export type StepWrite = { readonly name: string } & (
       readonly keep_undos?: boolean | undefined;
     })
   /**
-   * Stores a step's undo before the step runs or, if no job is given, marks the step as a pivot. The result is the step's idempotency key.
+   * Stores a step's undo before the step runs. If `job` is undefined, it marks the step as a pivot instead. The result is the
+   * step's idempotency key.
    */
   | {
       readonly routine: 'begin_undo';
@@ -257,12 +290,12 @@ export type StepWrite = { readonly name: string } & (
       readonly job: NewJob | undefined;
       readonly settle_ms: number | undefined;
     }
-  /** Records the winner of a race, and withdraws the open calls of the other branches. */
+  /** Records the winner of a race, and withdraws the losing branches' unfinished calls. */
   | {
       readonly routine: 'end_race';
       readonly winner: string;
       readonly has_thrown: boolean;
-      /** All names that the losers have used. */
+      /** All step names used by the losing branches. */
       readonly lost: readonly string[];
       readonly losers: readonly Pick<LoadedStep, 'name' | 'kind'>[];
     }
@@ -277,11 +310,11 @@ export type StepWrite = { readonly name: string } & (
 
 export type Wait = {
   readonly name: string;
-  /** `step`: the backoff of a step. */
+  /** The kind of wait. `step` means that a step is backing off before a retry. */
   readonly kind: 'sleep' | 'signal' | 'join' | 'question' | 'step';
-  /** A call of this attempt has left it open. */
+  /** True if an earlier call in this attempt found that the wait was still open. */
   readonly is_open?: true;
-  /** Default: no limit. */
+  /** If omitted, the wait never times out. */
   readonly timeout_ms?: number | undefined;
   readonly options?: {
     readonly signals?: readonly string[];
@@ -296,35 +329,41 @@ export type Wait = {
 export type StepValue = {
   /** The result or the error, as JSON text. */
   readonly result: string | null;
-  /** Its `TypeAnnotations`, as JSON text. */
+  /** The result's `TypeAnnotations`, as JSON text. */
   readonly result_types?: string | null;
 };
 
 export type StepRecord = StepValue & {
   readonly name: string;
-  /** `begun`: it may have happened. `retrying`: it may run again. `open`: a wait or a loop that is not over. `withdrawn`: it has lost a race. */
+  /**
+   * A `begun` step may or may not have taken effect, and a `retrying` step may run again. `open` is an unfinished wait or loop.
+   * `withdrawn` means that the step's branch lost a race.
+   */
   readonly state: 'done' | 'failed' | 'begun' | 'retrying' | 'open' | 'withdrawn';
-  /** Numbers the step results of a job in commit order. Null: the step has no result yet. */
+  /** The result's position among the job's step results, in commit order. Null if the step has no result yet. */
   readonly position: number | null;
   readonly result_problem?: string | null;
-  /** In the response to an error or a snooze: the milliseconds until the step runs again. */
+  /** Milliseconds until the step runs again. Only set in the response to an error or a snooze. */
   readonly due_ms?: string | null;
 };
 
 export type LoadedStep = StepRecord & {
   readonly kind: 'spawn' | 'loop' | 'race' | Wait['kind'];
-  /** The failures of a step, or the iteration of a loop. */
+  /** A step's failure count, or a loop's iteration number. */
   readonly count: number;
-  /** Whether the backoff of a step still lasts. Null if it has none. */
+  /** True if the step is still backing off. Null if it has no backoff. */
   readonly backs_off?: boolean | null;
-  /** Whether a step has no attempt left. If it is `begun`, only its check is missing. */
+  /** True if the step has no attempts left. If its state is `begun`, only its check still has to run. */
   readonly is_used_up?: boolean | null;
-  /** A retry kept this step only for its check, so the handler has new work to do before it reaches the step. */
+  /**
+   * True if the job was retried and this step was kept only so that its check can run. In that case, the handler is expected to
+   * do new work before it reaches the step.
+   */
   readonly is_redone?: boolean | null;
   readonly is_built_on?: boolean | null;
-  /** The type of an undo that it holds. */
+  /** The job type of the undo that is stored for this step, if any. */
   readonly undo_type?: string | null;
-  /** The type of the step's undo if a pivot dropped that undo, or '' if the step is a pivot that has happened. */
+  /** The job type of the step's undo if a pivot discarded that undo, or '' if the step is itself a completed pivot. */
   readonly kept_type?: string | null;
 };
 
@@ -337,7 +376,7 @@ export type LoadedRow = (LoadedStep | { readonly name: null }) & {
   readonly resumes_under_rate?: boolean | null;
 };
 
-/** Output that was written concurrently with a step. The value of a log line is its message. */
+/** Output that was written concurrently with a step. For a log line, `value` is the message. */
 export type ConcurrentOutput = {
   readonly kind: string;
   readonly name: string;
@@ -345,14 +384,17 @@ export type ConcurrentOutput = {
   readonly after_call: string;
 };
 
-/** What a write of a step returns. `leasehold.enter_step` explains the rejections. */
+/** The result of writing a step. The rejection outcomes are documented in `leasehold.enter_step`. */
 export type StepWritten =
   | (StepRecord & {
-      /** `exists`: the step had ended before, and the stored result counts. `saved` does not repeat a result that was sent. */
+      /**
+       * `exists` means that the step had already finished, so its stored result takes precedence. A `saved` response doesn't echo
+       * the result that was sent.
+       */
       readonly outcome: 'saved' | 'exists';
       readonly lease_remaining_ms: string;
       readonly cancel_requested: boolean;
-      /** Set if an undo is owed. */
+      /** Set if an undo now needs to run. */
       readonly run_at?: Date | null;
     })
   | { readonly outcome: 'suspended'; readonly run_at: Date | null }
@@ -364,12 +406,12 @@ export type StepWritten =
     };
 
 export type LimitRequest = LeaseArgs & {
-  /** Empty for the job itself. */
+  /** The step's name, or an empty string if the limits are for the job itself. */
   readonly step: string;
   readonly limits: readonly (StoredUse & { readonly pause_ms?: number | undefined })[];
 };
 
-/** What is wrong with the use of a limit. */
+/** Describes a problem with how a job or step uses a limit. */
 export type LimitNotice = {
   readonly code:
     | 'not_stored'
@@ -379,13 +421,13 @@ export type LimitNotice = {
     | 'limit_not_corrected'
     | 'resumed_under_rate';
   readonly limit?: string;
-  /** The limit whose permit the job holds. */
+  /** The limit for which the job already holds a permit. */
   readonly held?: string;
   readonly wanted?: number;
   readonly most?: number;
 };
 
-/** `leasehold.acquire_limits` explains the outcomes. */
+/** The result of acquiring limits. The outcomes are documented in `leasehold.acquire_limits`. */
 export type Acquired =
   | {
       readonly outcome: 'acquired';
@@ -396,7 +438,7 @@ export type Acquired =
   | { readonly outcome: 'rejected'; readonly notice: LimitNotice }
   | { readonly outcome: 'waiting' | Exclude<StepWritten['outcome'], 'saved'> };
 
-/** No wait is over. The earliest timeout is in `due_ms`. */
+/** Returned if all of the waits are still open. `due_ms` is the time until the earliest timeout. */
 export type StillOpen = { readonly outcome: 'open'; readonly due_ms: string | null };
 
 /** The arguments of `leasehold.add_as_step`. */
@@ -408,7 +450,7 @@ export interface Additions {
     readonly outbox: unknown;
   }[];
   readonly actor: string;
-  /** The same events, for the test kit. */
+  /** The events in `events`, with their type and data, for use by the test kit. */
   readonly published: readonly {
     readonly id: string;
     readonly type: string;

@@ -1,9 +1,9 @@
 /**
- * The heartbeats of a worker's jobs share statements, and so does their output. With a statement each, 1,000 jobs would need
- * more round trips than a pool can make.
+ * Batches heartbeats and output writes across a worker's jobs. With one statement per write, 1,000 jobs would need more round
+ * trips than a connection pool can handle.
  *
- * A batch skips a locked job, whose write joins a later batch. Only a write that is sent alone waits for the lock. So locked
- * jobs take one connection at most, however many there are.
+ * If a job's row is locked, the batch skips it, and the write is retried in a later batch. A write only waits for the lock if it
+ * is sent on its own. This way, any number of locked jobs tie up at most one connection.
  */
 import { callSql } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
@@ -14,7 +14,7 @@ import type { Sql, Timer } from '../lib/ports.ts';
 import { LEASE_LOST } from './store.ts';
 
 const LOCKED_PAUSE_MS = 50;
-/** About as long as a single statement would wait for the lock. */
+/** These retries add up to about as long as a single statement would wait for the lock. */
 const MAX_LOCKED_TRIES = 300;
 
 type Routine = 'heartbeat' | 'append_output';
@@ -28,19 +28,23 @@ interface WriteOptions {
   readonly sql: Sql;
   readonly timer: Timer;
   readonly owner: string;
-  /** False: each write has its own statement. */
+  /** If false, each write is sent in its own statement. */
   readonly isBatched: boolean;
   readonly maxInFlight?: number;
 }
 
-/** Returns a function that calls the routine for one job. Its signal ends the repeats for a locked job. */
+/**
+ * Returns a function that calls `routine` for one job. If the job is locked, that function retries, and its `signal` cancels the
+ * retries.
+ */
 export function writeTogether<Row extends { readonly outcome: string }>(
   routine: Routine,
   { sql, timer, owner, isBatched, maxInFlight }: WriteOptions,
 ): (request: Write['request'], signal?: AbortSignal) => Promise<Row> {
   const send = (writes: Write[], isLone: boolean): Promise<unknown[]> => {
     const requests = writes.map(({ request }) => request);
-    // The statement is cancelled once nobody waits for it, so that a late retry cannot renew a lease that was given up.
+    // Cancel the statement once all of its callers have aborted, so that a delayed retry can't renew a lease that the worker has
+    // given up.
     const stop = new AbortController();
     const check = () => writes.every(({ signal }) => signal?.aborted) && stop.abort();
     for (const { signal } of writes) signal?.addEventListener('abort', check);

@@ -1,11 +1,13 @@
 /**
- * `ctx.enqueue` and `ctx.publish` in a job with steps. Its handler runs from the start after each wait, so a call without a name
- * would add its job again each time. With a name, the call is a step (`shared/transaction/add-step.ts`).
+ * Handles `ctx.enqueue` and `ctx.publish` in jobs that have steps. The handler reruns from the start after each wait, so an
+ * unnamed call would enqueue its job again every time. Giving the call a name makes it a step (`shared/transaction/add-step.ts`).
  *
- * A plain job needs no names, and a step would make it a workflow. So an unnamed call is an error only once the attempt has also
- * reached a step, in either order. The handler cannot catch that error, because it would then go on adding jobs twice.
+ * A job without steps doesn't need names, and requiring them would turn it into a workflow. So an unnamed call is only an error
+ * if the attempt also reaches a step, whether before or after the call. The handler isn't allowed to catch this error, because it
+ * would then keep enqueuing duplicates.
  *
- * The same holds for `jobs.enqueue` and `jobs.publish`, which find their attempt through the async context (`watch`).
+ * The same rule applies to `jobs.enqueue` and `jobs.publish`, which find the current attempt through the async context (see
+ * `watch`).
  */
 import type { Hooks, JobContext } from '../handlers/context.ts';
 import { splitArgs } from '../jobs/enqueue.ts';
@@ -18,13 +20,13 @@ type Call = (...args: unknown[]) => Promise<never>;
 
 const loadAddStep = () => import('../transaction/add-step.ts');
 
-/** Enforces this rule for one attempt. */
+/** Prevents an attempt from mixing steps with unnamed `enqueue` or `publish` calls. */
 export class Adders {
   readonly #hooks: Pick<Hooks, 'enqueueHooks' | 'listeners'> | undefined;
   readonly #isInStep: () => boolean;
   #hasSteps = false;
   #isFinishing = false;
-  /** The first call without a name outside of a step. */
+  /** The first unnamed call that the handler made outside a step. */
   #unnamed: Verb | undefined;
 
   constructor(
@@ -35,7 +37,7 @@ export class Adders {
     this.#isInStep = isInStep;
   }
 
-  /** The handler has reached a step. Returns the error with which the job must fail instead, if any. */
+  /** Records that the handler has reached a step. If it has also made an unnamed call, returns the error to fail the job with. */
   noteStep(): PermanentError | undefined {
     this.#hasSteps = true;
     const verb = this.#unnamed;
@@ -48,9 +50,11 @@ export class Adders {
   }
 
   /**
-   * Starts a handler so that the rule also holds for its calls of `jobs.*`, and so that the jobs which they add link to this one.
+   * Starts the handler in an async context that its `jobs.*` calls can see. This lets us check those calls too, and link the jobs
+   * they enqueue to this job.
    *
-   * @param run resolves when the attempt ends, which a suspended handler never does
+   * @param run resolves when the attempt ends. We can't use the handler's promise, because it never settles if the job is
+   * suspended
    */
   watch(
     jobId: string,
@@ -87,7 +91,7 @@ export class Adders {
     [first, ...args]: unknown[],
   ): Promise<unknown> {
     if (typeof first === 'string') {
-      // Reject instead of staying pending, because the transaction must end.
+      // Reject rather than leave the promise pending, because the transaction would otherwise stay open.
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
           invalid(`Step "${first}": Inside a transaction, leave out the name, and pass { tx }.`),
@@ -101,7 +105,7 @@ export class Adders {
     return this.#check(context, verb, first, args) ?? unnamed(first, ...args);
   }
 
-  /** Notes a call without a name. If it must not run, this fails the job, and returns what the caller gets instead. */
+  /** Records an unnamed call. If the call isn't allowed, fails the job and returns the promise to give to the caller instead. */
   #check(
     context: Pick<JobContext, '~fail'>,
     verb: Verb,
@@ -114,7 +118,7 @@ export class Adders {
       if (this.#hasSteps || isReplay) {
         const error = this.noteStep();
         const failing = context['~fail'](error);
-        // That promise stays pending, which would keep a transaction open for ever.
+        // Inside a transaction, reject instead. `failing` never settles, so it would keep the transaction open forever.
         return isInCallback() || splitArgs(first, args)[1].tx ? Promise.reject(error) : failing;
       }
     }

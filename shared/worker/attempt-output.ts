@@ -1,4 +1,4 @@
-/** Where the logs, progress and streams of one attempt go, and which of them a replay drops. */
+/** Routes an attempt's logs, progress and streams, and drops the duplicates that a replay produces. */
 import type { HeldLease } from '../leases/held-lease.ts';
 import type { ClaimedJob, Store } from '../leases/store.ts';
 import type { Logger, WaitPorts } from '../lib/ports.ts';
@@ -11,18 +11,18 @@ interface OutputInput {
   readonly job: ClaimedJob;
   readonly lease: HeldLease;
   readonly store: Store['output'];
-  /** Gets a copy of each log line. */
+  /** The logger that receives a copy of each line the handler logs. */
   readonly handlerLog: Logger;
-  /** Local milliseconds after which a failed write is not retried. */
+  /** Returns the deadline for retrying a failed write, in milliseconds on the local clock. */
   readonly getUntil: () => number;
   readonly onCancel: () => void;
 }
 
-/** The steps of the attempt. They know what earlier attempts have written (`steps/replay.ts`), and pass on only what is new. */
+/** Forwards only output that earlier attempts haven't already written. The attempt's steps implement this (`steps/replay.ts`). */
 type ReplayFilter = { write(output: Output): void } | undefined;
 
 export class AttemptOutput {
-  /** Created by the first output. */
+  /** Created lazily on the first write. */
   writer: OutputWriter | undefined;
   readonly #input: OutputInput;
   #isClosed = false;
@@ -32,10 +32,10 @@ export class AttemptOutput {
   }
 
   /**
-   * Writes output from outside of steps, unless an earlier attempt has written it.
+   * Writes output that was produced outside a step, unless an earlier attempt already wrote it.
    *
-   * @param steps only if they are loaded, or being loaded
-   * @param loadSteps only while the handler can still call a step
+   * @param steps the attempt's steps, if they are loaded or loading
+   * @param loadSteps loads the steps. Undefined if the handler can't call any more steps
    */
   writeOnce(
     output: Output,
@@ -44,8 +44,8 @@ export class AttemptOutput {
   ): void {
     const filter = steps ?? (this.#input.lease.mayReplay ? loadSteps?.() : undefined);
     if (filter !== undefined) return filter.write(output);
-    // The job may move to another invocation before its first step, so even a log line before it must record its position.
-    // Otherwise the replay would not recognise the line.
+    // Record a log line's position even before the first step. The job may move to another invocation before that step runs, and
+    // the replay needs the position to recognize the line as a duplicate.
     const needsPosition = output.kind === 'log' && loadSteps !== undefined;
     this.write(needsPosition ? { ...output, after_call: '', is_alone: true } : output);
   }
@@ -66,7 +66,7 @@ export class AttemptOutput {
     this.writer.write(output);
   }
 
-  /** From now on, only the app's logger gets what the handler writes. */
+  /** Stops storing output. Anything that the handler logs after this only goes to the app's logger. */
   close(): void {
     this.#isClosed = true;
     this.writer?.close();

@@ -1,9 +1,9 @@
 /**
- * `runBatch`: one call of a handler for many jobs.
+ * Implements `runBatch`, which handles many jobs in a single handler call.
  *
- * Each job still has its own attempt, with its own lease, context and report. Where the attempt would call `run`, it joins
- * the batch call and waits. When the last job has joined, `runBatch` starts. `succeed` and `fail` then end the wait of one
- * job, just as if its `run` had returned or thrown.
+ * Each job still has its own attempt, with its own lease, context and report. Instead of calling `run`, the attempt joins the
+ * batch call and waits. `runBatch` starts once the last job has joined. Calling `succeed` or `fail` on a job then ends that job's
+ * wait, just as if its `run` had returned or thrown.
  */
 import type {
   BatchContext,
@@ -13,10 +13,11 @@ import type {
   RunBatch,
 } from '../handlers/context.ts';
 
-/** One call of `runBatch`. It starts when each of its jobs has joined or left. */
+/** A single `runBatch` call. It starts once every one of its jobs has either joined or left. */
 export interface BatchCall {
   /**
-   * Waits until the job has an outcome, or the call ends. Then it returns or throws, as `run` would for this job.
+   * Adds a job to the batch, and waits until the job has an outcome or `runBatch` finishes. Then returns or throws, as `run`
+   * would for this job.
    *
    * @param signal the context's signal. It is passed separately, because reading `context.signal` counts as a read by the
    *   handler
@@ -27,11 +28,11 @@ export interface BatchCall {
     context: JobContext,
     signal?: AbortSignal,
   ): Promise<unknown>;
-  /** The jobs for which the handler has called `succeed`. */
+  /** The ids of the jobs that the handler has called `succeed` on. */
   readonly succeeded: ReadonlySet<string>;
-  /** Stops waiting for a job, for example because its payload is invalid. */
+  /** Lets the batch start without this job, for example because its payload is invalid. */
   leave(jobId: string): void;
-  /** Ends when the call does, and never rejects. Undefined: it is not running. */
+  /** Returns a promise that resolves when `runBatch` finishes, or undefined if it isn't running. The promise never rejects. */
   running(): Promise<unknown> | undefined;
 }
 
@@ -41,7 +42,7 @@ interface OpenJob {
   readonly resolve: (result?: unknown) => void;
 }
 
-/** @param stopping once it has fired, the call does not begin, and its jobs throw the reason */
+/** @param stopping if this aborts before the batch starts, `runBatch` isn't called, and each job throws the abort reason */
 export function createBatchCall(jobIds: readonly string[], stopping?: AbortSignal): BatchCall {
   /** The jobs that have neither joined nor left. */
   const missing = new Set(jobIds);
@@ -58,7 +59,7 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
     runBatch: RunBatch<unknown>,
     { env, enqueue, publish, timeLeftMs }: JobContext,
   ) => {
-    // A job that was stopped while it waited is not part of the call.
+    // Exclude jobs that were stopped while they were waiting for the batch to start.
     for (const { job, signal } of open.values()) if (signal.aborted) job.fail(signal.reason);
     const joined = jobIds.flatMap((id) => open.get(id) ?? []);
     const jobs = joined.map(({ job }) => job);
@@ -72,7 +73,7 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
       timeLeftMs,
       progress,
       get signal() {
-        // The handler may now return early because of a signal, and each job's attempt must know that.
+        // Mark each job's signal as read, so that its attempt knows that the handler may return early on an abort.
         for (const job of jobs) void job.context.signal;
         return stop.signal;
       },
@@ -104,7 +105,7 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
           },
         };
         open.set(job.id, { job: batchJob, signal, resolve });
-        // The signal of the batch fires when all of its open jobs must stop. A missing job may still join.
+        // Abort the batch's signal once all of its unfinished jobs are aborted, but not while more jobs may still join.
         signal.addEventListener('abort', () => {
           const isLast = [...open.values()].every((other) => other.signal.aborted);
           if (isLast && missing.size === 0) stop.abort(signal.reason);

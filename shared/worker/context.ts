@@ -1,4 +1,4 @@
-/** Builds the two arguments of a handler, `run(job, ctx)`. `shared/handlers/context.ts` has their types. */
+/** Builds the two arguments for a handler's `run(job, ctx)`. Their types are defined in `shared/handlers/context.ts`. */
 import type {
   AttemptContext,
   AttemptControl,
@@ -19,7 +19,10 @@ import type { BatchCall } from './batch.ts';
 // `context.signal` is a getter, because an AbortController is costly and most handlers never read it.
 const GET_SIGNAL = Symbol('signal');
 type WithSignal = { readonly [GET_SIGNAL]: () => AbortSignal };
-/** An own property, so that `{ ...ctx }` has it too. All contexts share this getter, or V8 would make each a slow dictionary. */
+/**
+ * `signal` is an own property so that `{ ...ctx }` includes it. All contexts share this getter, because with separate getters V8
+ * would put each context into slow dictionary mode.
+ */
 const LAZY_SIGNAL = {
   enumerable: true,
   configurable: true,
@@ -28,7 +31,7 @@ const LAZY_SIGNAL = {
   },
 };
 
-/** The context before the app has added its parts. */
+/** The handler's context, before the app adds its fields. */
 export type WorkerContext = AttemptContext & Steps<JobContext>;
 
 interface ContextParts
@@ -36,13 +39,16 @@ interface ContextParts
   readonly ports: { readonly clock: Clock; readonly fetch: AttemptContext['fetch'] };
   readonly signal: HandlerSignal;
   readonly progress: Progress;
-  /** Local milliseconds at which the handler must have ended. */
+  /** The handler's deadline, in milliseconds on the local clock. */
   readonly endsAt: number;
   readonly steps: Steps<JobContext>;
   readonly write: (output: Output) => void;
 }
 
-/** This runs for every job, so it names each field: V8 is slow at adding fields after a spread. */
+/**
+ * Creates a handler's context. It lists every field explicitly, because it runs for every job and V8 is slow at adding fields
+ * after a spread.
+ */
 export function createContext(parts: ContextParts): WorkerContext {
   const { lease, signal, progress, endsAt, steps, write, hold } = parts;
   const { clock, fetch } = parts.ports;
@@ -77,7 +83,7 @@ export function createContext(parts: ContextParts): WorkerContext {
     loop: steps.loop,
     '~add': steps['~add'],
     '~fail': steps['~fail'],
-    // Keep it last, because fields after a computed one are slow too.
+    // Keep this field last, because V8 is also slow at adding fields after a computed key.
     [GET_SIGNAL]: () => signal.read(),
   };
   return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as WorkerContext & WithSignal;
@@ -86,8 +92,8 @@ export function createContext(parts: ContextParts): WorkerContext {
 /** The signal that tells a handler to stop. */
 export class HandlerSignal {
   /**
-   * Who can react to the signal. If a handler that couldn't see its signal returns, it has done all its work. Steps stop at the
-   * signal whether the handler has read it or not.
+   * Which code could react to the signal. If a handler returns without ever having access to the signal, we know that it finished
+   * all of its work. Steps always stop on an abort, even if the handler hasn't read the signal.
    */
   listener: 'nobody' | 'steps' | 'handler' = 'nobody';
   #controller: AbortController | undefined;
@@ -96,12 +102,12 @@ export class HandlerSignal {
     return this.#controller?.signal.aborted === true;
   }
 
-  /** For our own code. */
+  /** Returns the signal for internal use, without marking it as read by the handler. */
   get(): AbortSignal {
     return (this.#controller ??= new AbortController()).signal;
   }
 
-  /** For the handler, and for its `ctx.fetch`. */
+  /** Returns the signal and marks it as read by the handler. `ctx.fetch` uses this too. */
   read(): AbortSignal {
     this.listener = 'handler';
     return this.get();
@@ -120,13 +126,16 @@ export class HandlerSignal {
   }
 }
 
-/** A spread would call the getter of `signal`, which must only record reads by the handler. */
+/**
+ * Copies a context with different step functions. Avoids a spread, which would call the `signal` getter and count as a read by
+ * the handler.
+ */
 export function copyContext(context: WorkerContext, steps: Steps<JobContext>): WorkerContext {
   const copy = Object.defineProperties({}, Object.getOwnPropertyDescriptors(context));
   return Object.assign(copy as WorkerContext, steps);
 }
 
-/** Calls `run`, or waits for this job's outcome in a call of `runBatch`. */
+/** Calls `run`, or joins a `runBatch` call and waits for this job's outcome. */
 export function callRun(
   { run, runBatch }: JobDefinition,
   job: HandlerJob<unknown>,
@@ -138,7 +147,7 @@ export function callRun(
   return (batchCall ?? createBatchCall([job.id])).join(runBatch, job, context, signal);
 }
 
-/** The job as users see it. */
+/** Converts a claimed job to the `job` object that handlers receive. */
 export function toHandlerJob<Payload>(job: ClaimedJob, payload: Payload): HandlerJob<Payload> {
   const { slot_at: slot, event } = job.origin ?? {};
   return {

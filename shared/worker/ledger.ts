@@ -1,58 +1,79 @@
-/** The worker's bookkeeping, from which `policy.ts` decides what to claim. The methods are in the order of a job's life. */
+/** The worker's bookkeeping, which `policy.ts` uses to decide what to claim. The methods follow the order of a job's lifecycle. */
 import type { QueueJobs } from '../handlers/registry.ts';
 import type { Claimed, ClaimedJob } from '../leases/store.ts';
 import type { Clock } from '../lib/ports.ts';
 import { MAX_UNREPORTED, nextClaim } from './policy.ts';
 import type { Claim, Mode, QueueState, RecoveredJobs } from './policy.ts';
 
-/** An invocation claims only for this long after its first job, so that the dispatcher can give its slot to another queue. */
+/**
+ * An invocation stops claiming this long after it gets its first job, so that the dispatcher can give the slot to another queue.
+ */
 const CLAIMING_MS = 1000;
-/** The dispatcher polls at least once a second while jobs are due, so a queue that it has not reported for this long has none. */
+/**
+ * If the dispatcher hasn't reported a queue for this long, the queue has no due jobs. We know this because the dispatcher polls
+ * at least once a second while jobs are due.
+ */
 const SEEN_DUE_MS = 2000;
 const AVERAGED_CALLS = 8;
-/** The round trip is the fastest of this many claims. So a wait for a lock does not count, but a database that has moved does. */
+/**
+ * We estimate the round-trip time from the fastest of this many recent claims. This ignores occasional lock waits, but still
+ * adapts if the database moves.
+ */
 const TIMED_CLAIMS = 8;
 
 export interface LedgerOptions {
-  /** How many handlers run at the same time. */
+  /** Maximum number of handlers to run concurrently. */
   readonly concurrency: number;
-  /** The queues to claim from, each with its slots. Default: all queues share all slots. */
+  /** The queues to claim from, and the number of slots for each. By default, all queues share all slots. */
   readonly queueSlots?: ReadonlyMap<string, number> | undefined;
-  /** Default: `own`. */
+  /** How the worker's slots are managed. Defaults to `own`. */
   readonly mode?: Mode;
-  /** Whether a claim waits for jobs. If so, its duration doesn't measure the round trip, and no slot is kept free for it. */
+  /**
+   * True if claims are long polls that wait for jobs. In that case, we don't use them to measure the round-trip time, and we
+   * don't keep slots free for them.
+   */
   readonly longPolls?: boolean;
-  /** Undefined: the worker has no handler for the queue, and never claims from it. */
+  /**
+   * Returns a queue's job definitions. If it returns undefined, the worker has no handler for that queue and never claims from
+   * it.
+   */
   readonly getQueue: (queue: string) => QueueJobs | undefined;
-  /** Local milliseconds at which the platform ends this invocation. Default: never. */
+  /** When the platform will terminate this invocation, in milliseconds on the local clock. By default, there is no deadline. */
   readonly deadline?: number;
-  /** The worker claims jobs for at most this many calls, and stops claiming at this time. Default: no limits. */
+  /** The worker stops claiming after `maxCalls` handler calls, or at the time `claimsUntil`. Both are unlimited by default. */
   readonly maxCalls?: number;
   readonly claimsUntil?: number;
-  /** Shared by all workers of a process, because a crash hits them all. Default: this worker counts alone. */
+  /**
+   * The counts of recovered jobs, shared by all workers in the process because a crash affects them all. By default, the worker
+   * keeps its own counts.
+   */
   readonly recovered?: RecoveredJobs | undefined;
 }
 
-/** What a poll has seen of a queue. `is_limited`: it has a concurrency limit, so the end of a job lets another one start. */
+/**
+ * A queue's details from a dispatcher poll. `is_limited` is true if the queue has a concurrency limit, which means that finishing
+ * one job may let another start.
+ */
 export type QueueHints = { readonly weight: number; readonly is_limited: boolean };
 
 export interface Queue extends QueueState {
   readonly name: string;
   readonly jobs: QueueJobs;
-  /** Undefined until the dispatcher sees jobs that could start. */
+  /** The last poll that found jobs ready to start in this queue, if any. */
   polled?: { readonly at: number; readonly isLimited: boolean };
   /**
-   * Counts wake-ups. A claim that returns fewer jobs than requested proves the queue empty only if no wake-up came while it was in flight.
+   * The number of times this queue has been woken. If a claim returns fewer jobs than requested, we only treat the queue as empty
+   * if this count didn't change while the claim was in flight.
    */
   wakes: number;
-  /** How many calls `callMs` is the average of. */
+  /** The number of handler calls included in the `callMs` average. */
   samples: number;
 }
 
 export interface SentClaim extends Claim<Queue> {
   readonly wakes: number;
   readonly limit: number;
-  /** Whether it asks for more calls than slots are free. */
+  /** True if the claim requests more handler calls than there are free slots. */
   readonly isPrefetch: boolean;
 }
 
@@ -62,7 +83,7 @@ export class Ledger {
   readonly #queues = new Map<string, Queue>();
   readonly #state;
   #claimsUntil: number;
-  /** The virtual time of the queue that claimed last. */
+  /** The virtual time of the queue that was most recently claimed from. */
   #virtualTime = 0;
   #tripsMs: number[] = [];
 
@@ -85,7 +106,7 @@ export class Ledger {
     };
   }
 
-  /** A queue may have due jobs. */
+  /** Marks a queue as possibly having due jobs. */
   wake(name: string, hints?: QueueHints): void {
     const queue = this.#queues.get(name) ?? this.#open(name);
     if (queue === undefined) return;
@@ -100,12 +121,12 @@ export class Ledger {
     this.#state.due.push(queue);
     // An idle queue rejoins at the current virtual time. Otherwise it would win every tie until it had caught up.
     queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
-    // The new jobs of an idle queue may be slower than its last ones. Measure again, or its prefetch could crowd out other
-    // queues.
+    // Discard an idle queue's average run time, because its new jobs may be slower than the previous ones. Otherwise it could
+    // prefetch too many jobs and crowd out other queues.
     if (queue.calls === 0) queue.callMs = undefined;
   }
 
-  /** Returns the next claim, and reserves all that it may return. */
+  /** Returns the next claim to send, if any, and reserves capacity for all the jobs that it could return. */
   beginClaim(): SentClaim | undefined {
     const state = this.#state;
     const now = this.#clock.now();
@@ -124,7 +145,10 @@ export class Ledger {
     return claim;
   }
 
-  /** The slots that calls may use. The others are kept for claims in flight that may bring a job on its last attempt. */
+  /**
+   * Returns how many slots handler calls may use. The remaining slots are reserved for claims in flight, which may return a job
+   * that is on its last attempt and can't wait.
+   */
   countUsableSlots(): number {
     const { slots, inFlight } = this.#state;
     if (this.#options.longPolls) return slots;
@@ -132,10 +156,10 @@ export class Ledger {
   }
 
   /**
-   * Replaces the reservation by what the claim has returned.
+   * Replaces a claim's reservation with the jobs that it actually returned.
    *
-   * @param claimed undefined if it has failed
-   * @param toRun its jobs without those that are held back, which cannot crash the process
+   * @param claimed undefined if the claim failed
+   * @param toRun the claimed jobs that will run. Jobs that are held back are excluded, because they can't crash the process
    */
   endClaim(
     claim: SentClaim,
@@ -150,14 +174,16 @@ export class Ledger {
     state.inFlight = state.inFlight.filter((other) => other !== claim);
     this.#reserve(claim, -1);
     this.#reserve({ queue, calls, recovered: 'none' }, 1);
-    // Fewer jobs than requested usually mean an empty queue. If the cause was large payloads, the next poll wakes it again.
+    // Getting fewer jobs than requested usually means that the queue is empty. If large payloads were the cause instead, the next
+    // poll wakes the queue again.
     const isShort = (jobs?.length ?? 0) < claim.limit && !(claim.isPrefetch && metLastChance);
     if (jobs === undefined || (isShort && queue.wakes === claim.wakes)) {
       state.due = state.due.filter((other) => other !== queue);
       state.hasReturnedSlots = state.due.length > 0;
     }
     queue.mayHaveRecovered = isShort && claim.recovered !== 'any';
-    // An empty claim may only mean that `maxConcurrency` was reached. The queue is not charged for it, and so keeps its turn.
+    // An empty claim may just mean that `maxConcurrency` was reached. Don't advance the queue's virtual time, so that it keeps
+    // its place in line.
     if (calls === 0 && state.mode === 'shared') return;
     this.#virtualTime = queue.virtualTime;
     queue.virtualTime += 1 / queue.weight;
@@ -173,18 +199,21 @@ export class Ledger {
     this.stopClaiming(CLAIMING_MS);
   }
 
-  /** An invocation stops claiming within this time. Other workers go on. */
+  /** Stops claiming after `afterMs`, or immediately by default. This is a no-op unless the worker is in `invocation` mode. */
   stopClaiming(afterMs = -Infinity): void {
     if (this.#state.mode === 'invocation')
       this.#claimsUntil = Math.min(this.#claimsUntil, this.#clock.now() + afterMs);
   }
 
-  /** The handler of a job has ended, or will never start. */
+  /** Counts a job as waiting for its report, because its handler has finished or will never start. */
   beginReport(): void {
     this.#state.unreported += 1;
   }
 
-  /** Updates the average call time. Without `tookMs`, the call was released before it got a slot, so the average is reset. */
+  /**
+   * Ends a handler call and updates the queue's average run time. If `tookMs` is undefined, the call was released before it got a
+   * slot, so the average is reset.
+   */
   endCall(queue: Queue, tookMs?: number): void {
     queue.calls -= 1;
     this.#state.calls -= 1;
@@ -193,7 +222,10 @@ export class Ledger {
     queue.callMs = tookMs === undefined ? undefined : callMs + (tookMs - callMs) / queue.samples;
   }
 
-  /** Wakes the queues whose jobs this one may have held back. Returns whether a claim may have become possible. */
+  /**
+   * Records that a job was reported, and wakes any queues that it may have been blocking. Returns true if a new claim may now be
+   * possible.
+   */
   endReport(queue: Queue, job: ClaimedJob): boolean {
     const { mode, recovered, unreported } = this.#state;
     this.#state.unreported -= 1;
@@ -202,8 +234,8 @@ export class Ledger {
     if (wasLimiting) this.wake(queue.name);
     if (job.recovered && (recovered[getKind(job)] -= 1) === 0)
       this.#wakeAll(({ mayHaveRecovered }) => mayHaveRecovered);
-    // The report has freed a slot of `maxConcurrency`. Queues whose claims failed at that limit look empty, but must compete
-    // for it.
+    // The report freed a slot under `maxConcurrency`. Wake all queues that recently had due jobs so that they can compete for it,
+    // because a queue looks empty after its claim hits that limit.
     if (mode === 'shared')
       this.#wakeAll(({ polled }) => polled && polled.at > this.#clock.now() - SEEN_DUE_MS);
     return wasLimiting || mode === 'shared' || unreported > MAX_UNREPORTED;
@@ -211,7 +243,7 @@ export class Ledger {
 
   #timeTrip(sentAt: number): void {
     this.#tripsMs = [this.#clock.now() - sentAt, ...this.#tripsMs].slice(0, TIMED_CLAIMS);
-    // The first claim alone says little, because it may have opened the connection.
+    // Wait for a second sample, because the first claim may include the time to open the connection.
     if (this.#tripsMs.length > 1) this.#state.tripMs = Math.min(...this.#tripsMs);
   }
 
@@ -227,8 +259,8 @@ export class Ledger {
   }
 
   /**
-   * We don't know yet what a claim in flight returns, so assume the worst: all its calls, and a recovered job if it may take
-   * one.
+   * Adds or removes a claim's reservation. We don't know what a claim in flight will return, so we assume the worst case: every
+   * call that it requested, including a recovered job if it allows them.
    */
   #reserve({ queue, calls, recovered }: Claim<Queue>, sign: 1 | -1): void {
     queue.calls += sign * calls;
@@ -247,7 +279,7 @@ export function isChild({ origin }: ClaimedJob): boolean {
   return origin?.parent_id !== undefined;
 }
 
-/** Whether a crash would end the job. */
+/** Returns true if the job wouldn't be retried after a crash. */
 export function isLastAttempt(job: ClaimedJob): boolean {
   return job.attempt >= job.max_attempts || job.stops_at_crash === true;
 }

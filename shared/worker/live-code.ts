@@ -1,7 +1,8 @@
 /**
- * Keeps a process from running one job twice at once. JavaScript cannot kill a function, so a handler that ignores its signal
- * outlives a lost lease, and the same process may claim its job again. The worker then holds the new lease without starting the
- * job, until the old code has ended. See "Code that outlives its lease" in docs/internals/worker.md.
+ * Prevents a process from running the same job twice concurrently. JavaScript can't kill a function, so a handler that ignores
+ * its abort signal keeps running after its lease is lost, and the same process may claim the job again. In that case, the worker
+ * holds the new lease without starting the job until the old code finishes. See "Code that outlives its lease" in
+ * docs/internals/worker.md.
  */
 import { Heartbeats, leaseAtMost, LocalLease, Progress } from '../leases/lease.ts';
 import { toLeaseArgs } from '../leases/store.ts';
@@ -9,12 +10,12 @@ import type { ClaimedJob, Store } from '../leases/store.ts';
 import { REPORT_MARGIN_MS } from '../lib/limits.ts';
 import type { WaitPorts } from '../lib/ports.ts';
 
-/** The jobs whose code runs in a process, by id. */
+/** The jobs that have code running in this process, keyed by job id. */
 export type LiveJobs = Map<string, LiveCode>;
 
-/** The handler and the step functions of one attempt. It is listed in `LiveJobs` until all of them have ended. */
+/** Tracks an attempt's handler and step functions, and keeps the job in `LiveJobs` until they have all finished. */
 export class LiveCode {
-  /** Local milliseconds from which we assume that the code hangs for ever. */
+  /** After this time, we assume that the code is hung and will never finish. In milliseconds on the local clock. */
   readonly until: number;
   /** Called by `forget`. */
   onEnd: (() => void) | undefined;
@@ -28,7 +29,7 @@ export class LiveCode {
     this.until = until;
   }
 
-  /** @param ended must not reject */
+  /** @param ended resolves when the handler or step function finishes. Must not reject */
   add(ended: Promise<unknown>): void {
     this.#parts += 1;
     void ended.then(() => (this.#parts -= 1) === 0 && this.forget());
@@ -44,14 +45,14 @@ interface HoldInput extends WaitPorts {
   readonly job: ClaimedJob;
   readonly claimSentAt: number;
   readonly store: Store;
-  /** Local milliseconds at which the platform ends this invocation. */
+  /** When the platform will terminate this invocation, in milliseconds on the local clock. */
   readonly deadline: number;
 }
 
 /**
- * Renews a lease until `code` ends or runs out of time, the job is cancelled, or the lease cannot be kept.
+ * Keeps renewing a lease until `code` finishes or runs out of time, the job is cancelled, or the lease can't be renewed.
  *
- * @param ends the worker calls these functions when it stops
+ * @param ends callbacks that the worker calls when it stops. This function adds one to end its wait
  */
 export async function holdLease(
   code: LiveCode,
@@ -74,7 +75,7 @@ export async function holdLease(
     },
     onStop: end,
   });
-  // A lease that expired here would cost an attempt, so leave ample time to release it.
+  // Leave plenty of time to release the job, because letting the lease expire would cost an attempt.
   heartbeats.keepUntil(
     Math.min(code.until, claimSentAt + runMs * 0.75, deadline - REPORT_MARGIN_MS),
   );

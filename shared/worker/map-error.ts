@@ -1,11 +1,14 @@
-/** The `mapError` hooks of middleware. They load with the first error of an app that has one. */
+/** Runs the middleware's `mapError` hooks. This file is loaded on the first error, and only if the app has such a hook. */
 import type { Middleware } from '../handlers/context.ts';
 import { JobStopped } from '../jobs/errors.ts';
 import { ERROR_KIND, errorFields, isKind } from '../lib/errors.ts';
 import type { Logger } from '../lib/ports.ts';
 import { StepNotDone } from '../steps/errors.ts';
 
-/** Returns the error to record. An error travels outwards, so the innermost hook that returns one decides. */
+/**
+ * Returns the error to record. Hooks run from innermost to outermost, as errors propagate, and the first hook to return a new
+ * error wins.
+ */
 export async function mapError(
   chain: readonly Middleware[],
   thrown: unknown,
@@ -14,15 +17,16 @@ export async function mapError(
 ): Promise<unknown> {
   if (isKind(thrown, StepNotDone))
     return new StepNotDone((await mapError(chain, thrown.failure, where, log)) as Error);
-  // Our own errors have their class already. That includes the stored error of a step, which the handler passes on.
+  // Don't map Leasehold's own errors, because they are already classified. This includes a step's stored error that the handler
+  // rethrows.
   if (ERROR_KIND in Object(thrown) || thrown instanceof JobStopped) return thrown;
   for (const middleware of chain.toReversed()) {
     try {
       const mapped = await middleware.mapError?.(thrown, where);
       if (mapped instanceof Error && mapped !== thrown) return mapped;
     } catch (error) {
-      // A hook that throws `new RetryAfter(…)` clearly means that as its result. Any other error is a bug in the hook, and
-      // must not hide the original error.
+      // If a hook throws something like `new RetryAfter(…)`, it clearly meant to return it. Any other error is a bug in the hook,
+      // and must not hide the original error.
       const kind: unknown = Reflect.get(Object(error) as object, ERROR_KIND);
       if (kind === 'classed' || kind === 'snooze' || kind === 'escalate') return error;
       if (error !== thrown) log.warn('middleware_failed', errorFields(error));

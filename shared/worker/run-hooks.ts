@@ -1,10 +1,12 @@
 /**
- * The `run` hooks of middleware around one attempt.
+ * Runs the middleware's `run` hooks around an attempt.
  *
- * They cannot simply wrap the handler: when a job waits, or ignores its signal, the handler's promise never ends. So `next`
- * starts the handler, but waits for the attempt's `HandlerResult`. The caller passes that to `close`, and reports what comes back.
+ * The hooks can't simply wrap the handler, because its promise may never settle if the job is suspended or ignores its abort
+ * signal. So `next` starts the handler, but waits for the attempt's `HandlerResult` instead. The attempt passes its result to
+ * `close`, and reports the result that `close` returns.
  *
- * A hook can keep the handler from running, and replace the error of a failure outside of steps. It cannot change any other result.
+ * A hook can prevent the handler from running, and can replace an error that occurred outside a step. It can't change any other
+ * result.
  */
 import type {
   AttemptEnd,
@@ -20,11 +22,14 @@ import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Clock } from '../lib/ports.ts';
 import type { JobLog } from '../output/writer.ts';
 
-/** A result, and the error behind it if code has thrown one. */
+/** An attempt's result, along with the thrown error that caused it, if any. */
 export interface Ended {
   readonly result: HandlerResult;
   readonly thrown?: unknown;
-  /** The step whose error this is. A step's error is already stored with its class and its backoff, so it is too late to replace it. */
+  /**
+   * The step that threw the error, if any. Hooks can't replace a step's error, because it has already been stored with its
+   * failure class and backoff.
+   */
   readonly step?: string | null | undefined;
 }
 
@@ -32,26 +37,32 @@ interface HooksInput {
   readonly job: HandlerJob<unknown>;
   /** The handler's context. Middleware gets only some of its fields, and no steps. */
   readonly context: JobContext;
-  /** Writes in each attempt, because middleware is not replayed. */
+  /** The middleware's logger. It writes on every attempt, because middleware isn't replayed. */
   readonly log: JobLog;
   readonly clock: Clock;
-  /** A batch has jobs of many tenants, so its handler must not run in the asynchronous context of one job's hooks. */
+  /**
+   * True for `runBatch`. A batch can contain jobs from many tenants, so its handler must not inherit the async context from any
+   * one job's hooks.
+   */
   readonly isBatch: boolean;
   /** Starts the handler. */
   readonly begin: () => void;
-  /** Called instead of `begin`, if a hook has thrown or has not called `next`. */
+  /** Called instead of `begin` if a hook throws or returns without calling `next`. */
   readonly onSkip: (result: HandlerResult) => void;
-  /** Called with each error of a hook that keeps the handler from running. */
+  /** Called with the error whenever a hook fails before the handler starts. */
   readonly onError: (thrown: unknown) => void;
-  /** Resolves after the report: whether the job will run again. */
+  /** Waits for the report, and then resolves to true if the job will run again. */
   readonly willRetry: () => Promise<boolean>;
 }
 
-/** No method rejects. */
+/** A handle on an attempt's running hooks. Its methods never reject. */
 export interface OpenHooks {
   /** Resolves `next` with the handler's result. Returns the final result, once the hooks are done or one awaits `willRetry`. */
   close(ended: Ended): Promise<Ended>;
-  /** From now on, no hook can change the result. If a `next` has resolved, it returns a promise for the end of the hooks. */
+  /**
+   * Prevents hooks from changing the result any further. If a `next` call has already resolved, returns a promise that resolves
+   * when all hooks have finished.
+   */
   seal(): Promise<unknown> | undefined;
 }
 
@@ -61,10 +72,11 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
   let decide: (ended: Ended) => void;
   const decided = new Promise<Ended>((resolve) => (decide = resolve));
   let { begin } = input;
-  // A `then` callback runs in the asynchronous context in which it was registered, which here is outside of all hooks.
+  // Start a batch's handler outside the hooks' async context. This works because a `then` callback runs in the context where it
+  // was registered.
   if (input.isBatch) void new Promise<void>((resolve) => (begin = resolve)).then(input.begin);
   let hasBegun = false;
-  /** What the latest `next` has given to its hook. */
+  /** The result that `next` most recently delivered to a hook. */
   let seen: Ended | undefined;
   let isSealed = false;
   let conclude: (ended: Ended) => void;
@@ -79,7 +91,8 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
     willRetry: async () => {
       if (seen === undefined)
         throw new LeaseholdError('config_invalid', 'Call ctx.willRetry() after next() has ended.');
-      // The answer comes with the response to the report. If the report still waited for this hook, the two would deadlock.
+      // Let the report go ahead now, because `willRetry` depends on its response. If the report kept waiting for this hook, they
+      // would deadlock.
       isSealed = true;
       conclude(seen);
       return await input.willRetry();
@@ -95,7 +108,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
     let inner: Promise<Ended> | undefined;
     const next = (): Promise<AttemptEnd> => {
       const end = (inner ??= enter(at + 1)).then((ended) => toAttemptEnd((seen = ended)));
-      end.catch(() => undefined); // A hook may not await it, and an unhandled rejection would end the process.
+      end.catch(() => undefined); // Avoid an unhandled rejection if the hook doesn't await `next`.
       return end;
     };
     try {
@@ -104,13 +117,13 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
       return await inner;
     } catch (thrown) {
       const own: Ended = { result: resultOfThrow(thrown, clock.now()), thrown };
-      const before = await (inner ??= Promise.resolve(own)); // A late `next` now starts nothing.
+      const before = await (inner ??= Promise.resolve(own)); // Makes a later `next` call a no-op.
       if (before === own) {
         input.onError(thrown);
         return own;
       }
       if (thrown === before.thrown) return before;
-      // A hook may replace the error of a failure. That excludes a declined job, which another deployment may still run.
+      // A hook may replace a failure's error, but not for a declined job, which another deployment may still run.
       if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed && !before.step)
         return own;
       const advice = before.step && { advice: "To replace a step's error, use mapError." };
@@ -125,8 +138,8 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
   return {
     close: async (ended) => {
       const { result, thrown } = ended;
-      // A timeout or an invalid payload fails the attempt although nothing was thrown, but `next` needs an error to reject
-      // with.
+      // Create an error for `next` to reject with if the attempt failed without throwing, as with a timeout or an invalid
+      // payload.
       const isOurs = isFailed(result) && thrown === undefined;
       decide(isOurs ? { result, thrown: toError(result.error) } : ended);
       return hasBegun ? await counting : ended;

@@ -1,4 +1,4 @@
-/** The SQL functions as a worker's store. After each call, the live feed learns that something has changed. */
+/** Implements the worker's `Store` by calling the SQL functions, and notifies the live feed of the changes they make. */
 import { callSql, callValue, queryClaim, underLease } from '../database/call-sql.ts';
 import { reportUnlisted } from '../handlers/registry.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
@@ -33,17 +33,20 @@ export interface SqlStoreDeps extends WaitPorts {
   readonly feed: EventFeed;
   /** A hash of the app's version, handlers and schemas. */
   readonly build?: number;
-  /** The database must belong to this environment, or to none. Undefined: it is not checked. */
+  /** The app's environment. If set, the database must either belong to this environment or not be assigned to one. */
   readonly environment?: string;
 }
 
 interface SqlStoreOptions {
   readonly owner: string;
-  /** Undefined in a long-running process. */
+  /** Identifies the serverless invocation. Undefined in a long-running process. */
   readonly invocationId: string | undefined;
   readonly launchId: string | undefined;
   readonly suspendGraceMs: number;
-  /** Runs a claim once the code's declarations are stored, unless another app owns one of its types. */
+  /**
+   * Ensures that the app's declarations are stored, and then runs the claim. Skips the claim if another app owns one of this
+   * app's job types.
+   */
   readonly guardClaim: (
     queue: string,
     claim: (declared?: string) => Promise<ClaimedJob[]>,
@@ -62,7 +65,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   let { launchId } = options;
   let forSuccess = sql;
   const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
-  // A serverless function has few jobs to batch, and retrying a locked job would use up its subrequests.
+  // Don't batch writes in a serverless function. It runs few jobs, and retrying a locked job would use up its subrequests.
   const writes = { sql, timer: deps.timer, owner, isBatched: invocationId === undefined };
   const heartbeat = writeTogether<Heartbeat>('heartbeat', writes);
   const append = writeTogether<OutputStored>('append_output', {
@@ -72,17 +75,17 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   return {
     owner,
     claim: async (request) => {
-      // Leases with the same `worker_id` count as one slot: those of an invocation, and those of one `runBatch`.
+      // Leases with the same `worker_id` count as one slot, so use one id for all jobs in an invocation or in a `runBatch` call.
       const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
       const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
       const { maxConcurrency } = deps.config;
-      // Alerts are exempt from `maxConcurrency`, because the problem that they report may be that all slots are stuck.
+      // Alerts are exempt from `maxConcurrency`, because they may need to report that all slots are stuck.
       const slots = maxConcurrency !== undefined &&
         request.queue !== ALERT_TYPE && {
           max_concurrency: maxConcurrency,
           served: deps.handlers.queues,
-          // A poked worker takes only a slot that no other queue needs. Otherwise a busy queue would take every free slot
-          // before the next poll.
+          // A worker that a producer started may only take a slot that no other queue needs. Otherwise a busy queue would take
+          // every free slot before the dispatcher's next poll.
           spare_only: invocationId !== undefined && launchId === undefined,
         };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
@@ -90,7 +93,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       launchId = undefined;
       const jobs = await options.guardClaim(args.queue, (declared) => {
         sentAt = clock.now();
-        // Unlike writes under a lease, claims get no spare connection, so that a full pool is backpressure.
+        // Unlike writes under a lease, claims can't use the spare connections. This way, an exhausted pool applies backpressure.
         const claim = (): Promise<ClaimedJob[]> =>
           callSql(deps.sql, 'claim_as_app', { ...args, declared });
         return queryClaim(deps.sql, args.queue, claim);
@@ -132,13 +135,14 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       },
       callLimits: async (routine, requests) => {
         const rows = (await callSql(sql, routine, { owner, requests }).catch((error: unknown) => {
-          // The call may have made jobs due, and a retry of it won't tell us so.
+          // Wake the dispatcher, because the failed call may still have made jobs due, and a retry wouldn't report them.
           wake({ dispatch: true });
           throw error;
         })) as unknown as (Acquired & { wake: { at?: string; queues?: string[] } | null })[];
         const { at, queues } = rows.at(-1)?.wake ?? {};
         changed();
-        // A serverless function leaves a backlog to the dispatcher. If it also sent pokes, each job would get two workers.
+        // In a serverless function, leave the backlog to the dispatcher. If we also poked these queues, each job would get two
+        // workers.
         if (at ?? queues)
           wake({ runAt: at ? [new Date(at)] : [], queues: (!invocationId && queues) || [] });
         return rows;
@@ -148,7 +152,7 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       lateCode: {
         graceMs: options.suspendGraceMs,
         keepAlive,
-        // The dispatcher checks for problems, and so tells `onAlert`.
+        // Wake the dispatcher for a new stall, so that its health check notifies `onAlert`.
         recordStall: ({ job_id, fencing_token }) =>
           callValue(sql, 'record_stall', { job_id, fencing_token }).then((isNew) => {
             changed();
@@ -182,7 +186,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
             ...(relay && { relay }),
           });
         }
-        // The losers' children were cancelled, which may have added `onCancel` jobs or unblocked ordering keys.
+        // Wake the dispatcher, because cancelling the losing branches' children may have added `onCancel` jobs or unblocked
+        // ordering keys.
         if (
           write.routine === 'end_race' &&
           write.losers.some(({ kind }) => ['spawn', 'join', 'loop'].includes(kind))
@@ -194,7 +199,10 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   };
 }
 
-/** Whether this is one child that is due now, and runs here. If a limit holds it back, its poke tells the dispatcher. */
+/**
+ * Returns true if `jobs` is a single child that is due now and runs in this deployment, so that a poke is enough to start it. If
+ * a limit blocks the child, the poked worker wakes the dispatcher.
+ */
 function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): boolean {
   return (
     jobs.length === 1 &&
@@ -204,7 +212,7 @@ function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): b
   );
 }
 
-/** Lets a report also ask whether another job waits for the slot that it frees, so that this costs no further statement. */
+/** Wraps a report's query so that it also checks whether another job is waiting for the freed slot, which saves a statement. */
 function withMoreDue(sql: Sql, served: readonly string[]): Sql {
   return {
     query: (text, values, options) =>

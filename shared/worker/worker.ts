@@ -1,17 +1,20 @@
 /**
- * The worker claims jobs, runs them and reports them. It is the one loop for every platform, and for the HTTP
- * client's `work`. It never polls: its owner calls `wake` when a queue may have due jobs.
+ * The worker claims jobs, runs them and reports their outcomes. Every platform uses this same loop, as does the HTTP client's
+ * `work`. The worker never polls. Instead, its owner calls `wake` when a queue may have due jobs.
  *
- * The life of one job:
- * 1. `wake` marks its queue as due. The worker claims from it until a claim returns fewer jobs than it asked for.
- * 2. `#sendClaims` asks the ledger what to claim. `#claim` gets those jobs from the store (`leases/store.ts`), each with a
- *    lease. `#holdBack` sets a job aside if code from its earlier lease still runs here (`live-code.ts`).
- * 3. `toCalls` groups them into calls of one job, or of many with `runBatch` (`batch.ts`). `#accept` gives each call a slot.
+ * A job goes through these stages:
+ * 1. `wake` marks the job's queue as due. The worker keeps claiming from that queue until a claim returns fewer jobs than
+ *    requested.
+ * 2. `#sendClaims` asks the ledger what to claim, and `#claim` leases those jobs from the store (`leases/store.ts`). `#holdBack`
+ *    sets a job aside if code from its previous lease is still running in this process (`live-code.ts`).
+ * 3. `toCalls` groups the jobs into handler calls, each with one job, or many for `runBatch` (`batch.ts`). `#accept` gives each
+ *    call a slot.
  * 4. `#start` creates an `Attempt` for each job (`attempt.ts`), which runs the handler and renews the lease.
- * 5. When the handler ends, `#free` gives the slot to the next call. Meanwhile the attempt reports (`wrap-up.ts`).
+ * 5. When the handler finishes, `#free` gives the slot to the next call while the attempt reports its outcome (`wrap-up.ts`).
  *
- * This file is the mechanism. Which queue, and how many jobs, is decided in `policy.ts`, from the counts of `ledger.ts`.
- * A long-running process has one worker with many slots. A serverless invocation has its own, with one slot and a deadline.
+ * This file only contains the mechanism. `policy.ts` decides which queue to claim from and how many jobs to request, based on the
+ * counts in `ledger.ts`. A long-running process has one worker with many slots. Each serverless invocation has its own worker,
+ * with one slot and a deadline.
  */
 import type { JobDefinition } from '../handlers/define-job.ts';
 import type { GuardedFetch } from '../handlers/guarded-fetch.ts';
@@ -35,13 +38,13 @@ import type { LiveJobs } from './live-code.ts';
 import { createCompleter, report } from './report.ts';
 import type { Completer, ReportResult } from './report.ts';
 
-/** A job that has waited this long for a slot is released. */
+/** A prefetched job is released if it has waited this long for a slot. */
 const MAX_WAIT_MS = 1000;
-/** Workers on Cloudflare have six connections, and running jobs need some of them. */
+/** Maximum number of concurrent releases. A Cloudflare Worker only gets six connections, and running jobs need some of them. */
 const RELEASES_AT_ONCE = 3;
-/** The signals of running jobs fire this long before `stop` times out. */
+/** Running jobs have their signals aborted this long before `stop` times out. */
 const STOP_NOTICE_MS = 1000;
-/** Shown in the history of a released job. */
+/** The reasons shown in a released job's history. */
 const NOT_STARTED = 'The job was prefetched, but no slot became free in time.';
 const STILL_RAN = 'Code from an earlier lease was still running in this process.';
 
@@ -52,28 +55,28 @@ interface WorkerPorts extends WaitPorts {
 
 export interface WorkerOptions extends LedgerOptions {
   readonly store: Store;
-  /** Shared by all workers of a process. Default: this worker knows only its own. */
+  /** The jobs that have code running, shared by all workers in the process. By default, the worker only tracks its own jobs. */
   readonly liveJobs?: LiveJobs | undefined;
-  /** How many steps its jobs may run together. Default: no limit. */
+  /** Maximum total number of steps across all of this worker's jobs. Default: no limit. */
   readonly maxSteps?: number | undefined;
-  /** Called after the report of each claimed job, even a job that never started. Must not throw. */
+  /** Called after each claimed job is reported, including jobs that never started. Must not throw. */
   readonly onEnd: (job: ClaimedJob, outcome: ReportResult) => void;
-  /** The worker leaves the queue alone until the next `wake`. Must not throw. */
+  /** Called if a claim fails. The worker doesn't claim from that queue again until the next `wake`. Must not throw. */
   readonly onClaimError: (error: unknown, queue: string) => void;
-  /** Runs a function after all that is ready to run now, as `setImmediate` does. Default: as a microtask. */
+  /** Schedules a function to run after the callbacks that are already pending, like `setImmediate`. Defaults to a microtask. */
   readonly defer?: (run: () => void) => void;
-  /** Runs a function outside of the caller's asynchronous context, so that handlers inherit nothing from a request. */
+  /** Runs a function outside the caller's async context, so that handlers don't inherit state from a request. */
   readonly detach?: (<Value>(run: () => Value) => Value) | undefined;
 }
 
-/** The jobs for one call of a handler. */
+/** The jobs that are passed to a single handler call. */
 interface HandlerCall {
   readonly queue: Queue;
-  /** Undefined: this deployment does not know the type. */
+  /** Undefined if this deployment doesn't define the job type. */
   readonly definition: JobDefinition | undefined;
   readonly jobs: ClaimedJob[];
   readonly claimSentAt: number;
-  /** It had no slot when its claim returned, so the parent of a job may have been cancelled since. */
+  /** True if the call had to wait for a slot. A job's parent may have been cancelled during that wait. */
   hasWaited?: true;
 }
 
@@ -92,18 +95,21 @@ export class Worker {
   readonly #ledger: Ledger;
   readonly #complete: Completer;
   readonly #claims = new Set<Promise<void>>();
-  /** Not a `Set`: its outgrown tables would keep ended attempts alive until V8's next full collection. */
+  /**
+   * This is an array because a `Set`'s old backing tables would keep finished attempts in memory until V8's next full garbage
+   * collection.
+   */
   readonly #attempts: Attempt[] = [];
-  /** Each of these ends the wait of a job that is held back. */
+  /** One callback for each job that `#holdBack` is holding. Calling it ends that job's wait. */
   readonly #heldBack = new Set<() => void>();
-  /** Prefetched calls, which have no slot yet. */
+  /** Prefetched calls that are waiting for a slot. */
   #waiting: HandlerCall[] = [];
-  /** Cancels the timer that releases them. */
+  /** Cancels the timer that releases the calls in `#waiting`. */
   #cancelWait: (() => void) | undefined;
-  /** The slots in use. */
+  /** The number of slots in use. */
   #running = 0;
   #willClaim = false;
-  /** Counts what `idle` waits for. */
+  /** The number of outstanding operations that `idle` waits for. */
   #pending = 0;
   #whenIdle: (() => void)[] = [];
 
@@ -123,20 +129,21 @@ export class Worker {
     this.#ledger = new Ledger(clock, options);
   }
 
-  /** Says that a queue may have due jobs. */
+  /** Tells the worker that a queue may have due jobs. */
   wake(name: string, hints?: QueueHints): void {
     this.#ledger.wake(name, hints);
     this.#claimSoon();
   }
 
-  /** Resolves when the worker has nothing left to claim, to run or to report. */
+  /** Resolves when the worker has nothing left to claim, run or report. */
   async idle(): Promise<void> {
     if (this.#pending > 0) await new Promise<void>((resolve) => this.#whenIdle.push(resolve));
   }
 
   /**
-   * Graceful shutdown: starts no further job or step, and waits for running handlers. Shortly before the timeout, their signals
-   * fire. A job whose handler then ends is released. One that still runs keeps its lease until that expires.
+   * Shuts down gracefully: stops starting new jobs and steps, and waits for running handlers. Their signals are aborted shortly
+   * before the timeout. If a handler stops in response, its job is released. If it keeps running, the job stays leased until the
+   * lease expires.
    */
   async stop(timeoutMs: number): Promise<void> {
     const { timer, stepBudget } = this.#deps;
@@ -150,7 +157,7 @@ export class Worker {
     await waitAtMost(timer, noticeMs, () => this.idle());
   }
 
-  /** Claims soon, but not at once, so that jobs that end together share one claim. */
+  /** Schedules a claim instead of sending it immediately, so that one claim can replace several jobs that finish together. */
   #claimSoon(): void {
     if (this.#willClaim) return;
     this.#willClaim = true;
@@ -186,7 +193,7 @@ export class Worker {
     }
   }
 
-  /** Never rejects. */
+  /** Sends a claim, and starts or queues the jobs that it returns. Never rejects. */
   async #claim(claim: SentClaim): Promise<void> {
     const { clock, stopping } = this.#deps;
     const { store, deadline, onClaimError } = this.#options;
@@ -197,11 +204,12 @@ export class Worker {
       limit,
       lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline === undefined ? undefined : leaseAtMost(clock.now(), deadline),
-      // `claim` returns only as many jobs as fit into the lease one after another. Ours run concurrently, so ask for the
-      // minimum.
+      // `claim` only returns as many jobs as could run sequentially within the lease. Our jobs run concurrently, so pass the
+      // minimum time per job.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
-      // With `prefetch: false`, we learn whether the queue still has jobs on their last attempt. Other claims skip that check.
+      // An explicit `prefetch: false` makes the claim check whether the queue still has jobs on their last attempt. `undefined`
+      // skips that check.
       prefetch: isPrefetch || (queue.lastJobs === 'last_attempts' ? false : undefined),
     };
     const claimed = await store.claim(request, stopping).catch((error: unknown): undefined => {
@@ -215,8 +223,9 @@ export class Worker {
   }
 
   /**
-   * Returns whether code of this job still runs here. If so, the job waits without a slot, and is then released, so that its next
-   * claim has the whole time limit.
+   * Holds a job back and returns true if code from its previous lease is still running in this process. The job waits for that
+   * code without occupying a slot. It is then released rather than started, so that it gets its full time limit on the next
+   * claim.
    */
   #holdBack(job: ClaimedJob, claimSentAt: number): boolean {
     const { clock, liveJobs, stopping } = this.#deps;
@@ -238,18 +247,19 @@ export class Worker {
   /** Starts the claimed calls, and queues those that have no slot yet. */
   #accept(calls: HandlerCall[], isPrefetch: boolean): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
-    // A crash costs each claimed job an attempt, and could kill a prefetched job that is on its last attempt. So such a job never
-    // waits. It can lack a slot only after a long poll, or if a claim for `runBatch` needs several calls.
+    // Start or release jobs on their last attempt immediately. A crash costs every claimed job an attempt, so they could die
+    // while waiting without ever running. They always have a free slot, except after a long poll or if a `runBatch` claim splits
+    // into several calls.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
     const freeSlots = this.#ledger.countUsableSlots() - this.#running;
     for (const call of last.slice(0, freeSlots)) this.#start(call);
     this.#release(last.slice(freeSlots), NOT_STARTED);
-    // Slots were kept for a claim without prefetch, so its calls go first.
+    // Calls from a non-prefetch claim go first, because slots were reserved for them.
     if (isPrefetch) this.#waiting.push(...others);
     else this.#waiting.unshift(...others);
     this.#fillSlots();
-    // `#start` has read this flag already for calls that got a slot, so it only affects those that wait.
+    // This only affects calls that are still waiting, because `#start` has already read the flag for calls that got a slot.
     for (const call of others) call.hasWaited = true;
     if (this.#waiting.length > 0 && this.#cancelWait === undefined) this.#watchWaiting(MAX_WAIT_MS);
   }
@@ -279,7 +289,7 @@ export class Worker {
     return this.#waiting.splice(0);
   }
 
-  /** Takes a slot, and starts an attempt for each job of the call. */
+  /** Takes a slot, and starts an attempt for each job in the call. */
   #start(call: HandlerCall): void {
     const { queue, definition, jobs, claimSentAt } = call;
     const { store, detach } = this.#options;
@@ -307,27 +317,31 @@ export class Worker {
     }
   }
 
-  /** Returns the function that each attempt of the call runs before its report. The last one frees the slot. */
+  /**
+   * Takes a slot, and returns a callback for each of the call's attempts to run before it reports. The last attempt to do so
+   * frees the slot.
+   */
   #takeSlot(
     call: HandlerCall,
     batchCall: BatchCall | undefined,
   ): NonNullable<AttemptInput['onHandled']> {
     const startedAt = this.#deps.clock.now();
     let unhandled = call.jobs.length;
-    /** A handler that has ignored its signal. */
+    /** Set if a handler ignored its abort signal and is still running. */
     let runaway: Promise<unknown> | undefined;
     this.#running += 1;
     return (stillRunning, hasLease) => {
       this.#ledger.beginReport();
-      // The dispatcher counts invocations by their leases, so once we have no lease, it may have given our slot to another invocation.
+      // Stop claiming if our lease has ended. The dispatcher counts invocations by their leases, so it may have given our slot to
+      // another invocation.
       if (!hasLease) this.#ledger.stopClaiming();
       runaway ??= stillRunning;
       unhandled -= 1;
       if (unhandled > 0) return undefined;
-      // `runBatch` may also go on after it has given each job an outcome.
+      // `runBatch` can also keep running after it has given every job an outcome.
       const rest = batchCall?.running() ?? runaway;
       if (rest === undefined) return this.#free(call.queue, startedAt);
-      // `idle` and `stop` wait for the rest of a batch, but not for a runaway.
+      // `idle` and `stop` wait for a batch to finish, but not for a handler that ignored its abort signal.
       const until = runaway && this.#deps.stopping;
       const held = this.#holdSlot(call, rest, until).then(() => this.#free(call.queue, startedAt));
       if (runaway === undefined) this.#track(held);
@@ -335,20 +349,23 @@ export class Worker {
     };
   }
 
-  /** A handler that goes on after its attempt keeps its slot for a grace period, or until `until` fires. */
+  /**
+   * Keeps the slot occupied while a handler continues running after its attempt. Gives up after a grace period, or when the
+   * `until` signal aborts.
+   */
   async #holdSlot(
     { jobs: [job] }: HandlerCall,
     rest: Promise<unknown>,
     until?: AbortSignal,
   ): Promise<void> {
     const { timer, log } = this.#deps;
-    // An invocation may end before such a handler does, so it takes no further job.
+    // Don't claim more jobs in a serverless invocation, because the invocation may end before this handler does.
     this.#ledger.stopClaiming();
     const waited = await waitAtMost(timer, HANDLER_GRACE_MS, () => rest, until);
     if (waited.kind === 'timeout' && job) createJobLog(log, job).error('handler_abandoned');
   }
 
-  /** Frees the slot of a call. Returns what its report must wait for. */
+  /** Frees a call's slot. If this returns a promise, the call's report must wait for it. */
   #free(queue: Queue, startedAt: number): Promise<unknown> | undefined {
     this.#ledger.endCall(queue, this.#deps.clock.now() - startedAt);
     this.#running -= 1;
@@ -357,12 +374,16 @@ export class Worker {
       this.#claimSoon();
       return undefined;
     }
-    // The dispatcher counts invocations by their leases. Claim before the report, or a poll in between would see a free slot.
+    // Claim the next job before reporting this one. The dispatcher counts invocations by their leases, so a poll in between would
+    // otherwise think that the slot was free.
     this.#sendClaims();
     return this.#claims.size > 0 ? Promise.all(this.#claims) : undefined;
   }
 
-  /** Releases calls that have not started. That spends no attempt. If it fails, the job is due again when its lease ends. */
+  /**
+   * Releases the jobs in calls that haven't started, without using up an attempt. If a release fails, the job becomes due again
+   * when its lease expires.
+   */
   #release(calls: readonly HandlerCall[], reason: string): void {
     if (calls.length === 0) return;
     const jobs = calls.flatMap(({ queue, jobs: ofCall }) => {
@@ -383,19 +404,19 @@ export class Worker {
     return report({ ...this.#deps, ...input, getUntil: () => 0 }, { kind: 'released', reason });
   }
 
-  /** Runs after the report of each job. */
+  /** Runs after each job is reported. */
   #end(queue: Queue, job: ClaimedJob, outcome: ReportResult): void {
     this.#options.onEnd(job, outcome);
     if (this.#ledger.endReport(queue, job)) this.#claimSoon();
   }
 }
 
-/** Jobs with the same `runBatch` share a call. Every other job has its own. */
+/** Groups jobs into handler calls. Jobs with the same `runBatch` share a call, and every other job gets its own. */
 function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number): HandlerCall[] {
   const calls = new Map<object, HandlerCall>();
   for (const job of jobs) {
     const definition = queue.jobs.find(job.type);
-    // A last retry runs alone, because another job in its batch may have caused its earlier failures.
+    // Run a job's final retry in a separate call, because its earlier failures may have been caused by another job in the batch.
     const isLastRetry =
       job.attempt > 1 && (job.recovered ? isLastAttempt(job) : job.attempt >= job.max_attempts);
     const key = definition?.runBatch === undefined || isLastRetry ? job : definition;
@@ -408,7 +429,10 @@ function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number)
   return all;
 }
 
-/** A claim for `runBatch` has one slot. If its jobs needed several calls, the next claim takes fewer; otherwise twice as many. */
+/**
+ * Adjusts how many jobs the next `runBatch` claim requests. Each claim only has one slot, so the number shrinks if these jobs
+ * needed several calls, and doubles otherwise.
+ */
 function adaptJobsPerCall(queue: QueueJobs, calls: readonly HandlerCall[]): void {
   if (queue.jobsPerCall === undefined) return;
   queue.jobsPerCall =

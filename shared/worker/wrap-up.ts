@@ -1,13 +1,14 @@
 /**
- * Every `HandlerResult` reaches the database through this file. The handler's work is done by then, so nothing here may take so
- * long that the lease expires, or turn a success into a retry:
+ * Finishes an attempt and reports its `HandlerResult`. The handler's work is already done, so nothing in this file may let the
+ * lease expire or turn a success into a retry. There are three stages:
  *
- * 1. The functions of `ctx.defer` run, middleware finishes, buffered output is stored, and the worker frees the slot. The
- *    report waits for these, but only briefly once time is short: at the time limit, when heartbeats fail, or at a shutdown.
- * 2. The report is sent, and repeated until the database has it (`report.ts`).
- * 3. `onError`, and middleware that has asked, learn whether the job will run again.
+ * 1. The `ctx.defer` callbacks run, middleware finishes, buffered output is stored, and the worker frees the slot. The report
+ *    waits for all of this. It only waits briefly if the time limit is reached, heartbeats are failing or the worker is shutting
+ *    down.
+ * 2. The report is sent, and retried until the database has stored it (`report.ts`).
+ * 3. `onError` and any middleware that called `willRetry` are told whether the job will run again.
  *
- * The heartbeats go on until the report is stored.
+ * Heartbeats continue until the report is stored.
  */
 import type { OnError } from '../handlers/context.ts';
 import { Escalate, Snooze } from '../jobs/errors.ts';
@@ -23,7 +24,7 @@ import type { ReportInput, ReportResult } from './report.ts';
 import type { Ended, OpenHooks } from './run-hooks.ts';
 
 interface WrapUpInput extends Omit<ReportInput, 'runMs' | 'steps'> {
-  /** Local milliseconds at which the platform ends this invocation. */
+  /** When the platform will terminate this invocation, in milliseconds on the local clock. */
   readonly deadline: number;
   /** Fires when the worker stops. */
   readonly stopping: AbortSignal;
@@ -31,33 +32,33 @@ interface WrapUpInput extends Omit<ReportInput, 'runMs' | 'steps'> {
   readonly onError: OnError | undefined;
 }
 
-/** What an attempt has when its handler has ended. */
+/** The state of an attempt after its handler has finished. */
 interface Handled extends Ended, Pick<ReportInput, 'steps' | 'minDelayMs'> {
   readonly runMs: number;
-  /** Only if the attempt has failed because the worker stopped it. */
+  /** Set if the attempt failed because the worker stopped it. */
   readonly stopError: Error | undefined;
-  /** How much longer the report may be delayed once time is short. */
+  /** How much longer the report may be delayed after `hurry` is called. */
   readonly graceMs: number;
   readonly deferred: (() => unknown)[] | undefined;
   readonly hooks: OpenHooks | undefined;
-  /** A function, because middleware may create the writer after the handler has ended. */
+  /** Returns the output writer. This is a function because middleware may create the writer after the handler has finished. */
   readonly getOutput: () => OutputWriter | undefined;
-  /** Ends the output, and frees the slot. Returns what the report should wait for. */
+  /** Closes the output and frees the slot. If this returns a promise, the report waits for it. */
   readonly leave: (hasLease: boolean) => Promise<unknown> | undefined;
-  /** Called when the report is over. */
+  /** Called with the outcome once reporting has finished. */
   readonly onReported: (outcome: ReportResult) => void;
 }
 
-/** The end of one attempt. No method rejects. */
+/** Cleans up after an attempt and reports its result. Its methods never reject. */
 export class WrapUp {
   readonly #input: WrapUpInput;
   #isHurried = false;
-  /** It is set while the report waits. */
+  /** Cuts the wait in `#delayReport` short. Only set during that wait. */
   #onHurry: (() => void) | undefined;
-  /** Undefined until the report is over. */
+  /** Whether the job will run again. Undefined until reporting has finished. */
   #willRetry: boolean | undefined;
   #whenReported: ((willRetry: boolean) => void)[] | undefined;
-  /** The calls of `onError`. */
+  /** One promise for each `onError` call. */
   #tracking: Promise<void>[] | undefined;
 
   constructor(input: WrapUpInput) {
@@ -67,8 +68,7 @@ export class WrapUp {
   async run(handled: Handled): Promise<ReportResult> {
     const { clock, timer, log, job, lease, store, complete, getUntil, stopping } = this.#input;
     const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
-    // A handler that hangs, or returns on its signal, has thrown nothing. So `onError` gets the reason for which it was
-    // stopped.
+    // A handler that hangs or returns on an abort doesn't throw an error, so pass `onError` the reason that we stopped it.
     if (this.#tracking === undefined && handled.stopError) this.track(handled.stopError);
     if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
     const hooksEndAt = hooks && this.#getGraceEnd();
@@ -78,7 +78,8 @@ export class WrapUp {
       await this.#delayReport(finishing, graceMs);
     }
     const hooksDone = hooks?.seal();
-    // A pause without a finished step costs an attempt. If a shutdown has caused it, release the job instead, which is free.
+    // If a shutdown caused the pause, release the job instead. Pausing without finishing a step costs an attempt, but a release
+    // doesn't.
     const final = result.kind === 'paused' && stopping.aborted ? SHUTTING_DOWN : result;
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
@@ -109,7 +110,7 @@ export class WrapUp {
     return outcome;
   }
 
-  /** Calls the functions of `ctx.defer`, the last one first. If one hangs or throws, the others still run. */
+  /** Runs the `ctx.defer` callbacks in reverse order. If one hangs or throws, the others still run. */
   async cleanUp(deferred: readonly (() => unknown)[]): Promise<void> {
     const { clock, timer, log } = this.#input;
     const endsAt = this.#getGraceEnd();
@@ -119,34 +120,34 @@ export class WrapUp {
     }
   }
 
-  /** From now on, the report waits at most `graceMs` for each thing that should precede it. */
+  /** Signals that time is running out. After this, each stage before the report can delay it by at most `graceMs`. */
   hurry(): void {
     this.#isHurried = true;
     this.#onHurry?.();
   }
 
-  /** Resolves when the report is over: whether the job will run again. */
+  /** Waits for the report, and then resolves to true if the job will run again. */
   async willRetry(): Promise<boolean> {
     return (
       this.#willRetry ?? (await new Promise((resolve) => (this.#whenReported ??= []).push(resolve)))
     );
   }
 
-  /** Tells the app's error tracker after the report, in the asynchronous context of this call. */
+  /** Passes an error to the app's `onError` after the report, preserving the caller's async context. */
   track(error: unknown): void {
     const { onError, job, log } = this.#input;
     if (onError === undefined || !isFailure(error)) return;
     const { job_id: id, type, queue, attempt, max_attempts: maxAttempts } = job;
     const tracking = this.willRetry()
       .then((willRetry) => onError(error, { id, type, queue, attempt, maxAttempts, willRetry }))
-      // The job's own error may quote its payload, so it stays out of the log.
+      // If `onError` rethrew the job's error, don't log the details, because they may include the job's payload.
       .catch((thrown: unknown) =>
         log.warn('on_error_failed', thrown === error ? {} : errorFields(thrown)),
       );
     (this.#tracking ??= []).push(tracking);
   }
 
-  /** @param onResult gets the result that counts after the middleware */
+  /** @param onResult receives the final result after middleware has run */
   async #finishHooksAndOutput(
     handled: Handled,
     onResult: (result: HandlerResult) => void,
@@ -154,7 +155,7 @@ export class WrapUp {
     const { result, thrown, hooks, getOutput } = handled;
     const hasLease = keepsLease(result);
     if (hooks !== undefined) {
-      // Start storing the handler's output now, because a slow hook may leave no time for that.
+      // Start flushing the handler's output now, because a slow hook may leave no time to do it later.
       if (hasLease) void getOutput()?.flush();
       const closing = hooks
         .close({ result, thrown, step: handled.steps?.step })
@@ -164,7 +165,7 @@ export class WrapUp {
     if (hasLease) await getOutput()?.flush();
   }
 
-  /** Waits for work that should come before the report. Once time is short, it waits only for `graceMs` more. */
+  /** Waits for work that should finish before the report. After `hurry` is called, it waits at most another `graceMs`. */
   async #delayReport(work: Promise<unknown>, graceMs: number): Promise<void> {
     let cancel: (() => void) | undefined;
     await new Promise<void>((resolve) => {
@@ -176,20 +177,23 @@ export class WrapUp {
     cancel?.();
   }
 
-  /** The app's code gets a few seconds from now, and at most half of what is left of the invocation. */
+  /**
+   * Returns the deadline for the app's callbacks. They get a few seconds, but no more than half of the invocation's remaining
+   * time.
+   */
   #getGraceEnd(): number {
     const now = this.#input.clock.now();
     return now + Math.min(MIDDLEWARE_GRACE_MS, (this.#input.deadline - now) / 2);
   }
 
-  /** Returns whether the work has ended in time. */
+  /** Waits for `work` until `endsAt`, and returns true if it finished in time. */
   async #waitUntil(endsAt: number, work: Promise<unknown>): Promise<boolean> {
     const { clock, timer } = this.#input;
     return (await waitAtMost(timer, endsAt - clock.now(), () => work)).kind !== 'timeout';
   }
 }
 
-/** @param hasAttempts whether attempts are left, which is the best guess if the report may not have been stored */
+/** @param hasAttempts whether the job has attempts left. Used as a best guess if the report may not have been stored */
 function runsAgain({ outcome }: ReportResult, hasAttempts: boolean): boolean {
   if (outcome === 'lease_lost' || outcome === 'unknown') return hasAttempts;
   return !ENDS.has(outcome);
@@ -197,7 +201,7 @@ function runsAgain({ outcome }: ReportResult, hasAttempts: boolean): boolean {
 
 const ENDS = new Set<ReportResult['outcome']>(['succeeded', 'cancelled', 'dead', 'escalated']);
 
-/** Some errors are only control flow: a job that waits, asks a person or never began has not failed. */
+/** Returns false for errors that are only used for control flow, such as when a job waits, asks a person or never starts. */
 function isFailure(error: unknown): boolean {
   return !(
     isKind(error, Snooze) ||
