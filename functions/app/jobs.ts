@@ -30,7 +30,7 @@ import type { AttemptControl, Env, Hooks } from '../../shared/handlers/context.t
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { reportUnlisted } from '../../shared/handlers/registry.ts';
 import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
-import { currentHandler } from '../../shared/jobs/current-handler.ts';
+import { checkCaller, currentHandler } from '../../shared/jobs/current-handler.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { Publish } from '../../shared/jobs/define-event.ts';
 import {
@@ -328,8 +328,7 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
   const unlessReplayed =
     (verb: keyof typeof adders) =>
     (...args: unknown[]) =>
-      (currentHandler.get()?.check?.(verb, args) ??
-        Reflect.apply(adders[verb], undefined, args)) as never;
+      (checkCaller(verb, args) ?? Reflect.apply(adders[verb], undefined, args)) as never;
   return {
     ...createManagement(ports),
     enqueue: unlessReplayed('enqueue'),

@@ -19,6 +19,13 @@ export const currentHandler = /* @__PURE__ */ createAsyncScope<{
 }>();
 
 /**
+ * Applies the running handler's `check` to a call on `jobs`, except on Deno. After a handler imports a module, Deno runs incoming
+ * requests in that handler's context, so the check would hang an unrelated request and fail the job.
+ */
+export const checkCaller: Check = (verb, args) =>
+  'Deno' in globalThis ? undefined : currentHandler.get()?.check?.(verb, args);
+
+/**
  * Returns the app's `enqueue` hooks, wrapped to run outside the handler's context. This lets a hook add jobs no matter what code
  * triggered it.
  */
