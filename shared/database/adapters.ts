@@ -435,7 +435,9 @@ async function withPool<Value>(
   client.on('error', onError);
   let isBroken = false;
   try {
-    const value = await run(createAlias(client), toAdapter(client));
+    let hasEnded = false;
+    const tx = createAlias(client, () => hasEnded);
+    const value = await run(tx, toAdapter(client)).finally(() => (hasEnded = true));
     const { command } = await client.query('commit');
     // A statement that the callback did not await can fail after our check.
     if (command === 'ROLLBACK') throw rolledBack();
@@ -449,10 +451,16 @@ async function withPool<Value>(
   }
 }
 
-/** A pool reuses its clients. Only if each transaction has a `tx` of its own can we tell a late call from one of the next. */
-function createAlias(client: object): object {
+/**
+ * Gives each transaction its own `tx`, which rejects queries once the callback has ended. A late query, such as the second branch
+ * of a failed `Promise.all`, would otherwise commit by itself, or run in the next transaction on this pooled client.
+ */
+function createAlias(client: PoolClient, hasEnded: () => boolean): object {
+  const query: PoolClient['query'] = (...args) =>
+    hasEnded() ? Promise.reject(rolledBack()) : client.query(...args);
   return new Proxy(client, {
     get: (_, name): unknown => {
+      if (name === 'query') return query;
       const value: unknown = Reflect.get(client, name);
       // Bound, because a method cannot read private fields through a proxy.
       return typeof value === 'function' && name !== 'constructor' ? value.bind(client) : value;

@@ -56,6 +56,17 @@ await createNotes(app.database.pool);
 // The commit itself fails on two equal notes.
 await app.database.pool.query('alter table notes add unique (note) deferrable initially deferred');
 
+test('the tx of a pg pool rejects a query that comes after the rollback', async () => {
+  let late: Promise<unknown> | undefined;
+  const failed = jobs.transaction(app.database.pool, async (tx) => {
+    late = tx.query('select').then(() => tx.query(`insert into notes (note) values ('late')`));
+    await Promise.all([late, Promise.reject(new Error('The other branch failed.'))]);
+  });
+  await expect(failed).rejects.toThrow('The other branch failed.');
+  await expect(late).rejects.toThrow('rolled back or ended early');
+  expect(await notes(app.database.pool)).toEqual([]);
+});
+
 describe.each(listLibraries())('%s', (name) => {
   let driver: Driver;
   beforeAll(async () => {
