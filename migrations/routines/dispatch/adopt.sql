@@ -1,15 +1,17 @@
--- leasehold.adopt: gives the database to an environment. Only for the owner of the tables.
+-- leasehold.adopt: assigns the database to an environment. Only the table owner can call it.
 --
---   p_environment  its new name
---   p_discard      true: cancel unfinished jobs, skip unsent events and delete schedules
---   p_force        true: adopt it even if an app has worked on this very database, which means that it isn't a copy
+--   p_environment  the name of the new environment
+--   p_discard      if true, cancels unfinished jobs, skips unsent events and deletes schedules
+--   p_force        if true, proceeds even if an app has run against this database instance, which means that it isn't a copy
 --
--- Returns outcome, previous (the old name), and how much this call has discarded. The outcome is one of:
---   adopted    the database has the name now, and a new leasehold.app_id, so that it shares no links with the original
---   more       call again. One call ends 200 jobs, because each of their keys takes a lock. The name changes last, so
---              no inherited job can start in between
---   unchanged  it had the name already. Nothing was discarded, so every deployment of a preview can call this
---   in_use     nothing changed: see p_force
+-- Returns the outcome, the previous environment, and how many jobs, events and schedules were discarded. The outcome is one of:
+--   adopted    the database now belongs to the environment. It also has a new leasehold.app_id, so that URLs issued for the
+--              original database don't work with this copy
+--   more       there are more jobs to discard, so call again. Each call cancels at most 200 jobs, because it has to lock their
+--              keys. The environment only changes in the last call, so inherited jobs can't start in between
+--   unchanged  the database already belonged to the environment. Nothing was discarded, so it is safe to call this on every
+--              preview deploy
+--   in_use     nothing changed, because the database isn't a copy. See p_force
 -- Raises LH001. Example: select * from leasehold.adopt('preview', true);
 create or replace function leasehold.adopt(
   p_environment text,
@@ -44,7 +46,7 @@ begin
   end if;
 
   if p_discard then
-    -- The sagas go on in the original database, so their cancel in this copy must undo nothing.
+    -- Sagas keep running in the original database, so cancelling them in this copy must not trigger their undos.
     delete from leasehold.undos;
     delete from leasehold.rollbacks;
     v_ids := array(select s.job_id from leasehold.job_state s limit 200);
@@ -52,14 +54,14 @@ begin
       select s.* into r from leasehold.job_state s join leasehold.jobs j on j.id = s.job_id where s.job_id = v_id for update of s;
       continue when not found;
       perform leasehold.log_job_action('cancelled', array[v_id], v_actor, v_reason) where r.lane <> leasehold.lane('dead');
-      -- The workers of running jobs report to the original database, never to this copy. So their leases count as expired.
+      -- Treat any lease as expired, because its worker will report to the original database and never to this copy.
       r.run_at := clock_timestamp();
       perform leasehold.cancel_locked(r, v_actor, v_reason);
     end loop;
-    -- The loop skips a state whose job was deleted by hand. If it remained, every call would return 'more'.
+    -- Remove job_state rows whose job was deleted manually. The loop skips them, so they would make every call return 'more'.
     delete from leasehold.job_state s where s.job_id = any (v_ids) and not exists (select from leasehold.jobs j where j.id = s.job_id);
     jobs := cardinality(v_ids);
-    -- A cancel may have added an onCancel job, which must not run here either.
+    -- Check for remaining jobs, including onCancel jobs added by the cancels above, which must not run in this copy either.
     if exists (select from leasehold.job_state) then
       outcome := 'more';
       return;
@@ -74,7 +76,7 @@ begin
     perform leasehold.delete_schedule(s.name, v_actor) from leasehold.schedules s;
     get diagnostics schedules = row_count;
   end if;
-  -- The recorded processes use the original database, so their declarations must not count in this copy.
+  -- Clear the recorded processes. They are connected to the original database, so their declarations don't apply to this copy.
   update leasehold.code_versions v set processes = '{}' where v.processes <> '{}';
   update leasehold.installation x
   set environment = p_environment, app_id = default, used_on = null, rejected = null, rejected_at = null

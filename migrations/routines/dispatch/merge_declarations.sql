@@ -1,10 +1,11 @@
--- leasehold.merge_declarations: stores what the live versions of an app declare together, and returns whether that changed anything.
--- The caller holds the lock of the declarations. Internal.
+-- leasehold.merge_declarations: merges and stores the declarations of all of an app's live versions, and returns whether anything
+-- changed. The caller must hold the declarations lock. Internal.
 --
--- - Where versions disagree, the one that the database saw later wins. After a rollback, it loses when it is gone.
--- - If an old version starts again while a newer one runs, it counts as replaced, and does not restore its schedules. That needs
---   the name of the app, because without one the versions may be different apps.
--- - When the last version stops, everything stays as it is.
+-- - If versions disagree, the one that is newest to the database wins. So a rollback takes effect once the newer version has
+--   stopped.
+-- - If an old version restarts while a newer one is running, it is treated as replaced, and its schedules aren't restored. This
+--   only applies to named apps, because unnamed versions could belong to different apps.
+-- - When the last version stops, the stored declarations are left unchanged.
 create or replace function leasehold.merge_declarations(p_app text) returns boolean
 language plpgsql
 as $$
@@ -18,7 +19,7 @@ begin
   if v_newest is null then
     return false;
   end if;
-  -- Of equal keys, jsonb_object_agg keeps the last.
+  -- The newest version wins, because jsonb_object_agg keeps the last value for a duplicate key.
   select coalesce(jsonb_object_agg(t.key, t.value order by v.first_seen_at), '{}') into v_types
   from leasehold.code_versions v, jsonb_each(v.types) t
   where v.app = p_app and v.processes <> '{}';
@@ -48,7 +49,8 @@ begin
   )
   where v.app = p_app and v.is_merged;
 
-  -- A cron line belongs to its type, so if it is missing, the app that runs the type has removed it, even if that app has no name.
+  -- Delete undeclared schedules for job types that this app runs. This is safe even for an unnamed app, because a cron schedule
+  -- is declared with its job type, so this app must have removed it.
   perform leasehold.delete_schedule(s.name, 'code') from leasehold.undeclared_schedules() s where v_types ? (s.declared ->> 'type');
   perform leasehold.share_keys(true);
   delete from leasehold.code_versions v where v.app = p_app and not v.is_merged and v.seen_at < clock_timestamp() - interval '90 days';
@@ -56,19 +58,21 @@ begin
 end
 $$;
 
--- leasehold.merge_settings: the queue settings of an app, as leasehold.apply_declarations takes them. Internal.
+-- leasehold.merge_settings: returns an app's merged queue settings, in the format of leasehold.apply_declarations. Internal.
 --
--- A version declares all settings of its queues and types: what it leaves out has the default. Only the settings that some version
--- has named are listed, so that no default overwrites what a person has set. An unnamed app may really be several apps, so it
--- declares only the settings that it names. The exception is that it can turn off fair share for its own handlers. If the app drops
--- a setting that another app declares too, that app's value comes back.
+-- If a version omits a setting for one of its queues or job types, it implicitly declares the default. However, the result only
+-- includes settings that some version has specified, so that defaults don't overwrite manual changes.
+-- An unnamed app may really be several apps, so omitting a setting doesn't reset it. The one exception is that an unnamed app can
+-- turn off fair share for its own handlers.
+-- If the app drops a setting that another app also declares, the other app's value is restored.
 create or replace function leasehold.merge_settings(p_app text, p_moves jsonb) returns jsonb
 language sql
 as $$
   with live as materialized (select v, v.app = p_app as is_own from leasehold.code_versions v where v.is_merged),
   named as (
     select q.key as queue, k as name, substring(k from ':(.*)') as type,
-      -- An app's "defaults" reach a queue only where it has the handlers, so its processes that only add jobs must not reset them.
+      -- An app's "defaults" only apply in processes that have the queue's handlers. Track which settings come from producer-only
+      -- processes, so that those processes don't reset any others.
       bool_or(not leasehold.runs_queue(v, q.key)) as is_from_producer,
       (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
         and not exists (select from leasehold.code_versions o where o.is_merged and o.app <> p_app and o.queues -> q.key ? k) as may_reset
@@ -87,13 +91,13 @@ as $$
         when n.type is not null then (l.v).types ->> n.type = n.queue
         else leasehold.runs_queue(l.v, n.queue) or p_app <> '' and n.is_from_producer and (l.v).queues ? n.queue
       end
-      -- Handlers rely on "ordered" and "internal", so these hold while any live version has them.
+      -- Keep "ordered" and "internal" in effect as long as any live version declares them, because its handlers rely on them.
       order by l.is_own desc, starts_with(n.name, 'key_') and not s.settings @> '{"key_mode": "fair"}'
           or starts_with(n.name, 'internal:') and s.settings @> jsonb_build_object(n.name, true) desc,
         (l.v).first_seen_at desc
       limit 1
     ) winner on true
-    -- A queue that a type has left keeps its settings, because jobs may still wait there.
+    -- When a job type moves to another queue, keep the old queue's settings, because jobs may still be waiting there.
     where winner.settings is not null or p_app <> '' and n.may_reset
       and p_moves @> jsonb_build_array(jsonb_strip_nulls(jsonb_build_object('from', n.queue, 'type', n.type))) is not true
     group by n.queue
@@ -102,7 +106,7 @@ as $$
     || coalesce((select jsonb_object_agg(m.queue, m.settings) from merged m), '{}')
 $$;
 
--- leasehold.live_versions: the versions of an app whose declarations hold. Internal.
+-- leasehold.live_versions: returns the versions of an app whose declarations are currently in effect. Internal.
 create or replace function leasehold.live_versions(p_app text) returns setof leasehold.code_versions
 language sql
 stable
@@ -110,7 +114,7 @@ as $$
   select * from leasehold.code_versions v where v.app = p_app and v.is_merged
 $$;
 
--- leasehold.runs_queue: whether a version has a handler in this queue. Internal.
+-- leasehold.runs_queue: returns whether a version has a handler for any job type in this queue. Internal.
 create or replace function leasehold.runs_queue(v leasehold.code_versions, p_queue text) returns boolean
 language sql
 immutable
@@ -118,7 +122,8 @@ as $$
   select jsonb_path_query_array(v.types, '$.*') ? p_queue
 $$;
 
--- leasehold.undeclared_schedules: the active schedules that an unnamed app once declared, and no live version does. Internal.
+-- leasehold.undeclared_schedules: returns the active schedules that came from an unnamed app and are no longer declared by any
+-- live version. Internal.
 create or replace function leasehold.undeclared_schedules() returns setof leasehold.schedules
 language sql
 stable
@@ -129,7 +134,7 @@ as $$
   ))
 $$;
 
--- leasehold.default_setting: the value that this setting has in a new queue. Internal.
+-- leasehold.default_setting: returns the default value of a queue setting. Internal.
 create or replace function leasehold.default_setting(p_name text) returns jsonb
 language plpgsql
 stable

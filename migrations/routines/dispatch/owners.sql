@@ -1,12 +1,14 @@
--- Owners: a job type belongs to the app whose worker declared it first, and the table job_types says which.
+-- A job type is owned by the first app whose worker declares it. The job_types table records the owners.
 --
--- Another app with a handler for that type is refused: it stores no declarations, and runs only built-in jobs, such as the alert
--- about this. Ownership ends when the owner deploys without the type, even if that deploy is refused, or by leasehold.rename_app.
--- It never ends by time, because the database can't tell an idle function from a deleted one.
--- Apps without a name count as one. This prevents accidents, and is no defence: each app states its own name.
+-- Any other app that declares a handler for the type is rejected. A rejected app stores no declarations and only runs built-in
+-- jobs, such as the alert about the conflict.
+-- Ownership ends when the owner deploys without the type (even if that deploy is rejected), or through leasehold.rename_app. It
+-- never times out, because the database can't tell an idle function from a deleted one. All unnamed apps are treated as one app.
+-- Ownership prevents accidents, but it isn't a security boundary, because apps report their own names.
 
--- leasehold.take_types: makes the app the owner of all these types, {type: queue}, and returns null. If another app owns one, it
--- takes none, notes that for the alert, and returns lines for the log. The caller holds the lock of the declarations. Internal.
+-- leasehold.take_types: makes the app the owner of all job types in p_types ({type: queue}), and returns null. If another app
+-- owns any of them, no ownership changes. Instead, it records the conflict for alerting and returns warnings to log. The caller
+-- must hold the declarations lock. Internal.
 create or replace function leasehold.take_types(p_app text, p_types jsonb) returns jsonb
 language plpgsql
 as $$
@@ -32,8 +34,8 @@ begin
 end
 $$;
 
--- leasehold.rename_app: gives the types, schedules and past versions of an app to another name, and returns the number of types.
--- An app without a name is ''. Only the user of migrate may call it. Raises LH001 for an unknown app.
+-- leasehold.rename_app: transfers an app's job types, schedules and past versions to a new name, and returns the number of types.
+-- Pass '' for an unnamed app. Only the database user that runs migrations can call it. Raises LH001 for an unknown app.
 -- Example: select leasehold.rename_app('shop', 'store');
 create or replace function leasehold.rename_app(p_from text, p_to text) returns int
 language plpgsql

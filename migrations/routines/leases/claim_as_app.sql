@@ -1,21 +1,24 @@
--- leasehold.claim_as_app: leasehold.claim for our own worker and for the API. It takes the same steps, with these extras:
+-- leasehold.claim_as_app: claims jobs for our own worker and for the API. It works like leasehold.claim, with extra arguments:
 --
---   p_lease_at_most    1 to 3600: the time that the caller has left; no lease is longer
---   p_launch_id        the launch that has started this worker. The claim deletes it: see leasehold.add_launches
---   p_recovered        which recovered jobs (a lease of theirs has expired) the caller can take: none, not_last (not on their last
---                      attempt) or any (default). See leasehold.may_take
---   p_worker_id        a UUID for a worker that runs one handler at a time. All its leases take one slot (default: one each)
---   p_max_concurrency  1 or more: how many slots the queues of p_served have together (default: no limit)
---   p_served           a JSON array with the queues that share these slots (default: all)
---   p_spare_only       true: take only slots that the due jobs of the other queues don't need
---   p_by_token         true: the worker is a caller of the API, so a queue with a handler is an error
---   p_prefetch         true: the jobs may have to wait for a slot, so stop before one on its last chance (prefetch.sql). With true
---                      or false, a last row of nulls says that the claim has met such a job (default: no check)
---   p_declared         the name of a setting that the caller has declared for this queue. Raises LH001 if that is gone, as after a
---                      reset of the database, so that no job runs without its limits
+--   p_lease_at_most    caps the lease at the caller's remaining run time, 1 to 3600 seconds
+--   p_launch_id        the id of this worker's launch record, which the claim deletes. See leasehold.add_launches
+--   p_recovered        which recovered jobs (jobs that had a lease expire) the caller accepts: "none", "not_last" (only those not
+--                      on their last attempt) or "any" (default). See leasehold.may_take
+--   p_worker_id        a UUID for a worker that runs one handler at a time, so that all its leases count as one slot (default:
+--                      one slot per lease)
+--   p_max_concurrency  the total number of slots across the queues in p_served, at least 1 (default: no limit)
+--   p_served           a JSON array of the queues that share those slots (default: all queues)
+--   p_spare_only       if true, only takes slots that aren't needed by due jobs in other queues
+--   p_by_token         true if the worker is calling through the API. It is then an error to claim from a queue that has a
+--                      handler
+--   p_prefetch         true if the claimed jobs may have to wait for a slot. The claim then stops before any job that couldn't
+--                      survive another crash (see prefetch.sql). With either true or false, a final all-null row indicates that
+--                      the claim found such a job (default: no check)
+--   p_declared         the name of a setting that the caller declared for this queue. Raises LH001 if the setting is missing, for
+--                      example after a database reset, so that jobs never run without their limits
 --
--- is_limited says that other jobs may wait for the slot: see dispatch/wake_successors.sql. With is_first_lease, no attempt has
--- run yet, so the worker has nothing to load.
+-- In the result, is_limited is true if other jobs may be waiting for this job's slot (see dispatch/wake_successors.sql).
+-- is_first_lease is true if the job has never run, so the worker has no saved state to load.
 -- Example: select * from leasehold.claim_as_app('emails', 'worker-7', gen_random_uuid(), p_max_concurrency => 10);
 create or replace function leasehold.claim_as_app(
   p_queue text,
@@ -78,7 +81,7 @@ begin
     elsif p_worker_id is null then
       p_limit := least(p_limit, v_slots);
     end if;
-    -- While we waited for the lock of the slots, the queue may have been paused, or got watermarks.
+    -- Reread the queue, because it may have been paused or had watermarks turned on while we were waiting for the slot lock.
     select * into q from leasehold.queues x where x.name = p_queue;
   end if;
 

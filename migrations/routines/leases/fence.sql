@@ -1,17 +1,18 @@
--- Failover: a standby that is promoted may lack commits that a worker has already built on. It may even lack the worker's claim,
--- and then gives the same fencing token out again. So each write under a lease can take two more arguments:
+-- After a failover, the promoted standby may be missing commits that a worker has already relied on. It may even be missing the
+-- worker's claim, in which case it issues the same fencing token again. To detect this, every write made under a lease accepts
+-- two extra arguments:
 --
 --   p_claim_id  the id of the claim that gave the worker its lease
 --   p_seen      the worker's last acknowledged writes; all fields are optional
---                 {"position", "name"}  the newest step result that it knows
---                 {"stream", "log"}     "seq" of its last chunk of each kind: see leasehold.append_output
+--                 {"position", "name"}  the latest step result that the worker knows about
+--                 {"stream", "log"}     the "seq" of the worker's last chunk of each kind. See leasehold.append_output
 --
--- If the lease belongs to another claim, or that step result is missing, the answer is lease_lost. The lease then expires, and the
--- next attempt runs the missing steps again. Missing output doesn't fail the job, but is marked as truncated.
+-- If the lease belongs to another claim or the step result is missing, the write returns lease_lost. The lease then expires, and
+-- the next attempt reruns the missing steps. If only output is missing, the job continues, and its output is marked as truncated.
 
--- leasehold.fence: returns the fencing token, or 0 if a failover has lost the claim or a step. No lease has the token 0, so
--- the caller then returns lease_lost. It raises LH001 if the job is internal and the caller is not the service. Each write under a
--- lease calls it first, also on a fast path. Internal.
+-- leasehold.fence: returns the given fencing token, or 0 if the claim or a step was lost in a failover. Token 0 never matches a
+-- lease, so the caller ends up returning lease_lost. Raises LH001 if the job is internal and the caller lacks the service role.
+-- Every write made under a lease calls this first, even on a fast path. Internal.
 create or replace function leasehold.fence(p_job_id uuid, p_owner text, p_fencing_token bigint, p_claim_id uuid, p_seen jsonb)
 returns bigint
 language plpgsql
@@ -27,10 +28,11 @@ begin
   end if;
   select x.fencing_token, x.claim_id into s from leasehold.job_state x where x.job_id = p_job_id;
   if s.fencing_token < p_fencing_token then
-    -- A failover has lost the claim. Reject now, because a new claim could get this token before the caller locks the row.
+    -- The claim was lost in a failover. Reject the write now, because a new claim could get this token before the caller locks
+    -- the row.
     return 0;
   elsif s.claim_id is null or s.fencing_token > p_fencing_token then
-    -- The attempt has ended, so this may be the repeat of its report.
+    -- The attempt has already ended. Let the call through, because it may be a retry of the report that ended it.
     return p_fencing_token;
   elsif s.claim_id <> p_claim_id or not leasehold.has_step_result(p_job_id, p_seen) then
     return 0;
@@ -42,8 +44,8 @@ begin
       from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
       where p_seen ? k.kind;
     exception
-      -- At isolation levels above read committed, this means that the output isn't lost, only newer than the snapshot. Its own
-      -- write has passed this check.
+      -- Ignore these errors. At isolation levels above read committed, they mean that the output exists but is newer than our
+      -- snapshot. The call that wrote the output already passed this check.
       when unique_violation or serialization_failure then null;
     end;
   end if;
@@ -51,9 +53,9 @@ begin
 end
 $$;
 
--- leasehold.has_step_result: whether the job has the step result of p_seen. The name counts too, because a step that ran
--- concurrently with the lost one may have got its position. If the end of an iteration has deleted the row, the loop has a
--- later position. Internal.
+-- leasehold.has_step_result: returns whether the step result in p_seen is still stored. It compares the name as well as the
+-- position, because a concurrent step may have taken a lost step's position. A step inside a loop is deleted when its iteration
+-- ends, so the loop's row also matches if it has a later position. Internal.
 create or replace function leasehold.has_step_result(p_job_id uuid, p_seen jsonb) returns boolean
 language plpgsql
 stable
@@ -71,7 +73,7 @@ begin
 end
 $$;
 
--- leasehold.has_output: whether the job has the chunks of p_seen. Internal.
+-- leasehold.has_output: returns whether the output chunks in p_seen were stored. Internal.
 create or replace function leasehold.has_output(p_job_id uuid, p_fencing_token bigint, p_seen jsonb) returns boolean
 language plpgsql
 stable
@@ -87,9 +89,9 @@ begin
 end
 $$;
 
--- leasehold.limit_idle_time: the app's transaction is about to lock the job, and then only has to commit. If the network drops
--- that commit, the lock would stay until TCP gives up. So Postgres is told to end the session after one lease length.
--- Internal.
+-- leasehold.limit_idle_time: tells Postgres to end the session if the app's transaction sits idle for a full lease duration. It
+-- is called just before the transaction locks the job and commits. Without the timeout, a commit lost on the network would leave
+-- the job locked until TCP gave up. Internal.
 create or replace function leasehold.limit_idle_time(p_job_id uuid) returns void
 language plpgsql
 as $$
@@ -100,8 +102,8 @@ begin
 end
 $$;
 
--- leasehold.require_current_row: raises 40001 if the job has changed since the snapshot of the app's transaction. Otherwise a
--- renewed lease would look expired there, and a new step would look lost. Internal.
+-- leasehold.require_current_row: raises a serialization failure (40001) if the job has changed since the app's transaction took
+-- its snapshot. Otherwise that transaction would see a renewed lease as expired, or a new step as lost. Internal.
 create or replace function leasehold.require_current_row(p_job_id uuid) returns void
 language plpgsql
 as $$

@@ -1,10 +1,11 @@
--- Prefetch: a worker claims jobs for which it has no slot yet (shared/worker/policy.ts). If it crashes, nobody knows which of them
--- had started, so each loses an attempt. That must not kill a job that never ran. So a claim for prefetch stops before the first
--- job on its last chance, which keeps its position until a claim comes with a free slot.
+-- Prefetching lets a worker claim jobs before it has slots for them (see shared/worker/policy.ts). If the worker crashes, we
+-- can't tell which jobs had started, so they all lose an attempt. To avoid killing a job that never ran, a prefetching claim
+-- stops before the first job that couldn't survive a crash. That job keeps its place in the queue until a worker with a free slot
+-- claims it.
 
--- leasehold.first_last_chance: the position in p_ctids of the first job that would be dead or escalated if its next lease expired,
--- or null. It uses the same conditions as leasehold.reap_expired_lease, which we expect to run within one more lease length. The
--- caller has locked the rows. Internal: claim_as_app calls it.
+-- leasehold.first_last_chance: finds the first job that would die or be escalated if its next lease expired, and returns its
+-- index in p_ctids, or null. It uses the same conditions as leasehold.reap_expired_lease, and assumes that a lease is reaped
+-- within one lease duration of expiring. The caller must hold the row locks. Internal: claim_as_app calls it.
 create or replace function leasehold.first_last_chance(q leasehold.queues, p_ctids tid[], p_lease_seconds int) returns int
 language plpgsql
 as $$

@@ -1,10 +1,11 @@
--- Priorities: each priority class has its own lane. A job's rank is its due time, moved by the ageing of its class, and the
--- earliest rank goes first. So old work overtakes fresh urgent work, and no class starves.
+-- Each priority has its own lane. Jobs are ranked by their due time minus a head start for their priority (leasehold.ageing), and
+-- the earliest goes first. Old jobs therefore eventually overtake new urgent jobs, so no priority is starved.
 
--- leasehold.choose_lane: the lane whose pending jobs go first, or null. Its jobs from "since" to "until" go before those of all
--- other lanes. has_expired says whether a lease has expired. Internal: lock_by_lane calls it.
+-- leasehold.choose_lane: returns the lane to claim pending jobs from next, or null if none are due. That lane's jobs with a due
+-- time between "since" and "until" outrank the jobs in all other lanes. has_expired is true if the queue has an expired lease.
+-- Internal: lock_by_lane calls it.
 --
---   p_from  where to start in each lane: see leasehold.lane_starts
+--   p_from  where to start scanning each lane. See leasehold.lane_starts
 create or replace function leasehold.choose_lane(
   p_queue text,
   p_now timestamptz,
@@ -20,7 +21,7 @@ declare
   v_best timestamptz := 'infinity';
   v_second timestamptz := 'infinity';
   v_rank timestamptz;
-  -- The oldest due time of each lane.
+  -- The earliest due time in each lane.
   v_heads constant timestamptz[] := array[
     (select s.run_at from leasehold.job_state s
       where s.queue = p_queue and s.lane = leasehold.lane('leased')
@@ -55,7 +56,7 @@ begin
 end
 $$;
 
--- leasehold.ageing: the head start that each priority class has over the next lower one. Internal.
+-- leasehold.ageing: returns the head start that each priority has over the next lower priority. Internal.
 create or replace function leasehold.ageing() returns interval
 language sql
 immutable

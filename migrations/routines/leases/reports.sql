@@ -1,10 +1,11 @@
--- The parts that all reports of a worker share. A report locks the lease (take_lease), decides what should become of the job, and
--- passes that to end_lease (lifecycle/). If the lease is gone, the report is a repeat or has come too late (late_report).
+-- Helpers shared by all reports, which are the calls that end an attempt. A report locks the lease (take_lease), decides the
+-- job's next state, and passes it to end_lease (in lifecycle/). If the lease no longer exists, the report is either a duplicate
+-- or too late (late_report).
 
--- leasehold.take_lease: locks and returns the row of a lease that the worker is about to end, or returns null if the
--- lease is lost. Internal: complete, fail, snooze, release and escalate call it.
---   p_lanes  leased for a worker's lease, with_person for a person's lease
--- "lane + 0" keeps Postgres from reading every lease in the claim index.
+-- leasehold.take_lease: locks and returns the job_state row for a lease that the worker is about to end. Returns null if the
+-- lease was lost. Internal: complete, fail, snooze, release and escalate call it.
+--   p_lanes  the lanes to accept: leased for a worker's lease, with_person for a person's lease
+-- "lane + 0" keeps Postgres from scanning every lease in the claim index.
 create or replace function leasehold.take_lease(p_job_id uuid, p_owner text, p_fencing_token bigint, p_lanes smallint[])
 returns leasehold.job_state
 language plpgsql
@@ -27,8 +28,9 @@ begin
 end
 $$;
 
--- leasehold.state_after: the state in which an attempt has left its job. The history stores pending for a job that is back in
--- its queue, and callers get this instead. p_is_later: the job was not due at once. Internal.
+-- leasehold.state_after: returns a job's user-facing state after an attempt. The history stores "pending" for any requeued job,
+-- and this function translates that into a more specific state. p_is_later is true if the job wasn't due again immediately.
+-- Internal.
 create or replace function leasehold.state_after(p_next_state text, p_outcome text, p_is_later boolean, p_is_backoff boolean default false)
 returns text
 language sql
@@ -44,8 +46,9 @@ as $$
   end
 $$;
 
--- leasehold.late_report: the response to a report whose lease is gone. A repeated report gets the original response, and any other
--- report gets lease_lost. p_outcome is for leasehold.ended_attempt, and p_kind for leasehold.note_lost_report. Internal.
+-- leasehold.late_report: responds to a report whose lease no longer exists. A duplicate report gets the original response, and
+-- any other report gets lease_lost. p_outcome is passed to leasehold.ended_attempt, and p_kind to leasehold.note_lost_report.
+-- Internal.
 create or replace function leasehold.late_report(p_job_id uuid, p_owner text, p_fencing_token bigint, p_outcome text, p_kind text)
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
@@ -62,8 +65,8 @@ begin
 end
 $$;
 
--- leasehold.ended_attempt: how this worker's attempt ended, for a repeated report. No row if the attempt did not
--- end with this kind of report. Internal.
+-- leasehold.ended_attempt: looks up how a worker's attempt ended, so that a duplicate report can get the same response. Returns a
+-- row only if the attempt ended with p_outcome. Internal.
 create or replace function leasehold.ended_attempt(
   p_job_id uuid,
   p_owner text,
@@ -81,9 +84,9 @@ as $$
   limit 1
 $$;
 
--- leasehold.note_lost_report: records that a report or heartbeat came after its lease had expired, once per lease and
--- kind. Such a call changes nothing, so only metrics count it: without an xact_id, the row stays out of the event log. Leases
--- that never existed, or that their worker has ended, are not recorded. Internal.
+-- leasehold.note_lost_report: records that a report or heartbeat arrived after its lease expired, at most once per lease and
+-- kind. The late call had no effect, so the row is only for metrics, and its null xact_id keeps it out of the event log. Nothing
+-- is recorded if the lease never existed or the worker ended it. Internal.
 --   p_kind  heartbeat, complete, fail, snooze, release or escalate
 create or replace function leasehold.note_lost_report(
   p_job_id uuid,

@@ -1,5 +1,5 @@
--- leasehold.add_first_rows: adds the rows that the routines expect. They are not part of a migration, because a database from a
--- dump without data has all tables, and needs them too. Internal.
+-- leasehold.add_first_rows: inserts the seed rows that the routines expect. This isn't part of a migration, because a database
+-- restored from a schema-only dump already has the tables but still needs the rows. Internal.
 create or replace function leasehold.add_first_rows() returns void
 language plpgsql
 as $$

@@ -1,5 +1,5 @@
--- leasehold.app_id: the random id that signal URLs, watch tokens and sessions carry, so that they work only with these tables.
--- It isn't a secret. leasehold.adopt gives a copy of the database a new one.
+-- leasehold.app_id: returns this installation's random id. Signal URLs, watch tokens and sessions include the id, so that they
+-- don't work with any other installation. The id isn't secret. leasehold.adopt generates a new id for a copied database.
 -- Example: select leasehold.app_id();
 create or replace function leasehold.app_id() returns uuid
 language plpgsql

@@ -1,7 +1,7 @@
--- Checks of arguments. Each raises LH001 with the message "field: rule". All are internal.
--- Routines that run for every job or event raise the error themselves, to save the call.
+-- Internal helpers for validating arguments. Each raises LH001 with a message of the form "field: rule". Routines that run for
+-- every job or event inline their checks instead, to avoid the call overhead.
 
--- leasehold.reject_if: raises p_problem, unless it is null.
+-- leasehold.reject_if: raises an error with p_problem as its message, unless p_problem is null.
 create or replace function leasehold.reject_if(p_problem text) returns void
 language plpgsql
 stable
@@ -13,7 +13,7 @@ begin
 end
 $$;
 
--- leasehold.check_range: requires a number from p_min to p_max.
+-- leasehold.check_range: raises an error unless p_value is between p_min and p_max, inclusive.
 create or replace function leasehold.check_range(p_field text, p_value int, p_min int, p_max int) returns void
 language sql
 stable
@@ -23,7 +23,7 @@ as $$
   )
 $$;
 
--- leasehold.check_length: requires a text of 1 to p_max characters.
+-- leasehold.check_length: raises an error unless p_text is 1 to p_max characters long.
 create or replace function leasehold.check_length(p_field text, p_text text, p_max int) returns void
 language sql
 stable

@@ -1,9 +1,10 @@
--- leasehold.force_two_phase: makes Citus commit this transaction in two phases, if it also writes on another node. On a cluster,
--- it runs before a transaction's first write to our tables (functions/platforms/node/migrations/citus.ts). Internal.
+-- leasehold.force_two_phase: makes Citus use two-phase commit if this transaction also writes to another node. On a cluster, this
+-- trigger fires before a transaction's first write to our tables (see functions/platforms/node/migrations/citus.ts). Internal.
 --
--- Citus ignores local tables when it chooses how to commit. If the app's rows are on one other node, it commits there first, so a
--- crash could keep them and lose their job. An "insert … select" into a distributed table always makes it choose two phases, and
--- an empty one contacts no node. Citus doesn't document this, so test/engine/transaction/citus.slow.test.ts guards it.
+-- Citus ignores local tables when it chooses a commit protocol. If the app's rows are all on one other node, Citus commits there
+-- first, so a crash could keep the app's rows but lose the job. An "insert … select" into a distributed table always forces
+-- two-phase commit, and doesn't contact any node if it inserts no rows. This is undocumented, so
+-- test/engine/transaction/citus.slow.test.ts verifies it.
 create or replace function leasehold.force_two_phase() returns trigger
 language plpgsql
 security definer

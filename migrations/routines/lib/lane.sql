@@ -1,6 +1,6 @@
--- leasehold.lane: the number of a lane. The tables job_state and outbox_pending say what each lane means. Internal.
--- Postgres replaces a call by its result when it plans a statement. So the name costs nothing at run time, and partial indexes
--- match. An unknown name raises an error.
+-- leasehold.lane: converts a lane name to its number, and raises an error for an unknown name. The lanes are documented on the
+-- job_state and outbox_pending tables. Postgres folds the call into a constant during planning, so it costs nothing at run time
+-- and still matches partial indexes. Internal.
 create or replace function leasehold.lane(p_name text) returns int
 language plpgsql
 immutable
@@ -18,14 +18,14 @@ begin
     when 'escalated' then return 7;
     when 'dead' then return 8;
     when 'parked' then return 9;
-    -- Events of the outbox
+    -- Outbox events
     when 'publishable' then return 1;
     when 'held' then return 9;
   end case;
 end
 $$;
 
--- leasehold.lanes: the numbers of several lanes, in the given order. Internal.
+-- leasehold.lanes: converts several lane names to an array of lane numbers, in the same order. Internal.
 create or replace function leasehold.lanes(variadic p_names text[]) returns smallint[]
 language plpgsql
 immutable
@@ -42,14 +42,14 @@ begin
 end
 $$;
 
--- leasehold.priority_lane: the lane of a priority class, or null for an unknown word.
+-- leasehold.priority_lane: returns the lane for a priority name, or null if the name is unknown.
 create or replace function leasehold.priority_lane(p_priority text) returns smallint
 language sql
 immutable
 parallel safe
 return case p_priority when 'urgent' then 1 when 'high' then 2 when 'normal' then 3 when 'low' then 4 end::smallint;
 
--- leasehold.lane_priority: the priority word of a home lane (the inverse of leasehold.priority_lane).
+-- leasehold.lane_priority: returns the priority name for a home_lane value. This is the inverse of leasehold.priority_lane.
 create or replace function leasehold.lane_priority(p_lane smallint) returns text
 language sql
 immutable

@@ -1,13 +1,13 @@
--- leasehold.quarantine: records that a row could not be processed, and when to try it again. Internal.
--- The caller catches the error of one row, calls this, and continues with the next row.
+-- leasehold.quarantine: records that a row couldn't be processed, and when to retry it. Call it after catching an error for one
+-- row, and then continue with the next row. Internal.
 --
 --   p_kind      job or schedule
---   p_id        the id of the job, or the name of the schedule
---   p_queue     its queue, where known
---   p_sqlstate  the error code of Postgres
---   p_message   the error message; may name columns and constraints, never values of a payload
+--   p_id        the job id or the schedule name
+--   p_queue     the job's or schedule's queue, if known
+--   p_sqlstate  the Postgres error code
+--   p_message   the error message, which may mention columns and constraints but must never include payload values
 --
--- Returns when to try again: after 1 minute, then 2, 4 and so on, up to an hour.
+-- Returns the time of the next retry. The delay starts at one minute and doubles with each failure, up to an hour.
 create or replace function leasehold.quarantine(
   p_kind text,
   p_id text,

@@ -1,7 +1,9 @@
--- A statement whose response is lost is sent again, so routines must be idempotent. Most find their first outcome in what they
--- have written. Those that cannot, such as cancel, take a p_request_id, and store their response in idempotency_keys.
+-- Routines must be idempotent, because a statement is retried if its response is lost. Most routines can reconstruct their
+-- original response from the rows they wrote. Those that can't, such as cancel, take a p_request_id and store their response in
+-- idempotency_keys.
 
--- leasehold.first_response: what an earlier call with this id has returned, or null. It waits if that call still runs. Internal.
+-- leasehold.first_response: returns the stored response of an earlier call with this request id, or null if there is none. If
+-- that call is still running, this waits for it to finish. Internal.
 create or replace function leasehold.first_response(p_request_id uuid) returns jsonb
 language plpgsql
 as $$
@@ -14,8 +16,8 @@ begin
 end
 $$;
 
--- leasehold.keep_response: stores a response for leasehold.first_response, and returns it. It uses the empty name as the actor,
--- which no caller can have. Internal.
+-- leasehold.keep_response: stores a response for leasehold.first_response, and returns it. The row's actor is an empty string, so
+-- it can't collide with a real caller's keys. Internal.
 create or replace function leasehold.keep_response(p_request_id uuid, p_response anyelement) returns anyelement
 language plpgsql
 as $$

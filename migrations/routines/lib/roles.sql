@@ -1,24 +1,24 @@
--- Roles: which database user may call which routines. Only the owner can access the tables, so everybody else sees and changes
--- rows only through routines. The comment after a routine names the roles that may call it:
+-- Roles control which database users can call which routines. Only the owner can access the tables directly, so everyone else has
+-- to go through the routines. Each routine is followed by a comment statement that lists the roles allowed to call it:
 --   comment on function leasehold.cancel is 'roles: operator';
--- The routines of the first four roles are public: the reference lists them, and their signatures stay. To keep one free to change,
--- write 'roles: worker; internal'. That doesn't change who may call it.
+-- Routines for the first four roles below are public API, so they appear in the reference and their signatures are stable. To
+-- exclude a routine from the public API, write 'roles: worker; internal'. This doesn't affect who can call it.
 --
---   producer  adds jobs, and events to the outbox
+--   producer  enqueues jobs and appends events to the outbox
 --   signaler  sends signals to jobs
---   worker    claims jobs and reports on them
---   consumer  records the events that it applies, and asks for missing ones
---   reader    reads
---   operator  does all that a reader does, changes settings, and resolves dead and escalated jobs
---   deleter   deletes ended jobs with their history
---   service   the app itself: all of the above, the ticks, and internal jobs (queues/internal.sql)
+--   worker    claims jobs and reports their outcomes
+--   consumer  records which events it has applied, and requests missing events
+--   reader    has read-only access
+--   operator  has a reader's access, and can also change settings and resolve dead and escalated jobs
+--   deleter   deletes finished jobs and their history
+--   service   is for the app itself. It includes all of the above, plus ticks and internal jobs (see queues/internal.sql)
 --
--- These are not roles of Postgres, because membership in one holds in every database of the server. Instead, a user has a role if
--- it has the privilege "references" on that column of the view leasehold.roles. Unlike a row with a name, a privilege follows a
--- renamed user, is inherited, and ends with "drop owned". And no default privilege can grant a single column.
--- apply_grants derives the right to execute each routine from it.
+-- We don't use Postgres roles for this, because role membership applies to every database on the server. Instead, a user has a
+-- role if it has the "references" privilege on the matching column of the leasehold.roles view. Unlike a table of user names,
+-- privileges survive renames, are inherited, and are removed by "drop owned". Default privileges also can't target a single
+-- column. apply_grants derives each routine's execute privileges from these column privileges.
 
--- leasehold.grant_role: gives a database user or a group one of the roles, in this database. Only for the owner. Raises LH001.
+-- leasehold.grant_role: grants a Leasehold role to a user or group in this database. Only the owner can call it. Raises LH001.
 -- Example: select leasehold.grant_role('producer', 'shop');
 create or replace function leasehold.grant_role(p_role text, p_user text) returns void
 language plpgsql
@@ -30,7 +30,7 @@ begin
 end
 $$;
 
--- leasehold.revoke_role: takes a role back. The user keeps its other roles. Only for the owner. Raises LH001.
+-- leasehold.revoke_role: revokes one role from a user, leaving its other roles intact. Only the owner can call it. Raises LH001.
 -- Example: select leasehold.revoke_role('producer', 'shop');
 create or replace function leasehold.revoke_role(p_role text, p_user text) returns void
 language plpgsql
@@ -41,7 +41,7 @@ declare
 begin
   perform leasehold.clear_grants(v_user);
   execute format('revoke references (%I) on leasehold.roles from %s', p_role, v_user);
-  -- A user that loses its last right also loses access to the schema. Otherwise "drop role" would fail.
+  -- If the user has no privileges left in the schema, revoke its schema access too. Otherwise "drop role" would fail.
   if not exists (
     select from pg_shdepend d, pg_identify_object(d.classid, d.objid, d.objsubid) o
     where d.refobjid = v_user and d.dbid = (select b.oid from pg_database b where b.datname = current_database()) and o.schema = 'leasehold'
@@ -52,8 +52,8 @@ begin
 end
 $$;
 
--- leasehold.begin_grant: checks the names, and returns the user. It takes the lock of migrate, because Postgres fails one of two
--- concurrent changes to a function's privileges. Internal.
+-- leasehold.begin_grant: validates the role and user names, and returns the user. It also takes the migration lock, because
+-- Postgres raises an error if two transactions change a function's privileges concurrently. Internal.
 create or replace function leasehold.begin_grant(p_role text, p_user text) returns regrole
 language plpgsql
 as $$
@@ -71,7 +71,7 @@ begin
 end
 $$;
 
--- leasehold.role_holders: who was given which role. The owner needs none. Internal.
+-- leasehold.role_holders: lists the roles granted to each user. The owner isn't listed, because it doesn't need roles. Internal.
 create or replace function leasehold.role_holders() returns table (role text, grantee oid)
 language sql
 stable
@@ -81,7 +81,7 @@ as $$
   where t.attrelid = 'leasehold.roles'::regclass and a.privilege_type = 'REFERENCES' and a.grantee not in (0, a.grantor)
 $$;
 
--- leasehold.role_grants: who may execute which routine because of a role. Internal.
+-- leasehold.role_grants: lists the routines that each user's roles allow it to execute. Internal.
 create or replace function leasehold.role_grants() returns table (routine oid, grantee oid)
 language sql
 stable
@@ -97,9 +97,9 @@ as $$
   where h.grantee <> p.proowner
 $$;
 
--- leasehold.clear_grants: revokes what follows from the roles of one user, or of all. It runs before a role or the routines change, and
--- apply_grants follows in the same transaction. So a right ends with the role that gave it, while a right that was granted by hand
--- stays. Internal.
+-- leasehold.clear_grants: revokes role-derived privileges from one user, or from all users if p_user is null. It runs before
+-- roles or routines change, followed by apply_grants in the same transaction. This way, removing a role removes its privileges,
+-- while manually granted privileges are kept. Internal.
 create or replace function leasehold.clear_grants(p_user oid default null) returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -119,9 +119,9 @@ begin
 end
 $$;
 
--- leasehold.apply_grants: lets each user run the routines of its roles, and closes all routines to the public. Whoever gets rights
--- on new objects by "alter default privileges", as anon does on some hosts, keeps only its roles. Each run of migrate calls it.
--- It writes only rights that differ. Internal.
+-- leasehold.apply_grants: lets each user execute the routines that its roles allow, and revokes all routines from "public". Users
+-- that receive access through "alter default privileges", like anon on some hosts, lose everything except their roles. This runs
+-- on every migrate, and only writes privileges that need to change. Internal.
 create or replace function leasehold.apply_grants() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -130,7 +130,7 @@ as $$
 declare
   v_statement text;
 begin
-  -- Revoking all on the tables takes the roles too, so give them back.
+  -- "revoke all on all tables" also removes the user's Leasehold roles, so grant them again afterwards.
   foreach v_statement in array array(
     select distinct format(
       'revoke all on schema leasehold from %1$s; revoke all on all tables in schema leasehold from %1$s; '
@@ -174,8 +174,9 @@ begin
 end
 $$;
 
--- leasehold.caller_has: whether the caller of a routine has a role. Inside of a routine, current_user is the owner. So this checks both
--- the user who logged in and the user chosen with "set role", since a session can switch between the two anyway. Internal.
+-- leasehold.caller_has: returns whether the calling user has a role. We can't use current_user, which is the owner inside a
+-- routine. Instead, we accept either the session user or the user selected with "set role", since a session can switch between
+-- them anyway. Internal.
 create or replace function leasehold.caller_has(p_role text) returns boolean
 language sql
 stable

@@ -1,10 +1,12 @@
--- leasehold.iso: a time as ISO 8601 in UTC with milliseconds, in any time zone of the session. Null for infinity.
+-- leasehold.iso: formats a timestamp as ISO 8601 in UTC with milliseconds, regardless of the session's time zone. Returns null
+-- for infinity.
 create or replace function leasehold.iso(p_at timestamptz) returns text
 language sql
 stable
 return to_char(p_at at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"');
 
--- leasehold.time_cursor: the cursor of a list that is sorted by time and id: "<microseconds since 1970>_<id>". Internal.
+-- leasehold.time_cursor: builds a pagination cursor, "<microseconds since 1970>_<id>", for a list sorted by time and id.
+-- Internal.
 create or replace function leasehold.time_cursor(p_at timestamptz, p_id anyelement) returns text
 language sql
 stable
@@ -12,7 +14,8 @@ as $$
   select format('%s_%s', (extract(epoch from p_at) * 1000000)::bigint, p_id)
 $$;
 
--- leasehold.is_uuid: whether a text is a UUID in its usual form. Postgres 15 has no pg_input_is_valid. Internal.
+-- leasehold.is_uuid: returns whether a string is a UUID in standard format. It uses a regex because Postgres 15 doesn't have
+-- pg_input_is_valid. Internal.
 create or replace function leasehold.is_uuid(p_text text)
 returns boolean
 language sql
@@ -21,7 +24,7 @@ as $$
   select p_text ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$'
 $$;
 
--- leasehold.name_problem: why a text is not a valid name for a queue or type, or null when it is valid. Internal.
+-- leasehold.name_problem: validates a queue or job type name. Returns an error message, or null if the name is valid. Internal.
 create or replace function leasehold.name_problem(p_field text, p_name text) returns text
 language sql
 immutable
@@ -33,9 +36,9 @@ return case
       || ': must be 1 to 128 characters, with no control characters or surrounding whitespace, and cannot be "." or ".."'
 end;
 
--- leasehold.json_problem: the rule that a payload or result breaks, or null. Null for null. Internal.
--- Postgres inlines it. Only a value near the limit pays for the exact count. The depth is limited because JavaScript cannot
--- write a very deep value, so nobody could read its job.
+-- leasehold.json_problem: checks the size and depth of a payload or result. Returns an error message, or null if the value is
+-- valid or null. Postgres inlines this function, and the exact size is only computed for values that may exceed the limit. Depth
+-- is limited because JavaScript can't serialize very deeply nested values, which would make the job unreadable. Internal.
 create or replace function leasehold.json_problem(p_value jsonb, p_max_bytes int) returns text
 language sql
 stable
@@ -43,15 +46,17 @@ as $$
   select case
     when octet_length(p_value::text) > p_max_bytes and leasehold.json_bytes(p_value) > p_max_bytes
       then 'must be at most ' || p_max_bytes::text || ' bytes as JSON text (numbers are written out, so 1e308 counts as 309 digits)'
-    -- Each level takes 8 bytes as jsonb, so a small value needs no search.
+    -- Skip the depth check for small values. Each nesting level takes 8 bytes in jsonb, so they can't be too deep.
     when pg_column_size(p_value) > 400 and p_value @? 'strict $.**{60} ? (@.type() == "array" || @.type() == "object")'
       then 'is nested deeper than 60 levels'
   end
 $$;
 
--- leasehold.types_problem: the rule that the type annotations of a payload or result break, or null. Internal.
--- Type annotations say which values in the JSON are a Date, a BigInt, a Uint8Array, a Set or a Map (shared/lib/values.ts).
--- The database only stores them, and readers ignore those that don't fit. They share the size limit of their value.
+-- leasehold.types_problem: validates the type annotations for a payload or result. Returns an error message, or null if they are
+-- valid. Internal.
+-- Type annotations mark which JSON values represent a Date, BigInt, Uint8Array, Set or Map (see shared/lib/values.ts). The
+-- database doesn't interpret them, and readers ignore any that don't match the data. They count towards the size limit of the
+-- value they describe.
 create or replace function leasehold.types_problem(p_types jsonb, p_value jsonb, p_max_bytes int) returns text
 language sql
 stable
@@ -63,8 +68,8 @@ as $$
   end
 $$;
 
--- leasehold.json_bytes: the size of a value as compact JSON text, which is what every limit counts. Postgres writes a space
--- after each comma and colon, so those outside of strings are taken off. Internal.
+-- leasehold.json_bytes: returns a value's size as compact JSON text, which is how all size limits are measured. Postgres prints a
+-- space after each comma and colon, so we subtract all spaces outside of strings. Internal.
 create or replace function leasehold.json_bytes(p_value jsonb) returns int
 language sql
 immutable
@@ -78,11 +83,11 @@ as $$
   ) t (whole, bare)
 $$;
 
--- leasehold.response_bytes: how many bytes a JSON value takes in a response. Internal.
--- A response carries the value as JSON text inside another JSON text, so quotes and backslashes count twice. The
--- database endpoint sends columns this way, and AWS Lambda the body of its responses.
+-- leasehold.response_bytes: returns how many bytes a JSON value takes up in a response. Quotes and backslashes count twice,
+-- because the value is sent as a string inside another JSON document. The database endpoint encodes columns this way, and AWS
+-- Lambda does the same with response bodies. Internal.
 --
--- Routines stop before the row that would exceed leasehold.response_limit(). They always return the first row.
+-- Routines stop adding rows before the response exceeds leasehold.response_limit(), but always return at least the first row.
 -- Example: select leasehold.response_bytes(jsonb_build_array(j.payload, j.headers)) from leasehold.jobs j;
 create or replace function leasehold.response_bytes(p_value jsonb) returns int
 language sql
@@ -91,9 +96,9 @@ as $$
   select coalesce(octet_length(to_json(p_value::text)::text), 0)
 $$;
 
--- leasehold.response_limit: how many bytes of payloads one response may hold, as leasehold.response_bytes counts them: 3 MiB.
--- The database endpoint allows 10 MiB per response, and API Gateway in front of AWS Lambda 6 MB. The difference is for
--- the other columns, and for the last job of a claim, which can add 2 MiB. Internal.
+-- leasehold.response_limit: returns the maximum total payload size per response (3 MiB), as measured by leasehold.response_bytes.
+-- The database endpoint allows 10 MiB per response, and AWS Lambda behind API Gateway allows 6 MB. The headroom is for the other
+-- columns, and for a claim's last job, which can add 2 MiB. Internal.
 create or replace function leasehold.response_limit() returns int
 language sql
 immutable

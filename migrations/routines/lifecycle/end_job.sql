@@ -1,7 +1,9 @@
--- The three ends of a job: it succeeds, is cancelled, or stops until a person decides. Each end tells the parents and undos of the
--- job (end_links), and lets the next job of its keys start (leave_keys). Only a stopped job can come back (reopen).
+-- A job can end in three ways: it succeeds, it is cancelled, or it stops (dead or escalated) until a person resolves it. Ending a
+-- job updates its parents and undos (end_links), and unblocks the next job for each of its keys (leave_keys). Only a stopped job
+-- can be restarted (reopen).
 
--- leasehold.end_succeeded: ends a job as succeeded. The event of its last attempt holds the result. Internal: end_lease calls it.
+-- leasehold.end_succeeded: marks a job as succeeded. The result is stored in the history event for its last attempt. Internal:
+-- end_lease calls it.
 create or replace function leasehold.end_succeeded(r leasehold.job_state, p_result jsonb, p_result_types jsonb) returns void
 language plpgsql
 as $$
@@ -12,9 +14,10 @@ begin
 end
 $$;
 
--- leasehold.end_cancelled: ends a job as cancelled. Every cancel, expiry, replacement and rerun goes through here. The
--- caller has locked its row. p_result is stored if an attempt had already done the work. Internal.
---   p_request_id  for leasehold.was_resolved_by
+-- leasehold.end_cancelled: marks a job as cancelled. Every cancel, expiry, replacement and rerun goes through this function. If
+-- an attempt had already finished the work, its result is passed as p_result and stored. The caller must hold the row lock.
+-- Internal.
+--   p_request_id  stored so that leasehold.was_resolved_by can recognize a retried request
 create or replace function leasehold.end_cancelled(
   r leasehold.job_state,
   p_actor text,
@@ -28,8 +31,8 @@ returns void
 language plpgsql
 as $$
 declare
-  -- A pending cancel takes precedence over an expiry or a replacement. After a replacement, the cancelled id would refer to the next
-  -- job of its key.
+  -- A pending cancel takes precedence over an expiry or a replacement. If we recorded the job as replaced, the cancelled id would
+  -- resolve to the replacement job.
   c constant leasehold.jobs_to_cancel := case when p_reason in ('replaced', 'expired') then leasehold.pending_cancel(r.job_id, r.is_linked) end;
   v_details jsonb;
 begin
@@ -45,7 +48,7 @@ begin
   if p_reason = 'replaced' and r.replaced_by is not null then
     v_details := v_details || jsonb_build_object('by', r.replaced_by);
   end if;
-  -- Two cases add no onCancel job: a rerun, which continues the work, and a dead job, which already had its onDead.
+  -- Skip the onCancel handler for a rerun, which continues the work, and for a dead job, which already triggered onDead.
   v_details := v_details || jsonb_strip_nulls(case
     when r.stopped_at is not null and r.replaced_by is not null then jsonb_build_object('note', r.note)
     when r.lane = leasehold.lane('dead') then jsonb_build_object('state', 'dead', 'request_id', p_request_id)
@@ -67,10 +70,10 @@ begin
 end
 $$;
 
--- leasehold.bury: moves a live job to the lane of dead or escalated jobs, as p_state says. The caller
--- has locked its row. The queue's setting key_after_death decides whether the job blocks its
--- ordering key. The job keeps the note of a person who sent it back earlier. Every death goes through here.
--- It stores the attempt, failed_step and undone_by of r, which the caller may have set. A cancel overrules it. Internal.
+-- leasehold.bury: marks a live job as dead or escalated, depending on p_state. Every job that dies goes through this function. If
+-- the job has a pending cancel, it is cancelled instead.
+-- The queue's key_after_death setting decides whether the job keeps blocking its ordering key. Any note left by a person is kept.
+-- The caller must hold the row lock, and can set r.attempt, r.failed_step and r.undone_by to have them stored. Internal.
 create or replace function leasehold.bury(
   r leasehold.job_state,
   p_now timestamptz,
@@ -84,7 +87,7 @@ returns void
 language plpgsql
 as $$
 declare
-  -- For a job with a lease, leasehold.end_lease has checked this.
+  -- If the job has a lease, leasehold.end_lease has already checked for a pending cancel.
   c constant leasehold.jobs_to_cancel := case when r.owner is null then leasehold.pending_cancel(r.job_id, r.is_linked) end;
   v_blocks boolean := false;
   v_details jsonb := jsonb_build_object('reason', p_reason);
@@ -115,7 +118,7 @@ begin
       'on_dead_job_id', leasehold.add_on_end_job(r, 'onDead', p_actor, v_details || jsonb_build_object('error', p_error))
     ));
   end if;
-  -- If the worker has asked for a person, the event that ends its attempt says so already.
+  -- Skip this event if the worker escalated the job itself, because the event that ended the attempt already records that.
   if p_reason <> 'asked_for_human' then
     insert into leasehold.job_events (job_id, at, type, actor, fencing_token, details)
     values (r.job_id, p_now, p_state, p_actor, r.fencing_token, v_details);
@@ -127,8 +130,8 @@ begin
 end
 $$;
 
--- leasehold.reopen: makes a dead or escalated job pending, with its keys and all its attempts. It stores the run_at, note and
--- keeps_branch of r. leasehold.revive has checked that the dedup key is free. Internal.
+-- leasehold.reopen: makes a dead or escalated job pending again, restores its keys, and resets its attempt count. It also stores
+-- r.run_at, r.note and r.keeps_branch. leasehold.revive has already checked that the dedup key is free. Internal.
 create or replace function leasehold.reopen(r leasehold.job_state, p_actor text) returns void
 language plpgsql
 as $$
@@ -159,7 +162,7 @@ begin
     (stop_reason, stopped_at, error, fingerprint, assignee, failed_step, undone_by, settlement) = (null, null, null, null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null)
   where s.job_id = r.job_id;
-  -- A parent whose join is not decided waits for this child again.
+  -- If a parent's join is still unresolved, make the parent wait for this child again.
   update leasehold.children c set state = 'open', result = null, ended_by = null where c.awaited_id = r.job_id and c.state = 'dead';
   if j.ordering_key is not null then
     perform leasehold.check_key_at_commit('ordering', j.queue, j.ordering_key, p_actor);
@@ -167,16 +170,17 @@ begin
 end
 $$;
 
--- leasehold.add_on_end_job: adds the job that runs the onDead or onCancel handler of a job that has just ended, and returns its id.
--- Returns null if the code declares no such handler (the key "on_dead:<type>" or "on_cancel:<type>" in queues.declared), or if
--- the queue's jobs run elsewhere. Internal: bury and end_cancelled call it, once per end, while they hold the row of the job.
+-- leasehold.add_on_end_job: enqueues a job to run the onDead or onCancel handler for a job that just ended.
+-- Returns the new job's id. Returns null if the queue uses pull delivery, or if the app doesn't declare that handler
+-- ("on_dead:<type>" or "on_cancel:<type>" in queues.declared). Internal: bury and end_cancelled call it once each time a job
+-- ends, while holding the job's row lock.
 --
 --   p_handler  onDead or onCancel
---   p_why      what the handler learns about the end
+--   p_why      details about why the job ended, which are passed to the handler
 --
--- The new job has the type "<type>.<handler>", and the queue, priority, payload and headers of the ended one. In its origin, dead_job
--- or cancelled_job says which job ended, and why. It has no keys, no tags and no parent, and the attempts of a new job of its queue.
--- It does not go through enqueue_batch: an end must not fail on the checks for producers.
+-- The new job has the type "<type>.<handler>", and inherits the ended job's queue, priority, payload and headers. The dead_job or
+-- cancelled_job field in its origin records which job ended and why. It has no keys, tags or parent, and uses the queue's attempt
+-- limit. We bypass enqueue_batch so that its validation can't prevent a job from ending.
 create or replace function leasehold.add_on_end_job(r leasehold.job_state, p_handler text, p_actor text, p_why jsonb)
 returns uuid
 language plpgsql
@@ -196,7 +200,8 @@ begin
     return null;
   end if;
   select * into j from leasehold.jobs where id = r.job_id;
-  -- The caller has written, so the transaction has its id before it reads the clock: low watermarks rely on this order.
+  -- Low watermarks require the transaction to have an id before we read the clock. It does, because the caller has already
+  -- written.
   v_now := clock_timestamp();
   j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
     'id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)

@@ -1,30 +1,33 @@
--- The life of a job: this folder has the transitions of its row in job_state. ARCHITECTURE.md draws them.
+-- This folder implements the job lifecycle, as transitions of the job's row in job_state. See ARCHITECTURE.md for a diagram.
 --
---   store_jobs.sql    a new job is pending, or parked behind another job of its key
---   pending.sql       between attempts, it gets another due time, lane or queue
---   start_leases.sql  a worker or a person takes it
---   renew_lease.sql   heartbeats and steps keep the lease
---   end_lease.sql     the attempt ends, and the job is pending again or comes to an end
---   end_job.sql       it has succeeded, was cancelled, is dead or needs a person. A person can reopen the last two
---   marks.sql         what it must remember until its end, such as a cancel
+--   store_jobs.sql    stores a new job as pending, or as parked behind another job with the same key
+--   pending.sql       changes a job's due time, lane or queue between attempts
+--   start_leases.sql  leases a job to a worker or a person
+--   renew_lease.sql   extends the lease on heartbeats and steps
+--   end_lease.sql     ends the attempt, and then requeues or ends the job
+--   end_job.sql       marks a job as succeeded, cancelled, dead or escalated, and reopens dead and escalated jobs
+--   marks.sql         sets flags that take effect when the job ends, such as a cancel request
 --
--- The other subjects decide what should happen, and these functions carry it out. Take a failure as an example: leasehold.fail checks
--- its arguments, locks the row, and chooses between a retry and death. It passes the row to end_lease, which applies the rules that
--- hold for every attempt: a cancel wins, the history gets one event, and the lease is gone. For a death, bury then adds the onDead job,
--- and tells the parents and keys. A crash takes the same path from end_lease on, so a rule that is added here applies to both.
+-- Routines in other folders decide what should happen, and these functions carry it out. For example, leasehold.fail validates
+-- its arguments, locks the row, and decides whether the job retries or dies. It passes the row to end_lease, which does what
+-- every attempt needs: it applies any cancel, writes one history event, and clears the lease. If the job dies, bury then enqueues
+-- the onDead job and updates the job's parents and keys. Crashes also go through end_lease, so a rule added here applies to both
+-- failures and crashes.
 --
--- No role can call these functions. They check no arguments and no rights, and the caller has locked the row, except for try_move.
--- test/repo/sql-graph.test.ts lists what they may call, and the few other functions that write job_state, such as the fast paths.
+-- No role can call these functions directly, so they don't check arguments or permissions. All of them except try_move expect the
+-- caller to hold the row lock. test/repo/sql-graph.test.ts lists what they may call, and the few other functions that write to
+-- job_state, such as the fast paths.
 
--- leasehold.end_lease: ends the attempt of a worker or a person, whatever the cause: a report, a wait, or the expiry of the lease.
--- It writes the event, and moves the job. Returns p_state, or cancelled, because a cancel overrules the caller. Internal.
+-- leasehold.end_lease: ends a worker's or person's attempt after a report, a wait or a lease expiry. It writes the history event
+-- and moves the job to its next state. Returns that state, which is p_state unless the job was cancelled. Internal.
 --
---   r          the locked row, with the caller's changes. For pending, see leasehold.due_again. For dead and escalated, set stop_reason
---   p_type     the type of the event, such as completed, failed or released
---   p_state    succeeded, pending, dead or escalated. Callers outside see pending through leasehold.state_after
---   p_details  for readers of the event log. If p_actor is given, "owner" must name the holder
---   p_step     the step that has thrown p_error, for its fingerprint
---   p_actor    who ends the lease, if its holder doesn't
+--   r          the locked row, including the caller's changes. If p_state is pending, prepare the row with leasehold.due_again.
+--              If it is dead or escalated, set stop_reason
+--   p_type     the event type, such as completed, failed or released
+--   p_state    succeeded, pending, dead or escalated. leasehold.state_after translates pending into a user-facing state
+--   p_details  details to show in the event log. If p_actor is set, they must include the lease holder as "owner"
+--   p_step     the step that threw p_error, which is used in the error's fingerprint
+--   p_actor    who is ending the lease, if it isn't the lease holder
 create or replace function leasehold.end_lease(
   r leasehold.job_state,
   p_type text,
@@ -45,11 +48,12 @@ as $$
 declare
   v_is_person constant boolean := r.lane = leasehold.lane('with_person');
   v_actor constant text := coalesce(p_actor, r.owner);
-  -- The lease's holder already checked jobs_to_cancel when it locked the lease.
+  -- Check for a pending cancel, unless the caller is the lease holder, which already checked when it locked the lease.
   c constant leasehold.job_state := case when p_actor is null then r else leasehold.take_cancel(r) end;
   e leasehold.job_events;
 begin
-  -- A replacement sets only cancel_requested_by. It prevents a retry, but lets a success stand.
+  -- A cancel overrides any outcome. A replacement, which only sets cancel_requested_by, prevents a retry but doesn't override a
+  -- success.
   if c.cancel_requested_at is not null or c.cancel_requested_by is not null and p_state <> 'succeeded' then
     p_state := 'cancelled';
   end if;
@@ -85,7 +89,8 @@ begin
   elsif p_state <> 'pending' and not v_is_person then
     perform leasehold.bury(r, p_now, v_actor, r.stop_reason, p_error, p_state, p_step);
   else
-    -- Only a worker's failure or crash counts as an attempt. A step may allow more attempts than its job, so stay below max_attempts.
+    -- Only a worker's failure or crash uses up an attempt. Keep the count below max_attempts, because a step may be allowed more
+    -- attempts than its job.
     if p_type in ('failed', 'lease_expired') and not v_is_person then
       r.attempt := least(r.attempt, r.max_attempts - 1);
       r.fingerprint := coalesce(e.fingerprint, p_error ->> 'code');
@@ -98,8 +103,8 @@ begin
 end
 $$;
 
--- leasehold.due_again: prepares the row of a job for leasehold.end_lease, so that it is due at p_run_at. A claim leaves the marks
--- of the last wait or backoff in the row, so they are cleared here. Internal.
+-- leasehold.due_again: prepares a job's row so that leasehold.end_lease requeues the job for p_run_at. It also clears the fields
+-- left over from the previous wait or backoff, because claims don't reset them. Internal.
 create or replace function leasehold.due_again(r leasehold.job_state, p_run_at timestamptz, p_waits_for text default null)
 returns leasehold.job_state
 language plpgsql
@@ -115,14 +120,15 @@ begin
 end
 $$;
 
--- leasehold.requeue: returns a job to the lane from which it was claimed, with the due time, counters and marks of r. A job
--- with an ordering key keeps its position, so the later jobs of the key still wait for it. With fair share, it frees its tenant's
--- slot unless it is due at once. With a fingerprint, the job is shown as retrying until it is due. Internal: end_lease calls it.
+-- leasehold.requeue: returns a job to the lane it was claimed from, and stores the due time, counters and flags in r. A job with
+-- an ordering key keeps its position, so later jobs with that key still wait for it. In fair share mode, the job frees its
+-- tenant's slot unless it is due immediately. If r.fingerprint is set, the job is shown as retrying until it is due. Internal:
+-- end_lease calls it.
 create or replace function leasehold.requeue(r leasehold.job_state) returns void
 language plpgsql
 as $$
 begin
-  r.run_at := coalesce(r.stopped_at, r.run_at); -- the job of a person gets its old position back
+  r.run_at := coalesce(r.stopped_at, r.run_at); -- an escalated job keeps its original place in line
   update leasehold.job_state s
   set lane = case s.lane when leasehold.lane('with_person') then leasehold.lane('escalated') else s.home_lane end,
     (run_at, retry_until) = (r.run_at, r.retry_until),

@@ -1,6 +1,8 @@
--- A mark doesn't change a job's state, but how it will end: as cancelled, as replaced, or with more clean-up than a plain job.
+-- Marks are flags that affect how a job will end without changing its current state. A mark can make the job end as cancelled or
+-- replaced, or trigger extra cleanup.
 
--- leasehold.request_cancel: asks the holder of a locked job to stop, unless it was already asked. Returns its row. Internal.
+-- leasehold.request_cancel: asks a job's lease holder to stop, and returns the updated row. It is a no-op if a cancel was already
+-- requested. The caller must hold the row lock. Internal.
 create or replace function leasehold.request_cancel(r leasehold.job_state, p_actor text, p_reason text) returns leasehold.job_state
 language plpgsql
 as $$
@@ -17,8 +19,8 @@ begin
 end
 $$;
 
--- leasehold.take_cancel: applies a pending cancel from jobs_to_cancel to a leased job, and returns its row. The caller has locked
--- it. Internal.
+-- leasehold.take_cancel: applies any pending cancel in jobs_to_cancel to a leased job, and returns the job's row. The caller must
+-- hold the row lock. Internal.
 create or replace function leasehold.take_cancel(r leasehold.job_state) returns leasehold.job_state
 language plpgsql
 as $$
@@ -32,10 +34,12 @@ begin
 end
 $$;
 
--- leasehold.pending_cancel: the entry of jobs_to_cancel for this job or one of its ancestors, or nulls. Internal.
--- The entry of an event also counts for a successor with the same topic: see steps/keyed_events.sql.
--- It reads the list by key, because under an old snapshot, even asking whether the list is empty reads all its deleted entries.
---   p_is_linked  from the job's row. Only a linked job can have a parent
+-- leasehold.pending_cancel: returns the jobs_to_cancel entry for this job or one of its ancestors, or nulls if there is none. If
+-- an event is cancelling the job that added this job, that entry also matches, provided that this job cancels on the same topic
+-- (see steps/keyed_events.sql). Internal.
+-- We look up entries by key rather than first checking whether the table is empty, because that check scans every deleted entry
+-- while an old snapshot is open.
+--   p_is_linked  the job's is_linked flag. Only linked jobs can have a parent
 create or replace function leasehold.pending_cancel(p_job_id uuid, p_is_linked boolean) returns leasehold.jobs_to_cancel
 language plpgsql
 stable
@@ -50,7 +54,7 @@ begin
     select x.* into c from leasehold.jobs_to_cancel x where x.job_id = v_id limit 1;
     exit when found or p_is_linked is not true;
     v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
-    -- A linked job without a parent may have cancel_on.
+    -- If a linked job has no parent, it may have cancel_on, so check whether an event is cancelling the job that added it.
     if v_id is null and v_depth = 0 then
       select x.* into c
       from leasehold.jobs j
@@ -59,7 +63,8 @@ begin
       limit 1;
     end if;
     v_depth := v_depth + 1;
-    -- A job that spawns its successor can have thousands of ancestors. For such a chain, it is cheaper to ask whether the list is empty.
+    -- Jobs that each spawn the next can form a chain of thousands of ancestors. For a long chain, it is cheaper to check whether
+    -- jobs_to_cancel is empty than to keep walking.
     if v_depth = v_long_chain and v_id is not null then
       exit when (select true from leasehold.jobs_to_cancel x order by x.cancel_id limit 1) is null;
     end if;
@@ -68,8 +73,8 @@ begin
 end
 $$;
 
--- leasehold.store_replacement: stores what r says about the other job of its dedup key: which of them waits, and whether r gives
--- way instead of being retried. jobs/dedup_keys.sql has the rules. Internal.
+-- leasehold.store_replacement: saves the fields of r that link it to another job with the same dedup key. They record which job
+-- is waiting for the other, and whether r should be replaced instead of retried. See jobs/dedup_keys.sql for the rules. Internal.
 create or replace function leasehold.store_replacement(r leasehold.job_state) returns void
 language plpgsql
 as $$
@@ -80,8 +85,8 @@ begin
 end
 $$;
 
--- leasehold.mark_jobs: notes that these jobs have links, steps or signals, so that their claims and their ends read those tables. A
--- mark is true or null, and is never removed. Internal.
+-- leasehold.mark_jobs: flags jobs as having links, steps or signals, so that the related tables are read when the jobs are
+-- claimed or end. Each flag is either true or null, and is never cleared. Internal.
 create or replace function leasehold.mark_jobs(
   p_job_ids uuid[], p_is_linked boolean default null, p_has_steps boolean default null, p_has_signals boolean default null
 )

@@ -1,22 +1,23 @@
--- The moves of a job between two attempts: to another due time, lane or queue. With fair share, a tenant's slots depend on the due
--- times of its jobs, so the commit reassigns them after a due time changes (queues/fair_share.sql).
+-- These functions change a job's due time, lane or queue between attempts. In fair share mode, a tenant's slots go to its jobs by
+-- due time, so changing a due time causes the slots to be reassigned at commit (see queues/fair_share.sql).
 
--- leasehold.bring_forward: makes a job due at p_run_at because its wait ended early, unless it is already due sooner. It also stores
--- the retry_until of r. Internal.
+-- leasehold.bring_forward: moves a job's due time up to p_run_at when its wait ends early. If the job is already due sooner, it
+-- keeps that time. This also stores r.retry_until. Internal.
 create or replace function leasehold.bring_forward(r leasehold.job_state, p_run_at timestamptz) returns void
 language plpgsql
 as $$
 begin
   update leasehold.job_state s set run_at = least(s.run_at, p_run_at), retry_until = r.retry_until where s.job_id = r.job_id;
-  -- A job that isn't parked already has its place.
+  -- Only reassign the tenant's slots if the job is parked, because otherwise it already has a slot.
   if r.lane = leasehold.lane('parked') then
     perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
   end if;
 end
 $$;
 
--- leasehold.reschedule: gives a job the due time or the priority lane that a person has chosen; null leaves either as it is.
--- Postponing a job moves its expiry and its retry time by the same amount. Returns the row. Internal: edit_pending calls it.
+-- leasehold.reschedule: applies a manual change to a job's due time or priority lane, and returns the updated row. A null
+-- argument leaves that value unchanged. Postponing a job pushes back its expiry and retry deadline by the same amount. Internal:
+-- edit_pending calls it.
 create or replace function leasehold.reschedule(r leasehold.job_state, p_run_at timestamptz, p_lane smallint) returns leasehold.job_state
 language plpgsql
 as $$
@@ -37,9 +38,9 @@ begin
 end
 $$;
 
--- leasehold.hold_for_limit: new jobs have joined a wait list, so they have no due time until their turn. Internal: join_wait_lists
--- calls it.
---   p_has_turn  they have got their turn at once, so they stay due
+-- leasehold.hold_for_limit: marks new jobs as waiting for a shared limit. Their run_at is infinity until they are promoted from
+-- the wait list. Internal: join_wait_lists calls it.
+--   p_has_turn  true if the jobs were promoted immediately, in which case they keep their due time
 create or replace function leasehold.hold_for_limit(p_job_ids uuid[], p_has_turn boolean) returns void
 language plpgsql
 as $$
@@ -49,9 +50,9 @@ begin
 end
 $$;
 
--- leasehold.try_move: parks or unparks a pending job, with this due time, and returns true. Returns false if another transaction has
--- locked its row, or has changed it since the caller has read r. The caller reads the clock before this lock, so its
--- transaction must have an id already: low watermarks rely on that order. Internal.
+-- leasehold.try_move: parks or unparks a pending job, sets its due time, and returns true. Returns false if another transaction
+-- holds the row lock or has changed the row since the caller read r. The caller's transaction must already have an id when it
+-- reads the clock for p_run_at, because low watermarks rely on that order. Internal.
 create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
 language plpgsql
 as $$
@@ -67,7 +68,7 @@ begin
 end
 $$;
 
--- leasehold.change_queue: puts a job into the queue p_to, where it has p_dedup_key. Internal: move_job calls it.
+-- leasehold.change_queue: moves a job to the queue p_to and sets its dedup key to p_dedup_key. Internal: move_job calls it.
 create or replace function leasehold.change_queue(r leasehold.job_state, p_to text, p_dedup_key text) returns void
 language plpgsql
 as $$
@@ -77,20 +78,20 @@ begin
     dedup_key = p_dedup_key,
     lane = case
       when r.ordering_key is null or r.lane not between leasehold.lane('urgent') and leasehold.lane('low') then r.lane
-      -- A job that has begun keeps its turn in an ordering key. Fair scheduling counts per queue, so there it must wait again.
+      -- In an ordered queue, a job that has already started stays at the front of its key. In fair share mode, slots are counted
+      -- per queue, so the job has to wait for a slot again.
       when leasehold.has_begun(r) and (select q.key_mode from leasehold.queues q where q.name = p_to) = 'ordered' then r.lane
       else leasehold.lane('parked')
     end,
-    -- Claims don't look below the low watermark of the new queue, and a time in the past could lie there.
+    -- Move a past due time up to now. Otherwise it could be below the new queue's low watermark, where claims wouldn't find it.
     run_at = case when r.stop_reason is null then greatest(r.run_at, clock_timestamp()) else r.run_at end
   where s.job_id = r.job_id;
 end
 $$;
 
--- leasehold.quarantine_job: postpones a live job that cannot be processed, and records why (leasehold.quarantine). The
--- caller has locked its row. Internal.
--- If the job has an expired lease, its owner becomes 'quarantined', so that the old worker cannot report on it. Without a
--- claim id, the job does not count towards the concurrency limit of the queue.
+-- leasehold.quarantine_job: postpones a live job that can't be processed, and records the reason with leasehold.quarantine. If
+-- the job has an expired lease, its owner is set to 'quarantined' so that the old worker's reports are rejected. The claim id is
+-- cleared so that the job doesn't count towards the queue's concurrency limit. The caller must hold the row lock. Internal.
 create or replace function leasehold.quarantine_job(p_job_id uuid, p_queue text, p_sqlstate text, p_message text)
 returns timestamptz
 language plpgsql

@@ -1,5 +1,6 @@
--- leasehold.renew_lease: extends a lease to p_lease_seconds after p_now, or by its own length, and returns the row. It never shortens
--- the lease, and never extends it beyond the run deadline. Internal: heartbeat calls it.
+-- leasehold.renew_lease: extends a lease until p_lease_seconds after p_now, and returns the updated row. If p_lease_seconds is
+-- null, the original lease duration is used. The lease is never shortened or extended past the run deadline. Internal: heartbeat
+-- calls it.
 create or replace function leasehold.renew_lease(r leasehold.job_state, p_now timestamptz, p_lease_seconds int, p_step bigint, p_progress text)
 returns leasehold.job_state
 language plpgsql
@@ -18,8 +19,8 @@ begin
 end
 $$;
 
--- leasehold.record_progress: a running job has finished a step or opened a wait, so it gets its attempts and its retry time back.
--- Returns the row. Internal: write_step calls it.
+-- leasehold.record_progress: resets a running job's attempt count and retry deadline after it finishes a step or starts a wait.
+-- Returns the updated row. Internal: write_step calls it.
 create or replace function leasehold.record_progress(r leasehold.job_state, p_now timestamptz) returns leasehold.job_state
 language plpgsql
 as $$
@@ -32,9 +33,9 @@ begin
     unknown_failures = 0,
     lease_expiries = 0,
     retry_until = p_now + leasehold.retry_for(r.job_id),
-    -- Only a job without progress may be replaced, so drop a pending replacement, but keep a real cancel.
+    -- A job that has made progress can no longer be replaced, so clear any pending replacement. Keep an explicit cancel request.
     cancel_requested_by = case when s.cancel_requested_at is not null then s.cancel_requested_by end,
-    -- A new run_at writes to every index, so renew the lease only when a third of it is over.
+    -- Only renew the lease once a third of it has elapsed, because changing run_at writes to every index.
     run_at = case when s.run_at < p_now + v_lease * 2 / 3 then least(p_now + v_lease, s.run_deadline_at) else s.run_at end
   where s.job_id = r.job_id
   returning s.* into r;

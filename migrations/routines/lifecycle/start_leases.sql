@@ -1,7 +1,7 @@
--- leasehold.start_leases: gives a worker (p_lane leased) or a person (with_person) a lease on each of these rows, logs that,
--- and returns the jobs. It reads the clock again, because low watermarks need a time from after the row lock assigned the
--- transaction id.
--- The caller has locked the rows, so they keep their ctids. Internal: claim, claim_as_app and claim_as_person call it.
+-- leasehold.start_leases: leases the given jobs, records that in the history, and returns them. p_lane is leased for a worker, or
+-- with_person for a person. The caller must hold the row locks, which keeps the ctids valid. We reread the clock here because low
+-- watermarks require a time taken after the transaction got its id, which happened when it locked the rows. Internal: claim,
+-- claim_as_app and claim_as_person call it.
 create or replace function leasehold.start_leases(
   p_ctids tid[],
   p_run_ats timestamptz[],
@@ -29,7 +29,8 @@ begin
       claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = p_lease_seconds,
       worker_id = p_worker_id
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
-    -- Cancels skip locked rows, so one may have committed since our lock. Its job gets no lease, and continue_cancel ends it.
+    -- Check again for a pending cancel. Cancels skip locked rows, so one may have committed after we locked the job. In that
+    -- case, don't lease the job, and leave it for continue_cancel to end.
     where s.ctid = l.tid and (s.is_linked is not true and s.fencing_token = 0 or (leasehold.pending_cancel(s.job_id, s.is_linked)).job_id is null)
     returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.max_crashes, s.has_steps,
       l.run_at as since

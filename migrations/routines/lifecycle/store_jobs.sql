@@ -1,11 +1,12 @@
--- leasehold.store_jobs: writes valid jobs whose keys are free, all in one statement. Returns one row per job, in the given order,
--- with the outcome created or exists. Internal.
+-- leasehold.store_jobs: inserts jobs in a single statement. The caller must have validated the jobs and checked that their keys
+-- are free. Returns one row per job, in input order, with the outcome "created" or "exists". Internal.
 --
---   p_queues          the queues of the jobs
---   p_key_seq         the position of the first job in its ordering key. The others follow it
---   p_index           the index of the first job in its batch. Each job is due a microsecond after the one before it
---   p_debounce_until, p_after_job_id  for a single job: see leasehold.add_job_with_keys
---   p_details         for the event "created"
+--   p_queues          the names of the jobs' queues
+--   p_key_seq         the first job's key_seq (its position within its ordering key). The remaining jobs are numbered
+--                     consecutively
+--   p_index           the first job's index in its batch. Each job is due one microsecond after the previous job
+--   p_debounce_until, p_after_job_id  only used when storing a single job. See leasehold.add_job_with_keys
+--   p_details         the details to store in the "created" event
 create or replace function leasehold.store_jobs(
   p_jobs jsonb,
   p_queues text[],
@@ -21,9 +22,9 @@ returns setof leasehold.enqueued_job
 language plpgsql
 as $$
 declare
-  -- This call's events get higher ids than this one, which lets repeated_jobs tell new jobs from existing ones.
+  -- All events written by this call get an id above v_event_id, which lets repeated_jobs tell new jobs from existing ones.
   v_event_id constant bigint := nextval('leasehold.job_event_id');
-  -- The settings of the queues. Arrays are cheaper than a join per job.
+  -- The queues' settings, held in arrays because an array lookup is cheaper than a join for each job.
   q record;
   v_new_queue leasehold.queues;
 begin
@@ -47,7 +48,7 @@ begin
     from jsonb_populate_recordset(null::leasehold.new_job, p_jobs) with ordinality i
   ),
   new_jobs as (
-    -- Insert in the order of ids, so that two batches with the same ids wait for each other instead of deadlocking.
+    -- Insert in id order, so that concurrent batches with the same ids don't deadlock.
     insert into leasehold.jobs
       (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, max_errors, max_crashes,
         retry_for_seconds, escalate_after, ordering_key, dedup_key, unique_key, debounce_until, expires_in_seconds,
@@ -82,7 +83,7 @@ begin
       case when j.ordering_key is null and p_after_job_id is null then j.home_lane else leasehold.lane('parked') end,
       j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, j.run_at + j.expires_in_seconds * interval '1 second',
       p_after_job_id, j.response_bytes,
-      -- An event may cancel it, so a claim must look into jobs_to_cancel.
+      -- Set is_linked if an event can cancel the job, so that claims check jobs_to_cancel.
       nullif(j.cancel_on is not null, false)
     from new_jobs j
   ),
@@ -111,10 +112,11 @@ begin
 end
 $$;
 
--- leasehold.repeated_jobs: the result of leasehold.store_jobs if some of the ids existed. Its statements also see jobs that a
--- concurrent call with the same ids has just committed. Raises LH002 if an id belongs to another job. Internal.
+-- leasehold.repeated_jobs: builds the result of leasehold.store_jobs when some of the job ids already exist. It runs separate
+-- statements, so it also sees jobs that a concurrent call just committed. Raises LH002 if an id belongs to a different job.
+-- Internal.
 --
---   p_event_id  the jobs that this call has created have events with higher ids
+--   p_event_id  a job was created by this call if its "created" event has a higher id than this
 create or replace function leasehold.repeated_jobs(p_jobs jsonb, p_index int, p_event_id bigint)
 returns setof leasehold.enqueued_job
 language plpgsql
