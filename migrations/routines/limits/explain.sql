@@ -1,6 +1,6 @@
--- Wait lists as people see them.
+-- These functions explain to users which limit a job is waiting for, and where it is in the wait list.
 
--- leasehold.describe_ticket: {"name", "key", "step", "since"} of the wait list that a ticket is in now. Internal.
+-- leasehold.describe_ticket: describes a ticket and its current wait list, as {"name", "key", "step", "since"}. Internal.
 create or replace function leasehold.describe_ticket(t leasehold.tickets) returns jsonb
 language plpgsql
 stable
@@ -16,8 +16,8 @@ begin
 end
 $$;
 
--- leasehold.awaited_limit: describes the wait list that a job or one of its steps is in, if the job is not due. Otherwise returns
--- null. Internal.
+-- leasehold.awaited_limit: describes the limit that a job or one of its steps is waiting for. Returns null if the job is due or
+-- isn't in a wait list. Internal.
 create or replace function leasehold.awaited_limit(s leasehold.job_state) returns jsonb
 language plpgsql
 stable
@@ -29,7 +29,7 @@ begin
   return (
     select leasehold.describe_ticket(t)
     from leasehold.tickets t
-    -- A step that a person has resolved keeps its ticket until its turn.
+    -- Check the step's state too, because a step that a person has resolved keeps its ticket until it reaches the front.
     where t.job_id = s.job_id and case t.step when '' then s.waits_for = leasehold.limit_wait()
       else (select x.state in ('retrying', 'begun') from leasehold.steps x where x.job_id = s.job_id and x.name = t.step) end
     order by t.step
@@ -38,8 +38,9 @@ begin
 end
 $$;
 
--- leasehold.count_tickets_ahead: how many tickets in the list of a key go before t; above p_cap, there may be more. Flows of one
--- priority take turns, so each of them gets about as many turns as the flow of t needs. Internal.
+-- leasehold.count_tickets_ahead: estimates how many tickets are ahead of t in a key's wait list. Counting stops once it exceeds
+-- p_cap. Flows with the same priority are served round robin, so each of them gets about as many turns as it takes for t to reach
+-- the front of its own flow. Internal.
 create or replace function leasehold.count_tickets_ahead(t leasehold.tickets, p_key_id text, p_cap int) returns bigint
 language plpgsql
 stable
@@ -68,8 +69,9 @@ begin
 end
 $$;
 
--- leasehold.was_in_wait_list: whether a job that no worker had claimed yet waited for a limit at this time. A new job joins its
--- list without an event, so its ticket is the only record until one of its first events logs the wait. Internal.
+-- leasehold.was_in_wait_list: returns true if a job was waiting for a limit at p_at, before its first claim. No event is written
+-- when a new job joins a wait list. So we check both the job's ticket and its first few events, where the wait is logged once it
+-- ends. Internal.
 create or replace function leasehold.was_in_wait_list(p_job_id uuid, p_at timestamptz) returns boolean
 language plpgsql
 stable

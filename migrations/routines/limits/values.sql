@@ -1,7 +1,8 @@
--- What a limit allows. The code declares values for all keys of a limit, and a single key can override them.
+-- These functions store and look up a limit's rate and concurrency. The app's code declares values for all of a limit's keys, and
+-- individual keys can override them.
 
--- leasehold.limit_of: the values and the bucket of a key. Until a limit is declared, its list lets one job through at a time, so
--- that a backlog from before the first deploy stays in it. Internal.
+-- leasehold.limit_of: returns a key's effective values and the state of its bucket. A limit that hasn't been declared yet gets a
+-- concurrency of 1, so that a backlog enqueued before the first deploy stays in the wait list. Internal.
 create or replace function leasehold.limit_of(p_key_id text) returns leasehold.limit_values
 language plpgsql
 stable
@@ -24,8 +25,8 @@ begin
 end
 $$;
 
--- leasehold.declare_limits: stores the limits that the running versions of all apps declare. If they disagree, the version that the
--- database saw later wins. Internal.
+-- leasehold.declare_limits: stores the limits declared by every running version of every app. If versions disagree, the newest
+-- one (by first_seen_at) wins. Internal.
 create or replace function leasehold.declare_limits() returns void
 language sql
 as $$
@@ -39,8 +40,8 @@ as $$
   where (x.units, x.per_ms, x.burst, x.concurrency) is distinct from (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency);
 $$;
 
--- leasehold.review_wait_lists: updates the wait lists to match the declared limits. Returns whether a list needs the dispatcher.
--- Internal: resolve_declarations calls it at each tick.
+-- leasehold.review_wait_lists: updates the wait lists to match the declared limits. Returns true if the dispatcher needs to check
+-- a list. Internal: resolve_declarations calls it on every tick.
 create or replace function leasehold.review_wait_lists() returns boolean
 language plpgsql
 as $$
@@ -49,14 +50,15 @@ declare
   v_is_settled boolean := true;
 begin
   v_changed := array(select x.id from leasehold.limits x where strpos(x.id, ':') = 0 and x.has_stale_lists);
-  -- A promotion that has read the old values may be about to commit a distant check_at. Wait for it, so that its key is seen below.
-  -- If it is part of an app's transaction that stays open, the next call looks at the lists again.
+  -- A promotion that read the old values may be about to commit a check_at far in the future. Wait for that promotion, so that
+  -- the query below sees its key. If the wait times out because an app is keeping the transaction open, the next call reviews the
+  -- lists again.
   if v_changed <> '{}' then
     v_is_settled := leasehold.wait_for_promotions();
     update leasehold.limits x set has_stale_lists = false where x.id = any (v_changed) and v_is_settled;
   end if;
 
-  -- A deploy has removed the limit, either from one type or altogether. Its backlog need not wait any longer.
+  -- Release a flow's backlog if a deploy has removed its limit, either from that job type or altogether.
   with unlimited as (
     update leasehold.limit_flows f set is_unlimited = true, stalled_by = null
     where f.ctid = any (array(
@@ -85,8 +87,8 @@ begin
 end
 $$;
 
--- leasehold.wait_for_promotions: waits for running promotions to end, and blocks new ones until the commit. Returns false if that
--- takes more than a moment, because no list moves meanwhile, and no process can start. Internal.
+-- leasehold.wait_for_promotions: waits for running promotions to finish, and blocks new ones until the commit. It gives up and
+-- returns false after 250 ms, because no wait list can advance and no process can start while it is waiting. Internal.
 create or replace function leasehold.wait_for_promotions() returns boolean
 language plpgsql
 set lock_timeout = '250ms'
@@ -99,7 +101,8 @@ exception
 end
 $$;
 
--- leasehold.declared_limits_lock_id: the advisory lock that a change of declared values takes, and that promotions share. Internal.
+-- leasehold.declared_limits_lock_id: returns the id of the advisory lock that guards the declared limits. Promotions take it in
+-- shared mode, and a change to the declared values takes it exclusively. Internal.
 create or replace function leasehold.declared_limits_lock_id() returns bigint
 language sql
 immutable

@@ -1,19 +1,21 @@
--- Fair scheduling: in a queue with key_mode = fair, each ordering key is a tenant, and has key_concurrency places.
+-- These functions implement fair scheduling. In a queue with key_mode = fair, each ordering key is a tenant, and each tenant has
+-- key_concurrency slots (called "places" in the code).
 --
--- Only a job with a place is in a lane from which claims take jobs. All others are parked. So a tenant never has more jobs
--- ahead of another tenant than it has places, even if 100,000 fall due together. Claims need not know who has a place.
+-- A job can be claimed only if it holds one of its tenant's slots. All other jobs are in the "parked" lane, where claims don't
+-- look, so claims don't need to know about slots. Even if 100,000 of a tenant's jobs become due together, at most key_concurrency
+-- of them are ahead of another tenant's job.
 --
--- The places go to the jobs that are due first. A place that no due job needs is lent to the job that falls due next, so no timer
--- has to hand it out. That job goes back to the lane "parked" as soon as another one can start earlier. So a job that is delayed,
--- sleeps, backs off or waits holds up nobody.
+-- Slots go to the jobs that are due first. A spare slot is lent in advance to the job that will be due next, so that we don't
+-- need a timer to assign it. The borrower is parked again as soon as another job can start earlier. So a job that is delayed,
+-- sleeping, backing off or waiting never blocks other jobs.
 --
--- The history has no rows for these moves, because a job that sleeps may be moved for each other job of its tenant.
+-- These moves aren't recorded in the history, because a sleeping job may be moved every time its tenant runs another job.
 
--- leasehold.share_places: gives the places of a tenant to its jobs that can start first. Returns how many jobs have got one, or
--- null if other transactions have locked jobs that should have moved. It skips these jobs, and those that wait for the job that
--- they replace. The caller has locked the key. Internal: unpark calls it.
+-- leasehold.share_places: assigns a tenant's slots to the jobs that can start first. It skips locked jobs, and jobs that are
+-- waiting for the job they replace. Returns the number of jobs that got a slot, or null if it couldn't move a job because of a
+-- lock. The caller must have locked the key. Internal: called by unpark.
 --
---   p_free  how many places no job has; negative after key_concurrency was lowered
+--   p_free  the number of free slots, which can be negative after key_concurrency is lowered
 create or replace function leasehold.share_places(q leasehold.queues, p_key text, p_free int) returns int
 language plpgsql
 as $$
@@ -50,8 +52,9 @@ begin
 end
 $$;
 
--- leasehold.next_parked: the parked job of a tenant that can start first, and when; or nulls. It skips the jobs in p_skipped.
--- That time is now or later, so the job goes behind all jobs of other tenants that are due already. Internal.
+-- leasehold.next_parked: finds the next job that should get one of a tenant's slots, ignoring the jobs in p_skipped. Returns the
+-- job and its start time, or nulls. The start time is never in the past, so the job lines up behind other tenants' jobs that are
+-- already due. Internal.
 create or replace function leasehold.next_parked(
   p_queue text,
   p_key text,
@@ -72,9 +75,9 @@ begin
 end
 $$;
 
--- leasehold.last_borrower: the job that is due last, among those that hold one of this tenant's places and are due after p_start, or
--- null. It skips the jobs in p_skipped. Internal.
--- "offset 0" keeps Postgres from reading all delayed jobs of the queue in the claim index.
+-- leasehold.last_borrower: finds a job that holds one of the tenant's slots but isn't due until after p_start, ignoring the jobs
+-- in p_skipped. Returns the one with the latest due time, or null. "offset 0" keeps Postgres from scanning all of the queue's
+-- delayed jobs in the claim index. Internal.
 create or replace function leasehold.last_borrower(p_queue text, p_key text, p_start timestamptz, p_skipped uuid[])
 returns leasehold.job_state
 language plpgsql
@@ -96,8 +99,9 @@ begin
 end
 $$;
 
--- leasehold.share_places_at_commit: the due time of a job has changed, so it may get or lose a place. Does nothing for a job
--- without an ordering key, or in strict order. Internal.
+-- leasehold.share_places_at_commit: arranges for a tenant's slots to be reassigned at commit time. Call it when a job's due time
+-- changes, because the job may gain or lose a slot. It is a no-op unless the job has an ordering key and its queue uses fair
+-- share. Internal.
 create or replace function leasehold.share_places_at_commit(p_queue text, p_key text) returns void
 language plpgsql
 as $$
@@ -108,9 +112,10 @@ begin
 end
 $$;
 
--- leasehold.check_deferred_tenants: checks the tenants that producers have left to the next claim.
--- A commit holds the lock of a key until it is on disk. If the producers of a tenant waited for it, they would commit one by one.
--- So a claim waits instead, once for them all. A key that it cannot check goes to the dispatcher, and delays no later claim. Internal.
+-- leasehold.check_deferred_tenants: assigns slots for the tenants that producers deferred to the next claim. A transaction holds
+-- a key's lock until its commit is on disk, so if a tenant's producers waited for that lock, their commits would be serialized.
+-- Instead, one claim waits on behalf of them all. If the claim can't process a key either, it leaves the key to the dispatcher,
+-- so that later claims aren't delayed. Internal.
 create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns void
 language plpgsql
 as $$
@@ -119,7 +124,8 @@ declare
   v_ids bigint[];
   v_keys text[];
 begin
-  -- Include the keys that another claim is checking. It may give places to more jobs than it takes, and this claim must see them.
+  -- Include keys that another claim is processing. That claim may give slots to more jobs than it takes, and we need to see the
+  -- remaining jobs.
   select array_agg(l.id), array_agg(l.key) into v_ids, v_keys
   from (
     select c.id, c.key from leasehold.keys_to_check c where c.xact_id = '0' and c.claim_follows and c.queue = p_queue
@@ -138,8 +144,8 @@ begin
 end
 $$;
 
--- leasehold.claims_check_tenants: whether producers may leave a key of this queue to the next claim. They may not if the queue has
--- limits, because a claim would then hold the key while it waits for further locks. Internal.
+-- leasehold.claims_check_tenants: returns true if this queue's producers may defer slot assignment to the next claim. That isn't
+-- allowed in a queue with limits, because the claim would hold the tenant's lock while waiting for other locks. Internal.
 create or replace function leasehold.claims_check_tenants(p_queue text) returns boolean
 language plpgsql
 stable
@@ -152,8 +158,8 @@ begin
 end
 $$;
 
--- leasehold.waits_for_key: whether a parked job waits for other jobs of its key. With fair share, one that is not due waits only
--- for its time. Internal.
+-- leasehold.waits_for_key: returns true if a parked job is waiting for other jobs with the same key. In a fair-share queue, a job
+-- that isn't due yet is only waiting for its due time. Internal.
 create or replace function leasehold.waits_for_key(r leasehold.job_state) returns boolean
 language sql
 stable
@@ -161,7 +167,7 @@ as $$
   select r.run_at <= clock_timestamp() or not leasehold.is_fair(r.queue)
 $$;
 
--- leasehold.is_fair: whether the ordering keys of a queue are tenants. Internal.
+-- leasehold.is_fair: returns true if a queue uses fair share, which treats its ordering keys as tenants. Internal.
 create or replace function leasehold.is_fair(p_queue text) returns boolean
 language plpgsql
 stable
