@@ -8,11 +8,12 @@ import { webClock, webRandom, webTimer } from '../../../shared/lib/web-ports.ts'
 import { createJsonLogger } from '../../app/logger.ts';
 
 /**
- * A statement prefix that bypasses Hyperdrive's cache. Hyperdrive caches `select` results for a minute, and can't tell that our
+ * A CTE that makes a statement bypass Hyperdrive's cache. Hyperdrive caches `select` results for a minute, and can't tell that our
  * SQL functions write. But it never caches a statement that calls a volatile Postgres function, such as `random()`. Postgres
  * doesn't evaluate this CTE, because nothing references it.
  */
-const UNCACHED = 'with uncached as (select random()) ';
+const UNCACHED = 'uncached as (select random())';
+const LEADING_WITH = /^\s*with(?:\s+recursive)?\s/i;
 
 /**
  * Connects to any Postgres database through Hyperdrive. Use the result in the `database` option. Your Worker needs the
@@ -33,8 +34,15 @@ export function hyperdrive({ connectionString }: { readonly connectionString: st
   const sql = createClientSql(source, ports);
   return {
     address: toDatabaseAddress(connectionString),
-    query: (text, values, options) => sql.query(`${UNCACHED}${text}`, values, options),
+    query: (text, values, options) => sql.query(bypassCache(text), values, options),
   };
+}
+
+/** A statement can have only one `with` clause, so the CTE joins an existing one. */
+function bypassCache(text: string): string {
+  return LEADING_WITH.test(text)
+    ? text.replace(LEADING_WITH, `$&${UNCACHED}, `)
+    : `with ${UNCACHED} ${text}`;
 }
 
 /**

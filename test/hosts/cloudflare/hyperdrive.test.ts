@@ -82,6 +82,16 @@ test('Hyperdrive sees a volatile function in each statement, so it never answers
   ]);
 });
 
+test.for(['with', '\n  with recursive'])(
+  'a statement that begins with %j is valid, and bypasses the cache too',
+  async (start) => {
+    const rows = await query(
+      `${start} own as (select current_query() as text) select text from own`,
+    );
+    expect(rows).toEqual([{ text: expect.stringContaining('(select random())') as string }]);
+  },
+);
+
 test('a job is added, taken and completed', async () => {
   const sql = hyperdrive({ connectionString: db.pgUrl });
   const job = { id: uuidv7(), queue: 'emails', type: 'email.send', payload: { to: 'ada' } };
