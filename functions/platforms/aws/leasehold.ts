@@ -95,6 +95,9 @@ export const lambdaLogger = createJsonLogger((_level, line) => {
   process.stdout.write(`${line}\n`);
 });
 
+/** True once one of our handlers has received an event in this container, which proves that the function can run jobs. */
+let hasHandledEvent = false;
+
 /**
  * Runs jobs in AWS Lambda. If you use several functions, set `LEASEHOLD_WORKER_FUNCTION` to the function that has the `work`
  * handler, and give all of your functions permission to invoke that one.
@@ -139,7 +142,7 @@ export function leasehold<const List extends readonly Job[]>(
     getInvocation: async (purpose): Promise<Invocation> => {
       rejectWriteInBuild(purpose);
       const { event, streams, deadline = Infinity } = current ?? {};
-      const { runtime, createLauncher, workerName } = await getContainer();
+      const { runtime, createLauncher, workerName, hasWorkerVariable } = await getContainer();
       // Keep streams short, because Lambda doesn't notice when a reader disconnects and keeps billing until the stream ends.
       const leftMs = Math.max(0, deadline - webClock.now() - 2 * END_MARGIN_MS);
       const loadFeed = async () => {
@@ -152,6 +155,8 @@ export function leasehold<const List extends readonly Job[]>(
       const feed = createLazyFeed(loadFeed, () => true);
       const platform = {
         ...createLauncher(event),
+        ...(!hasHandledEvent &&
+          !hasWorkerVariable && { launch: refuseToInvokeSelf, wakeAt: refuseToInvokeSelf }),
         workerName,
         feed,
         liveJobs,
@@ -185,6 +190,7 @@ export function leasehold<const List extends readonly Job[]>(
         { ...runtime.ports, config: runtime.config },
         options.name,
       ),
+      hasWorkerVariable: Boolean(env['LEASEHOLD_WORKER_FUNCTION']),
       workerName: getWorkerName(instance, { version }, env),
     };
   });
@@ -249,6 +255,7 @@ export function leasehold<const List extends readonly Job[]>(
 
   /** Routes an event to its target app. */
   const route: Handle = async (event, context, stream) => {
+    hasHandledEvent = true;
     const task = parseWorkEvent(event);
     if (task === undefined) {
       const http = httpEvent.safeParse(event).data;
@@ -269,6 +276,13 @@ export function leasehold<const List extends readonly Job[]>(
     await route(event, context, out);
   });
   return { ...core.jobs, api, work: api, stream };
+}
+
+/** A function that only adds jobs must not invoke itself as the worker, because its handler would add the same jobs again. */
+function refuseToInvokeSelf(): Promise<never> {
+  const message =
+    'is not set, so new jobs wait for the next scheduled tick. Set it to the name of the function that runs jobs';
+  return Promise.reject(settingError('LEASEHOLD_WORKER_FUNCTION', message));
 }
 
 /**

@@ -494,6 +494,23 @@ test(
 );
 
 test(
+  'in a rollback, a changed cron line that has to wait is logged',
+  { tags: 'slow' },
+  async () => {
+    const deployAt = (hour: number) =>
+      deploy([defineJob({ type: 'pay', cron: `0 ${hour} ${FAR_DAY} *`, run: () => 1 })], {
+        name: 'shop',
+      }).runDue();
+    await deployAt(1);
+    await endOtherVersions();
+    await deployAt(2);
+    expect(log.events).not.toContain('schedule_not_applied');
+    await deployAt(1);
+    expect(log.events).toContain('schedule_not_applied');
+  },
+);
+
+test(
   'the job of an old producer that outlives its workers keeps its place in its key',
   { tags: 'slow' },
   async () => {
