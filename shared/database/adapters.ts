@@ -1,13 +1,14 @@
 /**
- * Runs our statements in a transaction of the app, whichever library the app uses: pg, postgres, Drizzle, Kysely, Prisma, Knex,
- * TypeORM, Sequelize or MikroORM. No library is imported; `detectLibrary` recognises each by its methods.
+ * Runs our statements inside the app's transaction, whichever library the app uses: pg, postgres, Drizzle, Kysely, Prisma, Knex,
+ * TypeORM, Sequelize or MikroORM. We don't import any of these libraries. Instead, `detectLibrary` identifies a client by its
+ * methods.
  *
- * - `createOpener` opens a transaction. Its callback gets the library's own `tx`, and a `Transaction` for our statements.
- * - `toAdapter` gives that `Transaction` for a `tx` that is open already.
- * - Neon over HTTP has no open transactions. It sends a list of queries at once: see `toQuery` and `sendList`.
- * - Libraries differ in how they return rows and errors. `readText` and `errorWithState` read all their forms.
+ * - `createOpener` opens a transaction. The callback receives the library's `tx`, plus a `Transaction` for our statements.
+ * - `toAdapter` creates a `Transaction` from a `tx` that is already open.
+ * - Neon over HTTP has no interactive transactions, so it sends a list of queries in one request. See `toQuery` and `sendList`.
+ * - Each library returns rows and errors in a different format. `readText` and `errorWithState` handle all of these formats.
  *
- * `shared/transaction/transaction.ts` builds `jobs.transaction` on this.
+ * `shared/transaction/transaction.ts` uses this module to implement `jobs.transaction`.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { WaitPorts } from '../lib/ports.ts';
@@ -18,21 +19,21 @@ import type { PoolClients } from './pool.ts';
 import { inSchema } from './in-schema.ts';
 
 /**
- * One statement for your connection. Each value is text or null, and the SQL text casts it (`$1::text::jsonb`). Drivers
- * encode other types differently: some would turn JSON text into a JSON string, or a list into a Postgres array.
+ * A statement to run on your connection. Every value is a string or null, and is cast in the SQL (`$1::text::jsonb`), because
+ * drivers encode other types inconsistently. For example, some would double-encode JSON, or turn a list into a Postgres array.
  */
 export interface Statement {
-  /** SQL with `$1`, `$2`, …, and without `?`. */
+  /** The SQL text, with `$1`, `$2`, … as placeholders. It never contains `?`. */
   readonly text: string;
   readonly values: readonly (string | null)[];
 }
 
-/** An open transaction of the caller. `createOpener` creates it for the common libraries. */
+/** An adapter for the caller's open transaction. `createOpener` provides an adapter for each supported library. */
 export interface Transaction {
   /**
-   * Runs the statement in the transaction. Resolves to the driver's result: rows, or an object with `rows`.
+   * Runs the statement in the transaction. Resolves to the driver's result, which is an array of rows or an object with `rows`.
    *
-   * @param statement a `select` to which a `where` can be appended
+   * @param statement a `select` that is still valid if a `where` clause is appended
    */
   run(statement: Statement): PromiseLike<unknown>;
 }
@@ -40,11 +41,11 @@ export interface Transaction {
 /** Makes a write part of an open transaction (docs/guides/transactions.md). */
 export interface TxOption {
   /**
-   * An open transaction from postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.
-   * For another library, pass a function that runs SQL with `$1`, `$2`, … in the transaction and returns the rows. The write takes
-   * effect only if the transaction commits. If you pass undefined or a transaction that isn't open, the call throws and writes nothing.
-   * `null` means no transaction. That is the default, except in the callback of `transaction`, `finish` or `processOnce`, where `tx` is
-   * required.
+   * An open transaction from postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after
+   * `begin`. For any other library, pass a function that runs SQL with `$1`, `$2`, … in the transaction and returns the rows. The
+   * write takes effect only if the transaction commits. If you pass undefined or a transaction that isn't open, the call throws
+   * and writes nothing. Pass `null` to write outside of any transaction. Omitting `tx` has the same effect, except inside a
+   * `transaction`, `finish` or `processOnce` callback, where `tx` is required.
    */
   readonly tx?: RunSql | object | null;
 }
@@ -61,15 +62,15 @@ export type NeonHttp =
     }
   | { execute(query: any): any; batch(queries: any): Promise<any> };
 
-/** A client that can only send a whole list of statements: Neon over HTTP, also under Drizzle. */
+/** A client whose transactions must be sent as a complete list of statements: Neon over HTTP, with or without Drizzle. */
 type OnlyLists =
   | { transaction(queries: any[]): any; query: any }
   | { $client: { transaction(queries: any[]): any; query: any }; batch: any };
 
-/** The argument that the callback of `jobs.transaction(db, …)` gets: the transaction of the caller's own library. */
+/** Your database library's transaction type, which `jobs.transaction(db, …)` passes to its callback. */
 export type TransactionClient<Db> = LibraryTypes<Db>[0];
 
-/** The options of a transaction, as its library takes them. For `pg` and Kysely: `{ isolationLevel }`. */
+/** The transaction options that your database library accepts. For `pg` and Kysely, these are `{ isolationLevel }`. */
 export type TransactionOptions<Db> = LibraryTypes<Db>[1];
 
 // prettier-ignore
@@ -89,14 +90,14 @@ type LibraryTypes<Db> =
 const LEVELS = ['read committed', 'repeatable read', 'serializable'] as const;
 type Isolation = { readonly isolationLevel?: (typeof LEVELS)[number] };
 
-/** What a callback gets from postgres, Kysely, Drizzle and Prisma. */
+/** Matches the open transaction that postgres, Kysely, Drizzle or Prisma passes to a transaction callback. */
 type AlreadyOpen =
   | { savepoint: any }
   | { isTransaction: true }
   | { rollback: () => never }
   | { $queryRawUnsafe: any; $connect?: never };
 
-/** Accepts only clients that can start a transaction. For any other client, the compiler's error says what to do. */
+/** Accepts only clients that can start a transaction. Any other client causes a compile error that explains the fix. */
 export type Transactional<Db> = Db extends AlreadyOpen
   ? 'This is an open transaction: pass the client itself, or call jobs.enqueue(job, payload, { tx })'
   : Db extends OnlyLists
@@ -107,12 +108,12 @@ export type Transactional<Db> = Db extends AlreadyOpen
 
 /* oxlint-enable typescript/no-explicit-any */
 
-/** Runs a function in a transaction: with the library's own `tx`, and with our adapter for it. */
+/** Runs a callback in a new transaction. The callback receives the library's `tx` and our adapter for that `tx`. */
 export type OpenTransaction<Tx> = <Value>(
   run: (tx: Tx, adapter: Transaction) => Promise<Value>,
 ) => Promise<Value>;
 
-/** The methods of a library that we call. Their arguments differ, and the tests check them against each real library. */
+/** The library methods that we call. Their arguments vary and are left untyped, so the tests run against each real library. */
 type Methods<Name extends string, Result = Promise<unknown>> = Record<
   Name,
   (...args: unknown[]) => Result
@@ -131,16 +132,17 @@ interface PoolClient {
   release(destroy: boolean): void;
 }
 
-/** How to open a transaction with a library. */
+/** Describes how to open a transaction with a particular library. */
 interface Library {
   readonly open: OpenTransaction<unknown>;
-  /** The statements that start our part of the transaction, given the one that marks it. */
+  /** Returns the statements to run before the callback. `mark` is the statement that sets the transaction's marker. */
   readonly first: (mark: string) => readonly string[];
 }
 
 /**
- * Changes nothing, but fails if the transaction has run a query. Then it is not ours: the app has left it open, and `begin` has
- * only warned. Like the mark, it takes no snapshot, so the callback can still choose the isolation level.
+ * A no-op that fails if the transaction has already run a query. This detects a transaction that the app left open on the
+ * connection, in which case our `begin` only produces a warning. Neither this statement nor the marker takes a snapshot, so the
+ * callback can still choose the isolation level.
  */
 const REQUIRE_NEW = 'set transaction not deferrable';
 const ACTIVE_TRANSACTION = '25001';
@@ -151,19 +153,24 @@ const CHECK_AND_MARK: Library['first'] = (mark) => [
   `${REQUIRE_NEW}; ${mark}; show transaction_read_only`,
 ];
 
-/** The marks of running callbacks. Two copies of this module can share a pool, so all versions must keep this key. */
+/**
+ * The transaction markers that running callbacks are using. The set is global because two copies of this module can share a pool,
+ * so the symbol's name must never change between versions.
+ */
 const MARKS = ((globalThis as Record<symbol, Set<number>>)[Symbol.for('leasehold.v1.marks')] ??=
   new Set());
 
 /**
- * Finds out by its shape which library a database client belongs to, and how to open a transaction with it.
+ * Detects which library a database client belongs to, and returns a function that opens transactions with that client.
  *
- * A transaction can end while its callback still runs: by a time-out of the library, or by a `rollback` of the callback. So it
- * gets a mark that ends with it, and each statement of the adapter runs only where that mark is set (docs/internals/jobs.md).
+ * A transaction can end while its callback is still running, if the library times out or the callback runs `rollback`. To detect
+ * this, we set a transaction-local variable as a marker. The adapter's statements only take effect while the marker is set
+ * (docs/internals/jobs.md).
  *
- * @param limit with it, a transaction gives up on a full pool as a single statement does. Without it, the library decides
+ * @param limit if provided, waiting for a pooled connection has the same timeout as it does for a single statement. Otherwise the
+ * library's timeout applies
  * @param options see `TransactionOptions`
- * @throws {LeaseholdError} `invalid_request` when it is no such client
+ * @throws {LeaseholdError} `invalid_request` if `db` isn't a supported client
  */
 export function createOpener<Db>(
   db: Db,
@@ -177,7 +184,8 @@ export function createOpener<Db>(
       let isUnusable = false;
       try {
         return await open(async (tx, adapter) => {
-          // `set` takes no parameters. Small numbers keep its texts few, for pg_stat_statements.
+          // `set` doesn't accept parameters, so each marker produces a different SQL text. Use the smallest free number to avoid
+          // flooding pg_stat_statements.
           let mark = 1;
           while (MARKS.has(mark)) mark += 1;
           MARKS.add(mark);
@@ -202,12 +210,13 @@ export function createOpener<Db>(
               },
             });
           } finally {
-            // A statement that still waits in the driver must not find its mark in the next transaction.
+            // Don't reuse the marker until every statement has settled. Otherwise a statement that is still queued in the driver
+            // could take effect in the next transaction.
             void Promise.allSettled(sent).then(() => MARKS.delete(mark));
           }
         });
       } catch (error) {
-        // The library has rolled the app's transaction back, and the callback has not run.
+        // If the connection was unusable, retrying is safe, because the library rolled back before the callback ran.
         if (!isUnusable) throw error;
       }
     }
@@ -219,8 +228,9 @@ export function createOpener<Db>(
 }
 
 /**
- * After a failover, old connections still lead to the server that has become read-only. This makes a pool of `pg` close such a
- * connection at its release, as after `maxUses`, and returns true. A new one stays, because the next would be no better.
+ * Retires a read-only connection, and returns true if it did. After a failover, existing connections still point to the old
+ * primary, which is now read-only. Raising the use count makes the `pg` pool close the connection on release, as if it had
+ * reached `maxUses`. A brand-new connection is kept, because its replacement would be read-only too.
  */
 function retireIfReadOnly(tx: unknown, results: unknown): boolean {
   type Client = { _poolUseCount?: number; session?: { client?: Client } };
@@ -233,13 +243,16 @@ function retireIfReadOnly(tx: unknown, results: unknown): boolean {
 
 export type PoolLimit = Pick<WaitPorts, 'timer' | 'log'>;
 
-/** No library can withdraw its request for a connection. So a transaction that opens too late is rolled back, without its callback. */
+/**
+ * Limits how long a transaction waits for a pooled connection. None of the libraries can cancel a pending connection request, so
+ * a transaction that opens after the timeout is rolled back without running its callback.
+ */
 function limitWait(
   open: OpenTransaction<unknown>,
   db: unknown,
   { timer, log }: PoolLimit,
 ): OpenTransaction<unknown> {
-  // Only a pool of pg shows what it waits for.
+  // Only a `pg` pool lets us check whether all connections are in use. For other clients, assume that they are.
   const pool = [db, (db as Drizzle).$client].find(isPool);
   const isFull = (): boolean => pool === undefined || isInUse(pool);
   return (run) =>
@@ -262,21 +275,27 @@ function limitWait(
 }
 
 /**
- * Throws unless the transaction can still commit. Call it last: after an error that the callback has caught, Postgres turns
- * `commit` into a rollback, and most libraries report success.
+ * Throws if the transaction can no longer commit. Call this right before the commit. If the callback swallowed a database error,
+ * Postgres turns `commit` into a rollback, and most libraries still report success.
  */
 export async function checkOpen(adapter: Transaction): Promise<void> {
   await adapter.run(BEFORE_COMMIT);
 }
 
 const NO_OP: Statement = { text: 'select 1', values: [] };
-/** If the network swallows the commit, the transaction would keep its jobs and keys locked until TCP gives up. */
+/**
+ * Sets an idle timeout in case the `commit` is lost in the network. Otherwise the transaction would hold its locks on jobs and
+ * keys until the TCP connection timed out.
+ */
 const BEFORE_COMMIT: Statement = {
   text: `select pg_catalog.set_config('idle_in_transaction_session_timeout', '30s', true)`,
   values: [],
 };
 
-/** Postgres checks a condition without columns once, before it calls any function of the statement. */
+/**
+ * Runs a statement only if the transaction's marker is still set. The added `where` clause doesn't reference any columns, so
+ * Postgres evaluates it once, before calling any of the statement's functions.
+ */
 async function runMarked(
   adapter: Transaction,
   statement: Statement,
@@ -292,7 +311,7 @@ async function runMarked(
   }
   if (resultRows(result).length > 0) return result;
   if (statement === NO_OP) throw rolledBack();
-  // Either the mark is gone, or the statement has found nothing.
+  // An empty result means that either the marker is gone or the statement matched nothing. The no-op throws in the first case.
   await runMarked(adapter, NO_OP, mark);
   return result;
 }
@@ -305,7 +324,7 @@ function detectLibrary(db: unknown, options: unknown): Library {
     );
   }
   const given = options === undefined ? [] : [options];
-  // By default only the mark, because an ORM and its extensions can run queries of their own before the callback.
+  // Skip the `REQUIRE_NEW` check by default, because an ORM or its extensions may run queries before the callback.
   const library = (begin: (run: unknown) => Promise<unknown>, first = ONLY_MARK): Library => ({
     open: (run) => begin((tx: unknown) => run(tx, toAdapter(tx))) as never,
     first,
@@ -320,18 +339,19 @@ function detectLibrary(db: unknown, options: unknown): Library {
     const level = getIsolationLevel(options);
     return library(
       (run) => (level ? db.transaction().setIsolationLevel(level) : db.transaction()).execute(run),
-      // Not every dialect can send two statements at once.
+      // Send the statements separately, because some Kysely dialects don't support multi-statement queries.
       (mark) => [REQUIRE_NEW, mark],
     );
   }
   if (has<Drizzle>(db, 'transaction')) {
     if (hasMethods(db, 'getRepository') || hasMethods(db, 'getQueryInterface'))
       return library((run) => db.transaction(...given, run)); // TypeORM, Sequelize
-    // Knex and Drizzle. Over Neon's HTTP, Drizzle's `transaction` always throws.
+    // Knex and Drizzle. Exclude Drizzle over Neon HTTP (which has `batch`), because its `transaction` method always throws.
     if (hasMethods(db, 'raw') || (hasMethods(db, 'execute') && !hasMethods(db, 'batch')))
       return library(
         (run) => db.transaction(run, ...given),
-        // On a single client, other queries of the app can follow our `begin`. A rollback would lose them.
+        // Only use the `REQUIRE_NEW` check with a pool. On a single connection, the app's other queries can run right after our
+        // `begin`, and a failed check would roll them back.
         isPool(db.$client) || hasMethods(db.$client, 'begin') ? CHECK_AND_MARK : ONLY_MARK,
       );
   }
@@ -349,7 +369,10 @@ function detectLibrary(db: unknown, options: unknown): Library {
   );
 }
 
-/** For libraries without an object of options. `begin` takes no parameters, so only a known level may get into its text. */
+/**
+ * Returns the isolation level for libraries that don't take an options object. Only known levels are accepted, because `begin`
+ * doesn't support parameters and the level is interpolated into the SQL.
+ */
 function getIsolationLevel(options: unknown): string | undefined {
   const { isolationLevel: level, ...others } = (options ?? {}) as Isolation;
   if (Object.keys(others).length === 0 && (level === undefined || LEVELS.includes(level)))
@@ -361,7 +384,7 @@ function getIsolationLevel(options: unknown): string | undefined {
 }
 
 /**
- * Returns how to run our statements on a library's `tx`. It does not check that a transaction is open.
+ * Returns an adapter that runs our statements on a library's `tx`. It doesn't check that the transaction is open.
  *
  * @throws {LeaseholdError} `invalid_request` for an unknown library
  */
@@ -370,12 +393,15 @@ export function toAdapter(tx: unknown): Transaction {
   return { run: ({ text, values }) => run(text, [...values]) };
 }
 
-/** The order matters: several libraries have `execute` or `query`, and the `tx` of postgres and Knex is a function too. */
+/**
+ * The order of these checks matters, because several libraries have an `execute` or `query` method, and in postgres and Knex the
+ * `tx` is itself a function.
+ */
 function toRunSql(tx: unknown): RunSql {
   if (has<Methods<'$queryRawUnsafe'>>(tx, '$queryRawUnsafe'))
     return (text, values) => tx.$queryRawUnsafe(text, ...values); // Prisma
   if (has<Methods<'unsafe'>>(tx, 'unsafe', 'file')) return (...args) => tx.unsafe(...args); // postgres
-  // Kysely, whose plugins can rename the columns of the result.
+  // Kysely. Bypass its plugins, because they can rename result columns.
   if (has<Methods<'withoutPlugins', Methods<'executeQuery'>>>(tx, 'withoutPlugins'))
     return (text, values) => tx.withoutPlugins().executeQuery(kyselyQuery({ text, values }));
   if (has<Methods<'execute'>>(tx, 'execute')) {
@@ -383,7 +409,7 @@ function toRunSql(tx: unknown): RunSql {
       ? (...args) => tx.execute(...withQuestionMarks(...args)) // MikroORM
       : (text, values) => tx.execute(drizzleQuery({ text, values }));
   }
-  // Lucid wraps a transaction of Knex.
+  // Lucid exposes its underlying Knex transaction as `knexClient`.
   const { sequelize, knexClient: knex = tx } = Object(tx) as Record<string, unknown>;
   if (has<Methods<'raw'>>(knex, 'raw')) return (...args) => knex.raw(...withQuestionMarks(...args));
   if (has<Methods<'query'>>(sequelize, 'query'))
@@ -424,13 +450,13 @@ function isOpen(db: unknown): boolean {
   return hasMethods(db, 'savepoint') || hasMethods(db, 'rollback');
 }
 
-/** `run` must send `begin`, so that it shares a round trip with the mark. */
+/** Runs a transaction on a `pg` pool. `run` must send `begin` itself, so that it can set the marker in the same round trip. */
 async function withPool<Value>(
   pool: Pool,
   run: (tx: unknown, adapter: Transaction) => Promise<Value>,
 ): Promise<Value> {
   const client = await pool.connect();
-  // A lost connection also fails the running query. Without a listener, it would end the process.
+  // An unhandled `error` event would crash the process. We can ignore the event, because the running query fails too.
   const onError = (): void => undefined;
   client.on('error', onError);
   let isBroken = false;
@@ -439,7 +465,7 @@ async function withPool<Value>(
     const tx = createAlias(client, () => hasEnded);
     const value = await run(tx, toAdapter(client)).finally(() => (hasEnded = true));
     const { command } = await client.query('commit');
-    // A statement that the callback did not await can fail after our check.
+    // The commit can still become a rollback, if a statement that the callback didn't await fails after `checkOpen`.
     if (command === 'ROLLBACK') throw rolledBack();
     return value;
   } catch (error) {
@@ -452,8 +478,8 @@ async function withPool<Value>(
 }
 
 /**
- * Gives each transaction its own `tx`, which rejects queries once the callback has ended. A late query, such as the second branch
- * of a failed `Promise.all`, would otherwise commit by itself, or run in the next transaction on this pooled client.
+ * Wraps the client in a per-transaction proxy that rejects queries once the callback has ended. Otherwise a leftover query, such
+ * as the second branch of a failed `Promise.all`, would autocommit or run inside the next transaction on this pooled client.
  */
 function createAlias(client: PoolClient, hasEnded: () => boolean): object {
   const query: PoolClient['query'] = (...args) =>
@@ -462,7 +488,7 @@ function createAlias(client: PoolClient, hasEnded: () => boolean): object {
     get: (_, name): unknown => {
       if (name === 'query') return query;
       const value: unknown = Reflect.get(client, name);
-      // Bound, because a method cannot read private fields through a proxy.
+      // Bind methods to the real client, because they can't access private fields through a proxy.
       return typeof value === 'function' && name !== 'constructor' ? value.bind(client) : value;
     },
   });
@@ -475,12 +501,12 @@ function rolledBack(): LeaseholdError {
   );
 }
 
-/** Tells a list of queries from a callback. */
+/** Returns true if `work` is a list of queries rather than a callback. */
 export function isList(work: unknown): work is readonly unknown[] {
   return Array.isArray(work);
 }
 
-/** Turns a statement of ours into a query of the caller's library, for `sendList`. */
+/** Converts one of our statements to a query object for the caller's library, ready to pass to `sendList`. */
 export function toQuery(sql: NeonHttp, ours: Statement, schema?: string): unknown {
   const statement = { ...ours, text: inSchema(ours.text, schema) };
   return isDrizzleOverHttp(sql)
@@ -504,7 +530,7 @@ export async function sendList(
     : sql.transaction([...list], options))) as unknown[];
 }
 
-/** @throws {LeaseholdError} `invalid_request` if it is no client of Neon over HTTP at all */
+/** @throws {LeaseholdError} `invalid_request` if `sql` is neither a Neon HTTP client nor a Drizzle client that wraps one */
 function isDrizzleOverHttp(sql: NeonHttp): sql is Extract<NeonHttp, { batch: unknown }> {
   if (hasMethods(sql, 'execute', 'batch')) return true;
   if (hasMethods(sql, 'query', 'transaction')) return false;
@@ -514,13 +540,13 @@ function isDrizzleOverHttp(sql: NeonHttp): sql is Extract<NeonHttp, { batch: unk
   );
 }
 
-/** Drizzle asks a query for its text through `getSQL().toQuery()`, so no copy of drizzle-orm is needed. */
+/** Builds a Drizzle query without importing drizzle-orm. Drizzle only needs to be able to call `getSQL().toQuery()`. */
 function drizzleQuery({ text, values }: Statement): object {
   const query = { toQuery: () => ({ sql: text, params: [...values] }) };
   return { getSQL: () => query };
 }
 
-/** The same as `CompiledQuery.raw` of kysely. */
+/** Builds the same object as Kysely's `CompiledQuery.raw`. */
 function kyselyQuery({ text, values }: Statement): object {
   return {
     sql: text,
@@ -531,8 +557,8 @@ function kyselyQuery({ text, values }: Statement): object {
 }
 
 /**
- * Wraps a statement, so that its values and its rows travel as text. Libraries differ in how they encode other types and name
- * columns. Pass the result to `readJson`.
+ * Wraps a statement so that its parameters and rows are transferred as text, because libraries differ in how they encode other
+ * types and how they name columns. Pass the query result to `readJson`.
  */
 export function selectJson(text: string, values: Statement['values']): Statement {
   const inner = text.replaceAll(/\$\d+/g, '$&::text');
@@ -542,7 +568,7 @@ export function selectJson(text: string, values: Statement['values']): Statement
   };
 }
 
-/** Reads the rows of a statement of `selectJson`. @throws {LeaseholdError} `database_error` */
+/** Parses the rows returned by a `selectJson` statement. @throws {LeaseholdError} `database_error` */
 export function readJson<Row>(result: unknown): Row[] {
   const text = readText(result);
   if (text === undefined) throw unreadable('no rows');
@@ -550,9 +576,10 @@ export function readJson<Row>(result: unknown): Row[] {
 }
 
 /**
- * Reads the only column of a result from any driver, or undefined if it has no row. A row is an object or a list of values.
+ * Returns the text value of a single-column result from any driver, or undefined if there are no rows. Rows may be objects or
+ * arrays.
  *
- * @throws {LeaseholdError} `database_error` when it is not the result of such a statement
+ * @throws {LeaseholdError} `database_error` if the result has an unexpected format
  */
 export function readText(result: unknown): string | undefined {
   const [row] = resultRows(result);
@@ -562,7 +589,7 @@ export function readText(result: unknown): string | undefined {
   return value;
 }
 
-/** A driver returns a list of rows, or an object with `rows`. */
+/** Extracts the rows from a driver's result, which is either an array or an object with `rows`. */
 function resultRows(result: unknown): unknown[] {
   const rows: unknown = hasFields(result) && !Array.isArray(result) ? result['rows'] : result;
   if (!Array.isArray(rows)) throw unreadable('no rows');
@@ -573,19 +600,18 @@ function unreadable(found: string): LeaseholdError {
   return new LeaseholdError('database_error', `The database driver returned ${found}.`);
 }
 
-/** The fields in which libraries store the SQLSTATE, and those in which they store the error of the driver. */
+/** `STATES` lists the fields where libraries put the SQLSTATE. `INNER` lists the fields where they put a wrapped error. */
 const STATES = ['code', 'originalCode'];
 const INNER = ['cause', 'meta', 'driverAdapterError', 'original'];
 const MAX_DEPTH = 6;
 
-/** Five capital letters or digits. Every SQLSTATE has a digit, but `EPIPE` has none. */
+/** Matches a SQLSTATE: five capital letters or digits. Requiring a digit rules out system codes such as `EPIPE`. */
 const ANY_STATE = /^(?=.*\d)[\dA-Z]{5}$/;
 
 /**
- * Finds the error with this SQLSTATE, also when a library has wrapped it in another error. Returns undefined when there is
- * none.
+ * Finds the error with the given SQLSTATE, even if a library wrapped it in another error. Returns undefined if there is no match.
  *
- * @param state default: any. An error without SQLSTATE does not come from Postgres
+ * @param state if omitted, any SQLSTATE matches, which finds any error that came from Postgres
  * @example errorWithState(error, 'LH006') !== undefined
  */
 export function errorWithState(error: unknown, state?: string, depth = 0): object | undefined {

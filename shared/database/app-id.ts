@@ -1,6 +1,7 @@
 /**
- * The id that binds a credential to its app. Apps may share their secret, and names and paths change, so the id is stored with
- * the jobs. Check a credential's signature before you call these functions, or anybody could keep the database awake.
+ * The app id binds a credential to one app. The id is stored in the app's database, because apps may share a secret, and their
+ * names and paths can change. Verify a credential's signature before calling these functions. Otherwise anyone could keep the
+ * database awake by sending forged credentials.
  */
 import { waitAtMost } from '../lib/async.ts';
 import type { Clock, Sql, Timer } from '../lib/ports.ts';
@@ -14,15 +15,15 @@ export interface AppIdDeps {
   readonly timer: Timer;
 }
 
-/** Checks share a read for this long, so that a flood of requests causes no flood of queries. */
+/** How long credential checks use the cached id, so that a flood of requests doesn't cause a flood of queries. */
 const SHARED_MS = 1000;
-/** A process that knows the id waits this long for the database to confirm it. */
+/** How long to wait for the database before falling back to the cached id. */
 const CONFIRM_MS = 1000;
 
 /**
  * Whether a credential with this id belongs to this app.
  *
- * @param letsSleep the request needs no query itself, so a known id is not confirmed
+ * @param letsSleep true if the request doesn't otherwise need the database. A matching cached id is then accepted without a query
  */
 export async function isOwnAppId(
   deps: AppIdDeps,
@@ -35,7 +36,10 @@ export async function isOwnAppId(
   return id === (isFresh ? known.id : await getAppId(deps));
 }
 
-/** Asks each time, because a reset or `adopt` changes the id under a running process. In an outage, it returns the last one. */
+/**
+ * Returns the app id. Every call queries the database, because a reset or `adopt` can change the id while the process is running.
+ * During an outage, it falls back to the cached id.
+ */
 export async function getAppId(deps: AppIdDeps): Promise<string> {
   const known = deps.schema.appId;
   if (known === undefined) return await readAppId(deps);
@@ -44,7 +48,10 @@ export async function getAppId(deps: AppIdDeps): Promise<string> {
   return read.kind === 'value' ? read.value : known.id;
 }
 
-/** It may take a spare connection, because the caller's own transaction may hold the last one of the pool. */
+/**
+ * Reads and caches the app id. The query may use a spare connection, because the caller's transaction could be holding the pool's
+ * last connection.
+ */
 export async function readAppId({ sql, schema, clock }: AppIdDeps): Promise<string> {
   const id: string = await callValue(underLease(sql), 'app_id', {});
   schema.appId = { id, askedAt: clock.now() };

@@ -1,47 +1,51 @@
 /**
- * How TypeScript talks to the database. All rules live in SQL functions, the routines in `migrations/routines/`. A call goes
- * through three layers:
+ * How TypeScript talks to the database. All rules are implemented in SQL functions, called routines, in `migrations/routines/`. A
+ * call passes through three layers:
  *
- * 1. `callSql`, here, builds the statement. It takes the names and types of the arguments from `routines.ts`, which is generated
- *    from the catalogue. Arguments and columns keep their SQL names.
- * 2. The `Sql` port (`driver.ts`) adds time-outs and retries. Each statement is a transaction of its own. After a lost response
- *    the port sends it again, so every routine must be idempotent.
- * 3. A driver sends it once: `neon.ts` over HTTP, or `pg` over a connection (`functions/platforms/node/pg.ts`).
+ * 1. `callSql`, in this file, builds the statement. It gets the argument names and types from `routines.ts`, which is generated
+ *    from the Postgres catalogue. Arguments and columns keep their SQL names.
+ * 2. The `Sql` port (`driver.ts`) adds timeouts and retries. Each statement runs in a separate transaction. If a response is
+ *    lost, the port resends the statement, so every routine must be idempotent.
+ * 3. A driver makes a single attempt: `neon.ts` over HTTP, or `pg` over a connection (`functions/platforms/node/pg.ts`).
  *
- * On the way back, `errors.ts` decides whether a retry may help, and turns a failure into a `LeaseholdError` without secrets.
- * `schema.ts` checks that the database fits this code. Calls inside the app's transaction go another way: see `transaction.ts`.
+ * If a call fails, `errors.ts` decides whether it is retryable, and converts the failure to a `LeaseholdError` with secrets
+ * redacted. `schema.ts` checks that the database schema is compatible with this code. Calls inside the app's transaction take a
+ * different path, which is described in `transaction.ts`.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, SqlOptions, SqlValue } from '../lib/ports.ts';
 import { PARAMETERS } from './routines.ts';
 import type { Routines } from './routines.ts';
 
-/** Repeats of a claim after a broken job was quarantined. */
+/** How many times a claim is retried after quarantining a broken job. */
 const MAX_CLAIM_RECOVERIES = 3;
 
-/** How many connections in an open transaction one call skips. It ends the search if each new connection begins one. */
+/**
+ * The maximum number of connections that one call discards because they were left in an open transaction. This prevents an
+ * infinite loop if the app starts a transaction on every new connection.
+ */
 export const MAX_DISCARDS = 32;
 export const LEFT_OPEN =
   'A connection from your pool was in an open transaction, which was rolled back. Commit or roll back before you release a client.';
 
 export type RoutineName = keyof Routines;
-/** The arguments of a routine by their SQL names, without `p_`. */
+/** A routine's arguments, keyed by their SQL names without the `p_` prefix. */
 export type Args<Name extends RoutineName> = Readonly<Routines[Name]['args']>;
-/** The columns of a routine. The catalogue does not say which of them can be null. */
+/** A routine's result columns. They are all nullable, because the catalogue doesn't record which ones can be null. */
 export type Columns<Name extends RoutineName> = {
   readonly [Column in keyof Routines[Name]['row']]: Routines[Name]['row'][Column] | null;
 };
 
-/** The parameters of the routines that were called so far. */
+/** Caches each routine's parsed parameter list. */
 const PARSED: Partial<Record<RoutineName, readonly RegExpExecArray[]>> = {};
 
 /**
- * Calls a routine with named arguments, in a transaction of its own, and returns its rows. An argument that is
- * `undefined` gets the routine's default. A routine that returns a plain value has one column, with the routine's name.
+ * Calls a routine with named arguments in a separate transaction, and returns its rows. An `undefined` argument uses the
+ * routine's default. If the routine returns a scalar, the result has a single column named after the routine.
  *
- * A caller that knows more about the rows says so in its return type. The compiler checks that type against the catalogue.
+ * A caller can narrow the row type by annotating the result. The compiler checks the annotation against the catalogue's types.
  *
- * @throws {LeaseholdError} as `Sql` does
+ * @throws {LeaseholdError} the same errors as `Sql`
  * @example const [row] = await callSql(sql, 'release', { job_id, owner, fencing_token });
  */
 export function callSql<
@@ -51,7 +55,7 @@ export function callSql<
   const named: string[] = [];
   const values: SqlValue[] = [];
   const parameters = (PARSED[name] ??= [...PARAMETERS[name].matchAll(/(\w+)(\*?)/g)]);
-  // Only names from the catalogue get into the text. Their order is fixed, so a driver can prepare the statement.
+  // Only names from the catalogue are interpolated into the SQL. Their order is fixed, so drivers can prepare the statement.
   for (const [, parameter = '', isJson = ''] of parameters) {
     const value = (args as Readonly<Record<string, unknown>>)[parameter];
     if (value === undefined) continue;
@@ -62,7 +66,7 @@ export function callSql<
   return sql.query(text, values, options) as Promise<Row[]>;
 }
 
-/** `callSql` for a routine that always returns one row. */
+/** Like `callSql`, but for a routine that always returns one row. */
 export async function callRow<
   Name extends RoutineName,
   Row extends Partial<Columns<Name>> = Columns<Name>,
@@ -75,7 +79,7 @@ export async function callRow<
 type Value<Name extends RoutineName> = Columns<Name>[keyof Columns<Name>];
 
 /**
- * `callSql` for a routine that returns a plain value, such as a JSON document.
+ * Like `callSql`, but for a routine that returns a single value, such as a JSON document.
  *
  * @example const found: Queue | null = await callValue(sql, 'queue_document', { queue });
  */
@@ -88,21 +92,21 @@ export async function callValue<Name extends RoutineName, Result extends Value<N
   return Object.values(await callRow(sql, name, args, options))[0] as Result;
 }
 
-/** Returns the port for the holder of a lease: see `isUnderLease`. */
+/** Wraps `sql` for use by a lease holder, by setting `isUnderLease` on every query. */
 export function underLease(sql: Sql): Sql {
   return {
     query: (text, values, options) => sql.query(text, values, { ...options, isUnderLease: true }),
   };
 }
 
-/** SQLSTATE classes that the data of a single row can cause. `leasehold.quarantine_broken` finds that row. */
+/** SQLSTATE classes that can be caused by bad data in a single row. `leasehold.quarantine_broken` finds the row. */
 const CAUSED_BY_A_ROW = /^(?:22|23|54|P0|XX)/;
 
 /**
- * Runs a statement that claims jobs. If the data of one job makes it fail, this function quarantines that job and repeats
- * the claim. Otherwise one broken job would stop the whole queue. A claim that works costs nothing extra.
+ * Runs a statement that claims jobs. If one job's data makes the statement fail, this function quarantines that job and retries
+ * the claim. Otherwise one broken job would block the whole queue. Successful claims have no overhead.
  *
- * @throws {LeaseholdError} the error of the claim, when its repeats fail too
+ * @throws {LeaseholdError} the claim's error, if the retries also fail
  * @example const jobs = await queryClaim(sql, queue, () => callSql(sql, 'claim', { queue, owner, claim_id }));
  */
 export async function queryClaim<Rows>(
@@ -116,7 +120,7 @@ export async function queryClaim<Rows>(
       return await claim();
     } catch (error) {
       if (recoveries >= MAX_CLAIM_RECOVERIES || !isCausedByARow(error)) throw error;
-      // If this finds nothing, another claim may have met the same job, and quarantined it first.
+      // Retry even if this finds nothing, because a concurrent claim may have already quarantined the same job.
       await callSql(sql, 'quarantine_broken', { queue }, options);
     }
   }

@@ -1,6 +1,7 @@
 /**
- * What all drivers share, so that they behave alike: `createSql` adds retries, time-outs and the log of outages to a function that
- * sends one statement. `createClientSql` is that function for drivers with connections. `createTypeParsers` fixes the types of rows.
+ * Code that all drivers share so that they behave consistently. `createSql` wraps a function that sends one statement, adding
+ * retries, timeouts and outage logging. `createClientSql` does the same for connection-based drivers. `createTypeParsers` makes
+ * every driver return the same JavaScript types.
  */
 import { waitAtMost } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
@@ -16,16 +17,16 @@ import {
 } from './errors.ts';
 import { RETRY_AFTER_SECONDS } from './pool.ts';
 
-/** What every driver needs to wait between its attempts, and to log an outage. */
+/** The dependencies that every driver needs to back off between attempts and to log outages. */
 export interface SqlPorts extends WaitPorts {
   readonly random: Random;
-  /** Host and port as the app has given them. Default: what the driver's error says. */
+  /** The host and port that the app configured. Default: the address in the driver's error. */
   readonly address?: string | undefined;
 }
 
 /**
- * Sends one statement once, and returns its rows. It stops when `stop` aborts, and throws a `DatabaseFailure` for a failed
- * database or connection.
+ * Sends a statement without retrying, and returns its rows. Gives up when `stop` aborts. Throws a `DatabaseFailure` if the
+ * database or the connection fails.
  */
 type SendStatement = (
   text: string,
@@ -36,18 +37,18 @@ type SendStatement = (
 
 /** Attempts per call, including the first. */
 export const MAX_TRIES = 5;
-/** The first attempt may have to wake a sleeping database, and the proxy waits up to this long for it. */
+/** The first attempt gets a longer timeout, because the proxy may wait this long for a sleeping database to wake up. */
 export const FIRST_TRY_TIMEOUT_MS = 20_000;
 export const LATER_TRY_TIMEOUT_MS = 10_000;
-/** No attempt starts later than this after the call. */
+/** No more attempts are started once this much time has passed since the call began. */
 export const RETRY_BUDGET_MS = 30_000;
 
 /**
- * Creates the `Sql` port from the part that differs between drivers. It retries after lock conflicts and unknown outcomes, with
- * exponential backoff and full jitter, so each statement must be idempotent.
+ * Creates the `Sql` port from a driver's `send` function. Statements are retried, with exponential backoff and full jitter, after
+ * a lock conflict or when the outcome is unknown. Every statement must therefore be idempotent.
  *
- * A query throws the error of `toLeaseholdError` at once for a definite failure, and `database_unavailable` after its last
- * attempt. If the caller's signal aborts, it throws the signal's reason, and the outcome is unknown.
+ * A non-retryable failure is converted by `toLeaseholdError` and thrown immediately. A query that runs out of attempts throws
+ * `database_unavailable`. If the caller's signal aborts, the query throws the signal's reason, and may or may not have committed.
  */
 export function createSql(send: SendStatement, ports: SqlPorts): Sql {
   const { clock, timer, random, log } = ports;
@@ -62,7 +63,7 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
         if (breaker) await breaker.admit(signal);
         signal?.throwIfAborted();
         const timeoutMs = (tries === 1 ? FIRST_TRY_TIMEOUT_MS : LATER_TRY_TIMEOUT_MS) + extraMs;
-        // This returns in time even if the driver ignores its signal.
+        // `waitAtMost` enforces the timeout even if the driver ignores the abort signal.
         const waited = await waitAtMost(timer, timeoutMs, attempt, signal);
         if (waited.kind === 'value') {
           breaker?.record(true);
@@ -93,13 +94,13 @@ export function createSql(send: SendStatement, ports: SqlPorts): Sql {
 }
 
 /**
- * Rejects parameters that each driver would encode differently: dates, arrays, bytes, objects, `undefined` and bigints.
- * Strings, numbers, booleans and null look the same in every driver.
+ * Rejects parameters that drivers encode inconsistently: dates, arrays, bytes, objects, `undefined` and bigints. All drivers
+ * encode strings, numbers, booleans and null the same way.
  *
- * Send JSON as `JSON.stringify(value)` with `$1::jsonb`, a time as ISO text with `$1::timestamptz`, and a 64-bit number
- * as text. The types require this too; this check catches values from `JSON.parse` and from casts.
+ * Send JSON as `JSON.stringify(value)` with `$1::jsonb`, a timestamp as an ISO string with `$1::timestamptz`, and a 64-bit number
+ * as a string. The types already require this, but values from `JSON.parse` or a cast can bypass them.
  *
- * @throws {TypeError} with the number of the parameter, never with its value
+ * @throws {TypeError} with a message that includes the parameter's position, but never its value
  */
 function checkBindable(values: readonly SqlValue[]): void {
   values.forEach((value: unknown, index) => {
@@ -111,10 +112,10 @@ function checkBindable(values: readonly SqlValue[]): void {
   });
 }
 
-/** A mebibyte holds up to 10,000 jobs, and those with keys are added one by one. */
+/** Large statements need more time, because one MiB can hold 10,000 jobs, and jobs with keys are inserted one at a time. */
 const EXTRA_MS_PER_MIB = 10_000;
 
-/** What a large statement gets on top of each time-out, and of the retry budget. */
+/** Returns the extra time to add to each timeout, and to the retry budget, for a large statement. */
 function getExtraMs(values: readonly SqlValue[]): number {
   let length = 0;
   for (const value of values) if (typeof value === 'string') length += value.length;
@@ -126,7 +127,7 @@ function timedOut(timeoutMs: number): DatabaseFailure {
   return new DatabaseFailure(reason, { abortedByUs: true, redact: (text) => text });
 }
 
-/** The pauses are random. The first is up to `baseMs`; the maximum doubles each time, up to `capMs`. */
+/** Backoff delays are random. Their upper bound starts at `baseMs` and doubles with each retry, up to `capMs`. */
 const CONTENTION_PAUSE = { baseMs: 25, capMs: 1_000 };
 const OUTAGE_PAUSE = { baseMs: 200, capMs: 5_000 };
 
@@ -136,7 +137,7 @@ function getBackoffMs(failure: DatabaseFailure, tries: number, random: Random): 
 }
 
 function unavailable(failure: DatabaseFailure, address = failure.address): LeaseholdError {
-  // With a SQLSTATE, a Postgres has responded, so the address is right.
+  // Only suggest checking the address if there is no SQLSTATE, because a SQLSTATE means that Postgres responded.
   const advice = address && !failure.sqlState ? ` Check that it is running at ${address}.` : '';
   return new LeaseholdError(
     'database_unavailable',
@@ -146,7 +147,10 @@ function unavailable(failure: DatabaseFailure, address = failure.address): Lease
   );
 }
 
-/** No retry helps within this invocation of a Worker. An earlier attempt may have committed, so the code is that of an outage. */
+/**
+ * Builds the error for Cloudflare's subrequest limit, which retrying in the same invocation can't fix. The code is
+ * `database_unavailable`, because an earlier attempt may have committed.
+ */
 function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
   return new LeaseholdError(
     'database_unavailable',
@@ -155,14 +159,17 @@ function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
   );
 }
 
-/** During an outage, write at most one line per interval, however many calls fail. */
+/** During an outage, log at most one line per interval, no matter how many calls fail. */
 const LOG_INTERVAL_MS = 10_000;
-/** A database that is read-only or full still answers reads. So once a write has failed, only a successful enqueue or completion ends the outage. */
+/**
+ * Matches statements that enqueue or complete jobs. Once a write has failed, the outage only counts as over when one of these
+ * statements succeeds, because a read-only or full database can still serve reads.
+ */
 const WRITE = /\.(?:enqueue|complete)\w*\(/;
 
 /**
- * Logs an outage of the database in a few lines: one at the start, one every ten seconds with the number of failed calls,
- * and one at the end. Its state lives in memory, and losing it does no harm.
+ * Creates a throttled logger for database outages. It logs when an outage starts, every ten seconds after that with the number of
+ * failed calls, and when the outage ends. Its state is kept in memory and is safe to lose.
  */
 function createOutageLog(log: Logger, clock: Clock) {
   let began: number | undefined;
@@ -201,8 +208,8 @@ function createOutageLog(log: Logger, clock: Clock) {
 }
 
 /**
- * What we use of a connected client of `pg` or `@neondatabase/serverless`. An app may have another version of the package than
- * we have, so we describe the client instead of importing its class.
+ * The subset of a connected `pg` or `@neondatabase/serverless` client that we use. We declare an interface instead of importing
+ * the class, because the app may use a different version of the package.
  */
 export interface SqlClient extends TypeParsers {
   query(statement: {
@@ -213,36 +220,40 @@ export interface SqlClient extends TypeParsers {
   }): Promise<{ readonly rows: readonly unknown[] }>;
   on(event: 'error', listener: () => void): unknown;
   removeListener(event: 'error', listener: () => void): unknown;
-  /** Returns the client to its pool. With `true`, its connection is closed, even if a statement is still running. */
+  /** Returns the client to its pool. Pass `true` to close the connection, even if a statement is still running. */
   release(close: boolean): void;
-  /** Missing in `pg-native`. */
+  /** Undefined when using `pg-native`. */
   readonly connection?: {
     on(event: 'readyForQuery', listener: (message: { readonly status: string }) => void): unknown;
   };
 }
 
 interface ClientSource {
-  /** Waits for a free client for a statement. A `LeaseholdError` ends the call without a retry. */
+  /** Waits for a free client to run a statement on. If this throws a `LeaseholdError`, the query isn't retried. */
   connect(isUnderLease: boolean, text: string): Promise<SqlClient>;
-  /** Asks the server to stop the statement of this client. Takes a moment at most, and never rejects. */
+  /** Asks the server to cancel the client's running statement. Always resolves quickly, and never rejects. */
   cancel(client: SqlClient): Promise<void>;
-  /** Sends a statement. Default: without a name, so that poolers in transaction mode work too. */
+  /** Sends a statement. By default, statements are unnamed, so that they work with transaction-mode poolers. */
   readonly send?: (
     client: SqlClient,
     ...statement: Parameters<SqlClient['query']>
   ) => ReturnType<SqlClient['query']>;
-  /** Removes secrets from a text. */
+  /** Redacts secrets from a string. */
   readonly redact: (text: string) => string;
 }
 
-/** By client: what Postgres reported after its latest statement. `I` is idle, `T` a transaction, `E` a failed one. */
+/**
+ * The transaction status that Postgres last reported for each client: `I` (idle), `T` (in a transaction) or `E` (in a failed
+ * transaction).
+ */
 const STATUSES = new WeakMap<SqlClient, { status?: string }>();
 
 /**
- * Creates the `Sql` port over connections, with the retries, row types and errors of the HTTP driver.
+ * Creates the `Sql` port for a connection-based driver, with the same retries, row types and errors as the HTTP driver.
  *
- * An app can release a client with `begin` still open. A statement on it seems to succeed, and is never committed. So such a
- * connection is closed, which rolls its transaction back, and the statement is sent again on another one.
+ * An app might return a client to the pool with a transaction still open. A statement on that client would appear to succeed, but
+ * never commit. When this happens, we close the connection to roll the transaction back, and resend the statement on another
+ * connection.
  */
 export function createClientSql(source: ClientSource, ports: SqlPorts): Sql {
   return createSql(async (text, values, stop, isUnderLease) => {
@@ -255,7 +266,7 @@ export function createClientSql(source: ClientSource, ports: SqlPorts): Sql {
   }, ports);
 }
 
-/** Returns undefined if the connection was in a transaction. */
+/** Sends a statement and returns its rows, or undefined if the connection had been left in an open transaction. */
 async function sendOnce(
   { connect, cancel, send, redact }: ClientSource,
   text: string,
@@ -273,7 +284,7 @@ async function sendOnce(
     release(false);
     throw failure(stop.reason);
   }
-  // If the network is gone, neither the statement nor its cancellation gets a response. Closing the connection ends both.
+  // Close the connection after cancelling, because if the network is down, the cancel request won't get through either.
   const onAbort = (): void => void cancel(client).then(() => release(true));
   stop.addEventListener('abort', onAbort, { once: true });
   const isInTransaction = watchTransaction(client);
@@ -286,14 +297,14 @@ async function sendOnce(
     };
     const { rows } = await (send?.(client, statement) ?? client.query(statement));
     const isForeign = await isInTransaction();
-    // A late cancellation could still stop the next statement of this connection.
+    // After an abort, close the connection, because a delayed cancel request could hit its next statement.
     release(stop.aborted || isForeign);
     return isForeign ? undefined : rows;
   } catch (thrown) {
     const failed = failure(thrown);
     const isBroken = stop.aborted || failed.kind === 'unknown';
     const isForeign = !isBroken && (await isInTransaction().catch(() => true));
-    // After a failover, an old connection still leads to the server that has become read-only.
+    // Close read-only connections too, because after a failover they still point to the old primary.
     release(isBroken || isForeign || failed.sqlState === READ_ONLY);
     if (isForeign) return undefined;
     throw failed;
@@ -303,8 +314,9 @@ async function sendOnce(
 }
 
 /**
- * Returns a function that tells, after a statement, whether it ran in a transaction. Postgres ends each response with that
- * status, so it costs no round trip. Old versions of `pg` and Neon's driver don't keep it, so we record it.
+ * Returns a function that reports whether the last statement ran inside an open transaction. Postgres ends every response with
+ * the transaction status, so this normally needs no extra round trip. We track the status ourselves, because older versions of
+ * `pg` and Neon's driver don't store it.
  */
 function watchTransaction(client: SqlClient): () => Promise<boolean> {
   const seen = STATUSES.get(client) ?? {};
@@ -314,8 +326,9 @@ function watchTransaction(client: SqlClient): () => Promise<boolean> {
   }
   return async () => {
     if (seen.status !== undefined) return seen.status !== 'I';
-    // `pg` reports an error before the status arrives, and `pg-native` has no listener. For the latter, the two times are equal
-    // only in the first message of a transaction.
+    // Send a query if the status isn't known yet. This happens because `pg` reports errors before the status arrives, and
+    // `pg-native` never exposes it. For `pg-native`, we compare two timestamps that are only equal during a transaction's first
+    // protocol message.
     const text = 'select where pg_catalog.now() <> pg_catalog.statement_timestamp()';
     const { rows } = await client.query({ text, values: [], types: client });
     return client.connection ? seen.status !== 'I' : rows.length > 0;
@@ -323,8 +336,9 @@ function watchTransaction(client: SqlClient): () => Promise<boolean> {
 }
 
 /**
- * Besides the error of the statement, a broken connection causes an `error` event of its client. Without a listener, that would
- * end the process, and a pool listens only while the client is idle.
+ * Returns an idempotent function that releases the client, and ignores the client's `error` events until then. A broken
+ * connection both fails the statement and emits `error`. The pool only listens to idle clients, so without our listener the event
+ * would crash the process.
  */
 function releaseOnce(client: SqlClient): (close: boolean) => void {
   const ignore = (): void => undefined;
@@ -338,7 +352,7 @@ function releaseOnce(client: SqlClient): (close: boolean) => void {
   };
 }
 
-/** Finds the parser of a column type. Both Postgres drivers accept this interface. */
+/** Looks up the parser for a column type. Both Postgres drivers accept this interface. */
 interface TypeParsers {
   getTypeParser(oid: number, format?: 'text' | 'binary'): (text: string) => unknown;
 }
@@ -346,8 +360,9 @@ interface TypeParsers {
 type Parser = (text: string) => unknown;
 
 /**
- * The types of our own results, by their fixed number in Postgres. The drivers have parsers too, but an app can replace those
- * for the whole process, for example to get 64-bit integers as numbers. Some also depend on the time zone of the process.
+ * Parsers for the column types that our queries return, keyed by Postgres type OID. We avoid the drivers' parsers because an app
+ * can override them globally, for example to parse 64-bit integers as numbers. Some of them also depend on the process's time
+ * zone.
  */
 export const PARSERS: ReadonlyMap<number, Parser> = new Map<number, Parser>([
   [16, (text) => text === 't'], // boolean
@@ -370,9 +385,9 @@ export const PARSERS: ReadonlyMap<number, Parser> = new Map<number, Parser>([
 ]);
 
 /**
- * Returns the parsers for a statement. Types that our own results do not have, such as arrays, use the parser of the driver.
+ * Returns the type parsers for a statement. Types that aren't in `PARSERS`, such as most arrays, use the driver's parser.
  *
- * Pass the result with each query. The HTTP driver ignores custom types that are given to `neon()`.
+ * Pass the result with every query, because the HTTP driver ignores custom types passed to `neon()`.
  *
  * @example sql.query(text, values, { types: createTypeParsers(types) })
  */
@@ -386,16 +401,16 @@ function parseJson(text: string): unknown {
   return JSON.parse(text);
 }
 
-/** The jobs of one claim share most of their times. */
+/** Caches recently parsed timestamps, because jobs that are claimed together share most of their timestamps. */
 const RECENT_INSTANTS = new Map<string, number>();
 
-/** Turns text such as `2026-03-08 07:30:00.123456+00` into a `Date`. Two values of Postgres are infinite numbers instead. */
+/** Parses text such as `2026-03-08 07:30:00.123456+00` into a `Date`. `infinity` and `-infinity` are returned as numbers. */
 function parseInstant(text: string): Date | number {
   if (text === 'infinity') return Number.POSITIVE_INFINITY;
   if (text === '-infinity') return Number.NEGATIVE_INFINITY;
   const known = RECENT_INSTANTS.get(text);
   if (known !== undefined) return new Date(known);
-  // The offset of a zone can have seconds in old years, which `Date` cannot read.
+  // Parse the UTC offset by hand, because historical offsets can include seconds, which `Date` doesn't support.
   const [, time, sign, hours, minutes = 0, seconds = 0] =
     /^(.*)([+-])(\d+):?(\d+)?:?(\d+)?$/.exec(text.replace(' ', 'T')) ?? [];
   const offsetMs = (Number(hours) * 3600 + Number(minutes) * 60 + Number(seconds)) * 1000;

@@ -1,6 +1,7 @@
 /**
- * From the error of a driver to the error that callers see. `DatabaseFailure` keeps what is safe to log. `classifyError` says
- * whether the statement may have committed, and whether a retry may help. `toLeaseholdError` adds the code and the remedy.
+ * Converts driver errors to the errors that callers see. `DatabaseFailure` keeps only the details that are safe to log.
+ * `classifyError` decides whether the statement may have committed, and whether it is retryable. `toLeaseholdError` adds an error
+ * code and a suggested fix.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import { percentDecode } from '../lib/http.ts';
@@ -10,8 +11,8 @@ const WRONG_LOGIN =
 const WRONG_DATABASE = 'The server has no database with this name. Correct it in DATABASE_URL.';
 
 /**
- * Connections that fail before a statement is sent, and will fail again. Drivers report them without a SQLSTATE, and PgBouncer
- * with that of a broken connection. So only their text tells them from an outage.
+ * Connection errors caused by misconfiguration, which a retry can't fix. We have to match on the message to distinguish them from
+ * an outage, because drivers report them without a SQLSTATE, and PgBouncer uses a generic connection SQLSTATE.
  */
 const SETUP_FAULTS: readonly (readonly [text: RegExp, remedy: string])[] = [
   [/authentication failed|password must be|no such user/, WRONG_LOGIN],
@@ -31,24 +32,24 @@ const SETUP_FAULTS: readonly (readonly [text: RegExp, remedy: string])[] = [
 ];
 
 interface FailureDetails extends FailureContext {
-  /** Removes secrets from a text. */
+  /** Redacts secrets from a string. */
   readonly redact: (text: string) => string;
 }
 
 /**
- * A failed database call that is safe to log. It has its own stack, the driver's message without secrets, and only those
- * fields that are safe. It does not keep the driver's error, which may contain the connection string, nor `detail`, `hint`
- * and `where`, which may contain values of a row.
+ * A database error that is safe to log. It has a new stack trace, the driver's message with secrets redacted, and a few safe
+ * fields. The original error is dropped because it may contain the connection string. `detail`, `hint` and `where` are dropped
+ * because they may contain row data.
  */
 export class DatabaseFailure extends Error {
   override readonly name = 'DatabaseFailure';
   readonly kind: FailureKind;
-  /** Set if the connection failed because of its set-up, so that a retry would not help. */
+  /** The suggested fix, if the connection failed because it is misconfigured. These failures aren't retried. */
   readonly remedy: string | undefined;
   readonly sqlState: string | undefined;
-  /** Why the server was not reached, such as `ENOTFOUND` for a wrong host, or `ECONNREFUSED` for a wrong port. */
+  /** Why the server was unreachable, such as `ENOTFOUND` for a wrong host or `ECONNREFUSED` for a wrong port. */
   readonly systemCode: string | undefined;
-  /** The host, or the IP address and port, that goes with `systemCode`. */
+  /** The unreachable host name, or IP address and port. Only set along with `systemCode`. */
   readonly address: string | undefined;
   readonly httpStatus: number | undefined;
   readonly constraint: string | undefined;
@@ -73,10 +74,10 @@ export class DatabaseFailure extends Error {
 
 function getMessage(thrown: unknown): string {
   if (!(thrown instanceof Error)) return 'the driver threw something that is not an error';
-  // Node tries each address of a host, and joins the errors without a message of their own.
+  // Node tries each of a host's addresses, and wraps the failures in an error with an empty message. Use the first failure.
   if (thrown instanceof AggregateError && thrown.message === '')
     return getMessage(thrown.errors[0]);
-  // `fetch` itself only says "fetch failed". The reason is in the cause.
+  // Include the cause, because the message of a `fetch` error is just "fetch failed".
   const source: unknown = Reflect.get(thrown, 'sourceError');
   const inner = source ?? thrown;
   const cause = inner instanceof Error && inner.cause instanceof Error ? inner.cause.message : '';
@@ -90,11 +91,11 @@ function getTextField(thrown: unknown, name: string): string | undefined {
 }
 
 /**
- * - `definite`: the statement failed and changed nothing. It would fail again.
- * - `retryable`: the statement failed and changed nothing. It may succeed a moment later.
- * - `unknown`: the statement may have been committed. Only a repeat can tell.
- * - `response_too_large`: the statement was executed, but the endpoint does not send such a large response. A repeat would
- *   end the same way.
+ * - `definite`: the statement failed without changing anything, and a retry would fail too.
+ * - `retryable`: the statement failed without changing anything, but a retry may succeed.
+ * - `unknown`: the statement may have committed. The only way to find out is to retry it.
+ * - `response_too_large`: the statement ran, but its response exceeded the endpoint's size limit. A retry would fail the same
+ *   way.
  */
 type FailureKind = 'definite' | 'retryable' | 'unknown' | 'response_too_large';
 
@@ -105,21 +106,22 @@ export interface FailureClass {
 }
 
 interface FailureContext {
-  /** Status of the HTTP response, if there was one. */
+  /** The HTTP status, if a response was received. */
   readonly httpStatus?: number | undefined;
-  /** Whether we stopped waiting ourselves. A cancelled statement may then have finished after all. */
+  /** True if we aborted the call. In that case the statement may have completed even though it was reported as cancelled. */
   readonly abortedByUs?: boolean;
 }
 
 /**
- * Classifies an error of a database driver, over HTTP or TCP.
+ * Classifies an error from an HTTP or TCP database driver.
  *
- * Only a SQLSTATE proves that nothing was committed, and not every SQLSTATE does. Over HTTP, these leave the outcome open:
- * - status 400 without a SQLSTATE: the proxy may have lost its connection during the commit;
- * - status 500: any fault between the proxy and the database;
- * - a response that is cut off, is not JSON or never arrives.
+ * We can only be sure that nothing was committed if Postgres returned a SQLSTATE, and even then there are exceptions. Over HTTP,
+ * the outcome is unknown after:
+ * - status 400 without a SQLSTATE, because the proxy may have lost its connection during the commit;
+ * - status 500, which covers any failure between the proxy and the database;
+ * - a response that is truncated, isn't JSON or never arrives.
  *
- * The endpoint responds with 507 if the rows are too large. By then a single statement has already committed.
+ * The endpoint responds with 507 if the result is too large. A standalone statement has already committed by that point.
  */
 export function classifyError(error: unknown, context: FailureContext = {}): FailureClass {
   const sqlState = getSqlState(error);
@@ -130,25 +132,31 @@ export function classifyError(error: unknown, context: FailureContext = {}): Fai
   return { kind, sqlState };
 }
 
-/** The endpoint's status for a response over its size limit: 10 MiB, in some deployments 64 MiB. */
+/** The status that the endpoint returns when a response exceeds its size limit (10 MiB, or 64 MiB in some deployments). */
 const RESPONSE_TOO_LARGE = 507;
 
-/** Serialization failure, deadlock, lock not available, or a migration has changed a type under the call: rolled back, so a retry may succeed. */
+/**
+ * SQLSTATEs for a serialization failure, a deadlock, an unavailable lock, and a type that a migration changed during the call. In
+ * each case the statement was rolled back, and a retry may succeed.
+ */
 const CONTENTION: readonly string[] = ['40001', '40P01', '55P03', '42804'];
-/** The write reached a read-only standby: nothing changed, and it will work after the failover. */
+/** The write went to a read-only standby. Nothing was changed, and a retry will work once the failover completes. */
 export const READ_ONLY = '25006';
-/** Neon also reports the size limit of a plan this way. */
+/** Neon also uses this SQLSTATE when a database reaches its plan's storage limit. */
 export const DISK_FULL = '53100';
-/** Too many connections, out of memory or disk full: not executed, and usually temporary. */
+/**
+ * The SQLSTATE class for too many connections, out of memory and disk full. The statement had no effect, and the problem is
+ * usually temporary.
+ */
 const INSUFFICIENT_RESOURCES = '53';
 const QUERY_CANCELED = '57014';
 
-/** Whether another transaction blocked this one. A short pause is then enough. */
+/** Whether the statement conflicted with another transaction, in which case a short backoff is enough. */
 export function isContention(sqlState: string | undefined): boolean {
   return sqlState !== undefined && CONTENTION.includes(sqlState);
 }
 
-/** Whether a query has failed because the database, or a pooler or proxy before it, did not accept the user or the password. */
+/** Whether a query failed because the database, or a pooler or proxy in front of it, rejected the user name or password. */
 export function isLoginRejected(error: unknown): boolean {
   const failure = error instanceof Error ? error.cause : undefined;
   if (!(failure instanceof DatabaseFailure)) return false;
@@ -158,35 +166,39 @@ export function isLoginRejected(error: unknown): boolean {
 function classifySqlState(sqlState: string, context: FailureContext): FailureKind {
   if (isContention(sqlState)) return 'retryable';
   if (sqlState === READ_ONLY || sqlState.startsWith(INSUFFICIENT_RESOURCES)) return 'retryable';
-  // Connection lost; shutdown, crash, "cannot connect now"; statement completion unknown; a fault of Hyperdrive itself.
+  // The outcome is unknown after a lost connection (08), a shutdown, crash or "cannot connect now" (57P0), "statement completion
+  // unknown" (40003), or an internal Hyperdrive error (58000).
   if (/^(?:08|57P0|40003$|58000$)/.test(sqlState)) return 'unknown';
   if (sqlState === QUERY_CANCELED && context.abortedByUs === true) return 'unknown';
   return 'definite';
 }
 
-/** Whether the request was rejected before it reached a database. 400 doesn't prove that; 408, 425 and 429 ask for a retry. */
+/**
+ * Whether the request was permanently rejected before it reached the database. This excludes 400, where the statement may have
+ * run, and 408, 425 and 429, which are retryable.
+ */
 function isRejection(status: number): boolean {
   return status >= 300 && status < 500 && ![400, 408, 425, 429].includes(status);
 }
 
 /**
- * A real SQLSTATE comes with a severity. Without this check, the system error EPIPE would look like a SQLSTATE, and so
- * would the code that the proxy invents for a query that it cancelled itself.
+ * Returns the error's SQLSTATE, but only if it also has a severity, as real Postgres errors do. This rules out the system error
+ * EPIPE, and the code that the proxy makes up when it cancels a query itself.
  */
 function getSqlState(error: unknown): string | undefined {
   const code = getTextField(error, 'code') ?? '';
   return getTextField(error, 'severity') && /^[0-9A-Z]{5}$/.test(code) ? code : undefined;
 }
 
-// The SQLSTATEs of our own routines. The message of the first three is `field: problem`.
+// SQLSTATEs raised by our routines. The first three have messages in the form `field: problem`.
 const INVALID_ARGUMENT = 'LH001';
 const JOB_ID_CONFLICT = 'LH002';
 const QUEUE_NOT_FOUND = 'LH007';
 const OTHER_ENVIRONMENT = 'LH0E1';
-/** A setting of the session is wrong. The message has the remedy. */
+/** Raised when a session setting has the wrong value. The message explains the fix. */
 export const WRONG_SETTING = 'LH0S1';
 
-/** A schema, function or table is missing: the migrations did not run, or belong to another version. */
+/** SQLSTATEs for a missing schema, function or table. Either the migrations haven't run, or they are from another version. */
 const SCHEMA_MISSING: readonly string[] = ['3F000', '42883', '42P01'];
 
 const NO_GRANT =
@@ -209,8 +221,8 @@ const REMEDIES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /**
- * Turns a definite failure into the error that callers see. The message is our own text or comes from our own SQL
- * functions. The message of Postgres may quote values, so it is kept only in `cause`.
+ * Converts a non-retryable failure to the error that callers see. The message always comes from our TypeScript or SQL code.
+ * Messages from Postgres itself may quote user data, so they only appear in `cause`.
  */
 export function toLeaseholdError(failure: DatabaseFailure): LeaseholdError {
   const { sqlState } = failure;
@@ -241,7 +253,7 @@ export function toLeaseholdError(failure: DatabaseFailure): LeaseholdError {
   return new LeaseholdError('database_error', describeRejection(failure), details);
 }
 
-/** Returns the cause and the remedy of a failure that a person has to mend. Undefined: it is none of the known ones. */
+/** Returns an explanation and a fix for a known failure that needs manual action, or undefined for any other failure. */
 export function getRemedy({ remedy, sqlState = '' }: Partial<DatabaseFailure>): string | undefined {
   return remedy ?? REMEDIES.get(sqlState);
 }
@@ -268,7 +280,7 @@ export function databaseMissing(): LeaseholdError {
   );
 }
 
-/** The error for a `DATABASE_URL` that leads to no Postgres. It does not contain the URL, which may have a password. */
+/** Creates the error for a `DATABASE_URL` that isn't a Postgres URL. The URL is omitted because it may contain a password. */
 export function noPostgres(): LeaseholdError {
   const message = 'must be a valid postgres:// URL. Special characters in it must be %-encoded';
   return new LeaseholdError('config_invalid', `DATABASE_URL ${message}.`, {
@@ -280,8 +292,8 @@ const REDACTED = '[redacted]';
 const MAX_TEXT_CHARS = 500;
 
 /**
- * Creates a function that removes a connection string and its password from a text, encoded or not, and cuts the text to
- * 500 characters. Use it for texts from outside: errors of the driver and of `fetch`, and error pages of proxies.
+ * Creates a function that redacts a connection string and its password, whether raw or encoded, and truncates the result to 500
+ * characters. Use it on any text that we didn't write, such as driver errors, `fetch` errors and proxy error pages.
  */
 export function createRedactor(connectionString: string): (text: string) => string {
   const raw = /^[^:]+:\/\/[^:@/]*:([^/]*)@/.exec(connectionString)?.[1] ?? '';
@@ -290,11 +302,11 @@ export function createRedactor(connectionString: string): (text: string) => stri
     .flatMap((secret) => [secret, encodeURIComponent(secret), JSON.stringify(secret).slice(1, -1)])
     .filter((secret) => secret !== '')
     .toSorted((left, right) => right.length - left.length)
-    // A few letters are part of many words, so they count only as a whole word.
+    // Match very short secrets only as whole words. Otherwise we would redact parts of many ordinary words.
     .map((secret) =>
       /^\w{1,3}$/.test(secret) ? `\\b${secret}\\b` : secret.replaceAll(/\W/g, '\\$&'),
     );
-  // One pass, so that no replacement is replaced again.
+  // Replace all secrets in a single pass, so that the replacement text is never matched itself.
   const pattern = new RegExp(secrets.join('|') || '(?!)', 'g');
   // Remove other connection strings too, for example in a proxy's error page.
   return (text) =>
@@ -304,7 +316,7 @@ export function createRedactor(connectionString: string): (text: string) => stri
       .slice(0, MAX_TEXT_CHARS);
 }
 
-/** Replaces the error codes of the SQL function with the ones for events: `event_id_conflict` and `version_conflict`. */
+/** Maps the SQL function's generic errors to the event-specific codes `event_id_conflict` and `version_conflict`. */
 export function toEventError(error: unknown): unknown {
   if (!(error instanceof LeaseholdError)) return error;
   const { message, problems } = error;
@@ -317,7 +329,10 @@ export function toEventError(error: unknown): unknown {
   return new LeaseholdError('version_conflict', message, { cause: error, problems, facts });
 }
 
-/** A missing variable must not send the jobs of one database to the one in `DATABASE_URL`. */
+/**
+ * Creates the error for a `database` option that returns no URL. We don't fall back to `DATABASE_URL`, because an unset variable
+ * could then send jobs to the wrong database.
+ */
 export function noDatabaseChosen(): LeaseholdError {
   const message = 'did not return a postgres:// URL. Set the variable that it reads';
   return new LeaseholdError('config_invalid', `The option "database" ${message}.`, {
@@ -325,7 +340,10 @@ export function noDatabaseChosen(): LeaseholdError {
   });
 }
 
-/** Returns a connection string without its password and settings. The user stays, because some poolers choose the database by it. */
+/**
+ * Strips the password and query parameters from a connection string. The user name is kept, because some poolers use it to select
+ * the database.
+ */
 export function toDatabaseAddress(connectionString: string): string | undefined {
   const url = URL.parse(connectionString);
   return url ? `${url.username}@${url.hostname}:${url.port || 5432}${url.pathname}` : undefined;

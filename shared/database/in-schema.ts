@@ -1,23 +1,24 @@
 /**
- * The option `schema`. All of our SQL is written for the schema `leasehold`, and `inSchema` puts the app's name into the text just
- * before it is sent (docs/internals/deployments.md). Values travel as parameters, and the app's own SQL never comes here.
+ * Implements the `schema` option. All of our SQL is written for the `leasehold` schema, and `inSchema` substitutes the app's
+ * schema name just before a statement is sent (docs/internals/deployments.md). This can't affect user data, because values are
+ * sent as parameters and the app's SQL is never rewritten.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql } from '../lib/ports.ts';
 import { settingError } from '../lib/settings.ts';
 
 /**
- * Objects, and the names of advisory locks, so that each app has its own. The built-in job types and their prefix look the same,
- * but stay. So do the settings that describe a whole transaction.
+ * Matches the `leasehold.` prefix of database objects and advisory lock names, which must be separate for each app. It skips the
+ * built-in job types, their bare prefix and the transaction-wide settings, which look similar but must not be renamed.
  */
 const QUALIFIER =
   /\bleasehold(?=\.(?!(?:alert|question|test|role|transaction|subtransactions)\b|%?'(?! \|\|)))/g;
-/** By itself, the word is also the name of an actor. So it counts only where a schema is expected. */
+/** Matches a bare `leasehold` only where a schema name is expected, because the word is also used as an actor name. */
 const NAME =
   /\bleasehold\b(?:(?='::regnamespace)|(?<=(?:schema "?|regnamespace\('|(?:nspname|schemaname|schema) = ')leasehold))/g;
 const COMMAND = /npx leasehold (?:migrate|adopt|rename-app|doctor|supabase)(?! --schema)/g;
 
-/** Returns SQL or advice of ours for an app's schema, whose name has passed `checkSchemaName`. */
+/** Rewrites our SQL or help text to use the app's schema. The name must already have passed `checkSchemaName`. */
 export function inSchema(text: string, schema = 'leasehold'): string {
   if (schema === 'leasehold') return text;
   return text
@@ -26,7 +27,7 @@ export function inSchema(text: string, schema = 'leasehold'): string {
     .replaceAll(COMMAND, `$& --schema ${schema}`);
 }
 
-/** Returns the database as the app with this schema sees it. */
+/** Wraps `sql` so that every query runs against the given schema. */
 export function withSchema(sql: Sql, schema: string | undefined): Sql {
   if (schema === undefined) return sql;
   return {
@@ -34,7 +35,7 @@ export function withSchema(sql: Sql, schema: string | undefined): Sql {
     schema,
     query: (text, values, options) =>
       sql.query<never>(inSchema(text, schema), values, options).catch((error: unknown) => {
-        // Only these two have a remedy that depends on the schema. Other messages may quote the app's values.
+        // Rewrite only the two errors whose suggested fix mentions the schema, because other messages may quote the app's data.
         if (!(error instanceof LeaseholdError)) throw error;
         if (error.code !== 'schema_mismatch' && error.sqlState !== '42501') throw error;
         throw new LeaseholdError(error.code, inSchema(error.message, schema), error);
@@ -42,12 +43,16 @@ export function withSchema(sql: Sql, schema: string | undefined): Sql {
   };
 }
 
-/** The schemas of Postgres, ours on Citus, and the words that SQL or PL/pgSQL would not read as a schema's name without quotes. */
+/**
+ * Names that apps can't use: Postgres's built-in schemas, our Citus schema, and keywords that would need quoting in SQL or
+ * PL/pgSQL.
+ */
 const RESERVED =
   /^(?:pg_.*|public|leasehold_citus|information_schema|alias|all|analy[sz]e|and|any|array|asc?|a?symmetric|authorization|begin|between|bigint|binary|bit|boolean|both|by|cas[et]|n?char|character|check|coalesce|collat(?:e|ion)|column|concurrently|constant|constraint|create|cross|current_(?:catalog|date|role|schema|time|timestamp|user)|cursor|dec|decimal|declare|default|deferrable|desc|distinct|do|else|end|except|execute|exists|extract|false|fetch|float|for|foreach|foreign|freeze|from|full|grant|greatest|group|grouping|having|i[fns]|i?like|initially|inner|inout|integer|intersect|interval|into?|isnull|join|json(?:_.*)?|lateral|leading|least|left|limit|loop|merge_action|national|natural|new|next|none|normalize|not?|notnull|null|nullif|numeric|offset|old|o[nr]|only|order|out|outer|overlaps|overlay|placing|position|precision|primary|query|real|references|returning|reverse|right|row|scroll|select|setof|similar|smallint|some|strict|substring|table|tablesample|then|(?:local)?time(?:stamp)?|to|trailing|treat|trim|true|union|unique|(?:session_|system_)?user|using|values|varchar|variadic|verbose|when|where|while|window|with|xml[a-z]+)$/;
 
 /**
- * The name becomes part of SQL. Single letters are the variables of our routines, and the length leaves room for a suffix.
+ * Validates a schema name, which will be interpolated into SQL. Single letters are rejected because our routines use them as
+ * variable names. The maximum length leaves room for a suffix.
  *
  * @throws {LeaseholdError} `config_invalid`
  */

@@ -1,11 +1,12 @@
 /**
- * Implements the `Sql` port with Neon's HTTP driver. This file works around some properties of the driver:
- * - Its promise runs the query again on every `then`. So we await it once, here, and never return it.
- * - Headers in `fetchOptions` replace the driver's own headers. So we pass none.
- * - If the response breaks off, the driver throws a raw error instead of its own. So we classify every error alike.
- * - It sends the connection string to `api.<rest of its host>`, whoever owns that name. So we reject hosts outside of Neon.
- * - It has no time-out and no retries. `createSql` adds both.
- * - Its settings belong to the whole process, and the app may use the same copy. So we set none, except on this machine.
+ * Implements the `Sql` port with Neon's HTTP driver, and works around the driver's quirks:
+ * - The driver's promise reruns the query on every `then` call, so we await it exactly once and never return it.
+ * - Headers in `fetchOptions` replace the driver's headers, so we don't pass any.
+ * - The driver doesn't wrap the error from a truncated response, so we classify errors regardless of their class.
+ * - The driver sends the connection string to `api.<rest of its host>`, no matter who owns that domain, so we reject non-Neon
+ *   hosts.
+ * - The driver has no timeouts or retries, so `createSql` adds both.
+ * - The driver's settings are global and may be shared with the app, so we only change them for local databases.
  */
 import { neon, neonConfig, types } from '@neondatabase/serverless';
 
@@ -18,14 +19,14 @@ import type { SqlPorts } from './driver.ts';
 import { createRedactor, DatabaseFailure, databaseMissing, toDatabaseAddress } from './errors.ts';
 
 interface NeonSqlOptions extends SqlPorts {
-  /** A secret. For a host on this machine, the endpoint is `http://host:port/sql`. */
+  /** Contains the password, so treat it as a secret. For a local host, queries are sent to `http://host:port/sql`. */
   readonly connectionString: string;
 }
 
 /**
- * Returns the database behind `DATABASE_URL`, over Neon's HTTP protocol. It keeps no connection.
+ * Returns a client for `DATABASE_URL` that uses Neon's HTTP protocol. It doesn't hold a connection open.
  *
- * @throws {LeaseholdError} `config_invalid` when the variable is missing or wrong
+ * @throws {LeaseholdError} `config_invalid` if the variable is missing or invalid
  */
 export function openNeon(connectionString: unknown, log: Logger): Sql {
   if (typeof connectionString !== 'string' || connectionString === '') throw databaseMissing();
@@ -35,8 +36,8 @@ export function openNeon(connectionString: unknown, log: Logger): Sql {
 }
 
 /**
- * Connects to Neon over HTTP, so that many functions can run without using up connections. For any other database it returns the URL,
- * and Leasehold connects over TCP.
+ * Connects to Neon over HTTP, so that many serverless functions can run without exhausting the database's connections. If
+ * `DATABASE_URL` isn't a Neon database, this returns the URL unchanged, and Leasehold connects over TCP.
  *
  * @example leasehold({ jobs, database: neonOverHttp });
  */
@@ -53,10 +54,11 @@ function isNeon(host: string): boolean {
 }
 
 /**
- * Creates the `Sql` port for a Neon database or for the local endpoint. It holds no connection, so you can reuse it for
- * many requests.
+ * Creates the `Sql` port for a Neon database or the local endpoint. It doesn't hold a connection open, so it can be reused across
+ * requests.
  *
- * @throws {LeaseholdError} `config_invalid` for a bad connection string, or one of another provider; the error does not contain the string
+ * @throws {LeaseholdError} `config_invalid` if the connection string is invalid or for another provider. The error never includes
+ * the string
  */
 export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): Sql {
   const { host, port } = parseConnectionString(connectionString);
@@ -71,9 +73,9 @@ export function createNeonSql({ connectionString, ...ports }: NeonSqlOptions): S
     if (isLocal) useLocalEndpoint();
     const fetchOptions = {
       signal: stop,
-      // Following a redirect would send the password to another host.
+      // Don't follow redirects, because that could send the password to another host.
       redirect: 'manual',
-      // Next.js can cache what `fetch` returns, even for a POST. Other platforms ignore this option.
+      // Opt out of the Next.js `fetch` cache, which can apply even to a POST. Other platforms ignore this option.
       next: { revalidate: 0 },
     };
     try {
@@ -90,7 +92,7 @@ const ROW_TYPES = createTypeParsers(types);
 const NOT_NEON =
   "is not a Neon database. A Worker reaches any other Postgres through Hyperdrive: bind one, and pass database: (env) => hyperdrive(<the binding>) to leasehold(), with hyperdrive from 'leasehold/hyperdrive'";
 
-/** Whether the app has told the driver where this host's statements go, as for a proxy that speaks Neon's protocol. */
+/** Whether the app has configured a custom endpoint for this host, such as a proxy that speaks Neon's protocol. */
 function hasOwnEndpoint(host: string, port: string): boolean {
   const rule = neonConfig.fetchEndpoint;
   const guessed = `https://${host.replace(/^[^.]+\./, 'api.')}/sql`;
@@ -98,8 +100,9 @@ function hasOwnEndpoint(host: string, port: string): boolean {
 }
 
 /**
- * The driver shows the status only inside its message, and not at all for status 400, which says nothing about the outcome. The
- * body follows as JSON, which the log would redact as a whole. So we keep only its `message`, which is the provider's reason.
+ * Extracts the HTTP status, which the driver only exposes in its error message. The driver omits status 400, but that status
+ * doesn't tell us the outcome anyway. The message ends with the JSON response body, which the logger would redact entirely, so we
+ * replace the body with its `message` field to preserve the provider's explanation.
  */
 function parseHttpError(thrown: unknown): {
   readonly httpStatus?: number;
@@ -113,17 +116,20 @@ function parseHttpError(thrown: unknown): {
     const { message } = JSON.parse(text.slice(head.length)) as { readonly message?: unknown };
     return { httpStatus, error: typeof message === 'string' ? new Error(head + message) : thrown };
   } catch {
-    return { httpStatus, error: thrown }; // plain text, or the error page of a proxy
+    return { httpStatus, error: thrown }; // plain text, or a proxy's error page
   }
 }
 
-/** An app can contain several copies of this file, for example one per bundle. They must recognise each other's rule. */
+/**
+ * Marks our `fetchEndpoint` function. The symbol is global because an app can contain several copies of this file, such as one
+ * per bundle, and they must not keep wrapping each other's function.
+ */
 const OURS = Symbol.for('leasehold.v1.local-endpoint');
 
 /**
- * Makes Neon's driver send the statements for databases on this machine to `http://host:port/sql`, also those of the app. The
- * driver has one setting for the whole process, so all other hosts keep the rule that the app has set. Call this again before
- * each statement, because the app may have changed the setting since.
+ * Configures Neon's driver to send all statements for local databases, including the app's statements, to `http://host:port/sql`.
+ * The setting is global, so other hosts are delegated to whatever the app configured. Call this before every statement, because
+ * the app may have overwritten the setting.
  */
 export function useLocalEndpoint(): void {
   const others = neonConfig.fetchEndpoint;
@@ -136,19 +142,20 @@ export function useLocalEndpoint(): void {
 }
 
 /**
- * Checks a `postgres://` connection string and returns the parts that are safe to show. `host` and `port` are as in `URL`.
+ * Validates a `postgres://` connection string, and returns the parts that are safe to display. `host` and `port` are formatted
+ * the same way as in `URL`.
  *
- * The driver finds a bad string only at the first query. Its error message then contains the whole string with the
- * password, and errors of the URL parser contain it too. So this function checks the string first, and its error has
- * neither the string nor a cause.
+ * The driver doesn't detect an invalid string until the first query, and its error then includes the whole string, password and
+ * all. The URL parser's errors do the same. So we validate up front, and throw an error that includes neither the string nor a
+ * cause.
  *
- * @throws {LeaseholdError} `config_invalid` with all problems at once
+ * @throws {LeaseholdError} `config_invalid`, listing every problem
  * @example parseConnectionString('postgres://app:secret@ep-x.eu.aws.neon.tech/jobs').database // 'jobs'
  */
 export function parseConnectionString(text: string) {
   const scheme = /^postgres(?:ql)?:(?=\/\/)/.exec(text)?.[0];
   if (scheme === undefined) throw invalid(['does not start with postgres:// or postgresql://']);
-  // Parse it as an http URL, as the driver does, so that the usual rules of percent-encoding apply.
+  // Parse the string as an http URL, as the driver does, so that the standard percent-encoding rules apply.
   const url = URL.parse(`http:${text.slice(scheme.length)}`);
   if (url === null) throw invalid(['is not a valid URL; special characters must be %-encoded']);
   const user = percentDecode(url.username);

@@ -1,18 +1,21 @@
-/** When a pool counts as full, and what its caller gets then. Single statements and transactions follow the same rule. */
+/** Detects an exhausted connection pool, and creates the error for it. Used for both single statements and transactions. */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Logger } from '../lib/ports.ts';
 
-/** A caller gives up after this wait for a connection. It is shorter than a first try, which would blame the database. */
+/**
+ * How long a caller waits for a pooled connection. This is shorter than the timeout for a query's first attempt, so that an
+ * exhausted pool isn't misreported as a database outage.
+ */
 export const POOL_WAIT_MS = 15_000;
 
-/** Sent to a caller who gets `database_unavailable`. */
+/** The retry delay that is suggested to callers in a `database_unavailable` error. */
 export const RETRY_AFTER_SECONDS = 5;
 
 export const POOL_EXHAUSTED =
   'The pool has no free connection. Raise its `max`, or find the code that holds its connections.';
 const WARNED = new WeakSet<Logger>();
 
-/** A private part of a pool. It is the same from `pg` 8.11 on, and in Neon's driver. */
+/** The private pool fields that we use. They have been stable since `pg` 8.11, and are the same in Neon's driver. */
 export interface PoolClients {
   readonly _clients?: readonly {
     readonly _connecting?: boolean;
@@ -20,17 +23,17 @@ export interface PoolClients {
   }[];
 }
 
-/** If no connection has opened, the database is to blame for a wait, and not the pool. */
+/** Whether the pool has an established connection. If it has none, a long wait is the database's fault, not the pool's. */
 export function isInUse(pool: PoolClients): boolean {
   return pool._clients?.some((client) => !client._connecting) === true;
 }
 
-/** Whether this is the error of `pg` at the end of the pool's own `connectionTimeoutMillis`. */
+/** Whether this is the error that `pg` throws when the pool's `connectionTimeoutMillis` expires. */
 export function isPoolTimeout(error: unknown): boolean {
   return /timeout exceeded/.test(String(error));
 }
 
-/** Creates the error for a full pool, and warns the first time. */
+/** Creates the error for an exhausted pool, and logs a warning the first time. */
 export function poolExhausted(log: Logger): LeaseholdError {
   if (!WARNED.has(log)) log.warn('pool_exhausted', { advice: POOL_EXHAUSTED });
   WARNED.add(log);

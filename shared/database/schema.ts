@@ -1,24 +1,27 @@
-/** Checks that the database fits this code: the version of its schema, and the environment that it belongs to. */
+/** Checks that the database has a compatible schema version and belongs to this app's environment. */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Clock, Logger, Sql, SqlOptions } from '../lib/ports.ts';
 import { callSql } from './call-sql.ts';
 import { inSchema } from './in-schema.ts';
 
-/** The newest migration that this code knows. It also stands for the routines, because each release that changes one has a migration. */
+/**
+ * The latest migration that this code knows about. This also versions the routines, because every release that changes a routine
+ * includes a migration.
+ */
 export const SCHEMA_VERSION = 1;
 
 const RETRY_AFTER_SECONDS = 30;
 const LOG_EVERY_MS = 60_000;
 
 /**
- * Remembers that this isolate has seen a schema that fits its code. It keeps only the result, never a pending promise:
- * Workers bind I/O to a request, so a shared promise would fail when its request ends.
+ * Caches a successful schema check for this isolate. Only the result is cached, never a pending promise. Cloudflare Workers ties
+ * I/O to the request that started it, so a shared promise would fail when that request ended.
  */
 export interface SchemaGate {
   verified: boolean;
-  /** What `app-id.ts` has read last, and when, in local milliseconds. */
+  /** The app id cached by `app-id.ts`, and when it was last queried, in milliseconds on the local clock. */
   appId?: { readonly id: string; askedAt: number };
-  /** Until this time, a database of another environment is not logged again. */
+  /** Further `environment_mismatch` log entries are suppressed until this time. */
   quietUntil?: number;
 }
 
@@ -56,10 +59,10 @@ function mismatch(message: string): LeaseholdError {
 }
 
 /**
- * Asks the database whether it belongs to the environment of this app. Claims of jobs and events need no such call: they
- * name the environment themselves, so they also notice a database that was replaced under a running process.
+ * Checks that the database belongs to this app's environment. There is no need to call this before claiming jobs or events. Every
+ * claim passes the environment itself, so claims even detect a database that is swapped while the process is running.
  *
- * @throws {LeaseholdError} `environment_mismatch` with the remedy
+ * @throws {LeaseholdError} `environment_mismatch`, with a message that explains the fix
  */
 export async function checkEnvironment(deps: { sql: Sql; environment?: string }): Promise<void> {
   const { sql, environment } = deps;
@@ -70,8 +73,8 @@ export async function checkEnvironment(deps: { sql: Sql; environment?: string })
 }
 
 /**
- * Logs an `environment_mismatch`, at most once a minute. Trying again soon does not help, so it ends a tick or a poke
- * without failing it.
+ * Logs an `environment_mismatch` at most once a minute, and swallows the error. This lets a tick or a wake-up call end without
+ * failing, because a quick retry wouldn't help.
  *
  * @throws any other error
  */
@@ -86,13 +89,13 @@ export function reportMismatch(
 }
 
 /**
- * Reads the newest migration that the database has. Code whose `SCHEMA_VERSION` is below `oldestCode` must not use it.
+ * Reads the database's latest migration version. Code with a `SCHEMA_VERSION` below `oldestCode` must not use this database.
  *
  * @throws {LeaseholdError} `schema_mismatch` when the database was never migrated.
  */
 export async function readSchemaVersion(sql: Sql, options?: SqlOptions) {
   const [row] = await callSql(sql, 'schema_version', {}, options);
-  // Routines without a hash are older than every release.
+  // Report version 0 if the routines have no hash, because they then predate the first release.
   return {
     version: row?.routines_hash ? Number(row.version) : 0,
     oldestCode: row?.oldest_code ?? 0,

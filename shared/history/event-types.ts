@@ -1,6 +1,6 @@
-/** The types of events. A bundler cannot drop these lists, so they are not in `log.ts`, which each cold start loads. */
+/** The event types. These lists can't be tree-shaken, so they are kept out of `log.ts`, which is loaded on every cold start. */
 
-/** Changes of queues and schedules. */
+/** Changes to queues and schedules. */
 const SETTING_EVENT_TYPES = [
   'configured',
   'paused',
@@ -13,7 +13,10 @@ const SETTING_EVENT_TYPES = [
   'schedule_deleted',
 ] as const;
 
-/** What people can change. `answered` is for questions, `completed` for other jobs that a person has finished. */
+/**
+ * The kinds of changes that people can make. When a person finishes a job, the type is `answered` for a question and `completed`
+ * for any other job.
+ */
 export const CHANGE_TYPES = [
   ...SETTING_EVENT_TYPES,
   'retried',

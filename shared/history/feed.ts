@@ -1,17 +1,18 @@
 /**
- * The live feed sends the event log to open dashboards and clients. It must miss no event, and must not keep an idle database awake.
+ * The live feed streams the event log to open dashboards and clients. It must never miss an event or keep an idle database awake.
  *
  * A platform chooses one of three feeds:
  *
- * - `createFeedHub`: one hub serves all viewers, and reads only when it gets notice of a change.
- * - `createPacedFeed`: requests share nothing, so each stream has a hub of its own, which polls.
- * - `createSingleBatchFeed`: the platform cannot stream, so each response has one batch, and the reader reconnects.
+ * - `createFeedHub` serves all viewers from one hub, which reads the log only when it is notified of a change.
+ * - `createPacedFeed` is for platforms where requests can't share state. Each stream gets a separate hub that polls.
+ * - `createSingleBatchFeed` is for platforms that can't stream. Each response holds one batch, and the client then reconnects.
  *
- * A viewer opens a stream with the cursor of its last event. `catchUp` sends it what it has missed: from `RecentChanges` if
- * possible, and otherwise from the database. Then the viewer is live. `FeedHub` reads each new page once, and sends it to all
- * live viewers. After a few minutes the hub ends the stream, and the viewer reconnects with its cursor.
+ * A viewer opens a stream with the cursor of the last event it received. `catchUp` sends the events that the viewer missed, from
+ * the `RecentChanges` cache if possible and otherwise from the database. After that, the viewer is live. `FeedHub` reads each new
+ * page once and broadcasts it to all live viewers. After a few minutes the hub closes the stream, and the viewer reconnects with
+ * its cursor.
  *
- * log.ts explains cursors, and stable and early events.
+ * See log.ts for how cursors work, and for the terms "stable event" and "early event".
  */
 import { callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
@@ -33,16 +34,16 @@ import type { LiveFeed, ViewerRequest } from './log.ts';
 import { Viewer, Viewers } from './viewers.ts';
 import type { SharedTexts } from './viewers.ts';
 
-/** Longest duration of a live stream. The browser then reconnects and continues where it stopped. */
+/** The maximum duration of a live stream. After that, the browser reconnects and resumes where it left off. */
 const MAX_STREAM_MS = 5 * 60 * 1000;
-/** Shortest pause between two reads of the live feed, however many changes there are. */
+/** The minimum interval between log reads, no matter how many changes there are. */
 const FEED_GAP_MS = 200;
-/** Events stay early while an older transaction is running. The feed checks them again after growing pauses. */
+/** Backoff bounds for polling early events, which don't get a cursor until all older transactions have ended. */
 const MIN_EARLY_POLL_MS = 250;
 const MAX_EARLY_POLL_MS = 30 * 1000;
-/** Longest pause after a failed read. The pauses grow up to this. */
+/** The maximum backoff after a failed read. */
 const MAX_FEED_RETRY_MS = 10 * 1000;
-/** Shortest pause between two overviews. They are sent only after changes. */
+/** The minimum interval between overview messages. An overview is only sent after something has changed. */
 const FEED_OVERVIEW_GAP_MS = 2000;
 
 interface FeedPorts extends WaitPorts {
@@ -63,8 +64,8 @@ export function createFeedHub(
 }
 
 /**
- * Creates a feed for platforms where requests cannot share data and no notices reach a stream. Each open stream reads the log
- * by itself, at a fixed interval.
+ * Creates a feed for platforms where requests can't share state and streams can't be notified of changes. Each open stream polls
+ * the log independently at a fixed interval.
  *
  * @param options.maxStreamMs how long the platform lets a stream run
  */
@@ -83,8 +84,8 @@ export function createPacedFeed(
 }
 
 /**
- * Creates a feed for platforms that send a response only when it is complete. Each stream returns the events since the
- * reader's cursor and ends at once. The reader reconnects a moment later.
+ * Creates a feed for platforms that buffer the whole response. Each stream returns the events after the client's cursor and ends
+ * immediately. The client reconnects a moment later.
  */
 export function createSingleBatchFeed({ sql, schema }: { sql: Sql; schema: SchemaGate }): LiveFeed {
   return {
@@ -130,11 +131,11 @@ async function sendBatch(sql: Sql, viewer: Viewer, reset = viewer.isLost): Promi
   }
 }
 
-/** The position of a reader in the changes. */
+/** A reader's position in the event log. */
 export interface LogPosition {
-  /** The cursor of the last event that has one. */
+  /** The cursor of the last stable event that was read. */
   readonly cursor: string;
-  /** The database snapshot up to which early events were returned. */
+  /** A database snapshot. Early events (those without a cursor) that are visible in it have already been returned. */
   readonly seen: string;
 }
 
@@ -142,16 +143,16 @@ type StartPosition = { readonly cursor: string; readonly seen?: string | undefin
 
 /** The result of `leasehold.log_changes`. */
 export interface LogChangesPage extends LogChanges, LogPosition {
-  /** Call again immediately. */
+  /** True if there are more events, so the caller should read again immediately. */
   readonly more: boolean;
-  /** Call again soon: some events had no cursor yet and will come again with one. */
+  /** True if some events don't have a cursor yet. The caller should read again soon to get them with their cursors. */
   readonly has_early: boolean;
 }
 
 /**
- * Reads the events after a position, also the early ones, and the current state of their jobs.
+ * Reads the events after a position, including those without a cursor yet, along with the current state of their jobs.
  *
- * @param from without it, the page has no events, only the current end of the log
+ * @param from if omitted, returns an empty page positioned at the current end of the log
  * @throws {LeaseholdError} `invalid_request` for a cursor from another database.
  */
 export async function readChanges(sql: Sql, from?: StartPosition): Promise<LogChangesPage> {
@@ -161,39 +162,39 @@ export async function readChanges(sql: Sql, from?: StartPosition): Promise<LogCh
 
 export interface FeedHubOptions extends WaitPorts {
   readonly random: Random;
-  /** Reads a page of changes after a position. Without one, returns the current end of the log. */
+  /** Reads a page of changes after `position`. If `position` is omitted, returns the current end of the log. */
   readonly read: (position?: StartPosition) => Promise<LogChangesPage>;
-  /** The body of `GET /v1/overview`. */
+  /** Loads the same data that `GET /v1/overview` returns. */
   readonly overview?: () => Promise<JsonObject>;
-  /** Whether changes can happen without a notice. The feed then reads every `FEED_PACE_MS` while it has viewers. */
+  /** Whether changes can happen without the feed being notified. If so, it polls every `FEED_PACE_MS` while it has viewers. */
   readonly polls?: () => boolean;
-  /** Maximum length of a stream in milliseconds. Default and upper limit: `MAX_STREAM_MS`. */
+  /** The maximum stream duration in milliseconds. Defaults to `MAX_STREAM_MS`, and can't exceed it. */
   readonly maxStreamMs?: number;
 }
 
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * Reads the event log once for all viewers. It reads when it gets notice of a change, and again soon after if newer events
- * still wait for a running transaction. Without viewers, it does nothing. Everything it keeps may be lost: viewers reconnect
- * with their cursor and continue from there.
+ * Reads the event log once on behalf of all viewers. The hub reads when it is notified of a change, and again shortly afterwards
+ * if an open transaction is keeping events from getting their cursors. It is idle when there are no viewers. Its state is safe to
+ * lose, because viewers reconnect and resume from their cursors.
  */
 export class FeedHub implements LiveFeed {
   readonly #options: FeedHubOptions;
   readonly #viewers = new Viewers();
-  /** How far the log was read. Undefined: the next read starts at the current end. */
+  /** How far the log has been read. If undefined, the next read starts at the current end of the log. */
   #position: LogPosition | undefined;
   #recent = new RecentChanges('0_j0');
-  /** Something has changed while there were no viewers. */
+  /** True if something changed while there were no viewers. */
   #isBehind = false;
-  /** Local milliseconds: the next read, the last read, and the next and last read of the overview. */
+  /** The next and previous read times for the log and for the overview, in milliseconds on the local clock. */
   #readAt = NEVER;
   #lastReadAt = -NEVER;
   #overviewAt = NEVER;
   #overviewReadAt = -NEVER;
   #earlyPolls = 0;
   #failures = 0;
-  /** Aborts the pause before the next read or heartbeat. Undefined: nothing is pausing. */
+  /** These interrupt the sleep in the read loop and the heartbeat loop. Each is undefined unless its loop is sleeping. */
   #readPause: AbortController | undefined;
   #beatPause: AbortController | undefined;
   #isReading = false;
@@ -227,7 +228,7 @@ export class FeedHub implements LiveFeed {
     this.#startReading();
   }
 
-  /** @throws {LeaseholdError} `feed_full` beyond `MAX_FEED_VIEWERS` */
+  /** @throws {LeaseholdError} `feed_full` if there are already `MAX_FEED_VIEWERS` viewers */
   async open(request: ViewerRequest): Promise<ReadableStream<Uint8Array>> {
     this.#viewers.requireRoom();
     const { clock, maxStreamMs = MAX_STREAM_MS } = this.#options;
@@ -239,8 +240,8 @@ export class FeedHub implements LiveFeed {
       endReason: endsAt < boundAt ? 'token' : 'time',
       onGone: (gone) => this.#forget(gone),
     });
-    // The old position is only valid if nothing has changed since the last viewer left. Otherwise, find the end of the log.
-    // Without this check, one viewer that reconnects every few minutes would keep the database awake.
+    // If anything may have changed since the last viewer left, discard the old position and look up the end of the log. We don't
+    // do this unconditionally, because a single viewer reconnecting every few minutes would keep the database awake.
     if (this.#viewers.size === 0 && (this.#isBehind || this.polls)) {
       this.#position = undefined;
       this.#isBehind = false;
@@ -266,7 +267,7 @@ export class FeedHub implements LiveFeed {
     this.#viewers.delete(viewer);
     this.#wakeWaiting();
     if (this.#viewers.size > 0) return;
-    // Another read was planned, so the log has changes that this feed has not read.
+    // If another read was scheduled, the log still has changes that this feed hasn't seen.
     if (this.#readAt !== NEVER) this.#isBehind = true;
     this.#readPause?.abort();
     this.#beatPause?.abort();
@@ -335,7 +336,7 @@ export class FeedHub implements LiveFeed {
     try {
       const page = await read(from);
       this.#failures = 0;
-      // Viewers had time to read since the last page, so disconnect those that are too slow.
+      // Viewers have had time to consume the previous page, so disconnect any that are too far behind.
       this.#viewers.cutSlowest();
       if (from === undefined) this.#recent = new RecentChanges(page.cursor);
       else this.#recent.add(page);
@@ -351,7 +352,7 @@ export class FeedHub implements LiveFeed {
       log.warn('live_feed_failed', errorFields(error));
       this.#failures += 1;
       this.#readBy(clock.now() + Math.min(FEED_GAP_MS * 2 ** this.#failures, MAX_FEED_RETRY_MS));
-      // The database does not know the cursor, so it is another database now. Viewers notice when they reconnect.
+      // An unknown cursor means that the database was replaced. Make the viewers reconnect so that they find out.
       if (isUnknownCursor(error)) {
         for (const viewer of this.#viewers) viewer.handOver(MIN_RECONNECT_MS);
         this.#position = undefined;
@@ -376,7 +377,7 @@ export class FeedHub implements LiveFeed {
       if (first === undefined || compareCursors(at, first) < 0)
         viewer.sendChanges(page, cursor, texts);
       else {
-        // This viewer's cursor is ahead of the feed.
+        // This viewer's cursor is ahead of the feed, so skip the events that it already has.
         const events = page.events.filter(isAfter(at));
         viewer.sendChanges({ events, jobs: page.jobs }, laterCursor(at, cursor));
       }
@@ -393,7 +394,7 @@ export class FeedHub implements LiveFeed {
       const texts: SharedTexts = new Map();
       for (const viewer of this.#viewers) if (viewer.live) viewer.sendOverview(body, texts);
     } catch (error) {
-      // The next change reads the overview again.
+      // There is no need to retry, because the next change triggers another overview read.
       log.warn('live_overview_failed', errorFields(error));
     }
   }
@@ -418,33 +419,33 @@ export class FeedHub implements LiveFeed {
   }
 }
 
-/** The pause doubles each time, because a transaction that runs for an hour needs no constant checks. */
+/** Backs off exponentially, so that an hour-long transaction doesn't cause an hour of rapid polling. */
 function earlyPollMs(polls: number): number {
   return Math.min(MIN_EARLY_POLL_MS * 2 ** Math.min(polls - 1, 20), MAX_EARLY_POLL_MS);
 }
 
-/** The cursor belongs to another database. */
+/** Whether the read failed because the cursor came from a different database. */
 function isUnknownCursor(error: unknown): boolean {
   return error instanceof LeaseholdError && error.code === 'invalid_request';
 }
 
 interface CatchUpSource {
-  /** The feed's own position in the log. Undefined until it has read the log once. */
+  /** Returns the feed's position in the log, or undefined before its first read. */
   position(): { readonly cursor: string; readonly recent: RecentChanges } | undefined;
   /** Resolves when the feed has a position, or the viewer has disconnected. */
   waitForPosition(viewer: Viewer): Promise<void>;
   /** Reads a page of the log from the database. Viewers that need the same page at the same time share one query. */
   page(position: StartPosition): Promise<LogChangesPage>;
-  /** Reports that the viewer has missed changes, so it needs a new overview. */
+  /** Requests a fresh overview, because the viewer missed some changes. */
   overviewIsDue(): void;
-  /** Logs why a read failed, and waits before it is repeated. */
+  /** Logs a failed read, and waits before the retry. */
   backOff(error: unknown): Promise<void>;
 }
 
 /**
- * Sends a viewer everything between its cursor and the feed's position, page by page and with backpressure. Then
- * it switches the viewer to live changes. Recent pages come from memory. Nothing is skipped, because that memory also keeps
- * what the feed reads meanwhile.
+ * Sends a viewer everything between its cursor and the feed's position, one page at a time with backpressure, and then switches
+ * the viewer to live changes. Recent pages come from an in-memory cache. No events are missed, because pages that the feed reads
+ * in the meantime are added to the same cache.
  */
 export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<void> {
   const firstCursor = viewer.at;
@@ -462,14 +463,15 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
     }
     const order = compareCursors(at, now.cursor);
     const missed = order < 0 ? now.recent.after(at) : [];
-    // A cursor ahead of the feed means that notices were lost, or that it belongs to another database. Then read from the
-    // database, and continue to its last page, because early events come last.
+    // If the viewer's cursor is ahead of the feed, either notifications were lost or the cursor is from another database, so we
+    // have to query the database. Once we start, keep reading until the last page, because events without a cursor come last.
     const isCaughtUp = last === undefined ? order <= 0 : !last.more;
     if (missed !== undefined && isCaughtUp) {
       for (const page of missed) viewer.sendChanges(page, page.cursor);
       viewer.at = laterCursor(at, now.cursor);
       for (const early of now.recent.early()) {
-        // Early events come again later. Don't disconnect a slow viewer here, or it would return to the same backlog forever.
+        // Stop when the buffer fills up, since these events will be resent once they have cursors. Overfilling it would
+        // disconnect a slow viewer, which would then hit the same backlog on every reconnect.
         if (!viewer.hasRoom) break;
         viewer.sendChanges(early, viewer.at);
       }
@@ -479,11 +481,11 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
       return;
     }
     try {
-      // Early events fill a page but do not move its cursor. So the next read must also say which of them were sent.
+      // Early events take up room in a page but don't advance the cursor, so pass `seen` to skip the ones already sent.
       const from: StartPosition = last?.more ? { cursor: at, seen: last.seen } : { cursor: at };
       const page = await source.page(from);
       last = page;
-      // This page is newer than `now`, so it covers everything that the feed had read by then.
+      // This page was read after `now`, so if it is the last page, the viewer has everything up to `now.cursor`.
       const cursor = page.more ? page.cursor : laterCursor(page.cursor, now.cursor);
       viewer.sendChanges({ events: page.events.filter(isAfter(at)), jobs: page.jobs }, cursor);
     } catch (error) {
@@ -500,15 +502,17 @@ interface CachedChanges extends LogChanges {
 }
 
 /**
- * Keeps the last pages that the feed has read. Viewers that reconnect get the events that they missed from here, without a
- * query.
+ * Caches the feed's most recent pages, so that reconnecting viewers can catch up without a database query.
  */
 export class RecentChanges {
   /** All stable events after this cursor are cached. */
   #from: string;
   readonly #pages: CachedChanges[] = [];
   #events = 0;
-  /** The newest early events, with the same maximum as for stable ones. Dropped ones come again when they are stable. */
+  /**
+   * The newest events that don't have a cursor yet, capped at the same number as stable events. Evicting them is safe, because
+   * they are read again once they have cursors.
+   */
   #early: LogChanges[] = [];
 
   constructor(from: string) {
@@ -534,7 +538,7 @@ export class RecentChanges {
     }
   }
 
-  /** Returns the cached changes after a cursor. Undefined: some of them are no longer cached. */
+  /** Returns the cached changes after `cursor`, or undefined if some of them have been evicted. */
   after(cursor: string): readonly CachedChanges[] | undefined {
     if (compareCursors(cursor, this.#from) < 0) return undefined;
     return this.#pages
@@ -547,21 +551,27 @@ export class RecentChanges {
   }
 }
 
-/** Keeps only early events and their jobs. The jobs of stable events are in the page that brought their cursors, in a newer state. */
+/**
+ * Filters a page down to the events that still have no cursor, and their jobs. Other jobs can be dropped, because the page that
+ * delivered their events' cursors has a newer version of them.
+ */
 function onlyEarly({ events, jobs }: LogChanges, stable: ReadonlySet<string>): LogChanges {
   const left = events.filter(({ cursor, id }) => cursor === null && !stable.has(id));
   const about = new Set(left.map(({ job_id: job }) => job));
   return { events: left, jobs: jobs.filter(({ id }) => about.has(id)) };
 }
 
-/** Keeps the newest early events. A transaction that runs for an hour makes an hour of events early: too many for memory. */
+/**
+ * Keeps only the newest early events, to limit memory use. An hour-long transaction would otherwise leave an hour's worth of
+ * events in the cache, all waiting for cursors.
+ */
 function newestEarly(pages: readonly LogChanges[]): LogChanges[] {
   let events = 0;
   const from = pages.findLastIndex((page) => (events += page.events.length) > MAX_RECENT_EVENTS);
   return pages.slice(from + 1);
 }
 
-/** Early events have no cursor and count as after every cursor. */
+/** Returns a filter that matches events after `cursor`. Events that don't have a cursor yet always match. */
 function isAfter(cursor: string): (event: LogEvent) => boolean {
   return (event) => event.cursor === null || compareCursors(event.cursor, cursor) > 0;
 }
@@ -576,7 +586,7 @@ export function laterCursor(a: string, b: string): string {
   return compareCursors(a, b) >= 0 ? a : b;
 }
 
-/** Both numbers of a cursor have 64 bits, so with 20 digits each they sort as text. */
+/** Pads the cursor's two 64-bit numbers to 20 digits each, so that cursors can be compared as strings. */
 function sortKey(cursor: string): string {
   return cursor.replaceAll(/\d+/g, (digits) => digits.padStart(20, '0'));
 }

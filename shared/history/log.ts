@@ -1,39 +1,41 @@
 /**
- * The history. Each change of a job adds a row to `job_events`, and each change of a queue or schedule one to `queue_events`,
- * in the transaction of the change. Together they are the event log. It is not the outbox, which holds the app's own events.
+ * The history. Every change to a job adds a row to `job_events`, and every change to a queue or schedule adds a row to
+ * `queue_events`, in the same transaction as the change. These two tables make up the event log. The log is separate from the
+ * outbox, which holds the app's events.
  *
- * The log is sorted by transaction, and a cursor names a position in it. A transaction that began earlier can commit later. So
- * an event gets its cursor only when all older transactions have ended, and a reader that follows cursors misses nothing:
+ * The log is ordered by transaction, and a cursor identifies a position in it. Transactions can commit out of order, so an event
+ * only gets its cursor once all older transactions have ended. That way, a reader that follows cursors never misses an event.
+ * There are two kinds of events:
  *
- * - A stable event has a cursor. Nothing can appear before it any more.
- * - An early event is committed, but its cursor is still null. It comes again with the same id when it is stable.
+ * - A stable event has a cursor. No new event can ever appear before it.
+ * - An early event is committed, but its cursor is still null. It is delivered again, with the same id, once it is stable.
  *
- * shared/api/history.ts reads the log in pages: one job's history, all events, what people changed, and the dashboard at a past time. feed.ts
- * follows the log live, and viewers.ts writes that to each open stream.
+ * shared/api/history.ts provides paginated reads: a job's history, all events, changes made by people, and the dashboard as of a
+ * past time. feed.ts tails the log, and viewers.ts writes the new events to each open stream.
  *
- * This file has only types, and what a host needs before its first viewer.
+ * This file contains only types and the code that a host needs before the first viewer connects.
  */
 import type { EventFeed } from '../lib/ports.ts';
 
 /** A request to follow the event log. */
 export interface ViewerRequest {
-  /** The caller. The number of streams per actor is limited, so that one actor cannot take them all. */
+  /** Identifies the caller. Streams are limited per actor, so that one caller can't use them all up. */
   readonly actor?: string;
-  /** Cursor of the last stable event that the viewer has. Undefined: start with new events. */
+  /** The last cursor that the viewer received. If undefined, the stream starts with new events. */
   readonly cursor?: string;
-  /** The viewer sent an invalid cursor, so it must load everything again. */
+  /** True if the viewer sent an invalid cursor and must reload everything. */
   readonly lost?: boolean;
   /** Show only this queue. */
   readonly queue?: string;
-  /** The only queues that the viewer may see. Undefined: all. */
+  /** The queues that the viewer is allowed to see. If undefined, it can see all queues. */
   readonly queues?: readonly string[];
-  /** When the viewer's credential ends, in local milliseconds. The stream ends with it. */
+  /** When the viewer's credential expires, in milliseconds on the local clock. The stream is closed at that time. */
   readonly endsAt?: number;
 }
 
 /** A live feed of the event log. */
 export interface LiveFeed extends EventFeed {
-  /** True if an open stream queries the database even while nothing changes. An unused dashboard then closes its stream. */
+  /** True if an open stream queries the database even when nothing is changing. If so, an idle dashboard closes its stream. */
   readonly polls?: boolean;
   /**
    * Opens a stream of server-sent events: changes, heartbeats, and a hand-over message before the stream ends.
@@ -44,9 +46,9 @@ export interface LiveFeed extends EventFeed {
 }
 
 /**
- * Returns a feed whose code loads with its first viewer. Until then, nobody needs to hear of a change.
+ * Returns a feed that loads its implementation when the first viewer connects. Change notifications are ignored until then.
  *
- * @param polls whether changes can happen without a notice
+ * @param polls whether changes can happen without the feed being notified
  */
 export function createLazyFeed(load: () => Promise<LiveFeed>, polls: () => boolean): LiveFeed {
   let feed: LiveFeed | undefined;
@@ -62,7 +64,7 @@ export function createLazyFeed(load: () => Promise<LiveFeed>, polls: () => boole
   };
 }
 
-/** Returns a stream that proxies must not cache or buffer. */
+/** Creates a server-sent events response, with headers that tell proxies not to cache or buffer it. */
 export function createStreamResponse(body: ReadableStream<Uint8Array>, polls = false): Response {
   return new Response(body, {
     headers: {

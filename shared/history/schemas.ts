@@ -1,4 +1,4 @@
-/** The events of the log, as the database returns them. */
+/** Schemas for log events, in the format that the database returns. */
 import * as z from 'zod';
 
 import { jobSummary } from '../jobs/schemas.ts';
@@ -9,20 +9,20 @@ import { LOG_EVENT_TYPES } from './event-types.ts';
 export const logEvent = named(
   'LogEvent',
   z.object({
-    /** Unique in the database. `j…` is an event of a job, `q…` an event of a queue. */
+    /** Unique within the database. Job event ids start with `j`, and queue event ids start with `q`. */
     id: z.string(),
     /**
-     * Send it to read the events after this one. It is null while a transaction that began earlier is still running. When
-     * that transaction has ended, the event comes again with the same id and a cursor.
+     * Pass this cursor to read the events that follow. It is null while an older transaction is still running. Once that
+     * transaction ends, the event is delivered again with the same id and a cursor.
      */
     cursor: z.string().nullable(),
-    /** Null for an event of a queue. */
+    /** Null for queue events. */
     job_id: uuidText.nullable(),
-    /** Null when the job has been deleted by retention. */
+    /** Null if the job was deleted after its retention period. */
     queue: z.string().nullable(),
     job_type: z.string().nullable(),
     type: openEnum(LOG_EVENT_TYPES),
-    /** Who did it, for example the subject of a token. */
+    /** Who made the change, such as a token's subject. */
     actor: z.string(),
     at: instantText,
     fencing_token: bigIntText.nullable(),
@@ -30,7 +30,7 @@ export const logEvent = named(
   }),
 );
 
-/** The data of the stream's message `change`: events, and the current state of their jobs from the same snapshot. */
+/** The data in a stream's `change` message: the events and their jobs' current state, both read from the same snapshot. */
 export const logChanges = z.object({ events: z.array(logEvent), jobs: z.array(jobSummary) });
 
 export type LogEvent = z.infer<typeof logEvent>;

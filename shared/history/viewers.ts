@@ -1,6 +1,6 @@
 /**
- * The readers of the live feed. A `Viewer` is one stream of server-sent events, and sees only the queues that its caller may see.
- * `Viewers` limits the number of streams, and the memory that their unread messages use.
+ * Clients of the live feed. A `Viewer` is one server-sent event stream, filtered to the queues that the caller is allowed to see.
+ * `Viewers` limits the number of streams and the memory used by their unread messages.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { JsonObject, JsonValue } from '../lib/json.ts';
@@ -22,35 +22,35 @@ import type { ViewerRequest } from './log.ts';
 /** Encoded messages, shared by viewers with the same filter. */
 export type SharedTexts = Map<string, Uint8Array | undefined>;
 
-/** `replaced`: the actor has opened a newer stream and has reached its maximum. */
+/** Why a stream was closed. `replaced` means that the actor opened another stream while already at its limit. */
 type HandOverReason = 'time' | 'token' | 'replaced';
 
 interface ViewerOptions {
   readonly request: ViewerRequest;
-  /** When the stream ends, in local milliseconds. */
+  /** When the stream ends, in milliseconds on the local clock. */
   readonly endsAt: number;
-  /** Why it ends at that time. */
+  /** Whether `endsAt` comes from the stream's time limit or from the token's expiry. */
   readonly endReason: 'time' | 'token';
-  /** Called when the reader has disconnected, or has read everything after the end. */
+  /** Called when the client disconnects, or when it finishes reading a stream that has ended. */
   readonly onGone: (viewer: Viewer) => void;
 }
 
-/** One stream of server-sent events, from its start to its end. */
+/** Manages the lifecycle of one server-sent event stream. */
 export class Viewer {
   readonly filter: QueueFilter;
   readonly actor: string | undefined;
   endsAt: number;
   readonly endReason: 'time' | 'token';
   readonly stream: ReadableStream<Uint8Array>;
-  /** All stable events up to this cursor were sent, or are not for this viewer. */
+  /** The viewer's cursor. Every stable event up to this point has been either sent or filtered out. */
   at: string | undefined;
-  /** True when the viewer gets live changes. False while it catches up. */
+  /** True once the viewer is receiving live changes, and false while it is catching up. */
   live = false;
   /** True when nothing more will be sent. The stream ends when the reader has read everything, or disconnects. */
   gone = false;
   #isOver = false;
   #hasSent = false;
-  /** The viewer sent an invalid cursor. */
+  /** True if the viewer sent an invalid cursor. */
   readonly isLost: boolean;
   readonly #onGone: (viewer: Viewer) => void;
   #controller: ReadableStreamDefaultController<Uint8Array> | undefined;
@@ -80,8 +80,8 @@ export class Viewer {
   }
 
   /**
-   * @param cursor this message completes all stable events up to here
-   * @param texts shared by all viewers that get the same changes
+   * @param cursor after this message, the viewer has every stable event up to this cursor
+   * @param texts a cache of encoded messages, shared by all viewers that receive these changes
    */
   sendChanges(changes: LogChanges, cursor: string, texts: SharedTexts = new Map()): void {
     this.at = cursor;
@@ -92,14 +92,17 @@ export class Viewer {
     });
   }
 
-  /** Tells a new viewer its first cursor, unless an earlier message has done so. It will miss nothing after that cursor. */
+  /**
+   * Sends a new viewer its starting cursor, unless an earlier message already did. The viewer will receive every event after that
+   * cursor.
+   */
   sendStart(cursor: string): void {
     this.at = cursor;
     if (this.#hasSent) return;
     this.#send(sseMessage('change', { events: [], jobs: [] }, `id: ${cursor}`));
   }
 
-  /** Tells the viewer that its data belongs to another log. It must load everything again, and continue from this cursor. */
+  /** Tells the viewer that its data came from a different log, so it must reload everything and resume from `cursor`. */
   sendReset(cursor: string): void {
     this.#send(sseMessage('reset', {}, `id: ${cursor}`));
     this.at = cursor;
@@ -113,13 +116,13 @@ export class Viewer {
     if (this.#hasSent) this.#send(sseHeartbeat(this.live ? this.at : undefined));
   }
 
-  /** Ends the stream gracefully: the reader reconnects with its last cursor. */
+  /** Ends the stream gracefully, and tells the client to reconnect with its last cursor. */
   handOver(retryMs: number, reason: HandOverReason = this.endReason): void {
     this.#send(sseMessage('hand_over', { reason }, `retry: ${retryMs}`));
     this.#close();
   }
 
-  /** Whether the reader has read at least half of the buffer. */
+  /** Whether at least half of the stream's buffer is free. */
   get hasRoom(): boolean {
     return (this.#controller?.desiredSize ?? 0) >= MAX_STREAM_BACKLOG_BYTES / 2;
   }
@@ -130,7 +133,7 @@ export class Viewer {
     return MAX_STREAM_BACKLOG_BYTES - (this.#controller?.desiredSize ?? MAX_STREAM_BACKLOG_BYTES);
   }
 
-  /** Cuts the stream and drops unread messages. The reader reconnects with its last cursor. */
+  /** Aborts the stream and discards unread messages. The client will reconnect with its last cursor. */
   drop(): void {
     if (this.#isOver) return;
     this.#controller?.error(new Error('The reader is too slow.'));
@@ -161,7 +164,7 @@ export class Viewer {
       this.#end();
       return;
     }
-    // The reader is too slow. End its stream; it reconnects with its last cursor and catches up at its own pace.
+    // Close the stream if the client can't keep up. It will reconnect with its last cursor and catch up at its own pace.
     if ((this.#controller.desiredSize ?? 0) < 0) this.#close();
   }
 
@@ -172,13 +175,13 @@ export class Viewer {
     this.#closeWhenTaken();
   }
 
-  /** Unread messages use memory, so the stream counts as open until they are read. */
+  /** Closes the stream once its buffer is empty. It counts as open until then, because unread messages still use memory. */
   #closeWhenTaken(): void {
     if (this.#isOver || this.backlog > 0) return;
     try {
       this.#controller?.close();
     } catch {
-      // The reader has disconnected first.
+      // The client has already disconnected.
     }
     this.#end();
   }
@@ -192,9 +195,9 @@ export class Viewer {
   }
 }
 
-/** The open streams, with limits for their number and their memory. */
+/** The set of open streams. Limits how many there are and how much memory they use. */
 export class Viewers extends Set<Viewer> {
-  /** Bytes that were sent but not read yet, over all streams. */
+  /** Total bytes that have been sent but not yet read, across all streams. */
   get backlog(): number {
     let bytes = 0;
     for (const viewer of this) bytes += viewer.backlog;
@@ -202,8 +205,9 @@ export class Viewers extends Set<Viewer> {
   }
 
   /**
-   * Adds a viewer. If its actor now has too many streams, the oldest one ends, because people look at the newest. The reader of
-   * the oldest reconnects later than usual. Otherwise, two readers would keep replacing each other.
+   * Adds a viewer. If its actor now has too many streams, the oldest is closed, because the user is most likely looking at the
+   * newest. The evicted client is told to wait longer than usual before reconnecting. Otherwise two clients would keep evicting
+   * each other.
    */
   override add(viewer: Viewer): this {
     super.add(viewer);
@@ -223,7 +227,7 @@ export class Viewers extends Set<Viewer> {
     if (this.size >= MAX_FEED_VIEWERS) throw feedFull();
   }
 
-  /** While unread messages use too much memory, cuts the viewer that is furthest behind. */
+  /** Disconnects the viewers with the largest backlogs until the unread messages fit within the memory limit. */
   cutSlowest(): void {
     let { backlog } = this;
     if (backlog <= MAX_FEED_BACKLOG_BYTES) return;
@@ -238,7 +242,7 @@ export class Viewers extends Set<Viewer> {
     return Math.min(...[...this].map(({ endsAt }) => endsAt));
   }
 
-  /** Ends the streams whose time is up. Their readers get a moment to read the remaining messages. */
+  /** Ends streams that have expired. Clients get a short grace period to read the remaining messages. */
   endDue(now: number, random: Random): void {
     for (const viewer of this) {
       if (viewer.endsAt > now) continue;
@@ -261,7 +265,7 @@ export function feedFull(): LeaseholdError {
   );
 }
 
-/** Decides what a viewer may see. Viewers with the same `key` see the same. */
+/** Decides which queues a viewer can see. Filters with the same `key` are equivalent. */
 interface QueueFilter {
   readonly key: string;
   shows(queue: string | null): boolean;
@@ -286,7 +290,7 @@ function filterChanges(filter: QueueFilter, { events, jobs }: LogChanges): LogCh
   };
 }
 
-/** Removes the rows and problems of queues that the viewer may not see. */
+/** Filters the overview's queues and problems down to those that the viewer is allowed to see. */
 function filterOverview(filter: QueueFilter, overview: JsonObject): JsonObject {
   const only = (rows: JsonValue | undefined, field: string): JsonObject[] =>
     ((rows ?? []) as JsonObject[]).filter((row) => filter.shows(row[field] as string | null));
@@ -305,7 +309,7 @@ function sseMessage(event: string, data: unknown, ...fields: string[]): Uint8Arr
   return ENCODER.encode(`${lines.join('\n')}\n\n`);
 }
 
-/** Formats a heartbeat: a comment, and the reader's current cursor. Without data, browsers dispatch no event. */
+/** Formats a heartbeat as an SSE comment plus the current cursor. It has no `data` field, so browsers don't fire an event. */
 function sseHeartbeat(id: string | undefined): Uint8Array {
   return ENCODER.encode(id === undefined ? ':\n\n' : `:\nid: ${id}\n\n`);
 }

@@ -1,36 +1,37 @@
 /**
- * The inbox makes a consumer idempotent: it applies each event once, although the sender delivers it at least once.
+ * The inbox makes a consumer idempotent. Each event is applied once, even if the sender delivers it several times.
  *
- * `accept_event` records the event in `inbox_events`, in the consumer's own transaction. So the record and the consumer's
- * changes commit together or not at all, and a repeated delivery finds the record. There are three ways to use it:
+ * `accept_event` records the event in `inbox_events` as part of the consumer's transaction. The record and the consumer's changes
+ * therefore commit atomically, and a redelivery is detected as a duplicate. There are three ways to use the inbox:
  *
- * - `processOnceIn`: in an open transaction. It records the event, and then runs the consumer's changes.
- * - `processListOnce`: for drivers that send a transaction as one list. For a duplicate, the first statement fails, and
- *   Postgres rolls back the rest.
- * - `processInOrder`: applies the versions of an aggregate in order. An event that comes too early waits in `inbox_parked`.
+ * - `processOnceIn` records the event in an open transaction, and then runs the consumer's changes.
+ * - `processListOnce` is for drivers that send a transaction as a list of statements. If the event is a duplicate, the first
+ *   statement fails and Postgres aborts the transaction.
+ * - `processInOrder` applies an aggregate's events in version order. An event that arrives too early waits in `inbox_parked`.
  *
- * A transaction cannot undo effects outside the database, such as an email. The consumer adds a job for those.
+ * A rollback can't undo external side effects, such as sending an email, so the consumer should enqueue a job for those.
  *
- * receive.ts reads an event from a request. functions/inbox.ts has the public functions, for the drivers that apps use.
+ * receive.ts parses an event from a request. functions/inbox.ts contains the public functions, which take the app's database
+ * client.
  */
 import { errorWithState, readJson, selectJson } from '../database/adapters.ts';
 import type { Statement, Transaction } from '../database/adapters.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 
 /**
- * How a consumer handles versions. Each consumer must always use the same policy.
+ * How a consumer handles event versions. A given consumer must always use the same policy.
  *
  * - `any`: applies every event once, in any order.
- * - `apply-newer-only`: skips an event that is older than one that was applied.
+ * - `apply-newer-only`: skips an event if a newer version has already been applied.
  * - `strict`: applies all versions in order, and rejects an event when an earlier one is missing.
  */
 export type InboxPolicy = 'any' | 'apply-newer-only' | 'strict';
 
-/** The fields of an event that the inbox needs. Events of an outbox have all of them. */
+/** The event fields that the inbox needs. Events from an outbox include all of them. */
 export interface DeliveredEvent {
   /** 1 to 200 characters, unique per sender. */
   readonly id: string;
-  /** Aggregate and version are required, except with the policy `any`. */
+  /** `aggregateType`, `aggregateId` and `version` are required unless the policy is `any`. */
   readonly aggregateType?: string | undefined;
   readonly aggregateId?: string | undefined;
   readonly version?: number | undefined;
@@ -43,16 +44,16 @@ export interface OrderedEvent extends DeliveredEvent {
   readonly version: number;
 }
 
-/** One event that was delivered to one consumer. */
+/** The delivery of an event to a consumer. */
 export interface Receipt {
-  /** The name of the consumer, 1 to 128 characters. Each consumer applies each event once. */
+  /** The consumer's name, 1 to 128 characters. Events are deduplicated separately for each consumer. */
   readonly consumer: string;
   readonly event: DeliveredEvent;
-  /** Default `any`. */
+  /** How the consumer handles event versions. Default: `any`. */
   readonly policy?: InboxPolicy | undefined;
   /**
-   * Who sent the event, up to 200 characters. Take it from the credential, not from the event itself. Two senders can use
-   * the same ids and aggregates. Default: empty, for a consumer with only one sender.
+   * Identifies the sender, in up to 200 characters, so that different senders can use the same ids and aggregates. Take this
+   * value from the sender's credential, not from the event. Default: empty, which is fine if there is only one sender.
    */
   readonly sender?: string | undefined;
 }
@@ -60,20 +61,23 @@ export interface Receipt {
 export type ProcessOutcome<Value> =
   { readonly outcome: 'applied'; readonly value: Value } | NotApplied;
 
-/** Why an event must not be applied now. */
+/** The reason that an event wasn't applied. */
 type NotApplied =
-  /** It was applied or skipped before. Acknowledge it. */
+  /** The event was already applied or skipped. Acknowledge the delivery. */
   | { readonly outcome: 'duplicate' }
-  /** A newer version was applied. Acknowledge it. */
+  /** A newer version was already applied. Acknowledge the delivery. */
   | { readonly outcome: 'stale' }
-  /** Policy `strict`: an earlier version is missing. Nothing was recorded. Park the event or reject the delivery. */
+  /**
+   * An earlier version is missing, and the policy is `strict`. Nothing was recorded, so store the event for later or reject the
+   * delivery.
+   */
   | { readonly outcome: 'gap'; readonly expectedVersion: number };
 
 /**
- * Records an event in an open transaction, and runs `effects` only if it is new. If the same event is delivered twice at the same
- * time, the second call waits for the first transaction.
+ * Records an event in an open transaction, and runs `effects` only if the event is new. If two deliveries of the same event are
+ * processed concurrently, the second waits for the first one's transaction to end.
  *
- * @throws the error of the driver or of `effects`. The transaction must then roll back, so that the event can come again
+ * @throws any error from the driver or `effects`. The caller must then roll back, so that a redelivery can be applied
  */
 export async function processOnceIn<Value>(
   transaction: Transaction,
@@ -92,7 +96,7 @@ export async function processOnceIn<Value>(
 }
 
 /**
- * The same for drivers that send a transaction as one list, and so cannot check the outcome in between.
+ * Like `processOnceIn`, but for drivers that send a transaction as a list, and so can't check the outcome between statements.
  *
  * @param send runs the given statement first, then the consumer's changes, in one transaction. Resolves after the commit
  */
@@ -109,7 +113,7 @@ export async function processListOnce<Value>(
   }
 }
 
-/** The SQLSTATE that `leasehold.accept_event` raises with `p_raise`. The message begins with the outcome. */
+/** The SQLSTATE that `leasehold.accept_event` raises if `p_raise` is set. The error message begins with the outcome. */
 const NOT_APPLIED = 'LH006';
 
 function parseNotApplied(thrown: unknown): NotApplied | undefined {
@@ -121,7 +125,7 @@ function parseNotApplied(thrown: unknown): NotApplied | undefined {
   return outcome === 'gap' ? { outcome, expectedVersion: Number(version) } : undefined;
 }
 
-/** Prisma has the message from Postgres in `originalMessage`. */
+/** Includes `originalMessage`, because that is where Prisma puts the Postgres error message. */
 function getMessage(error: object): string {
   return ['message', 'originalMessage']
     .map((name): unknown => Reflect.get(error, name))
@@ -129,7 +133,10 @@ function getMessage(error: object): string {
     .join(' ');
 }
 
-/** With `raise`, every outcome except `accepted` raises `NOT_APPLIED`, and the whole transaction rolls back. */
+/**
+ * Builds the `accept_event` call. If `raise` is set, any outcome other than `accepted` raises `NOT_APPLIED`, which rolls back the
+ * transaction.
+ */
 function acceptStatement(
   { consumer, event, policy = 'any', sender = '' }: Receipt,
   { raise }: { readonly raise: boolean },
@@ -151,18 +158,18 @@ function acceptStatement(
 export interface OrderedConsumer<Event> extends Pick<Receipt, 'consumer' | 'sender'> {
   /** Runs single statements, each in its own transaction. */
   readonly connection: Transaction;
-  /** Applies the event once, with the policy `strict` and this consumer and sender. Resolves after the commit. */
+  /** Applies the event once for this consumer and sender, using the `strict` policy. Resolves after the commit. */
   apply(event: Event): Promise<ProcessOutcome<unknown>>;
 }
 
 export type OrderedOutcome =
   | { readonly outcome: 'applied' | 'duplicate' | 'stale' }
-  /** The event is parked in the database until this version arrives. */
+  /** The event is stored in the database until `missingVersion` arrives. */
   | { readonly outcome: 'parked'; readonly missingVersion: number };
 
 /**
- * Applies an event, or parks it if an earlier version is missing. Then applies the parked events that come next. If `apply`
- * throws, the next delivery continues where this one ended.
+ * Applies an event, or parks it (stores it for later) if an earlier version is missing. Then applies any parked events that are
+ * now next in line. If `apply` throws, the next delivery picks up where this one left off.
  */
 export async function processInOrder<Event extends OrderedEvent>(
   consumer: OrderedConsumer<Event>,
@@ -175,14 +182,14 @@ export async function processInOrder<Event extends OrderedEvent>(
       return { outcome };
     }
     const missing = await park(consumer, event);
-    if (missing === undefined) continue; // The missing event was applied in between.
+    if (missing === undefined) continue; // The missing event was applied in the meantime.
     const applied = await applyParked(consumer, event);
     if (applied.has(event.version)) return { outcome: 'applied' };
     return { outcome: 'parked', missingVersion: Math.max(missing, Math.max(...applied) + 1) };
   }
 }
 
-/** Applies the parked events that come next, one after another. Returns their versions. */
+/** Applies parked events in order until it reaches a missing version. Returns the versions that it applied. */
 async function applyParked<Event extends OrderedEvent>(
   { connection, consumer, sender = '', apply }: OrderedConsumer<Event>,
   { aggregateType, aggregateId }: Event,
@@ -191,14 +198,17 @@ async function applyParked<Event extends OrderedEvent>(
   const text = 'select event from leasehold.parked_event($1, $2, $3, $4)';
   const next = selectJson(text, [consumer, aggregateType, aggregateId, sender]);
   for (;;) {
-    const event = readJson<{ event: Event }>(await connection.run(next))[0]?.event; // as this consumer parked it
+    const event = readJson<{ event: Event }>(await connection.run(next))[0]?.event; // stored by `park`
     if (event === undefined) return applied;
     if (applied.has(event.version) || (await apply(event)).outcome === 'gap') return applied;
     applied.add(event.version);
   }
 }
 
-/** Stores an early event, up to 4 MiB as JSON. Returns the first missing version, or undefined if none is missing any more. */
+/**
+ * Stores an out-of-order event (up to 4 MiB of JSON). Returns the first missing version, or undefined if the gap has since been
+ * filled.
+ */
 async function park<Event extends OrderedEvent>(
   { connection, consumer, sender = '' }: OrderedConsumer<Event>,
   event: Event,

@@ -11,9 +11,9 @@ import type { SignatureFault } from '../lib/webhook.ts';
 import type { DeliveredEvent, OrderedEvent } from './inbox.ts';
 
 interface SignedEventInput extends CloudEventMessage {
-  /** The `whsec_…` keys of the sender. A signature with any of them is valid. Each endpoint must have only one sender. */
+  /** The sender's `whsec_…` keys. A signature from any of these keys is accepted. Use a separate endpoint for each sender. */
   readonly keys: readonly string[];
-  /** Milliseconds since the Unix epoch. */
+  /** The current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 
@@ -21,17 +21,17 @@ export type SignedEventOutcome =
   | { readonly outcome: 'event'; readonly event: ReceivedEvent }
   | {
       readonly outcome: 'rejected';
-      /** The HTTP status to return. 400: the message is invalid. 401: the signature is invalid, or the message is too old. */
+      /** The HTTP status to respond with: 400 if the message is malformed, or 401 if it is too old or has an invalid signature. */
       readonly status: 400 | 401;
       readonly reason: SignatureFault | 'bad_id' | 'bad_event' | 'id_mismatch';
     };
 
 /**
- * Reads an event from a signed HTTP request (Standard Webhooks). The signature proves who sent the event and when, and that the
- * body was not changed. The event must have the signed `webhook-id` as its id, so that repeated deliveries are recognised.
+ * Reads an event from a signed HTTP request (Standard Webhooks). The signature proves who sent the event, when it was sent, and
+ * that the body wasn't modified. The event's id must match the signed `webhook-id`, so that duplicate deliveries can be detected.
  *
- * Give each sender its own endpoint and keys, and pass its name as `sender` of the receipt. In binary mode the `ce-`
- * headers are not signed. If you do not trust a proxy in between, let the sender use structured mode.
+ * Give each sender a separate endpoint and keys, and pass the sender's name in the receipt's `sender` field. In binary mode, the
+ * `ce-` headers aren't signed, so have the sender use structured mode if requests pass through an untrusted proxy.
  */
 export async function receiveSignedEvent(input: SignedEventInput): Promise<SignedEventOutcome> {
   const { header, body, keys, nowMs } = input;
@@ -47,24 +47,24 @@ export async function receiveSignedEvent(input: SignedEventInput): Promise<Signe
     : { outcome: 'rejected', status: 400, reason: 'id_mismatch' };
 }
 
-/** Up to 128 printable characters. A dot is not allowed, because it separates the signed parts. */
+/** Accepts up to 128 printable characters. Dots aren't allowed, because they separate the parts of the signed content. */
 function isMessageId(id: string | undefined): boolean {
   return id !== undefined && /^[!-\-/-~]{1,128}$/.test(id);
 }
 
-/** An event as it arrived. It can be stored as JSON. */
+/** An incoming event. It can be serialized as JSON. */
 export interface ReceivedEvent extends DeliveredEvent {
   readonly type: string;
-  /** The source that the event names. It is not verified. */
+  /** The source that the event claims to come from. This isn't verified. */
   readonly source: string;
   readonly schemaVersion: number | undefined;
-  /** Undefined when the event has no body. `null` is the JSON value null. */
+  /** The parsed payload, or undefined if the event has no body. `null` means that the payload is JSON `null`. */
   readonly payload?: JsonValue;
-  /** The payload as JSON text. It has all digits of large numbers, which JavaScript would round. */
+  /** The payload as raw JSON. Unlike `payload`, it preserves large numbers that JavaScript would round. */
   readonly payloadJson?: string;
-  /** ISO 8601. */
+  /** When the event occurred, in ISO 8601 format. */
   readonly occurredAt: string | undefined;
-  /** W3C trace context of the producer. */
+  /** The producer's W3C trace context. */
   readonly traceparent: string | undefined;
 }
 
@@ -73,15 +73,15 @@ export type ReadOutcome =
   | { readonly outcome: 'invalid'; readonly message: string };
 
 export interface CloudEventMessage {
-  /** Returns the value of a header. The name is in lower case. */
+  /** Returns a header's value, given its lowercase name. */
   readonly header: (name: string) => string | undefined;
   readonly body: string;
 }
 
 /**
- * Reads a CloudEvents 1.0 event with a JSON payload, from the outbox or another sender. Both modes are supported:
- * structured, and binary with `ce-` headers, over HTTP or NATS. Aggregate and version are set only if the sender sent them.
- * Never throws.
+ * Parses a CloudEvents 1.0 event with a JSON payload, from the outbox or any other sender. Supports both structured mode and
+ * binary mode (`ce-` headers), over HTTP or NATS. The aggregate and version are set only if the sender included them. Never
+ * throws.
  *
  * @example readCloudEvent({ header: (name) => request.headers.get(name) ?? undefined, body: await request.text() })
  */
@@ -94,7 +94,7 @@ export function readCloudEvent(message: CloudEventMessage): ReadOutcome {
     : binary(message);
 }
 
-/** Whether an event has an aggregate and a version. Every event of an outbox has them. */
+/** Whether an event has an aggregate and a version. Events from an outbox always do. */
 export function isOrdered<Event extends DeliveredEvent>(
   event: Event,
 ): event is Event & OrderedEvent {
@@ -126,7 +126,7 @@ function binary({ header, body }: CloudEventMessage): ReadOutcome {
   if (body !== '' && tryParse(body) === undefined) return invalid('The body is not JSON.');
   return toReceivedEvent(body === '' ? undefined : body, (name) => {
     const value = header(`ce-${name}`);
-    // Headers contain percent-encoded UTF-8. Keep a percent sign that encodes nothing.
+    // Header values are percent-encoded UTF-8. Fall back to the raw value if it has an invalid escape sequence.
     return value === undefined ? undefined : (percentDecode(value) ?? value);
   });
 }
@@ -180,7 +180,7 @@ function isName(text: string | undefined): text is string {
   return text !== undefined && /^\P{Cc}{1,200}$/u.test(text);
 }
 
-/** Returns undefined when there is no text, and null when it is not a whole number from 1. */
+/** Parses a positive integer. Returns undefined if `text` is missing, or null if it is invalid. */
 function wholeNumber(text: string | undefined): number | undefined | null {
   if (text === undefined) return undefined;
   const value = /^\d{1,16}$/.test(text) ? Number(text) : 0;

@@ -4,17 +4,17 @@ import type { Clock, LogFields, Timer } from './ports.ts';
 export type WaitOutcome<Value> =
   | { readonly kind: 'value'; readonly value: Value }
   | { readonly kind: 'error'; readonly error: unknown }
-  /** The time ended first. */
+  /** The timeout expired before the work finished. */
   | { readonly kind: 'timeout' }
-  /** The caller's signal fired first. */
+  /** The caller's signal aborted before the work finished. */
   | { readonly kind: 'aborted' };
 
 /**
- * Waits for work to finish, for a limited time or until a signal fires. It never rejects, so a late failure of the work cannot
- * become an unhandled rejection.
+ * Waits until the work finishes, the timeout expires or the signal aborts. Never rejects, and work that fails after the wait is
+ * over doesn't cause an unhandled rejection.
  *
- * @param milliseconds with 0 or less, the work still starts, but only an immediate result counts
- * @param work gets a signal that fires when the wait ends, unless the work has succeeded
+ * @param milliseconds if 0 or less, the work still starts, but times out unless it finishes immediately
+ * @param work receives a signal that aborts when the wait ends, unless the work succeeded
  * @param signal ends the wait early
  * @example await waitAtMost(timer, 5_000, (signal) => fetch(url, { signal }))
  */
@@ -40,17 +40,17 @@ export async function waitAtMost<Value>(
   const outcome = await Promise.race([working, ended]);
   cancel();
   signal?.removeEventListener('abort', onAbort);
-  // After a success there is nothing to stop, and an abort is expensive in Workers.
+  // Skip the abort on success, because there is nothing to cancel and aborting is expensive in Cloudflare Workers.
   if (outcome.kind !== 'value') over.abort();
   return outcome;
 }
 
-/** Describes for the log why a wait ended without a value. */
+/** Returns log fields that explain why a wait ended without a value. */
 export function waitFields(outcome: WaitOutcome<unknown>): LogFields {
   return { reason: outcome.kind, ...(outcome.kind === 'error' && errorFields(outcome.error)) };
 }
 
-/** Sleeps. Returns true after the full time, and false if the signal fired earlier. */
+/** Sleeps for the given time. Returns true if the sleep completed, or false if the signal interrupted it. */
 export async function pause(
   timer: Timer,
   milliseconds: number,
@@ -75,25 +75,25 @@ async function toOutcome<Value>(
   }
 }
 
-/** The pause between two checks grows from the first value to the second. */
+/** The polling interval starts at `FIRST_POLL_MS` and grows to `MAX_POLL_MS`. */
 const FIRST_POLL_MS = 500;
 export const MAX_POLL_MS = 2000;
 const POLL_GROWTH = 1.5;
 
 interface PollOptions {
-  /** Local milliseconds of the last check. If this is in the past, there is only one check. */
+  /** When to stop polling, in milliseconds on the local clock. If this is in the past, `poll` is still called once. */
   readonly deadlineMs: number;
-  /** Stops the checks, for example because the caller has disconnected. */
+  /** Stops the polling, for example when the caller disconnects. */
   readonly signal?: AbortSignal;
   readonly firstPauseMs?: number;
   readonly maxPauseMs?: number;
-  /** Called after each check. Its promise ends the pause early. */
+  /** Called after each poll. If it returns a promise, the next poll starts early when that promise settles. */
   readonly getHint?: () => Promise<void> | undefined;
 }
 
 /**
- * Calls `poll` again and again until it returns a value, the time is up or the signal fires. Between two calls, it holds no
- * connection and no lock.
+ * Calls `poll` repeatedly until it returns a value, the deadline passes or the signal aborts. No connections or locks are held
+ * between calls.
  *
  * @param poll returns undefined while there is no result yet
  * @example const job = await pollUntil(ports, { deadlineMs: clock.now() + 20_000 }, () => finished(jobId))
@@ -123,9 +123,9 @@ export async function pollUntil<Value>(
 }
 
 /**
- * Runs a task for each item, with at most `limit` tasks at the same time. A failed task does not stop the others.
+ * Runs a task for each item, with at most `limit` tasks running concurrently. A failed task doesn't stop the others.
  *
- * @returns the number of fulfilled and of rejected tasks
+ * @returns how many tasks succeeded and how many failed
  */
 export async function inParallel<Item>(
   items: readonly Item[],

@@ -1,30 +1,33 @@
 /**
- * Group commit for new jobs, successes, steps, heartbeats and output. Writes that arrive while a statement is in flight share
- * the next one. So batches grow with the load, and a write on an idle process is not delayed. Reads of jobs use it too.
+ * Group commit for new jobs, completions, steps, heartbeats and output. Writes that arrive while a statement is in flight are
+ * combined into the next statement. As a result, batches grow with the load, and writes aren't delayed when the process is idle.
+ * Job reads are batched the same way.
  */
 import { isRejection } from './errors.ts';
 import { MAX_CLAIM_BATCH, MAX_RESULT_BYTES } from './limits.ts';
 import type { Timer } from './ports.ts';
 
-/** A write waits at most this long for the batch before it. */
+/** The longest that a write waits for the previous batch to finish. */
 const MAX_WAIT_MS = 50;
-/** After this long, a batch no longer counts towards `maxInFlight`, because its connection may have gone silent. */
+/** After this long, a batch stops counting towards `maxInFlight`, because its connection may be hung. */
 const STALLED_MS = 1000;
-/** The `maxInFlight` of output and of each kind of read, which leaves room in a pool for claims and for the app. */
+/** The `maxInFlight` for output writes and for each kind of read. It is low to leave connections free for claims and the app. */
 export const MAX_BULK_IN_FLIGHT = 2;
-/** A larger step or new job goes alone. In a batch it would keep the others waiting. */
+/** A step or new job above this size is sent in its own statement, because it would slow down the rest of a batch. */
 export const MAX_SHARED_BYTES = 65_536;
 
-/** Sends a write of this size with others, and returns its own response. */
+/** Adds a write of the given size to a batch, and resolves to the response for that write. */
 export type Batcher<Write, Response> = (write: Write, bytes: number) => Promise<Response>;
 
 /**
- * A batch has up to 100 writes. Together they are never larger than the result of one job may be.
+ * Creates a batcher. Each batch holds up to 100 writes, and their combined size is capped at the size limit for a job's result.
  *
  * @param defer delays the first flush, so that concurrent writes can join it
- * @param send returns the responses in the order of the writes. `isLone`: it gets one write, and no other batch is in flight
- * @param missing the response to a write that `send` has left out, if it can do so
- * @param maxInFlight further batches wait here, however long, and not in the queue of the pool
+ * @param send returns the responses in the same order as the writes. `isLone` is true if the batch has a single write and no
+ * other batch is in flight
+ * @param missing the fallback response for any write that `send` returns nothing for
+ * @param maxInFlight the maximum number of concurrent batches. Additional batches wait here with no timeout, instead of in the
+ * connection pool's queue
  */
 export function createBatcher<Write, Response>(
   timer: Timer,
@@ -38,7 +41,7 @@ export function createBatcher<Write, Response>(
     readonly resolve: (response: Response) => void;
     readonly reject: (error: unknown) => void;
   }
-  /** The batches that were not sent yet. Only the last one takes more writes. */
+  /** Batches that haven't been sent yet. New writes are only added to the last batch. */
   const unsent: { readonly writes: Waiting[]; bytes: number }[] = [];
   const counted = new Set<Waiting[]>();
   let inFlight = 0;
@@ -52,7 +55,7 @@ export function createBatcher<Write, Response>(
       (responses) =>
         batch.forEach((one, at) => one.resolve((responses[at] ?? missing) as Response)),
       (error: unknown) => {
-        // A single write may have caused the rejection, so each is retried alone. Otherwise it would fail the others.
+        // If the database rejected the batch, retry each write separately, so that one bad write doesn't fail the rest.
         for (const one of batch)
           if (batch.length > 1 && isRejection(error)) void sendBatch([one], false);
           else one.reject(error);
@@ -89,19 +92,19 @@ export function createBatcher<Write, Response>(
       batch.bytes += bytes;
       const count = batch.writes.push({ write, resolve, reject });
       if (count >= MAX_CLAIM_BATCH) return flush();
-      // The first write of a batch decides when it is sent.
+      // Only the first write in a batch schedules the flush.
       if (count > 1) return;
       if (inFlight === 0) defer(flush);
       else cancelWait = timer.after(MAX_WAIT_MS, flush);
     });
 }
 
-/** A `defer` that waits only for the code that is running now. */
+/** A `defer` function that waits only until the current synchronous code has finished. */
 export function afterMicrotask(run: () => void): void {
   void Promise.resolve().then(run);
 }
 
-/** A `defer` that waits for a turn of the event loop, so that the writes of other jobs can join. */
+/** A `defer` function that waits one event loop iteration, so that other jobs' writes can join the batch. */
 export function afterTurn(timer: Timer): (run: () => void) => void {
   return (run) => void (timer.turn?.() ?? timer.sleep(0)).then(run);
 }

@@ -1,4 +1,4 @@
-/** The type of an object without its undefined values, for `exactOptionalPropertyTypes`. */
+/** Makes properties that can be undefined optional instead, to satisfy `exactOptionalPropertyTypes`. */
 export type Defined<Shape> = {
   [Key in keyof Shape as undefined extends Shape[Key] ? never : Key]: Shape[Key];
 } & {
@@ -45,12 +45,12 @@ interface Weighted {
 }
 
 /**
- * Gives the order in which one claim tries several queues. The order is random, and queues with a higher weight are more often
- * first. Over many claims, each queue gets its share, even if another queue has far more jobs. No state is kept between
+ * Returns the order in which a claim should try the queues. The order is random, but queues with higher weights are more likely
+ * to come first. Over many claims, each queue gets its share even if another queue has far more jobs. No state is kept between
  * claims.
  *
- * Each queue gets one random number u, and the smallest -ln(u)/weight comes first. This equals a weighted draw without
- * replacement (Efraimidis and Spirakis 2006).
+ * Each queue draws a random number u, and the queues are sorted by -ln(u)/weight in ascending order. This is equivalent to
+ * weighted sampling without replacement (Efraimidis and Spirakis 2006).
  *
  * @param random returns a number in [0, 1); called once per queue
  * @example weightedOrder([{ name: 'a', weight: 3 }, { name: 'b', weight: 1 }], random.next) // mostly ['a', 'b']

@@ -1,6 +1,6 @@
 /**
- * The settings that every deployment reads. Extensions and platforms read their own. The database is not a setting: apps can pass
- * their own, and then `DATABASE_URL` may belong to something else.
+ * The settings that every deployment reads. Extensions and platforms read their settings separately. `DATABASE_URL` isn't
+ * included, because an app can pass in a database directly and use that variable for something else.
  */
 import {
   MAX_CONCURRENCY,
@@ -21,16 +21,19 @@ import type { Variables } from './settings.ts';
 import { milliseconds } from './time.ts';
 import type { Duration } from './time.ts';
 
-/** Time between regular checks of an idle database. Each check wakes a serverless database for five minutes (docs/run/costs.md). */
+/**
+ * How often an idle database is checked for work. Each check keeps a serverless database awake for five minutes
+ * (docs/run/costs.md).
+ */
 const DEFAULT_SAFETY_SWEEP_MINUTES = 60;
-/** Cloudflare keeps an invocation for 30 s after its response. */
+/** Stays below the 30 s for which Cloudflare keeps an invocation alive after it responds. */
 const MAX_SUSPEND_GRACE_MS = 25_000;
 const MAX_RETENTION_DAYS = 36_500;
 
 export const CORE_SETTINGS = {
-  /** Names this deployment, such as `staging`. Undefined: the host's variables do. */
+  /** This deployment's name, such as `staging`. If unset, it is derived from the host's environment variables. */
   environment: ['LEASEHOLD_ENVIRONMENT', textSetting(() => true, 'must be text').optional()],
-  /** Signs bearer tokens. Without it, no token is accepted. */
+  /** The secret for signing bearer tokens. If unset, all tokens are rejected. */
   authSecret: [
     'LEASEHOLD_AUTH_SECRET',
     secretSetting(
@@ -38,11 +41,14 @@ export const CORE_SETTINGS = {
       `must be at least ${MIN_AUTH_SECRET_BYTES} bytes`,
     ).optional(),
   ],
-  /** The public address of Leasehold in this app. Alerts link to it. `ctx.signalUrl` needs it, and checks it. */
+  /**
+   * The public URL where this app serves Leasehold. It is used for links in alerts, and is required and validated by
+   * `ctx.signalUrl`.
+   */
   url: ['LEASEHOLD_URL', textSetting(() => true, 'must be text').optional()],
-  /** The shortest pause between two writes of a job's output. Undefined: that of each kind of output. */
+  /** The minimum interval between writes of a job's output. If unset, each kind of output uses its default interval. */
   outputIntervalMs: ['LEASEHOLD_OUTPUT_INTERVAL_MS', integerSetting(100, 60_000).optional()],
-  /** The timer queries an idle database this often. Undefined: only when a job is due. */
+  /** How often the timer checks an idle database. If undefined, the timer only fires when a job is due. */
   safetySweepMs: [
     'LEASEHOLD_SAFETY_SWEEP_MINUTES',
     textSetting(
@@ -58,21 +64,21 @@ export const CORE_SETTINGS = {
 export interface EventRetention {
   /** How many days a published event's payload is kept. Default: 30. */
   readonly payloadDays?: number;
-  /** How many days the event itself is kept. At least 2, and at least `payloadDays`. Default: 90. */
+  /** How many days the event itself is kept. Must be at least 2, and no less than `payloadDays`. Default: 90. */
   readonly eventDays?: number;
-  /** How long a receiver remembers the id of an event. Default: 90. */
+  /** How many days a receiver keeps an event's id to detect duplicates. Default: 90. */
   readonly inboxDays?: number;
 }
 
 /** Only tests turn these off. */
 export interface Switches {
-  /** Off: a new job starts no worker itself, and waits for the timer. */
+  /** If false, enqueuing a job doesn't start a worker, so the job waits for the timer. */
   readonly insertPokes?: boolean;
-  /** Off: there is no timer, and only a tick runs the dispatcher. */
+  /** If false, no wake-up timer is set, so the dispatcher only runs on a tick. */
   readonly timedWakes?: boolean;
 }
 
-/** What an app sets in its code. */
+/** Options that an app sets in code rather than through environment variables. */
 export interface ConfigOptions extends Switches {
   readonly name?: string;
   readonly maxConcurrency?: number;
@@ -81,20 +87,20 @@ export interface ConfigOptions extends Switches {
   readonly eventRetention?: EventRetention;
 }
 
-/** The core's settings, checked and frozen. Secrets are never printed. */
+/** The validated, frozen core settings. Secrets are redacted when printed. */
 export type Config = ReturnType<typeof parseConfig>;
 
 /**
- * Reads the core's settings, once per cold start.
+ * Parses the core settings. Called once per cold start.
  *
- * @throws {LeaseholdError} `config_invalid` with all problems at once, by name; it never contains their values
+ * @throws {LeaseholdError} `config_invalid`, listing the name of every invalid setting but never its value
  * @example parseConfig({ LEASEHOLD_SAFETY_SWEEP_MINUTES: '5' }).safetySweepMs // 300_000
  */
 export function parseConfig(variables: Variables, options: ConfigOptions = {}) {
   return Object.freeze({ ...parseSettings(variables, CORE_SETTINGS), ...parseOptions(options) });
 }
 
-/** @throws {LeaseholdError} `config_invalid`, by option */
+/** @throws {LeaseholdError} `config_invalid`, with the name of the invalid option */
 export function parseOptions(options: ConfigOptions) {
   const { maxConcurrency, jobsPerInvocation, insertPokes = true, timedWakes = true } = options;
   const eventRetention = parseArguments('eventRetention', options.eventRetention ?? {}, {
@@ -108,7 +114,7 @@ export function parseOptions(options: ConfigOptions) {
   }
   return {
     appName: options.name,
-    // Where one of these three is undefined, the code that uses it chooses the default.
+    // These three options may stay undefined, because their defaults are chosen by the code that uses them.
     maxConcurrency: checkCount('maxConcurrency', maxConcurrency, MAX_CONCURRENCY),
     jobsPerInvocation: checkCount('jobsPerInvocation', jobsPerInvocation, MAX_JOBS_PER_INVOCATION),
     suspendGraceMs: parseGrace(options.suspendGrace),
@@ -123,7 +129,7 @@ function parseGrace(grace: Duration | undefined): number | undefined {
     const graceMs = grace === undefined ? undefined : milliseconds(grace);
     if ((graceMs ?? 0) <= MAX_SUSPEND_GRACE_MS) return graceMs;
   } catch {
-    // The message below also names the option.
+    // Ignore the parse error, because the error thrown below says which option is invalid.
   }
   throw settingError('suspendGrace', "must be a duration from '0 s' to '25 s'");
 }

@@ -1,4 +1,6 @@
-/** The pages of the dashboard, and how to read their paths. The script shows them, and the server gives 404 for all others. */
+/**
+ * The dashboard's pages and path parsing. The browser script renders these pages, and the server returns 404 for any other path.
+ */
 import { percentDecode } from './http.ts';
 
 export const PAGE_NAMES = {
@@ -16,7 +18,7 @@ export const PAGE_NAMES = {
 export type Page = keyof typeof PAGE_NAMES;
 export const PAGES = Object.keys(PAGE_NAMES) as Page[];
 
-/** The filters of a page. */
+/** A page's filters, taken from the query string. */
 export type Filters = Readonly<Record<string, string>>;
 
 export type Place = { readonly query: Filters } & (

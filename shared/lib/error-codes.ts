@@ -1,6 +1,6 @@
 /**
- * The stable, public codes of all errors (docs/reference/errors.md), each with its HTTP status and with what the caller or the
- * operator can do about it. errors.ts imports only the type, so that a cold start does not load these texts.
+ * The stable, public error codes (docs/reference/errors.md), each with an HTTP status and a suggested fix for the caller or
+ * operator. errors.ts imports only the type, so that these strings aren't loaded on a cold start.
  */
 export const PROBLEMS = {
   invalid_json: {

@@ -2,14 +2,14 @@ import type { PROBLEMS } from './error-codes.ts';
 import type { LogFields } from './ports.ts';
 
 /**
- * The key under which our errors carry their kind. An app may have two copies of this package installed. Each copy has its own
- * classes, so `instanceof` is false for the errors of the other copy. But both share this key.
+ * The property that identifies which kind of error this is. `instanceof` isn't reliable, because an app may have two copies of
+ * this package installed, each with separate classes. This symbol is the same in both copies.
  */
 export const ERROR_KIND = Symbol.for('leasehold.v1.errorKind');
 
 /**
- * Like `instanceof`, but also true for an error of another copy of this package. Never throws, even if `thrown` is a proxy that
- * does.
+ * Like `instanceof`, but also matches errors from another copy of this package. Never throws, even if `thrown` is a proxy that
+ * throws on access.
  *
  * @example if (isKind(thrown, Snooze)) return thrown.after;
  */
@@ -26,9 +26,9 @@ export function isKind<Kind extends { readonly [ERROR_KIND]: string }>(
 
 export type ErrorCode = keyof typeof PROBLEMS;
 
-/** One invalid field of a request. */
+/** An invalid field in a request. */
 export interface FieldProblem {
-  /** JSON path of the field, such as `payload.items[2].name`; `$` is the whole body. */
+  /** The field's JSON path, such as `payload.items[2].name`, or `$` for the whole body. */
   readonly path: string;
   readonly message: string;
 }
@@ -50,11 +50,11 @@ export class LeaseholdError extends Error {
   declare readonly code: ErrorCode;
   /** The invalid fields, if the input was invalid. */
   declare readonly problems: readonly FieldProblem[];
-  /** Seconds after which the same call may succeed. */
+  /** How many seconds to wait before retrying the call. */
   declare readonly retryAfterSeconds: number | undefined;
-  /** SQLSTATE, when Postgres gave one. */
+  /** The SQLSTATE, if the error came from Postgres. */
   declare readonly sqlState: string | undefined;
-  /** Extra values for programs that handle this error. Over HTTP, each becomes a field of the error response. */
+  /** Machine-readable details about the error. Over HTTP, each value becomes a field in the error response. */
   declare readonly facts: ErrorFacts;
 
   constructor(code: ErrorCode, message: string, options: Details & { cause?: unknown } = {}) {
@@ -71,12 +71,12 @@ export class LeaseholdError extends Error {
   }
 }
 
-/** The code of an error. An unexpected error is an `internal_error`. */
+/** Returns an error's code, or `internal_error` if it isn't a `LeaseholdError`. */
 export function getErrorCode(thrown: unknown): ErrorCode {
   return thrown instanceof LeaseholdError ? thrown.code : 'internal_error';
 }
 
-/** Puts the app's name before an error of its database or its settings, which would read the same for each app. */
+/** Prefixes database and configuration errors with the app's name, because the message alone doesn't show which app failed. */
 export function nameApp<Thrown>(thrown: Thrown, name: string | undefined): Thrown {
   if (!name || !(thrown instanceof LeaseholdError)) return thrown;
   const { code, message, stack = '' } = thrown;
@@ -90,9 +90,10 @@ export function nameApp<Thrown>(thrown: Thrown, name: string | undefined): Throw
 const MAX_LOGGED_CHARS = 500;
 const MAX_LOGGED_FRAMES = 10;
 
-/** Where the message of a foreign error carries data. */
+/** Matches the parts of a third-party error message that may contain user data or secrets. */
 const DATA_IN_MESSAGE = [
-  // From a bracket to the end, or from the first quote to the last: JSON.parse and Postgres quote their input. Names in code stay.
+  // JSON.parse and Postgres echo their input, so match from an opening bracket to the end, or from the first quote to the last.
+  // Quoted property, package and module names are kept.
   /[{[].*|(?<!\w|reading |setting |package |module )["'`](?:.*["'`]|.*)/gs,
   /\w+:\/\/\S+|[\w.+-]+@\S+/g, // URLs and email addresses
   /(?<=bearer |basic |(?:password|secret|token|key)\w* ?[=:] ?)\S+/gi,
@@ -100,10 +101,11 @@ const DATA_IN_MESSAGE = [
 ];
 
 /**
- * Describes a caught error for the log. Use it wherever an error is caught and not thrown again. It never throws.
+ * Converts a caught error to log fields. Use this wherever an error is caught and not rethrown. Never throws.
  *
- * @returns `code` and the message as `error`. An unexpected error also has its `stack`. Its message, and that of its cause, lose
- *   all that may be a secret or a payload: quoted text, JSON, URLs, email addresses, passwords and tokens.
+ * @returns `code`, the message as `error`, and `stack` if the error is unexpected. In the messages of causes and unexpected
+ *   errors, anything that could be a secret or a payload is redacted: quoted text, JSON, URLs, email addresses, passwords and
+ *   tokens.
  * @example log.error('poll_failed', errorFields(error));
  */
 export function errorFields(thrown: unknown): LogFields {
@@ -115,7 +117,7 @@ export function errorFields(thrown: unknown): LogFields {
       if (thrown instanceof LeaseholdError && code !== 'internal_error') {
         return { code, sql_state: thrown.sqlState, error: message, cause };
       }
-      // A stack begins with the message, which may have many lines.
+      // Strip the message from the stack first, because a multiline message could be mistaken for stack frames.
       const frames = stack.replace(message, '').match(/(?<=^ +)at .*/gm);
       return {
         code,
@@ -125,7 +127,7 @@ export function errorFields(thrown: unknown): LogFields {
       };
     }
   } catch {
-    // A getter or a proxy has thrown.
+    // A getter or proxy threw, so fall back to the generic message.
   }
   return { code: 'internal_error', error: `A value of type ${typeof thrown} was thrown.` };
 }
@@ -138,12 +140,12 @@ function redactMessage({ name, message }: Error): string {
   return `${name}: ${redacted}`;
 }
 
-/** Creates the error `invalid_request` without a list of fields. */
+/** Creates an `invalid_request` error that isn't tied to specific fields. */
 export function invalid(message: string): LeaseholdError {
   return new LeaseholdError('invalid_request', message);
 }
 
-/** Creates an error from invalid fields. Its message names the first one. */
+/** Creates an `invalid_request` error from a list of invalid fields. The message describes the first field. */
 export function invalidRequest(problems: readonly FieldProblem[]): LeaseholdError {
   const [first] = problems;
   const more = problems.length > 1 ? ` (and ${problems.length - 1} more)` : '';
@@ -162,7 +164,7 @@ export class HttpError extends LeaseholdError {
   }
 }
 
-/** Whether the database rejected the call and changed nothing. After any other error, it may have changed something. */
+/** Whether the database rejected the call without changing anything. With any other error, the call may have taken effect. */
 export function isRejection(error: unknown): boolean {
   return (
     error instanceof LeaseholdError &&
@@ -170,7 +172,10 @@ export function isRejection(error: unknown): boolean {
   );
 }
 
-/** In JavaScript, an unknown option would be ignored, such as a `tx` that the call cannot join. */
+/**
+ * Throws if there is an unknown option. Without type checking, it would be silently ignored, for example a `tx` passed to a call
+ * that doesn't support transactions.
+ */
 export function checkKnownOptions(call: string, options: object, known: readonly string[]): void {
   const unknown = Object.keys(options).find((name) => !known.includes(name));
   if (unknown === undefined) return;

@@ -1,19 +1,19 @@
 /** One server-sent event. */
 export interface StreamMessage {
-  /** `message` if the sender gave no name. */
+  /** The event name, or `message` if the sender didn't specify one. */
   readonly event: string;
   readonly data: string;
 }
 
-/** This API never sends longer lines. The limit keeps a faulty sender from filling the reader's memory. */
+/** Stops a faulty sender from exhausting the client's memory. Our API never sends lines longer than this. */
 const MAX_LINE_CHARS = 64 * 1024 * 1024;
 
 /**
- * Parses server-sent events from pieces of text, by the rules of the HTML standard: it skips comments and events without
- * data, and an id becomes valid at the end of its event.
+ * Incrementally parses server-sent events from chunks of text. As the HTML standard specifies, comments and events without data
+ * are skipped, and an id only takes effect once its event is complete.
  */
 export class EventStreamParser {
-  /** Id of the last complete event, also of one without data. */
+  /** The id of the last complete event, even if that event had no data. */
   lastEventId: string | undefined;
   /** How long a reader should wait before it reconnects. */
   retryMs: number | undefined;
@@ -22,9 +22,9 @@ export class EventStreamParser {
   #data: string[] = [];
   #id: string | undefined;
 
-  /** @returns the events that this piece completes */
+  /** @returns the events completed by this chunk */
   push(piece: string): StreamMessage[] {
-    // A carriage return at the end may be the first half of a line break.
+    // Hold back a trailing carriage return, because it may be the first half of a CRLF.
     const text = this.#rest + piece;
     const end = text.endsWith('\r') ? text.length - 1 : text.length;
     const lines = text.slice(0, end).split(/\r\n|\n|\r/);

@@ -17,7 +17,7 @@ import { hasFields } from './values.ts';
 
 const MAX_SCHEDULE_NAME_CHARS = 128;
 
-/** The schemas that have a name in the OpenAPI document. Not zod's global registry, which belongs to the app. */
+/** The named schemas in the OpenAPI document. We avoid zod's global registry, because it is shared with the app. */
 export const NAMED_SCHEMAS = new Map<string, z.ZodType>();
 
 export function named<Schema extends z.ZodType>(name: string, schema: Schema): Schema {
@@ -25,13 +25,13 @@ export function named<Schema extends z.ZodType>(name: string, schema: Schema): S
   return schema;
 }
 
-/** A whole number in a range, both ends included. The error message states the range. */
+/** An integer from `min` to `max`, inclusive. The error message states the range. */
 export function integer(min: number, max: number): z.ZodType<number, number> {
   const rule = `must be an integer from ${min} to ${max}`;
   return z.int(stating(rule)).min(min, rule).max(max, rule);
 }
 
-/** The same for a query parameter, which always arrives as text. */
+/** Like `integer`, but for query parameters, which always arrive as strings. */
 export function integerText(min: number, max: number): z.ZodType<number, string> {
   const rule = `must be an integer from ${min} to ${max}`;
   return z
@@ -42,26 +42,26 @@ export function integerText(min: number, max: number): z.ZodType<number, string>
     .meta({ type: 'integer', minimum: min, maximum: max });
 }
 
-/** A number of seconds, fractions allowed. */
+/** A number of seconds, which may be fractional. */
 export function seconds(min: number, max: number): z.ZodType<number, number> {
   const rule = `must be a number of seconds from ${min} to ${max}`;
   return z.number(stating(rule)).min(min, rule).max(max, rule);
 }
 
-/** An array of 1 to `max` items. The error message calls them `what`. */
+/** An array of 1 to `max` items. `what` is the plural noun to use for the items in the error message. */
 export function arrayOf<Item extends z.ZodType>(item: Item, max: number, what: string) {
   const rule = `must be an array of 1 to ${max} ${what}`;
   return z.array(item, stating(rule)).min(1, rule).max(max, rule);
 }
 
-/** One of these words. The error message lists them. */
+/** One of the given strings. The error message lists the allowed values. */
 export function oneOf<const Word extends string>(words: readonly Word[]) {
   return z.enum(words, stating(`must be one of ${words.map((word) => `"${word}"`).join(', ')}`));
 }
 
 /**
- * Text that must be stored as it is. Its length is counted in characters, as in Postgres. Tabs and line breaks are allowed;
- * other control characters are rejected, because they are invisible.
+ * A string that is stored verbatim. Its length is measured in code points, as in Postgres. Tabs and line breaks are allowed, but
+ * other control characters are rejected because they are invisible.
  */
 export function text(min: number, max: number): z.ZodType<string, string> {
   const rule = `must be a string of ${min} to ${max} characters`;
@@ -69,7 +69,7 @@ export function text(min: number, max: number): z.ZodType<string, string> {
   return checkedText(rule, isValid, { minLength: min, maxLength: max });
 }
 
-/** A reason or a note. It is cleaned and shortened, and rejected only if it is required and empty. */
+/** Free text such as a reason or a note. It is sanitized and truncated, and only rejected if it is required but empty. */
 export function textForPeople(min: 0 | 1, max: number): z.ZodType<string, string> {
   const rule = min === 0 ? 'must be a string' : 'must be a non-empty string';
   return z
@@ -79,7 +79,7 @@ export function textForPeople(min: 0 | 1, max: number): z.ZodType<string, string
     .meta({ description: `${rule}; ${max} characters are kept` });
 }
 
-/** Text in a worker's report. It is cleaned and shortened, but never rejected. Null and empty text count as no text. */
+/** A string in a worker's report. It is sanitized and truncated rather than rejected. Null is treated as an empty string. */
 export function reportedText(max: number): z.ZodType<string, string | null> {
   const rule = 'must be a string';
   return z
@@ -89,14 +89,14 @@ export function reportedText(max: number): z.ZodType<string, string | null> {
     .meta({ description: `${rule}; ${max} characters are kept` });
 }
 
-/** A key or a tag. It is compared with others, so it must not contain control characters. */
+/** A key or tag. Control characters aren't allowed, because these values are used for matching. */
 export function keyText(max: number): z.ZodType<string, string> {
   const rule = `must be 1 to ${max} characters, with no control characters`;
   const isValid = (value: string) => fits(value, 1, max) && !/\p{Cc}/u.test(value);
   return checkedText(rule, isValid, { minLength: 1, maxLength: max, pattern: '^\\P{Cc}*$' });
 }
 
-/** Selects by a text that a worker has reported, so it allows every character that `reportedText` keeps. */
+/** A filter on text that a worker reported. It accepts every character that `reportedText` preserves. */
 export function reportedTextFilter(max: number): z.ZodType<string, string> {
   const rule = `must be a string of 1 to ${max} characters`;
   const isValid = (value: string) => value !== '' && value === safeText(value, max);
@@ -108,7 +108,7 @@ function checkedText(rule: string, isValid: (value: string) => boolean, keywords
   return z.string(stating(rule)).refine(isValid, rule).meta(meta);
 }
 
-/** Whether a text is well-formed and has this many code points. One that is far too long is rejected without counting. */
+/** Whether a string is well-formed Unicode with `min` to `max` code points. Very long strings are rejected without counting. */
 function fits(value: string, min: number, max: number): boolean {
   if (value.length > 2 * max || !value.isWellFormed()) return false;
   const { length } = Array.from(value);
@@ -117,7 +117,7 @@ function fits(value: string, min: number, max: number): boolean {
 
 export const queueName = name(MAX_QUEUE_NAME_CHARS);
 export const typeName = name(MAX_TYPE_NAME_CHARS);
-/** The type of a job that a caller adds. */
+/** A job type that callers are allowed to enqueue. */
 export const newJobType = typeName.refine(
   (type) => !isReservedType(type),
   'is reserved: only Leasehold adds types that begin with "leasehold.", or end with ".onDead" or ".onCancel"',
@@ -132,7 +132,7 @@ function name(maxChars: number) {
 const INSTANT_RULE =
   'must be an RFC 3339 date and time with a zone, such as "2030-01-31T12:00:00Z"';
 
-/** A date and time. It is converted to UTC, because Postgres does not read every form that RFC 3339 allows. */
+/** A timestamp. It is normalized to UTC, because Postgres doesn't accept every format that RFC 3339 allows. */
 export const instant = z.iso
   .datetime({ offset: true, ...stating(INSTANT_RULE) })
   .transform(utcInstant)
@@ -146,10 +146,10 @@ export const jobId = z.uuidv7(stating(JOB_ID_RULE)).transform((id) => id.toLower
 
 const CLAIM_ID_RULE = 'must be a UUID, a new one for each claim';
 
-/** Identifies one claim. A caller that got no response repeats the claim with the same id and gets the same jobs. */
+/** Makes a claim idempotent. If the response is lost, the caller retries with the same id and receives the same jobs. */
 export const claimId = z.guid(stating(CLAIM_ID_RULE)).transform((id) => id.toLowerCase());
 
-/** A 64-bit number. The API sends it as text, because a JavaScript number would round it. */
+/** A 64-bit integer. The API sends it as a string, because a JavaScript number would lose precision. */
 export const fencingToken = checkedText(
   'must be the fencing token that came with the job: a whole number as a string, such as "7"',
   (value) => /^[1-9][0-9]{0,18}$/.test(value) && BigInt(value) < 2n ** 63n,
@@ -158,7 +158,7 @@ export const fencingToken = checkedText(
 
 const chunkSeq = integer(1, 999_999_999).optional();
 
-/** What each write of a worker says about its lease. `migrations/routines/leases/fence.sql` explains it. */
+/** The fields that a worker sends with every write to prove that it holds the lease. See `migrations/routines/leases/fence.sql`. */
 export const leaseFields = {
   fencing_token: fencingToken,
   claim_id: claimId.optional().meta({
@@ -172,10 +172,10 @@ export const leaseFields = {
 };
 
 /**
- * Any JSON value up to a certain size. It is a custom schema that returns the value as it came, because other zod schemas
- * build a new object and drop a key named `__proto__`.
+ * Any JSON value up to the given size. This is a custom schema that passes the value through unchanged, because zod's built-in
+ * schemas copy objects and drop any key named `__proto__`.
  *
- * @param maxBytes size of the compact JSON text in UTF-8
+ * @param maxBytes the maximum size of the value as compact, UTF-8 encoded JSON
  */
 export function jsonWithin(maxBytes: number): z.ZodType<JsonValue, JsonValue> {
   return z
@@ -193,7 +193,7 @@ export function jsonWithin(maxBytes: number): z.ZodType<JsonValue, JsonValue> {
 const ANNOTATIONS_RULE =
   'must have the shape of its value, with "Date", "BigInt", "Uint8Array", "Set", "Map", "Error", "Escaped", or ["Set", "Map" or "Escaped", the annotations inside]';
 
-/** Says which values in some JSON are of a type that JSON lacks. The database limits the size. */
+/** Marks the values in a JSON document that represent non-JSON types, such as `Date`. The database enforces the size limit. */
 export const typeAnnotations = z
   .custom<JsonValue>(isTypeAnnotations, stating(ANNOTATIONS_RULE))
   .meta({ description: ANNOTATIONS_RULE });
@@ -209,7 +209,7 @@ function isTypeAnnotations(value: unknown): boolean {
 
 const HEADERS_RULE = `must be an object of strings, with at most ${MAX_JOB_HEADERS_BYTES} bytes as JSON text`;
 
-/** Short texts that travel beside the payload, such as the trace context. */
+/** String metadata that accompanies the payload, such as the trace context. */
 export const jobHeaders = z
   .custom<Readonly<Record<string, string>>>(isJobHeaders, stating(HEADERS_RULE))
   .meta({
@@ -218,7 +218,7 @@ export const jobHeaders = z
     description: HEADERS_RULE,
   });
 
-// Not z.record, because it silently drops a key named __proto__.
+// We can't use z.record here, because it silently drops a key named __proto__.
 function isJobHeaders(value: unknown): boolean {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return false;
   return (
@@ -227,7 +227,7 @@ function isJobHeaders(value: unknown): boolean {
   );
 }
 
-/** The optional parameter with which a list continues. Each list has its own pattern. */
+/** The optional cursor parameter for fetching the next page. Each list endpoint has a different cursor pattern. */
 export function pageCursor(
   pattern: RegExp,
   rule = 'must be the next_cursor of an earlier response',
@@ -235,29 +235,29 @@ export function pageCursor(
   return z.string(stating(rule)).regex(pattern, rule).optional();
 }
 
-/** The parameter `limit` of every list. */
+/** The `limit` parameter that all list endpoints share. */
 export const pageLimit = integerText(1, MAX_PAGE_SIZE).default(DEFAULT_PAGE_SIZE);
 
-/** The name of a step, as its job shows it. In a loop, it includes the loop and the iteration. */
+/** A step's full name, as shown in its job. For a step inside a loop, this includes the loop name and the iteration. */
 export const stepName = keyText(MAX_STEP_NAME_CHARS);
 
-/** Parts of responses. Responses may gain fields, so clients must ignore fields that they do not know. */
+/** Building blocks for response schemas. Later versions may add fields, so clients must ignore unknown fields. */
 
 /** A date and time in UTC. */
 export const instantText = z.string().meta({ format: 'date-time' });
 
 export const uuidText = z.string().meta({ format: 'uuid' });
 
-/** A 64-bit number as text, because a JavaScript number would round it. */
+/** A 64-bit integer, sent as a string because a JavaScript number would lose precision. */
 export const bigIntText = z.string().meta({ pattern: '^[0-9]{1,19}$' });
 
 export const count = z.int().min(0);
 
-/** A count that stops at a limit. `capped` is true when there are more. */
+/** A count with an upper limit. `capped` is true if the real number is higher. */
 export const cappedCount = z.object({ count, capped: z.boolean() });
 export type CappedCount = z.infer<typeof cappedCount>;
 
-/** Any JSON value, returned as it came. */
+/** Any JSON value, passed through unchanged. */
 export const anyJson: z.ZodType<JsonValue> = z
   .custom<JsonValue>((value) => value !== undefined)
   .meta({ description: 'can be any JSON value' });
@@ -266,12 +266,12 @@ export const anyObject: z.ZodType<JsonObject> = z
   .custom<JsonObject>((value) => typeof value === 'object' && value !== null)
   .meta({ type: 'object' });
 
-/** The cursor of the next page, or null on the last page. A page may be short although more pages follow. */
+/** The cursor for the next page, or null on the last page. A page can be shorter than the limit even if more pages follow. */
 export const nextCursor = z.string().nullable();
 
 /**
- * One of these words, or a word that a later version adds. The schema accepts every string, and the type names the words
- * that this version knows. Clients need a branch for unknown words.
+ * An enum that later versions may extend. The schema accepts any string, while the TypeScript type lists only the currently known
+ * values. Clients must handle unknown values.
  */
 export function openEnum<const Word extends string>(words: readonly Word[]): z.ZodType<Word> {
   return z
@@ -279,7 +279,7 @@ export function openEnum<const Word extends string>(words: readonly Word[]): z.Z
     .meta({ type: 'string', 'x-extensible-enum': [...words] });
 }
 
-/** Most examples in the API document are about this job. */
+/** The sample job id used in most of the OpenAPI examples. */
 export const JOB_ID = '0193a1b2-c3d4-7e5f-8a6b-0123456789ab';
 export const CLAIM_ID = '0193a1b2-d000-7000-8000-00000000c1a1';
 

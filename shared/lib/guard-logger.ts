@@ -1,8 +1,8 @@
 import type { LogFields, Logger } from './ports.ts';
 
 /**
- * Returns the logger of the app, or ours if it has none. If the app's logger fails, the line goes to ours: a broken logger must not
- * change how a job ends, nor make `enqueue` fail after its commit.
+ * Wraps the app's logger, falling back to ours if the app has no logger or its logger throws. Otherwise a broken logger could
+ * change a job's outcome, or make `enqueue` fail after it has committed.
  */
 export function guardLogger(log: Logger | undefined, ours?: Logger): Required<Logger> {
   const write =
@@ -18,7 +18,10 @@ export function guardLogger(log: Logger | undefined, ours?: Logger): Required<Lo
   return { debug: write('debug'), info: write('info'), warn: write('warn'), error: write('error') };
 }
 
-/** Calls a function of the app that we don't wait for. It may be async, and an unhandled rejection would end the process. */
+/**
+ * Calls an app callback without awaiting it, and passes any error to `onError`. The callback may be async, and an unhandled
+ * rejection would crash the process.
+ */
 export function callUnawaited(call: () => unknown, onError: (error: unknown) => void): void {
   try {
     Promise.resolve(call()).catch(onError);
@@ -27,10 +30,10 @@ export function callUnawaited(call: () => unknown, onError: (error: unknown) => 
   }
 }
 
-/** Libraries differ in where they expect the fields, and drop those that stand elsewhere. */
+/** Orders the arguments to suit the app's logging library, because libraries drop fields that are in the wrong position. */
 function toArguments(log: object, message: string, fields: LogFields | undefined): unknown[] {
   if (fields === undefined) return [message];
-  // winston and the console would take a "%d" in the message for a placeholder, and the fields for its value.
+  // Handle "%" specially, because winston and the console would treat a "%d" in the message as a placeholder for the fields.
   if ('transports' in log && message.includes('%')) return [{ ...fields, message }];
   if ('timeLog' in log) return [message.replaceAll('%', '%%'), fields];
   const isPinoOrBunyan = 'levels' in log && 'child' in log && !('transports' in log);

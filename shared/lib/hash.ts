@@ -1,8 +1,8 @@
 const MAX_HASHED_OBJECTS = 20_000;
 
 /**
- * Returns 32 bits that change with a value: with its fields in any order, the source of its functions, and the rules of its
- * schemas. It is FNV-1a, because Web Crypto would be asynchronous, and an attacker gains nothing by forging it.
+ * Returns a 32-bit hash of a value, covering its fields (regardless of order), its functions' source code and its schemas' rules.
+ * We use FNV-1a because Web Crypto is asynchronous, and an attacker would gain nothing from a collision.
  */
 export function hashCode(value: unknown, from = 0x811c9dc5, seen = new Set<unknown>()): number {
   let hash = from;
@@ -15,7 +15,8 @@ export function hashCode(value: unknown, from = 0x811c9dc5, seen = new Set<unkno
       return hash;
     }
     seen.add(value);
-    // A schema of zod 3 or 4 has its rules in one field, beside many methods and caches. Reading a default would compute it.
+    // For a zod 3 or 4 schema, hash only its definition, not its many methods and caches. Skip `defaultValue`, because reading it
+    // would evaluate the default.
     const { _zod, _def, shape } = value as {
       _zod?: { def: object };
       _def?: object;
@@ -26,7 +27,7 @@ export function hashCode(value: unknown, from = 0x811c9dc5, seen = new Set<unkno
       if (fields === value || key !== 'defaultValue')
         hash = hashCode((key === 'shape' && shape) || fields[key], hashCode(key, hash, seen), seen);
   } catch {
-    // A getter of a schema may throw. The hash then only misses that part.
+    // If a schema's getter throws, leave that part out of the hash.
   }
   return hash;
 }

@@ -1,14 +1,17 @@
-/** Small pieces of HTTP for both sides: statuses, URLs, media types, `Retry-After`, and the bodies of responses. */
+/** HTTP helpers for both client and server code: statuses, URLs, media types, `Retry-After` and response bodies. */
 import { waitAtMost } from './async.ts';
 import { RESPONSE_BODY_MS } from './limits.ts';
 import type { Timer } from './ports.ts';
 
-/** Whether a retry may succeed: 408, 425, 429 and every 5xx. */
+/** Whether the status is retryable: 408, 425, 429 or any 5xx. */
 export function isTransientStatus(status: number): boolean {
   return status >= 500 || [408, 425, 429].includes(status);
 }
 
-/** In the fetch standard, a redirect that is not followed has status 0. Node and Workers show the real status. */
+/**
+ * Treats 0 as a redirect, because the fetch standard gives unfollowed redirects that status. Node and Cloudflare Workers expose
+ * the real status instead.
+ */
 export function isRedirectStatus(status: number): boolean {
   return status === 0 || (status >= 300 && status < 400);
 }
@@ -17,29 +20,29 @@ export function isSuccessStatus(status: number): boolean {
   return status >= 200 && status < 300;
 }
 
-/** The error code under which an unsuccessful response is stored and counted. */
+/** Returns the error code that is used to store and count an unsuccessful response. */
 export function statusCode(status: number): string {
   return isRedirectStatus(status) ? 'http_redirect' : `http_${status}`;
 }
 
-/** Whether a host name, as the URL parser writes it, means this machine. */
+/** Whether a host name, as normalized by the URL parser, refers to the local machine. */
 export function isLoopback(hostname: string): boolean {
   return ['localhost', '127.0.0.1', '[::1]'].includes(hostname);
 }
 
-/** Parses a URL without user, password and fragment. Gives undefined for any other text. */
+/** Parses a URL. Returns undefined if it is invalid, or contains a user name, password or fragment. */
 export function plainUrl(text: string): URL | undefined {
   const url = URL.parse(text);
   if (url === null || `${url.username}${url.password}${url.hash}` !== '') return undefined;
   return url;
 }
 
-/** Whether it is safe to send a secret to this URL: over https, or over http to this machine. */
+/** Whether it is safe to send a secret to this URL, which must use https unless it points to the local machine. */
 export function isSecureUrl({ protocol, hostname }: URL): boolean {
   return protocol === 'https:' || (protocol === 'http:' && isLoopback(hostname));
 }
 
-/** Decodes percent-encoded text. Gives undefined if the encoding is invalid. */
+/** Decodes percent-encoded text. Returns undefined if the encoding is invalid. */
 export function percentDecode(text: string): string | undefined {
   try {
     return decodeURIComponent(text);
@@ -49,8 +52,8 @@ export function percentDecode(text: string): string | undefined {
 }
 
 /**
- * Whether a `Content-Type` means JSON in UTF-8: `application/json` or a `+json` type, without a charset or with
- * `charset=utf-8`. Other parameters are ignored.
+ * Whether a `Content-Type` is UTF-8 JSON. The type must be `application/json` or end in `+json`, and the charset, if present,
+ * must be UTF-8. Other parameters are ignored.
  *
  * @example isJsonMediaType('application/cloudevents+json; charset="UTF-8"') // true
  */
@@ -67,12 +70,12 @@ export function isJsonMediaType(contentType: string | undefined): boolean {
 const MONTHS = ['jan', 'feb', 'mar', 'apr', 'may', 'jun', 'jul', 'aug', 'sep', 'oct', 'nov', 'dec'];
 
 /**
- * Reads a `Retry-After` header: a number of seconds, or an HTTP date in any of its three formats. An invalid value gives
- * undefined instead of 0, so that it does not mean "retry at once". Two headers joined by a comma are invalid too.
+ * Parses a `Retry-After` header, which is either a number of seconds or an HTTP date in any of the three formats. Returns
+ * undefined for an invalid value, because 0 would mean "retry immediately". Multiple headers joined by a comma count as invalid.
  *
- * @param header the value as `Headers.get` returns it; null if there is none
+ * @param header the result of `Headers.get`, which is null if the header is missing
  * @param nowMs milliseconds since the Unix epoch
- * @returns seconds from now, without an upper limit; 0 for a time in the past
+ * @returns the number of seconds from now (not capped), or 0 if the time is in the past
  * @example parseRetryAfter('120', clock.now()) // 120
  */
 export function parseRetryAfter(header: string | null, nowMs: number): number | undefined {
@@ -87,7 +90,7 @@ export function parseRetryAfter(header: string | null, nowMs: number): number | 
   return undefined;
 }
 
-/** The three formats of an HTTP date (RFC 9110, 5.6.7): the current one, and two old ones that must still be accepted. */
+/** The three HTTP date formats (RFC 9110, 5.6.7). Two of them are obsolete, but recipients must still accept them. */
 function dateFormats(): readonly RegExp[] {
   const day = '(?:mon|tue|wed|thu|fri|sat|sun)';
   const wholeDay = '(?:mon|tues|wednes|thurs|fri|satur|sun)day';
@@ -105,14 +108,14 @@ function toInstant(fields: Readonly<Record<string, string>>, nowMs: number): num
     Number(fields[name]),
   ) as [number, number, number, number];
   const year = fullYear(fields['year'] ?? '', nowMs);
-  // 60 is a leap second.
+  // Allow second 60, for leap seconds.
   if (month < 0 || hour > 23 || minute > 59 || second > 60) return undefined;
   const midnight = new Date(Date.UTC(year, month, day));
   if (midnight.getUTCMonth() !== month || midnight.getUTCDate() !== day) return undefined;
   return midnight.getTime() + ((hour * 60 + minute) * 60 + second) * 1000;
 }
 
-/** By the RFC, a year of two digits is never more than 50 years ahead. */
+/** Expands a two-digit year. As the RFC requires, the result is never more than 50 years in the future. */
 function fullYear(digits: string, nowMs: number): number {
   const year = Number(digits);
   if (digits.length !== 2) return year;
@@ -125,11 +128,11 @@ function fullYear(digits: string, nowMs: number): number {
 /**
  * Reads the beginning of a response body and cancels the rest.
  *
- * It never rejects, because the status of the response matters more than its body. If the body stalls, breaks off or never
- * ends, you get the text that has arrived. Bytes that are not UTF-8 become replacement characters.
+ * Never rejects, because the response's status matters more than its body. If the body stalls, is cut off or never ends, this
+ * returns the text received so far. Invalid UTF-8 is decoded as replacement characters.
  *
- * @param maxBytes limit after decompression
- * @param wait.leftMs time until the caller must be done; reading takes at most half of it
+ * @param maxBytes the maximum number of bytes to read, after decompression
+ * @param wait.leftMs the time left until the caller's deadline. At most half of it is spent reading
  */
 export async function readStart(
   response: Response,
@@ -153,20 +156,20 @@ export async function readStart(
     }
   });
   const whole = read.kind === 'value' && read.value;
-  // Don't await this: a stalled body may never confirm that it was cancelled.
+  // Don't await the cancellation, because it may never resolve if the body is stalled.
   if (!whole) void reader.cancel().catch(() => undefined);
-  // If the text is cut in the middle of a character, leave that character out.
+  // If the body was truncated in the middle of a character, `stream` drops the partial character.
   return new TextDecoder().decode(bytes.subarray(0, size), { stream: !whole });
 }
 
 /**
- * Why a request got no response, as the end of a sentence: `: ECONNREFUSED`, or nothing if the runtime gives no code. The
- * message of a network error is left out, because it may contain the URL, and a URL may contain a secret.
+ * Returns a message suffix that explains why a request got no response, such as `: ECONNREFUSED`. The suffix is empty if the
+ * error has no code. We don't use the error's message, because it may include the URL, which may contain a secret.
  *
  * @example `The target could not be reached${networkReason(error)}.`
  */
 export function networkReason(error: unknown): string {
-  // `fetch` puts the code into the cause, a DNS look-up into the error itself.
+  // DNS lookup errors have the code on the error itself, while `fetch` errors have it on the cause.
   const code =
     readErrorCode(error) ?? (error instanceof Error ? readErrorCode(error.cause) : undefined);
   if (code === undefined) return '';
@@ -178,7 +181,7 @@ function readErrorCode(error: unknown): string | undefined {
   return typeof code === 'string' && /^[A-Z][A-Z0-9_]{0,63}$/.test(code) ? code : undefined;
 }
 
-/** Returns the token of an `Authorization` header (RFC 6750), or undefined if it has none. */
+/** Returns the bearer token from an `Authorization` header (RFC 6750), or undefined if there isn't one. */
 export function parseBearerToken(header: string): string | undefined {
   return /^Bearer +([A-Za-z0-9._~+/-]+=*)$/i.exec(header)?.[1];
 }

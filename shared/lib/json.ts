@@ -1,7 +1,7 @@
 import type { FieldProblem } from './errors.ts';
 import { MAX_FIELD_PROBLEMS, MAX_JSON_DEPTH, MAX_JSON_KEYS, MAX_JSON_VALUES } from './limits.ts';
 
-/** Any value that JSON can represent, so no `undefined`, dates or big integers. */
+/** Any value that JSON can represent. This excludes `undefined`, dates and bigints. */
 export type JsonValue =
   null | boolean | number | string | readonly JsonValue[] | { readonly [key: string]: JsonValue };
 
@@ -12,24 +12,25 @@ export function isJsonObject(value: JsonValue): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-/** Size of a value as compact JSON text in UTF-8. All size limits use it. */
+/** Returns a value's size in bytes as compact, UTF-8 encoded JSON. All size limits are measured this way. */
 export function jsonTextBytes(value: unknown): number {
   return utf8Bytes(JSON.stringify(value));
 }
 
-/** Size of a text in UTF-8. */
+/** Returns a string's size in UTF-8 bytes. */
 export function utf8Bytes(text: string): number {
   return new TextEncoder().encode(text).length;
 }
 
-/** A position inside a JSON document: object keys and array positions, from the outside to the inside. */
+/** A location in a JSON document, as a list of object keys and array indexes starting from the root. */
 export type JsonPath = readonly (string | number)[];
 
 const PLAIN_KEY = /^[A-Za-z_$][A-Za-z0-9_$-]*$/;
 const MAX_KEY_CHARS = 100;
 
 /**
- * Formats a path for people. It quotes and escapes unusual keys and cuts long ones, so the text is always safe to show.
+ * Formats a path for display. Unusual keys are quoted and escaped, and long keys are truncated, so the result is always safe to
+ * show.
  *
  * @param path empty for the whole document
  * @example formatJsonPath(['jobs', 2, 'payload', 'a b']) // 'jobs[2].payload["a b"]'
@@ -57,13 +58,13 @@ export function valueAt(whole: unknown, path: JsonPath): unknown {
 }
 
 /**
- * Whether JavaScript reads a JSON number without changing it. It reads 9007199254740993 as …992, without an error. It is
- * better to reject a job than to change its order number.
+ * Whether JavaScript can parse a JSON number without losing precision. For example, it silently rounds 9007199254740993 to …992.
+ * We would rather reject a job than corrupt a value such as an order number.
  *
- * A number passes if JavaScript prints the same number that the text contains. So 1.0, 1e2 and 0.1 are fine. Too many digits,
- * 1e400 and 1e-400 are not.
+ * A number passes if parsing and printing it gives the same value. So 1.0, 1e2 and 0.1 pass, while 1e400, 1e-400 and numbers with
+ * too many digits don't.
  *
- * @param text a number as JSON allows it
+ * @param text a valid JSON number
  * @example isExactJsonNumber('0.1') // true
  * @example isExactJsonNumber('9007199254740993') // false
  */
@@ -73,19 +74,22 @@ export function isExactJsonNumber(text: string): boolean {
   return text === String(value) || canonicalDecimal(text) === canonicalDecimal(String(value));
 }
 
-/** Writes a magnitude as `digits e exponent`, without zeros at either end of the digits. So equal ones give equal texts. */
+/**
+ * Formats a number's magnitude as `digits e exponent` with no leading or trailing zeros, so that equal values produce equal
+ * strings.
+ */
 function canonicalDecimal(text: string): string {
   const [mantissa = '', exponent = 0] = text.toLowerCase().split('e');
   const [whole = '', fraction = ''] = mantissa.split('.');
   const digits = (whole + fraction).replace(/^-?0*/, '');
   if (digits === '') return '0';
-  // Not /0+$/, which takes quadratic time on a long run of zeros inside the digits.
+  // Use a loop instead of /0+$/, which takes quadratic time if there is a long run of zeros in the middle.
   let end = digits.length;
   while (digits[end - 1] === '0') end -= 1;
   return `${digits.slice(0, end)}e${Number(exponent) - fraction.length + (digits.length - end)}`;
 }
 
-/** Says whether to ignore the problems at a path, because the caller cleans the value there. */
+/** Returns true if problems at this path can be ignored, because the caller will sanitize the value. */
 type IsCleaned = (path: JsonPath) => boolean;
 
 export type JsonTextOutcome =
@@ -93,16 +97,17 @@ export type JsonTextOutcome =
   | { readonly ok: false; readonly problems: readonly FieldProblem[] };
 
 /**
- * Parses the bytes of a request body as JSON, and accepts only what can be stored exactly as it was sent. It never throws.
+ * Parses a request body as JSON, accepting only documents that can be stored exactly as sent. Never throws.
  *
  * It rejects:
  * - an empty body, a byte order mark, and any encoding but UTF-8;
  * - invalid JSON, and JSON with too many levels, keys or values;
  * - duplicate keys, U+0000, lone surrogates, and numbers that JavaScript would round.
  *
- * Each problem has the path of its value; `$` is the whole document. A key named `__proto__` is ordinary data.
+ * Each problem includes the path of the offending value, or `$` for the whole document. A key named `__proto__` is treated as
+ * ordinary data.
  *
- * @param bytes the body; the caller has checked its size
+ * @param bytes the body. The caller must check its size first
  * @example parseJsonBytes(new TextEncoder().encode('{"a":1}')) // { ok: true, value: { a: 1 } }
  */
 export function parseJsonBytes(bytes: Uint8Array, isCleaned?: IsCleaned): JsonTextOutcome {
@@ -116,7 +121,7 @@ export function parseJsonBytes(bytes: Uint8Array, isCleaned?: IsCleaned): JsonTe
   return parseJsonString(text, isCleaned);
 }
 
-/** Like `parseJsonBytes`, for text that is already decoded. The caller has checked its length. */
+/** Like `parseJsonBytes`, but for a string that is already decoded. The caller must check its length first. */
 export function parseJsonString(text: string, isCleaned?: IsCleaned): JsonTextOutcome {
   const exceeded = exceededJsonBound(text);
   if (exceeded !== undefined) return reject(`The document ${exceeded}.`);
@@ -126,7 +131,7 @@ export function parseJsonString(text: string, isCleaned?: IsCleaned): JsonTextOu
   return problems.length === 0 ? parsed : { ok: false, problems };
 }
 
-/** JSON starts with ASCII characters. So a zero in the first two bytes means UTF-16 or UTF-32. */
+/** Detects UTF-16 or UTF-32 by a byte order mark, or by a zero in the first two bytes, since JSON always starts with ASCII. */
 function looksLikeUtf16(bytes: Uint8Array): boolean {
   const [first, second] = bytes;
   if (first === 0xff && second === 0xfe) return true;
@@ -146,7 +151,7 @@ function parseNatively(text: string): JsonTextOutcome {
   try {
     return { ok: true, value: JSON.parse(text) as JsonValue };
   } catch (error) {
-    // The engine's message quotes the document, so only the position is taken from it.
+    // Use only the position from the parser's error, because the rest of its message quotes the document.
     const position = /position (\d+)/.exec(String(error))?.[1];
     return reject(`The body is not valid JSON${position ? ` (at character ${position})` : ''}.`);
   }
@@ -157,10 +162,11 @@ function reject(message: string): JsonTextOutcome {
 }
 
 /**
- * Checks the limits for nesting, keys and values in a JSON text. Returns the problem, or undefined.
+ * Checks a JSON string against the limits on nesting depth, keys and values. Returns a description of the exceeded limit, or
+ * undefined.
  *
- * It neither parses nor recurses, because even a small text can take seconds to parse or overflow the stack. The result means
- * nothing if the text is not valid JSON, so parse the text afterwards.
+ * This scans the string without parsing or recursing, because even a small document can take seconds to parse or overflow the
+ * stack. It doesn't validate the syntax, so you still need to parse the string afterwards.
  *
  * @example exceededJsonBound('['.repeat(100)) // 'is nested deeper than 64 levels'
  */
@@ -194,18 +200,18 @@ export function exceededJsonBound(text: string, maxDepth = MAX_JSON_DEPTH): stri
 
 /**
  * Finds parts of a valid JSON text that cannot be stored exactly:
- * - duplicate keys, because only one of them would remain;
+ * - duplicate keys, because only one of the values would be kept;
  * - U+0000 and lone surrogates, which Postgres cannot store;
  * - numbers that JavaScript would round.
  *
- * Parse the text first: this function does not check the syntax.
+ * This function doesn't check the syntax, so parse the text first.
  *
  * @returns at most `MAX_FIELD_PROBLEMS` problems, in document order; empty if every value can be stored exactly
  * @example findJsonFaults('{"a":1,"a":2}') // [{ path: 'a', message: 'is given twice in the same object' }]
  */
 function findJsonFaults(text: string, isCleaned?: IsCleaned): FieldProblem[] {
   const problems: FieldProblem[] = [];
-  /** The current key or position in each open object or array. */
+  /** The current key or index in each enclosing object or array. */
   const path: (string | number)[] = [];
   const openObjects: Set<string>[] = [];
   const add = (message: string, owner: JsonPath = path): void => {
@@ -251,7 +257,7 @@ function* tokenize(text: string): Generator<string> {
   }
 }
 
-/** Not a regular expression, because millions of escapes could overflow its stack. */
+/** Finds the end of a string with a loop, because millions of escapes could overflow the regex engine's stack. */
 function endOfString(text: string, start: number): number {
   let at = start + 1;
   while (at < text.length && text[at] !== '"') at += text[at] === '\\' ? 2 : 1;
@@ -274,11 +280,12 @@ function textFault(text: string): string | undefined {
 }
 
 /**
- * Cleans a text so that Postgres can store it: removes U+0000, replaces lone surrogates, and cuts long texts. Use it for all
- * texts that programs report, such as error messages, reasons and progress. We clean such reports and never reject them.
+ * Sanitizes a string for storage in Postgres by removing U+0000, replacing lone surrogates and truncating it. Use this for all
+ * text that programs report, such as error messages, reasons and progress, because bad text should never cause a report to be
+ * rejected.
  *
- * @param value a text or a number; any other value gives an empty text
- * @param maxChars maximum length, in characters as Postgres counts them; a cut text ends with an ellipsis
+ * @param value a string or number. Any other value produces an empty string
+ * @param maxChars the maximum length in code points, which is how Postgres counts. A truncated string ends with an ellipsis
  * @example safeText('a\u0000b', 10) // 'ab'
  */
 export function safeText(value: unknown, maxChars: number): string {

@@ -2,7 +2,7 @@
 import { isJsonObject } from './json.ts';
 import type { JsonObject, JsonValue } from './json.ts';
 
-/** The `aud` of every bearer token. Another system may sign its own tokens with the same secret. */
+/** The `aud` claim of our bearer tokens. It distinguishes them from tokens that another system signs with the same secret. */
 export const AUDIENCE = 'leasehold';
 
 /** @example await signJwt({ sub: 'billing', scope: 'read', exp: 1900000000 }, secret) */
@@ -12,21 +12,23 @@ export async function signJwt(claims: object, secret: string): Promise<string> {
   return `${signed}.${toBase64Url(await hmac(signed, secret))}`;
 }
 
-/** Returns the claims if this secret has signed the token. The caller must check the claims, also `aud`, `exp` and `nbf`. */
+/**
+ * Returns the token's claims if it was signed with this secret. The caller must validate them, including `aud`, `exp` and `nbf`.
+ */
 export async function verifyJwt(token: string, secret: string): Promise<JsonObject | undefined> {
-  // A signature of 32 bytes has 43 characters.
+  // A 32-byte signature is 43 characters in base64url.
   const [, signed = '', signature] = /^([\w-]+\.[\w-]+)\.([\w-]{43})$/.exec(token) ?? [];
   if (signature === undefined) return undefined;
   const bytes = fromBase64Url(signature);
-  // Base64 has four spellings for the last character.
+  // Require the canonical encoding, because four different final characters decode to the same bytes.
   if (toBase64Url(bytes) !== signature) return undefined;
   const valid = await crypto.subtle.verify('HMAC', await importKey(secret), bytes, utf8(signed));
   const header = valid ? decodePart(token, 0) : undefined;
-  // `crit` lists extensions that a reader must understand (RFC 7515, 4.1.11). We know none.
+  // Reject tokens with `crit`, which lists mandatory extensions (RFC 7515, 4.1.11), because we don't support any.
   return header?.['alg'] === 'HS256' && !('crit' in header) ? decodeJwt(token) : undefined;
 }
 
-/** Reads the claims without checking the signature. Undefined: the text is not a token. */
+/** Decodes the claims without verifying the signature. Returns undefined if the string isn't a JWT. */
 export function decodeJwt(token: string): JsonObject | undefined {
   return token.split('.').length === 3 ? decodePart(token, 1) : undefined;
 }

@@ -1,22 +1,23 @@
 /**
- * Masks the secret of signal URLs and watch tokens in what leaves Leasehold. Jobs put them into payloads, results, logs and
- * errors, and whoever may read those must not gain a right by it (docs/internals/security.md).
+ * Masks the secret part of signal URLs and watch tokens in outgoing data. Jobs can put these tokens in payloads, results, logs
+ * and errors, and read access to that data must not let anyone use the tokens (docs/internals/security.md).
  *
- * A token begins with its prefix and its signature: `lh_signal_<40 hex digits>.<claims>`. So a text that is cut anywhere still
- * shows where the secret is. The mask keeps 8 digits, and the length. `leasehold.matching_messages` knows this form too.
+ * A token starts with a prefix followed by its signature: `lh_signal_<40 hex digits>.<claims>`. This lets us find the secret even
+ * in truncated text. Masking preserves the first 8 digits and the length. `leasehold.matching_messages` also depends on this
+ * format.
  */
 export const SIGNATURE_DIGITS = 40;
 const SECRET = /(lh_(?:signal|watch)_[\da-f]{8})([\da-f]{1,32})/gi;
 const MASKED = /lh_(?:signal|watch)_[\da-f]{8}\*{32}/;
-/** The longest prefix with its signature. `leasehold.watch_job` looks back as far. */
+/** The length of the longest token prefix plus a signature. `leasehold.watch_job` looks back the same distance. */
 const LOOK_BACK_CHARS = 50;
 
-/** Works on any text, also on JSON. */
+/** Masks the tokens in any string, including serialized JSON. */
 export function maskTokens(text: string): string {
   return text.replace(SECRET, (_, start: string, rest: string) => start + '*'.repeat(rest.length));
 }
 
-/** Returns a masked copy of plain JSON. */
+/** Returns a copy of a JSON value with its tokens masked. */
 export function maskJson<Value extends object>(value: Value): Value {
   return JSON.parse(maskTokens(JSON.stringify(value))) as Value;
 }
@@ -26,9 +27,9 @@ export function hasMaskedToken(text: string): boolean {
 }
 
 /**
- * Returns a function that masks the next piece of a stream, also if a token spans many pieces. It holds nothing back.
+ * Returns a function that masks a stream one chunk at a time, even if a token spans several chunks. It never delays any output.
  *
- * @param before by stream: the end of its text so far
+ * @param before the tail of each stream's earlier text, keyed by stream name
  */
 export function createStreamMask(
   before: Readonly<Record<string, string>> = {},

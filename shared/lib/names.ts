@@ -1,9 +1,9 @@
 import { MAX_QUEUE_NAME_CHARS, MAX_TYPE_NAME_CHARS } from './limits.ts';
 
 /**
- * The rule for names of queues and job types. Names never become parts of SQL identifiers or file names, so quotes,
- * slashes and emoji are allowed. Control characters and white space at the ends are not, and neither are "." and "..",
- * which URLs would drop.
+ * Describes the rule for queue and job type names. Quotes, slashes and emoji are allowed, because names are never used in SQL
+ * identifiers or file names. Control characters and leading or trailing whitespace aren't allowed. Neither are "." and "..",
+ * because URL normalization would remove them.
  */
 export function nameRule(maxChars: number): string {
   return (
@@ -15,30 +15,39 @@ export function nameRule(maxChars: number): string {
 export const QUEUE_NAME_RULE = /* @__PURE__ */ nameRule(MAX_QUEUE_NAME_CHARS);
 export const TYPE_NAME_RULE = /* @__PURE__ */ nameRule(MAX_TYPE_NAME_CHARS);
 
-/** Checks a name against `nameRule`. Characters are Unicode code points, as in Postgres. */
+/** Checks a name against `nameRule`. Length is measured in Unicode code points, as in Postgres. */
 export function isValidName(name: string, maxChars: number): boolean {
   if (name === '' || name === '.' || name === '..') return false;
-  // A code point has at most two code units, so a huge name is rejected without counting.
+  // A code point is at most two UTF-16 code units, so we can reject a huge name without counting its code points.
   if (name.length > 2 * maxChars) return false;
   if (name.length > maxChars && Array.from(name).length > maxChars) return false;
   if (/\p{Cc}/u.test(name) || !name.isWellFormed()) return false;
   return name === name.trim();
 }
 
-/** Whether only Leasehold adds jobs of this type. Their handlers trust them. The test job is for everyone. */
+/**
+ * Whether only Leasehold may enqueue this job type. Internal types are reserved because their handlers trust the payload. The
+ * exception is `leasehold.test`, which anyone can enqueue.
+ */
 export function isReservedType(type: string): boolean {
   return /^leasehold\.(?!test$)|\.on(?:Dead|Cancel)$/.test(type);
 }
 
-/** Whether Postgres can read a value as a UUID. Any other id belongs to no job. */
+/** Whether Postgres can parse a value as a UUID. If it can't, the value can't be a job id. */
 export function isUuid(id: unknown): boolean {
   return typeof id === 'string' && /^[\da-f]{8}(?:-?[\da-f]{4}){4}[\da-f]{8}$/i.test(id);
 }
 
 /**
- * The scopes of a token. `enqueue`: add jobs. `work`: take jobs and report results. `operate`: retry, cancel, pause and
- * configure; it includes `read`. `read`: read only. `human`: decide jobs that need a person. `signal`: send signals to jobs.
- * `delete`: delete ended jobs with their history. `outbox`: append events, which the relay signs.
+ * The scopes that a token can have:
+ * - `enqueue`: add jobs.
+ * - `work`: claim jobs and report results.
+ * - `operate`: retry, cancel, pause and configure. Includes `read`.
+ * - `read`: read-only access.
+ * - `human`: make decisions on jobs that need a person.
+ * - `signal`: send signals to jobs.
+ * - `delete`: delete finished jobs and their history.
+ * - `outbox`: append events, which the relay then signs.
  */
 export const SCOPES = [
   'enqueue',
@@ -51,18 +60,21 @@ export const SCOPES = [
   'outbox',
 ] as const;
 export type Scope = (typeof SCOPES)[number];
-/** `wake` is only in the tokens that `wakeUrl` signs. It allows `POST /v1/wake`, and nothing else. */
+/** The `wake` scope only appears in tokens signed by `wakeUrl`, and only allows `POST /v1/wake`. */
 export type RouteScope = Scope | 'wake';
 
-/** These scopes must list their queues, or say "all". Otherwise each new job type would widen them unnoticed. */
+/**
+ * Whether a token with these scopes must list its queues or explicitly specify "all". Without this rule, every new job type would
+ * silently widen the token's access.
+ */
 export function needsQueues(scopes: readonly string[]): boolean {
   return scopes.includes('enqueue') || scopes.includes('work');
 }
 
-/** Adds `read` to `operate`: changes return what they have changed. */
+/** Adds `read` if `operate` is granted, because operations return the data that they changed. */
 export function effectiveScopes(granted: readonly string[]): ReadonlySet<string> {
   return new Set(granted.includes('operate') ? [...granted, 'read'] : granted);
 }
 
-/** The type and the queue of the jobs that call `onAlert`. */
+/** The job type and queue name for the jobs that call `onAlert`. */
 export const ALERT_TYPE = 'leasehold.alert';

@@ -12,7 +12,7 @@ export type ParseOutcome<Value> =
   | { readonly ok: false; readonly problems: readonly FieldProblem[] };
 
 /**
- * Checks a value against a zod schema, and returns its problems as `FieldProblem`s.
+ * Validates a value against a zod schema. Returns either the parsed value or a list of `FieldProblem`s.
  *
  * @param schema must be synchronous
  * @example parseWith(z.strictObject({ a: z.int() }), { b: 1 })
@@ -27,7 +27,7 @@ export function parseWith<Schema extends z.ZodType>(
   return { ok: false, problems: toFieldProblems(parsed.error.issues) };
 }
 
-/** Like `parseWith`, but throws the problems as `invalid_request`. */
+/** Like `parseWith`, but throws `invalid_request` if validation fails. */
 export function parseOrThrow<Value>(schema: z.ZodType<Value>, value: unknown): Value {
   const parsed = parseWith(schema, value);
   if (!parsed.ok) throw invalidRequest(parsed.problems);
@@ -35,10 +35,10 @@ export function parseOrThrow<Value>(schema: z.ZodType<Value>, value: unknown): V
 }
 
 /**
- * Converts the issues of a schema to at most `MAX_FIELD_PROBLEMS` field problems, without repeats. With zod, each unknown key is
- * a problem of its own. The messages never contain values.
+ * Converts schema issues to a deduplicated list of at most `MAX_FIELD_PROBLEMS` field problems. With zod, each unknown key is
+ * reported separately. The messages never contain values.
  *
- * @param inside the path of the checked value, such as `['payload']`
+ * @param inside the path to the validated value, such as `['payload']`
  */
 export function toFieldProblems(
   issues: readonly SchemaIssue[],
@@ -64,9 +64,10 @@ export function toFieldProblems(
 }
 
 /**
- * Creates zod parameters with an error message: the rule, or "is required; it …" with the rule if the field is missing.
+ * Creates zod parameters that use `rule` as the error message. If the field is missing, the message is prefixed with "is
+ * required; it".
  *
- * @param rule what the field must be, as the end of a sentence: `must be an integer from 1 to 100`
+ * @param rule the requirement, worded to follow the field name, such as `must be an integer from 1 to 100`
  */
 export function stating(rule: string): { error: (issue: { input?: unknown }) => string } {
   return { error: (issue) => (issue.input === undefined ? `is required; it ${rule}` : rule) };

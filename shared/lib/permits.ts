@@ -1,13 +1,14 @@
-/** In-memory limits on rate and concurrency. Permits expire, because a host may stop a request before its `finally` runs. */
+/** In-memory rate and concurrency limits. Permits expire, because a host may kill a request before its `finally` block runs. */
 
-/** Beyond this, an owner forgets its oldest key. */
+/** Maximum keys tracked per owner. Above this limit, the oldest key is evicted. */
 const MAX_KEYS = 10_000;
 const HELD = new WeakMap<object, Map<string, Set<{ readonly until: number }>>>();
 
 /**
- * Takes one of the `max` permits of a key, for `ms` milliseconds. Keep it to limit a rate, or give it back to limit concurrency.
+ * Acquires one of a key's `max` permits for `ms` milliseconds. For a rate limit, let the permit expire. For a concurrency limit,
+ * release it when you are done.
  *
- * @returns the function that gives it back, or undefined if all are taken
+ * @returns a function that releases the permit, or undefined if no permits are available
  */
 export function takePermit(
   owner: object,

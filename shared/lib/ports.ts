@@ -1,24 +1,24 @@
 /**
- * Interfaces of everything that `shared/` needs from its platform: time, randomness, ids, the database, logs.
- * Code in `shared/` must not read a clock, a random source or the environment in any other way.
+ * Interfaces for everything that `shared/` needs from the platform: time, randomness, ids, the database and logging. Code in
+ * `shared/` must not access a clock, a random source or the environment in any other way.
  */
 
-/** Clock of this process. It never decides who holds a lease: only the database clock does. */
+/** The process's local clock. Lease ownership is always decided by the database clock, never by this clock. */
 export interface Clock {
   /** Milliseconds since the Unix epoch. */
   now(): number;
 }
 
-/** Pauses and time-outs that the caller can cancel. */
+/** Cancellable sleeps and timeouts. */
 export interface Timer {
   /** Resolves after `milliseconds`, or rejects with the signal's reason when it aborts first. */
   sleep(milliseconds: number, signal?: AbortSignal): Promise<void>;
   /**
-   * Calls `fire` after `milliseconds`, and returns a function that cancels the call. Use it for time-outs: nearly all of them
-   * are cancelled, and aborting a `sleep` takes much more processor time.
+   * Calls `fire` after `milliseconds`, and returns a function that cancels the call. Prefer this for timeouts, because nearly all
+   * timeouts are cancelled, and aborting a `sleep` uses much more CPU time.
    */
   after(milliseconds: number, fire: () => void): () => void;
-  /** Resolves in the next turn of the event loop. Default: `sleep(0)`, which takes a millisecond in Node. */
+  /** Resolves on the next event loop iteration. Default: `sleep(0)`, which takes a millisecond in Node. */
   turn?(): Promise<void>;
 }
 
@@ -29,47 +29,49 @@ export interface Random {
 }
 
 export interface Ids {
-  /** A UUID version 7 (RFC 9562). These ids sort by time, so that new rows go to the end of an index. */
+  /** Returns a version 7 UUID (RFC 9562). These ids sort by time, so new rows are appended to the end of an index. */
   uuidv7(): string;
 }
 
-/** What code needs that waits: the time, pauses, and a log for what goes wrong meanwhile. */
+/** The dependencies of code that waits: a clock, a timer, and a logger for errors that occur while waiting. */
 export interface WaitPorts {
   readonly clock: Clock;
   readonly timer: Timer;
   readonly log: Logger;
 }
 
-/** The only types of SQL parameters, because every driver sends them in the same way. */
+/** The allowed SQL parameter types. They are limited to the types that every driver encodes the same way. */
 export type SqlValue = string | number | boolean | null;
 
 /** A row as the driver returns it: 64-bit integers are strings, `jsonb` is parsed, `timestamptz` is a `Date`. */
 export type SqlRow = Record<string, unknown>;
 
 export interface SqlOptions {
-  /** Aborts the statement. The outcome of an aborted write is unknown. */
+  /** Aborts the statement. An aborted write may or may not have committed. */
   readonly signal?: AbortSignal;
-  /** @internal A job loses its lease if this statement waits too long. So it gets a spare connection when a pool is full. */
+  /**
+   * @internal Lets the statement use a spare connection if the pool is exhausted, because a long wait would cost a job its lease.
+   */
   readonly isUnderLease?: boolean;
-  /** @internal Stands before each attempt, also the first, on a host that limits their number. */
+  /** @internal Checked before every attempt, including the first. Used on hosts that limit the number of outgoing requests. */
   readonly breaker?: CircuitBreaker;
 }
 
 export interface CircuitBreaker {
   /** Waits until an attempt may be sent. Rejects if the signal aborts. */
   admit(signal?: AbortSignal): Promise<void>;
-  /** Takes the outcome of an attempt. */
+  /** Records an attempt's outcome. */
   record(isDatabaseUp: boolean): void;
 }
 
 /**
- * Runs single statements, each in its own transaction. It retries after serialization failures, deadlocks, lock time-outs
- * and unknown outcomes, so **every statement must be idempotent**.
+ * Runs individual statements, each in a separate transaction. It retries after serialization failures, deadlocks and lock
+ * timeouts, and when the outcome is unknown, so **every statement must be idempotent**.
  */
 export interface Sql {
   /** The app's `schema` option. `query` substitutes it for the schema name `leasehold`. */
   readonly schema?: string | undefined;
-  /** Identifies this database without a query. It contains no password. */
+  /** Identifies the database without having to query it. Never contains the password. */
   readonly address?: string | undefined;
   query<Row extends SqlRow>(
     text: string,
@@ -80,28 +82,34 @@ export interface Sql {
 
 export type LogFields = Readonly<Record<string, string | number | boolean | null | undefined>>;
 
-/** Structured log. `event` names are public and in snake_case. Fields never contain payloads or secrets: pass errors through `errorFields`. */
+/**
+ * A structured logger. `event` names are snake_case and part of the public API. Fields must never contain payloads or secrets, so
+ * pass errors through `errorFields`.
+ */
 export interface Logger {
-  /** Only `ctx.log.debug` writes here. */
+  /** Only called by `ctx.log.debug`. */
   debug?(event: string, fields?: LogFields): void;
   info(event: string, fields?: LogFields): void;
   warn(event: string, fields?: LogFields): void;
   error(event: string, fields?: LogFields): void;
 }
 
-/** Notifies the readers of the event log about new events. A notice is only a hint: it may get lost or arrive twice. */
+/** Notifies event log readers of new events. Notifications are best effort, and may be lost or duplicated. */
 export interface EventFeed {
-  /** Call this after the commit. It never fails, and returns at once. */
+  /** Call this after the commit. It returns immediately and never throws. */
   changed(): void;
 }
 
-/** Sends the requests of handlers and of the relay. */
+/** Sends outgoing HTTP requests for handlers and the outbox relay. */
 export interface Outbound {
-  /** @param options.addresses connect to one of these and don't resolve the name again; only used if there is a `lookup` */
+  /**
+   * @param options.addresses connect to one of these addresses instead of resolving the host again. Only used if `lookup` is
+   * defined
+   */
   fetch(request: Request, options?: { readonly addresses?: readonly string[] }): Promise<Response>;
   /**
-   * Gives all addresses of a host name. Some runtimes cannot resolve names, such as Workers; their platform rejects private
-   * addresses itself. Then we check only the text of the name.
+   * Resolves a host name to all of its addresses. Omit this on runtimes that can't resolve names, such as Cloudflare Workers. We
+   * then check only the name, and rely on the platform to block private addresses.
    */
   lookup?(host: string): Promise<readonly string[]>;
 }

@@ -1,6 +1,6 @@
 /**
- * Text that must not be printed by accident. In logs, JSON and template strings it shows as `[redacted]`. Only `reveal()`
- * returns the text, and calls of it are easy to search for.
+ * Wraps a string so that it can't be printed by accident. It appears as `[redacted]` in logs, JSON and template strings. The only
+ * way to get the value is `reveal()`, which is easy to search for.
  *
  * @example String(new Secret('hunter2')) // '[redacted]'
  */
@@ -11,7 +11,7 @@ export class Secret {
     this.#text = text;
   }
 
-  /** Returns the text. Call it only where you use the text, and do not store the result. */
+  /** Returns the secret value. Call this at the point of use, and don't store the result. */
   reveal(): string {
     return this.#text;
   }

@@ -1,15 +1,16 @@
 /**
- * Reads settings: the platform's variables, and the arguments of parts such as `relay`. A table names each setting once, with its
- * rule and its default. The type of the settings derives from that table. The core's tables are in config.ts.
+ * Parses settings from environment variables, and from the arguments to components such as `relay`. Each setting is declared once
+ * in a table, along with its validation rule and default, and the settings type is inferred from that table. The core tables are
+ * in config.ts.
  *
- * Each cold start reads them, so this file does without zod, whose import costs more than all of our code.
+ * This file avoids zod, because settings are parsed on every cold start and zod takes longer to import than all of our code.
  */
 import { LeaseholdError } from './errors.ts';
 import type { FieldProblem } from './errors.ts';
 import { Secret } from './secret.ts';
 import { decodeWebhookKey } from './webhook.ts';
 
-/** What a platform gives an app. On Cloudflare it also has bindings. */
+/** The environment variables that the platform provides. On Cloudflare, this also includes bindings. */
 export type Variables = Readonly<Record<string, unknown>>;
 
 type Table = Readonly<Record<string, readonly [variable: string, setting: Setting<unknown>]>>;
@@ -17,7 +18,7 @@ type Settings<Fields extends Table> = {
   [Field in keyof Fields]: Fields[Field][1] extends Setting<infer Value> ? Value : never;
 };
 
-/** The rule for one variable or argument. */
+/** Validates and parses one variable or argument. */
 export interface Setting<Value> {
   parse(value: unknown): { readonly value: Value } | { readonly problem: string };
   optional(): Setting<Value | undefined>;
@@ -26,7 +27,7 @@ export interface Setting<Value> {
 }
 
 /**
- * Reads the variables that a table names. An empty variable counts as missing.
+ * Parses the variables listed in `table`. An empty variable is treated as unset.
  *
  * @throws {LeaseholdError} `config_invalid`, see `configError`
  * @example parseSettings({ PORT: '80' }, { port: ['PORT', integerSetting(1, 65_535).default(3000)] }) // { port: 80 }
@@ -47,9 +48,9 @@ export function parseSettings<const Fields extends Table>(
 }
 
 /**
- * Reads the arguments that a table names, and rejects all others. An empty text counts as missing, as it does in a variable.
+ * Parses the arguments listed in `table`, and rejects unknown arguments. As with variables, an empty string is treated as unset.
  *
- * @param owner stands before each field in the error
+ * @param owner the prefix for field names in error messages
  * @throws {LeaseholdError} `config_invalid`, see `configError`
  * @example parseArguments('server', { port: 0 }, { port: integerSetting(1, 80) }) // throws "server.port must be an integer…"
  */
@@ -75,7 +76,7 @@ export function parseArguments<const Fields extends Readonly<Record<string, Sett
   return parseSettings(Object.fromEntries(values), Object.fromEntries(rules)) as never;
 }
 
-/** Names all problems at once, by variable or field. It never contains their values. */
+/** Creates a `config_invalid` error that lists every invalid variable or field. It never includes their values. */
 export function configError(problems: readonly FieldProblem[]): LeaseholdError {
   const listed = problems.map(({ path, message }) => `${path} ${message}`).join('; ');
   return new LeaseholdError('config_invalid', `The configuration is invalid: ${listed}.`, {
@@ -87,7 +88,7 @@ export function settingError(path: string, message: string): LeaseholdError {
   return configError([{ path, message }]);
 }
 
-/** @throws {LeaseholdError} `config_invalid` unless the option is left out, or is an integer from 1 to `most` */
+/** @throws {LeaseholdError} `config_invalid` if the option is set to anything other than an integer from 1 to `most` */
 export function checkCount(
   path: string,
   value: number | undefined,
@@ -97,7 +98,7 @@ export function checkCount(
   throw settingError(path, `must be an integer from 1 to ${most}`);
 }
 
-/** @param rule what the text must be, as the end of a sentence */
+/** @param rule the error message, worded to follow the setting's name */
 export function textSetting(check: RegExp | ((text: string) => boolean), rule: string) {
   const isValid = check instanceof RegExp ? (text: string) => check.test(text) : check;
   return checked((value): value is string => typeof value === 'string' && isValid(value), rule);
@@ -107,7 +108,7 @@ export function booleanSetting() {
   return checked((value) => typeof value === 'boolean', 'must be true or false');
 }
 
-/** A rule for a value of any type. */
+/** Creates a setting of any type from a type guard. */
 export function checked<Value>(
   isValid: (value: unknown) => value is Value,
   rule: string,
@@ -136,12 +137,12 @@ function createSetting<Value>(parse: Setting<Value>['parse']): Setting<Value> {
   };
 }
 
-/** Like `textSetting`, for a text that must never be printed. */
+/** Like `textSetting`, but wraps the value in a `Secret` so that it is never printed. */
 export function secretSetting(isValid: (text: string) => boolean, rule: string) {
   return textSetting(isValid, rule).transform((text) => new Secret(text));
 }
 
-/** Most platforms give variables as text, some as numbers. Both are accepted. */
+/** Accepts an integer as either a string or a number, because some platforms provide variables as numbers. */
 export function integerSetting(min: number, max: number) {
   const isInteger = (value: unknown) =>
     (typeof value === 'string' || typeof value === 'number') && /^[1-9]\d*$/.test(String(value));

@@ -1,7 +1,8 @@
-/** Help with misspelt names, for the command line and the dashboard. */
+/** Suggests corrections for misspelled names in the CLI and the dashboard. */
 
 /**
- * Warns of a job type that the app does not define. An app without types gets no warning: its workers run elsewhere.
+ * Returns a warning if the app doesn't define this job type. There is no warning if the app defines no types at all, because that
+ * means its workers run elsewhere.
  *
  * @param known the result of `listJobTypes`
  */
@@ -15,7 +16,7 @@ export function getTypeWarning(
 }
 
 /**
- * Suggests the most similar name. Returns an empty text if none is close.
+ * Suggests the most similar name. Returns an empty string if there is no close match.
  *
  * @example didYouMean('emials', ['emails', 'reports']) // ' Did you mean "emails"?'
  */

@@ -1,24 +1,27 @@
-/** The SSRF guard for URLs from outside: it decides where `context.fetch` may send a request. */
+/** The SSRF guard for untrusted URLs. It decides where `context.fetch` is allowed to send requests. */
 import { isSecureUrl } from './http.ts';
 
-/** Which URLs a request may go to. Default: public hosts, over https. */
+/** Controls which URLs requests can be sent to. Default: public hosts, over https. */
 export interface TargetPolicy {
-  /** The only hosts that are allowed, each as `host` (its default port), `host:port` or `host:*`. A listed host may be private, because you have chosen it. */
+  /**
+   * Allows only these hosts. Write each entry as `host` (default port only), `host:port` or `host:*`. Hosts that you list are
+   * allowed even if they are on a private network.
+   */
   readonly allowedHosts?: readonly string[] | undefined;
   /** Allows URLs with `http://`. You don't need this for a host in `allowedHosts` that is on the same machine. */
   readonly allowHttp?: boolean | undefined;
 }
 
 type TargetCheck =
-  /** `listed`: the host is in `allowedHosts`, so its addresses need no check. */
+  /** `listed` is true if the host is in `allowedHosts`, in which case its IP addresses don't need to be checked. */
   | { readonly ok: true; readonly url: URL; readonly listed: boolean }
-  /** `problem` completes a sentence such as "The URL must be https". It never contains the URL, which may hold a secret. */
+  /** `problem` is worded to follow "The URL", as in "must be https". It omits the URL, which may contain a secret. */
   | { readonly ok: false; readonly problem: string };
 
 const MAX_URL_CHARS = 2000;
-/** Lower ports, other than 80 and 443, belong to other services such as mail and remote shells. */
+/** Ports below this, except 80 and 443, are blocked by default because they belong to services such as mail and SSH. */
 const FIRST_FREE_PORT = 1024;
-/** `fetch` never connects to these: https://fetch.spec.whatwg.org/#port-blocking */
+/** Ports that `fetch` refuses to connect to: https://fetch.spec.whatwg.org/#port-blocking */
 const BLOCKED_PORTS = new Set([
   0, 1, 7, 9, 11, 13, 15, 17, 19, 20, 21, 22, 23, 25, 37, 42, 43, 53, 69, 77, 79, 87, 95, 101, 102,
   103, 104, 109, 110, 111, 113, 115, 117, 119, 123, 135, 137, 139, 143, 161, 179, 389, 427, 465,
@@ -31,11 +34,12 @@ const BLOCKED_PORTS = new Set([
 const PRIVATE_DOMAINS = ['localhost', 'local', 'internal', 'localdomain', 'home.arpa'];
 
 /**
- * Decides whether we may send a request to a URL from outside. It protects private networks against such requests (SSRF).
+ * Decides whether we may send a request to an untrusted URL. This protects private networks from server-side request forgery
+ * (SSRF).
  *
- * An address may be written in decimal, octal, hexadecimal or full-width characters. The URL parser has already turned it
- * into its plain form, so this function checks the real address. Names that resolve to a private address are found later,
- * by `targetAddressesProblem`.
+ * An IP address can be disguised using decimal, octal, hexadecimal or full-width characters. The URL parser normalizes all of
+ * these forms, so we check the real address. Host names that resolve to a private address are caught later, by
+ * `targetAddressesProblem`.
  *
  * @example checkTarget('https://0x7f.1/', {}).ok // false
  */
@@ -65,7 +69,7 @@ export function checkTarget(text: string, policy: TargetPolicy): TargetCheck {
     return reject(`must not have port ${port}, which fetch blocks`);
   if (isListed) return { ok: true, url, listed: true };
   if (allowedHosts !== undefined) {
-    // A private host runs other services too, so a name without a port opens only the default one.
+    // An entry without a port allows only the default port, because a private host may run other services too.
     return allowedHosts.includes(`${host}:*`) || (url.port === '' && allowedHosts.includes(host))
       ? { ok: true, url, listed: true }
       : reject(
@@ -92,7 +96,7 @@ export function targetAddressesProblem(addresses: readonly string[]): string | u
   return addresses.every(isPublicAddress) ? undefined : 'resolves to a private or reserved address';
 }
 
-/** Whether a value can be `allowedHosts`. */
+/** Whether a value is a valid `allowedHosts` list. */
 export function isHostList(value: unknown): value is readonly string[] {
   return (
     Array.isArray(value) &&
@@ -100,7 +104,7 @@ export function isHostList(value: unknown): value is readonly string[] {
   );
 }
 
-/** Normalises `host` or `host:port` as the URL parser does; undefined if the text is neither. */
+/** Normalizes `host` or `host:port` the same way as the URL parser. Returns undefined if the text is invalid. */
 function plainHost(text: string): string | undefined {
   const [, host, port = ''] =
     /^(\[[0-9a-f:.]+\]|[^:/?#@*[\]\\]+)(:\d{1,5}|:\*)?$/i.exec(text) ?? [];
@@ -108,7 +112,7 @@ function plainHost(text: string): string | undefined {
   return url === null ? undefined : `${url.hostname}${port}`;
 }
 
-/** A name without a dot is resolved within the local network, so it counts as private too. */
+/** Also treats names without a dot as private, because they are resolved within the local network. */
 function isPrivateName(host: string): boolean {
   return !host.includes('.') || PRIVATE_DOMAINS.some((name) => `.${host}`.endsWith(`.${name}`));
 }
@@ -137,17 +141,17 @@ const SPECIAL_IPV4: readonly (readonly [base: string, prefix: number])[] = [
 ];
 
 /**
- * Whether an IP address belongs to the public internet. Text that is not an address counts as not public.
+ * Whether an IP address is on the public internet. Returns false if the text isn't an IP address.
  *
- * Of IPv6, only global unicast is public. Ranges that can wrap an IPv4 address (mapped, NAT64, 6to4, Teredo) are not,
- * because a private IPv4 address could hide in them.
+ * For IPv6, only global unicast addresses are public. Ranges that embed an IPv4 address (IPv4-mapped, NAT64, 6to4, Teredo) are
+ * excluded, because they could conceal a private address.
  *
- * @param text an address without brackets, in any spelling that URLs allow, such as 0x7f.1
+ * @param text an address without brackets, in any notation that URLs allow, such as 0x7f.1
  * @example isPublicAddress('::ffff:10.0.0.1') // false
  */
 export function isPublicAddress(text: string): boolean {
   if (!/^[\da-fx.:]+$/i.test(text)) return false;
-  // The request uses the same URL parser, so read the address exactly as the request will.
+  // Use the URL parser, so that we interpret the address exactly as the request will.
   const url = text.includes(':') ? `http://[${text}]/` : `http://${text}/`;
   if (!URL.canParse(url)) return false;
   const { hostname } = new URL(url);
@@ -156,7 +160,7 @@ export function isPublicAddress(text: string): boolean {
     : isIpv4(hostname) && isPublicIpv4(hostname);
 }
 
-/** Whether a host name, as the URL parser gives it, is an IPv4 address. */
+/** Whether a host name, as normalized by the URL parser, is an IPv4 address. */
 function isIpv4(hostname: string): boolean {
   return /^\d{1,3}(?:\.\d{1,3}){3}$/.test(hostname);
 }
@@ -173,7 +177,7 @@ function ipv4Number(address: string): number {
 }
 
 function isPublicIpv6(address: string): boolean {
-  // The URL parser writes the groups in hexadecimal. An empty one belongs to `::`, which stands for zeros.
+  // Parse the first two hexadecimal groups. An empty group comes from `::`, and means zero.
   const [first = 0, second = 0] = address.split(':').map((group) => Number(`0x0${group}`));
   if (first < 0x2000 || first > 0x3fff) return false; // not global unicast
   if (first === 0x2001 && second < 0x0200) return false; // protocol assignments, including Teredo

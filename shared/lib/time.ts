@@ -21,16 +21,17 @@ const UNITS = {
 
 /** A number and a unit, with or without a space: `'30s'`, `'10 min'`, `'3 days'`. `m` means minutes. */
 export type Duration =
-  // Only a union that is written out keeps its name in the compiler's messages.
+  // Written as an explicit union so that compiler errors show the name `Duration` instead of its expansion.
   `${number} ${keyof typeof UNITS}` | `${number}${keyof typeof UNITS}`;
 
 /**
  * Converts a duration to milliseconds.
  *
- * @throws {LeaseholdError} `invalid_request` for text that is no duration; the compiler does not see text from variables
+ * @throws {LeaseholdError} `invalid_request` if the string isn't a valid duration. The compiler can't catch this for run-time
+ * values
  */
 export function milliseconds(duration: Duration): number {
-  // JavaScript writes a computed number below 0.000001 with an exponent.
+  // Allow a negative exponent, because JavaScript formats numbers below 0.000001 that way.
   const [, count, unit] = /^(\d+(?:\.\d+)?(?:e-\d+)?) ?([a-z]+)$/.exec(duration) ?? [];
   const ms = Number(count) * UNITS[unit as keyof typeof UNITS];
   if (Number.isNaN(ms)) {
@@ -42,19 +43,22 @@ export function milliseconds(duration: Duration): number {
   return Math.round(ms);
 }
 
-/** Like `milliseconds`, for a time from now. A negative duration lies in the past, and means now. */
+/** Like `milliseconds`, but for a delay from now. A negative delay is treated as zero. */
 export function delayMilliseconds(delay: Duration): number {
   return /^-\d/.test(delay)
     ? Math.min(0, milliseconds(delay.slice(1) as Duration))
     : milliseconds(delay);
 }
 
-/** Converts a duration to whole seconds, rounded up. Undefined stays undefined, for options. */
+/** Converts a duration to whole seconds, rounding up. Returns undefined if no duration is given. */
 export function toSeconds(duration: Duration | undefined): number | undefined {
   return duration === undefined ? undefined : Math.ceil(milliseconds(duration) / 1000);
 }
 
-/** Years have four digits in RFC 3339. A time in the past always means "now", so 1970 is early enough. */
+/**
+ * The range that timestamps are clamped to. 1970 is early enough because any past time means "now", and RFC 3339 years end at
+ * 9999.
+ */
 const EARLIEST_MS = 0;
 const LATEST_MS = /* @__PURE__ */ Date.UTC(9999, 11, 31);
 
@@ -63,7 +67,7 @@ const LATEST_MS = /* @__PURE__ */ Date.UTC(9999, 11, 31);
  * 0000, offsets up to 23:59 and fractions of any length, and Postgres rejects all three.
  *
  * @param text an RFC 3339 date and time with a zone
- * @returns the same time; earlier than 1970 becomes 1970, and later than 9999 becomes the end of 9999
+ * @returns the same instant, clamped to the years 1970 through 9999
  * @example utcInstant('2030-01-31T12:00:00.123456+05:30') // '2030-01-31T06:30:00.123Z'
  */
 export function utcInstant(text: string): string {

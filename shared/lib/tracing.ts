@@ -1,18 +1,18 @@
 import type { JsonObject } from './json.ts';
 import type { LogFields, Logger } from './ports.ts';
 
-/** A longer `tracestate` is dropped. */
+/** A `tracestate` header longer than this is dropped. */
 const MAX_TRACE_HEADER_CHARS = 512;
 
-/** W3C trace context, as stored in the headers of a job. */
+/** W3C trace context, as stored in a job's headers. */
 export interface TraceContext {
   readonly traceparent: string;
   readonly tracestate?: string;
 }
 
 /**
- * Reads the two headers of W3C Trace Context. Invalid headers are ignored, so that they never make a request fail. For newer
- * versions, it keeps the four fields of version 00, as the standard requires.
+ * Parses the two W3C Trace Context headers. Invalid headers are ignored rather than failing the request. If `traceparent` uses a
+ * newer version, only the four fields defined in version 00 are kept, as the standard requires.
  *
  * @example readTraceContext('00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01', undefined)
  */
@@ -35,7 +35,7 @@ function isState(text: string | undefined): text is string {
   return text !== undefined && text.length <= MAX_TRACE_HEADER_CHARS && /^[\x20-\x7e]+$/.test(text);
 }
 
-/** Returns the trace context in the headers of a job or an event, to send it on with a request. */
+/** Extracts the trace context from a job's or event's headers, so that it can be propagated to an outgoing request. */
 export function traceHeaders(headers: JsonObject): Record<string, string> {
   const found: Record<string, string> = {};
   for (const name of ['traceparent', 'tracestate']) {
@@ -46,8 +46,8 @@ export function traceHeaders(headers: JsonObject): Record<string, string> {
 }
 
 /**
- * Creates a log that adds the same fields to every line. They replace fields of the line with the same name, so that no line
- * can name another job.
+ * Creates a logger that adds fixed fields to every entry. The fixed fields take precedence, so that an entry can't be attributed
+ * to a different job.
  *
  * @example const jobLog = logWith(log, { job_id: job.jobId });
  */

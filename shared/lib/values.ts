@@ -1,15 +1,15 @@
 /**
- * Values that JSON has no form for: `Date`, `BigInt`, `Uint8Array`, `Set`, `Map` and `Error`.
+ * Serializes values that JSON can't represent: `Date`, `BigInt`, `Uint8Array`, `Set`, `Map` and `Error`.
  *
- * Each is stored as readable JSON. Type annotations are stored beside that JSON, never inside it. So no JSON from
- * outside, such as the body of a webhook, can turn into another type (docs/guides/serialization.md).
+ * Each value is stored as readable JSON, with its type annotations stored separately rather than inline. This way, untrusted JSON
+ * such as a webhook body can never be deserialized as another type (docs/guides/serialization.md).
  *
  *     value        { at: new Date(0), ids: new Set([7n]), name: 'Ada' }
  *     JSON         { "at": "1970-01-01T00:00:00.000Z", "ids": ["7"], "name": "Ada" }
  *     annotations  { "at": "Date", "ids": ["Set", { "0": "BigInt" }] }
  *
- * `jsonb` holds neither U+0000 nor half of a surrogate pair. If any string or key has one, each is stored as U+FFFD followed
- * by its four hex digits, and so is U+FFFD itself. The whole value is then annotated as `Escaped`.
+ * `jsonb` can't store U+0000 or lone surrogates. If any string or key contains one, the whole value is annotated as `Escaped`.
+ * Each of those characters, and U+FFFD itself, is then stored as U+FFFD followed by the character's four hex digits.
  *
  * Plain JSON has no annotations. Payloads, results, steps and signals all go through `encode` and `decode`.
  */
@@ -17,7 +17,7 @@ import type { JsonValue } from './json.ts';
 
 type TypeName = 'Date' | 'BigInt' | 'Uint8Array' | 'Set' | 'Map' | 'Error';
 
-/** The annotations of a value. They have its shape, and leave out what is plain JSON. The JSON of a `Map` is a list of pairs. */
+/** A value's type annotations. They mirror its structure, omitting the plain JSON parts. A `Map` is stored as a list of pairs. */
 export type TypeAnnotations =
   | TypeName
   | 'Escaped'
@@ -53,7 +53,7 @@ export type Stored<Value> = Value extends string | number | boolean | bigint
                       ? { [Key in keyof Value]: Stored<Value[Key]> }
                       : Value;
 
-/** Objects whose content JSON cannot see. `arrayBuffer` finds a `Blob`, `Request` or `Response` of any runtime. */
+/** Objects whose contents `JSON.stringify` would lose. `arrayBuffer` matches `Blob`, `Request` and `Response` in any runtime. */
 type Opaque =
   | RegExp
   | ArrayBuffer
@@ -68,8 +68,9 @@ type Opaque =
   | FormData;
 
 /**
- * `unknown`, or a type that nothing fits if the first four levels of `Value` hold something that cannot be stored. A plain
- * conditional type would also reject each generic `Value`. For those, the compiler ignores a branch with `any`.
+ * Resolves to `unknown` if the first four levels of `Value` can be stored, and otherwise to a type that causes a compile error.
+ * An ordinary conditional type would also reject every generic `Value`. We avoid that by using `any` in one branch, which the
+ * compiler ignores for generics.
  */
 export type IfStorable<Value> = ({ yes: unknown } & Record<
   string,
@@ -92,7 +93,10 @@ type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
             ? { [Key in keyof Value]: HasOpaque<Value[Key], [...Depth, 0]> }[keyof Value]
             : false;
 
-/** What to do with an `Opaque` value. `ignore` writes it as JSON does, and escapes no string: it is for uses without annotations. */
+/**
+ * How to handle an `Opaque` value. `ignore` serializes it like `JSON.stringify` and also turns off string escaping. Use it when
+ * the annotations will be discarded.
+ */
 export type OnOpaque = 'reject' | 'ignore';
 
 /** Like `Stored`, for places where a value can't be omitted, such as an array. */
@@ -100,7 +104,7 @@ export type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) 
   ? null
   : Stored<Item>;
 
-/** The JSON of a `Stored` value, for a reader that ignores the annotations. */
+/** The plain JSON form of a `Stored` value, as seen by a client that ignores the type annotations. */
 export type JsonForm<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array
@@ -115,9 +119,9 @@ export type JsonForm<Value> = Value extends JsonValue
 
 type Fields = Record<string, unknown>;
 
-/** At most 1,000 digits, because the time to read a number grows faster than its length. */
+/** BigInts are limited to 1,000 digits, because parsing time grows faster than linearly with length. */
 const INTEGER = /^-?\d{1,1000}$/;
-/** A time without an offset would differ from host to host. */
+/** Requires a UTC offset, because otherwise the parsed time would depend on the host's time zone. */
 const INSTANT = /^[-+\d]+T[\d:.]+(?:Z|[-+]\d\d:\d\d)$/;
 
 const MAX_ERROR_FIELDS_CHARS = 8192;
@@ -126,11 +130,12 @@ const MAX_CAUSES = 5;
 class Unstorable extends TypeError {}
 
 /**
- * Writes a value as JSON text and its type annotations. Without annotations, the text is that of `JSON.stringify`, so it is
- * undefined for `undefined` or a function.
+ * Serializes a value to a JSON string plus its type annotations. If no annotations are needed, the result matches
+ * `JSON.stringify`, including returning undefined for `undefined` or a function.
  *
- * @param name begins the path in an error
- * @throws {Unstorable} with the path of a cycle, of an `Opaque` value, or of a BigInt with more than 1,000 digits. Also what a getter or `toJSON` throws
+ * @param name the root of the path shown in error messages
+ * @throws {Unstorable} with the path to a cycle, an `Opaque` value, or a BigInt with more than 1,000 digits. Errors from a getter
+ * or `toJSON` propagate unchanged
  * @example encode({ at: new Date(0) }) // ['{"at":"1970-01-01T00:00:00.000Z"}', { at: 'Date' }]
  */
 export function encode(
@@ -148,19 +153,19 @@ export function encode(
   ];
 }
 
-/** @param text from `JSON.stringify`, which escapes a surrogate only if it is alone */
+/** @param text must come from `JSON.stringify`, because this check assumes that only lone surrogates are escaped */
 export function fitsJsonb(text: string): boolean {
   return !text.includes('\\u') || !/\\u(?:0000|d)/.test(text.replaceAll('\\\\', ''));
 }
 
 function escape(text: string): string {
-  // An escaped backslash matches too, so that the "u" after it is not taken for an escape.
+  // Match escaped backslashes too, so that a "u" that follows one isn't mistaken for a Unicode escape.
   return text.replaceAll(/\\\\|\\u(?=0000|d)|\ufffd/g, (found) =>
     found === '\\u' ? '\ufffd' : found === '\ufffd' ? '\ufffdfffd' : found,
   );
 }
 
-/** The JSON of a value, without its type annotations. Undefined: the value has no such form. */
+/** Returns a value's JSON without its type annotations, or undefined if the value can't be serialized. */
 export function toComparable(value: unknown): string | undefined {
   try {
     return encode(value, '$', 'ignore')[0];
@@ -169,19 +174,22 @@ export function toComparable(value: unknown): string | undefined {
   }
 }
 
-/** A payload in a request of the HTTP API. */
+/** The payload fields in an HTTP API request. */
 export interface PayloadFields {
   readonly payload: JsonValue;
   readonly payload_types?: TypeAnnotations | undefined;
 }
 
-/** `encode` for a request of the client. */
+/** Encodes a payload as the fields that the HTTP client sends. */
 export function encodeFields(payload: unknown): PayloadFields {
   const [text = 'null', types] = encode(payload, 'payload');
   return { payload: JSON.parse(text) as JsonValue, payload_types: types };
 }
 
-/** Says where `encode` has failed, for the end of a sentence. Other errors give no text, because they may quote the value. */
+/**
+ * Returns a message suffix that says where `encode` failed. Returns an empty string for errors other than `Unstorable`, because
+ * their messages may quote the value.
+ */
 export function explainUnstorable(error: unknown): string {
   return error instanceof Unstorable
     ? `: ${JSON.stringify(error.message).slice(1, -1).slice(-120)}`
@@ -217,14 +225,17 @@ function findTypes(
     path.push(key);
     const found = findTypes(fields[key], path, parents, onOpaque);
     path.pop();
-    // Without a prototype, `__proto__` is a key like any other.
+    // Use a null-prototype object, so that `__proto__` is treated as an ordinary key.
     if (found) (inner ??= Object.create(null) as Record<string, TypeAnnotations>)[key] = found;
   }
   parents.pop();
   return type && inner ? [type, inner] : (type ?? inner);
 }
 
-/** Reads the tag, because `instanceof` fails for values from another realm, such as under Jest. An invalid date has no type. */
+/**
+ * Detects a value's type from its string tag, because `instanceof` fails across realms, for example under Jest. Returns undefined
+ * for an invalid date.
+ */
 function typeOf(value: unknown): TypeName | undefined {
   if (typeof value !== 'object') return typeof value === 'bigint' ? 'BigInt' : undefined;
   if (value instanceof Error) return 'Error';
@@ -234,7 +245,7 @@ function typeOf(value: unknown): TypeName | undefined {
   return / (Date|Uint8Array|Set|Map|Error)]/.exec(tag)?.[1] as TypeName | undefined;
 }
 
-/** @param converted what `toJSON` has returned. That of a `Buffer` is of no use */
+/** @param converted the result of `toJSON`. It is ignored for types that we encode ourselves, such as `Buffer` */
 function toJson(this: Fields, key: string, converted: unknown): unknown {
   const value = typeOf(this[key]) ? this[key] : converted;
   const type = typeOf(value);
@@ -246,7 +257,7 @@ function toJson(this: Fields, key: string, converted: unknown): unknown {
   return type ? [...(value as Set<unknown>)] : value;
 }
 
-/** The stack is left out, because a result may reach a browser. */
+/** Omits the stack trace, because a result may be sent to a browser. */
 function errorToJson(error: Error, parents: unknown[] = []): Fields {
   const { name, message, cause, errors } = error as AggregateError;
   const json: Fields = { name, message, ...readErrorFields(error) };
@@ -259,7 +270,7 @@ function errorToJson(error: Error, parents: unknown[] = []): Fields {
   return json;
 }
 
-/** The fields of an error that are plain data, as far as they fit into 8,192 characters of JSON. */
+/** Returns as many of an error's plain data fields as fit in 8,192 characters of JSON. */
 export function readErrorFields(error: object): object {
   let fields = {};
   for (const key of ['code', ...Object.keys(error), 'cause']) {
@@ -268,13 +279,13 @@ export function readErrorFields(error: object): object {
       const text = JSON.stringify({ ...fields, [key]: (error as Fields)[key] }, plainData);
       if (text.length <= MAX_ERROR_FIELDS_CHARS) fields = JSON.parse(text) as object;
     } catch {
-      // The field is not JSON, so it is left out.
+      // Skip fields that can't be serialized.
     }
   }
   return fields;
 }
 
-/** Leaves out instances of classes, such as the request of an HTTP client with its credentials. */
+/** A JSON replacer that drops class instances, such as an HTTP client's request object, which may contain credentials. */
 function plainData(this: Record<string, unknown>, key: string, value: unknown): unknown {
   const original = this[key];
   const kinds: unknown[] = [Object, Array, Date, undefined];
@@ -282,8 +293,8 @@ function plainData(this: Record<string, unknown>, key: string, value: unknown): 
 }
 
 /**
- * Gives JSON its types back, and leaves `json` as it is. Type annotations may come from anyone who can add a job. So this
- * never throws: it ignores a type annotation that is unknown, names no field, or does not fit its value.
+ * Restores the annotated types in a JSON value, without mutating `json`. Anyone who can enqueue a job can supply annotations, so
+ * this never throws. It ignores annotations that are unknown, refer to a missing field, or don't match their value.
  *
  * @example decode({ total: '12' }, { total: 'BigInt' }) // { total: 12n }
  */
@@ -303,7 +314,7 @@ export function decode(json: unknown, types: unknown): unknown {
     try {
       if (type === 'Uint8Array') return Uint8Array.from(atob(json), (char) => char.charCodeAt(0));
     } catch {
-      // It is not base64.
+      // The string isn't valid base64, so leave it unchanged.
     }
   }
   if (!hasFields(json)) return json;
@@ -321,7 +332,7 @@ export function decode(json: unknown, types: unknown): unknown {
       Object.getOwnPropertyDescriptors(value),
     );
   }
-  // Only own fields are set, so `__proto__` never reaches a prototype.
+  // Assign only to existing own properties, so that a `__proto__` key can't cause prototype pollution.
   if (hasFields(inner))
     for (const key of Object.keys(value))
       if (Object.hasOwn(inner, key)) value[key] = decode(value[key], inner[key]);

@@ -1,11 +1,11 @@
 import type { Clock, Ids, Outbound, Random, Timer } from './ports.ts';
 
-/** With a longer time, `setTimeout` overflows and fires at once. */
+/** The longest delay that `setTimeout` supports. A longer delay overflows, and the timer fires immediately. */
 export const MAX_TIMEOUT_MS = 2_147_483_647;
 
 /**
- * The ports for every runtime with the usual web APIs. Apart from tests and infra/, only this file reads a clock or a
- * random source.
+ * Port implementations for any runtime with the standard web APIs. Outside of tests and infra/, this is the only file that
+ * accesses a clock or a random source.
  */
 export const webClock: Clock = { now: () => Date.now() };
 
@@ -13,21 +13,25 @@ export const webRandom: Random = { next: () => Math.random() };
 
 export const webIds: Ids = /* @__PURE__ */ createIds(webClock);
 
-/** An id has 12 bits to count within its millisecond. */
+/** Each id has a 12-bit counter that orders it within its millisecond. */
 const IDS_PER_MS = 0x1000;
-/** If the clock is set back further, ids follow it, because the database rejects ids from the far future. */
+/**
+ * How far id timestamps may run ahead of the clock. If the clock jumps back by more than this, the ids jump back too, because the
+ * database rejects ids that are far in the future.
+ */
 const MAX_ID_LEAD_MS = 10_000;
 
-/** Creates UUIDs of version 7 in ascending order. */
+/** Creates a generator of monotonically increasing version 7 UUIDs. */
 export function createIds(clock: Clock): Ids {
   let lastMs = 0;
   let count = 0;
   return {
     uuidv7: () => {
       if (lastMs > clock.now() + MAX_ID_LEAD_MS) lastMs = 0;
-      // The clock of a Worker stands still while code runs, so the count can run out. Then use the next millisecond.
+      // Move to the next millisecond if the counter runs out. This can happen in Cloudflare Workers, where the clock doesn't
+      // advance while code is running.
       const nowMs = Math.max(clock.now(), count + 1 < IDS_PER_MS ? lastMs : lastMs + 1);
-      // Ids of the same millisecond stay in order, so the jobs of a batch do too.
+      // The counter orders ids within a millisecond, which keeps the jobs in a batch in order.
       count = nowMs === lastMs ? count + 1 : 0;
       lastMs = nowMs;
       const time = nowMs.toString(16).padStart(12, '0');
@@ -37,13 +41,13 @@ export function createIds(clock: Clock): Ids {
   };
 }
 
-/** Read once, so that steps also run in a test with fake timers. */
+/** Captured at import time, so that steps still run in tests that use fake timers. */
 const immediate = /* @__PURE__ */ Reflect.get(globalThis as Runtime, 'setImmediate');
 
 export const webTimer: Timer = {
   turn: () => new Promise((resolve) => (immediate ?? setTimeout)(resolve)),
   after: (milliseconds, fire) => {
-    // Node prints a warning for a time in the past.
+    // Clamp the delay, because Node prints a warning if it is negative.
     const timeout = setTimeout(fire, Math.min(Math.max(0, milliseconds), MAX_TIMEOUT_MS));
     return () => clearTimeout(timeout);
   },
@@ -67,10 +71,10 @@ function toAbortError(signal: AbortSignal): Error {
   return reason instanceof Error ? reason : new DOMException('The wait was aborted.', 'AbortError');
 }
 
-/** Has no `lookup`, because web runtimes cannot resolve names. */
+/** Omits `lookup`, because the web APIs don't provide DNS resolution. */
 export const webOutbound: Outbound = { fetch: (request) => fetch(request) };
 
-/** What we use of `AsyncLocalStorage`. */
+/** The subset of `AsyncLocalStorage` that we use. */
 export interface AsyncStorage<Store> {
   run<Value>(store: Store, run: () => Value): Value;
   getStore(): Store | undefined;
@@ -92,10 +96,13 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
   return hooks && new hooks.AsyncLocalStorage<Store>();
 }
 
-/** An async context that ends with its call of `run`: `get` finds the entry after an `await`, but not in a later timer. */
+/**
+ * Creates an async context that only lasts until `run` settles. `get` returns the entry after an `await` inside `run`, but not in
+ * a timer that fires after `run` has finished.
+ */
 export function createAsyncScope<Entry extends object>() {
   const storage = createAsyncStorage<Entry | undefined>();
-  // Weak, because a call that waits in a suspended job never ends.
+  // A WeakSet avoids a leak, because a call that is waiting when its job suspends never finishes.
   const running = new WeakSet<Entry>();
   let count = 0;
   return {
@@ -104,7 +111,7 @@ export function createAsyncScope<Entry extends object>() {
       const entry = storage?.getStore();
       return entry && running.has(entry) ? entry : undefined;
     },
-    /** Hides the entry from `run`, and from all that it starts. */
+    /** Calls `run` outside the current context, so that neither it nor any async work it starts can see the entry. */
     exit<Value>(run: () => Value): Value {
       return storage?.getStore() ? storage.run(undefined, run) : run();
     },
@@ -117,17 +124,17 @@ export function createAsyncScope<Entry extends object>() {
         running.delete(entry);
         count -= 1;
         try {
-          // Before Node 24, the storage slows down every promise of the process.
+          // Disable the storage when it isn't in use, because before Node 24 it slows down every promise in the process.
           if (count === 0) storage?.disable();
         } catch {
-          // Workers do not implement this, and do not need it.
+          // Cloudflare Workers doesn't implement `disable`, and doesn't need it.
         }
       }
     },
   };
 }
 
-/** A random number that fits into an `int` of Postgres. It is no secret. */
+/** Returns a random number that fits in a Postgres `int`. It isn't cryptographically secure. */
 export function createNonce(): number {
   return Math.floor(Math.random() * 1e9);
 }

@@ -1,9 +1,9 @@
 /**
- * Signs and verifies messages by Standard Webhooks 1.0. The signature covers `id.timestamp.body`. It proves who sent the
- * message, that it was not changed, and that it is not a replay of an old one.
+ * Signs and verifies messages according to Standard Webhooks 1.0. The signature covers `id.timestamp.body`. It proves who sent
+ * the message, that it wasn't modified, and that it isn't a replay of an old message.
  *
- * This uses the runtime's own cryptography. The package `standardwebhooks` brings its own, which would be a large part of a
- * Worker, reads the system clock, and accepts only one key. Tests check our messages with it.
+ * We use Web Crypto instead of the `standardwebhooks` package. That package bundles a crypto implementation that would add a lot
+ * to a Worker's size. It also reads the system clock and accepts only one key. Our tests do use it to verify our messages.
  */
 import { SIGNATURE_TOLERANCE_SECONDS } from './limits.ts';
 
@@ -21,10 +21,10 @@ export type SignatureFault =
   'missing_headers' | 'malformed_headers' | 'too_old' | 'too_new' | 'no_match';
 
 interface SignedMessage {
-  /** Gives the value of a header by its lower-case name. */
+  /** Returns a header's value, given its lowercase name. */
   readonly headers: (name: string) => string | undefined;
   readonly body: string;
-  /** Since the Unix epoch. */
+  /** The current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
 }
 
@@ -32,15 +32,15 @@ const PREFIX = 'whsec_';
 const MIN_KEY_BYTES = 24;
 const MAX_KEY_BYTES = 64;
 const MAX_ID_CHARS = 128;
-/** A sender that is rotating its key sends two. The limit stops senders who want to waste our time. */
+/** Limits how much verification work one request can cause. A legitimate sender needs only two signatures, during key rotation. */
 const MAX_SIGNATURES = 8;
 
 /**
- * Creates the signature headers of a message. A receiver that knows any one of the keys accepts it, so the sender and the
- * receiver can rotate their keys one after the other.
+ * Creates a message's signature headers, with one signature per key. The receiver only needs to know one of the keys, so the two
+ * sides don't have to rotate keys at the same time.
  *
  * @param keys one or more `whsec_…` keys, newest first
- * @param message `id`: the same for every retry of the message, without dots; `nowMs`: since the Unix epoch
+ * @param message `id` must be the same on every retry, and must not contain dots. `nowMs` is in milliseconds since the Unix epoch
  */
 export async function signWebhook(
   keys: readonly string[],
@@ -60,7 +60,7 @@ export async function signWebhook(
   };
 }
 
-/** Verifies the signature of a message. One by any of the keys is accepted. */
+/** Verifies that a message was signed with at least one of the keys. */
 export async function verifyWebhook(
   keys: readonly string[],
   message: SignedMessage,
@@ -81,7 +81,7 @@ export async function verifyWebhook(
   for (const key of keys) {
     const known = await hmacKey(key);
     for (const signature of signatures) {
-      // The runtime compares in constant time.
+      // `crypto.subtle.verify` compares the signatures in constant time.
       if (await crypto.subtle.verify('HMAC', known, signature, text)) {
         return { outcome: 'verified', id };
       }
@@ -91,7 +91,7 @@ export async function verifyWebhook(
 }
 
 /**
- * Gives the bytes of a `whsec_…` key, or undefined if it is invalid (wrong prefix, not base64, not 24 to 64 bytes).
+ * Decodes a `whsec_…` key. Returns undefined if it has the wrong prefix, isn't base64, or isn't 24 to 64 bytes long.
  */
 export function decodeWebhookKey(key: string): Uint8Array<ArrayBuffer> | undefined {
   if (!key.startsWith(PREFIX)) return undefined;
@@ -101,7 +101,7 @@ export function decodeWebhookKey(key: string): Uint8Array<ArrayBuffer> | undefin
   return bytes.length >= MIN_KEY_BYTES && bytes.length <= MAX_KEY_BYTES ? bytes : undefined;
 }
 
-/** Returns nothing for a signature of another version, or one that is not base64. */
+/** Decodes a `v1` signature. Returns an empty array for any other version, or for invalid base64. */
 function decodeSignature(signature: string): Uint8Array<ArrayBuffer>[] {
   const [, encoded] = /^v1,([A-Za-z0-9+/]{43}=)$/.exec(signature) ?? [];
   return encoded === undefined ? [] : [decodeBase64(encoded)];

@@ -12,7 +12,7 @@ import type { Delivery } from '../queues/settings.ts';
 export interface MetricsSource {
   /** @param options.fresh query the database, even if there are cached metrics */
   read(options: { readonly fresh: boolean }): Promise<Metrics>;
-  /** Call this after a change. It is only a hint: a call that gets lost delays new metrics, nothing more. */
+  /** Invalidates the cache after a change. This is best effort, because a missed call only delays fresh metrics. */
   changed(): Promise<void>;
 }
 
@@ -22,14 +22,14 @@ interface MetricsPorts {
   readonly schema: SchemaGate;
 }
 
-/** Creates metrics with a shared store, in an object that learns of every change. */
+/** Creates a metrics cache backed by a shared store. Use it in an object that is notified of every change. */
 export function createStoredMetrics(ports: MetricsPorts, store: MetricsStore): MetricsCache {
   return new MetricsCache({ store, clock: ports.clock, read: () => readMetrics(ports) });
 }
 
 /**
- * Creates metrics that one isolate caches for itself. It only learns of changes that it made itself, so it queries the
- * database again after a while in any case.
+ * Creates a metrics cache that is local to one isolate. The isolate isn't notified of changes made elsewhere, so the cache also
+ * expires after a fixed time.
  */
 export function createIsolateMetrics(ports: MetricsPorts): MetricsSource {
   return new MetricsCache({
@@ -45,7 +45,7 @@ async function readMetrics({ sql, schema }: MetricsPorts): Promise<Metrics> {
   return await callValue(sql, 'metrics', {});
 }
 
-/** Stores values between calls. It may lose them. */
+/** A key-value store for the metrics cache. It doesn't have to be durable. */
 export interface MetricsStore {
   get<Value>(key: string): Promise<Value | undefined>;
   put<Value>(key: string, value: Value): Promise<void>;
@@ -55,7 +55,7 @@ interface MetricsCacheOptions {
   readonly store: MetricsStore;
   readonly clock: Clock;
   readonly read: () => Promise<Metrics>;
-  /** Query the database after this time, even if no change was reported. Default: never. */
+  /** When cached metrics expire even if no change was reported, as an age in milliseconds. Default: never. */
   readonly atMostMs?: number;
 }
 
@@ -68,14 +68,14 @@ const CACHED = 'metrics';
 const CHANGED = 'metrics_changed';
 
 /**
- * Caches metrics until something changes. So a monitor can ask every few seconds without waking a sleeping database.
+ * Caches metrics until something changes, so that a monitor can poll every few seconds without waking a sleeping database.
  *
- * If a change was not reported, the metrics stay old until the next change is. Each tick counts as
- * a change, and so does the time at which a problem can begin.
+ * If a change notification is lost, the metrics stay stale until the next notification. The cache is also invalidated by every
+ * tick, and at `check_at`, the earliest time when a new problem could begin.
  */
 export class MetricsCache implements MetricsSource {
   readonly #options: MetricsCacheOptions;
-  /** Whether the store already knows about a change since the last read. */
+  /** True if the store has already been marked as stale since the last read. */
   #changeNoted = false;
   #isReading = false;
 
@@ -83,7 +83,7 @@ export class MetricsCache implements MetricsSource {
     this.#options = options;
   }
 
-  /** Marks the cache as old. It is still used until it is `METRICS_CACHE_MS` old. */
+  /** Marks the cached metrics as stale. They are still served until they are `METRICS_CACHE_MS` old. */
   async changed(): Promise<void> {
     if (this.#changeNoted) return;
     this.#changeNoted = true;
@@ -135,21 +135,21 @@ export function createMemoryStore(): MetricsStore {
   };
 }
 
-/** All metrics at one moment. Times are ISO 8601; `shared/api/metrics.ts` converts them to ages. */
+/** A snapshot of all metrics. Timestamps are in ISO 8601 format, and `shared/api/metrics.ts` converts them to ages. */
 export interface Metrics extends Problems {
   /** How long the database took to read the metrics. */
   readonly read_ms: number;
-  /** Counts of jobs stop here. A count that is one higher means that there are more. */
+  /** The cap on job counts. A count of this value plus one means that the cap was exceeded. */
   readonly counted_up_to: number;
   readonly queues: readonly QueueMetrics[];
-  /** The number of queues that are not listed. */
+  /** The number of queues omitted from `queues`. */
   readonly left_out: number;
-  /** The last five minutes, or less when there were more events than the query reads. */
+  /** Activity in the last five minutes. The window is shorter if the query reached its limit on events. */
   readonly recent: {
     readonly from: string;
     readonly queues: Readonly<Record<string, RecentMetrics>>;
   };
-  /** Reports and heartbeats of the last five minutes that came after their lease had expired. */
+  /** Counts the reports and heartbeats in the last five minutes that arrived after their lease had expired. */
   readonly lost: readonly {
     readonly queue: string;
     readonly kind: string;
@@ -174,7 +174,7 @@ export interface QueueMetrics {
   readonly paused: boolean;
   readonly delivery: Delivery;
   readonly concurrency: number | null;
-  /** When the first pending job is or was due. */
+  /** The earliest due time of any pending job, which may be in the past. */
   readonly first_run_at: string | null;
   readonly first_lease_end_at: string | null;
   readonly oldest_dead_at: string | null;
@@ -189,20 +189,20 @@ export interface QueueMetrics {
   readonly expired: number;
   readonly dead: number;
   readonly escalated: number;
-  /** How long a claim takes to find the first due jobs; null when no job was taken in the last five minutes. */
+  /** How long a claim takes to find the first due jobs. Null if no jobs were claimed in the last five minutes. */
   readonly peek_ms: number | null;
 }
 
 export interface RecentMetrics {
   /** The number of events per type. */
   readonly transitions: Readonly<Record<string, number>>;
-  /** From due to taken. */
+  /** Time from when a job became due until a worker claimed it. */
   readonly claim_ms: Quantiles | null;
-  /** From taken to completed. */
+  /** Time from when a worker claimed a job until the job completed. */
   readonly run_ms: Quantiles | null;
-  /** From added to completed. */
+  /** Time from when a job was enqueued until it completed. */
   readonly total_ms: Quantiles | null;
-  /** Retries per error code and attempt. The entry with nulls counts all rarer combinations. */
+  /** Retry counts by error code and attempt number. Rare combinations are merged into one entry where both are null. */
   readonly retries: readonly {
     readonly code: string | null;
     readonly attempt: number | null;

@@ -1,4 +1,7 @@
-/** The ways in which a job type can change, and how bad each is. The dashboard imports this file, so it imports nothing. */
+/**
+ * The kinds of change that we detect in a job type's stats, and their severity. This file has no imports, because it is bundled
+ * into the dashboard.
+ */
 
 export const CHANGES = [
   'not_finishing',
@@ -27,7 +30,10 @@ const KINDS: Record<Change, readonly [rank: number, figure: keyof Figures]> = {
   faster: [0, 'run_p50_ms'],
 };
 
-/** Higher is worse. The kind of change counts first, and then how far its figure has moved, which adds up to 1. */
+/**
+ * Returns a severity score, where higher is worse. The kind of change matters most. The size of the change breaks ties by adding
+ * between 0 and 1.
+ */
 export function getSeverity(
   change: Change,
   { before, after }: Record<'before' | 'after', Figures>,

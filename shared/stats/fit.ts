@@ -6,8 +6,8 @@ interface Chart {
 }
 
 /**
- * Drops the steps of the series before the first job, so that the charts of a new app are not blank. If jobs ran in the range
- * before, all steps stay, because the gap may be an outage.
+ * Trims the empty time buckets before the first job, so that a new app's charts aren't mostly blank. Nothing is trimmed if jobs
+ * ran in the previous period, because the gap could be an outage.
  */
 export function fitToData<Stats extends Chart>(stats: Stats): Stats {
   const all = Object.entries(stats.series);

@@ -1,19 +1,22 @@
-/** Adds new events to the table `stats`. It stands apart from `stats.ts`, because each cold start loads it for the maintenance. */
+/**
+ * Aggregates new events into the `stats` table. This is separate from `stats.ts` to keep cold starts fast, because the
+ * maintenance code always loads it.
+ */
 import { callValue } from '../database/call-sql.ts';
 import type { Sql } from '../lib/ports.ts';
 
-/** Events that one call adds to the charts, and calls per tick and per read. */
+/** Maximum events per roll-up call, and maximum roll-up calls per tick and per stats read. */
 export const MAX_ROLL_UP_EVENTS = 10_000;
 export const MAX_ROLL_UP_CALLS_PER_PASS = 10;
 export const MAX_ROLL_UP_CALLS_PER_READ = 5;
-/** A read counts fewer new events than this without storing the result. */
+/** If there are fewer new events than this, a stats read counts them on the fly instead of storing a roll-up. */
 export const MIN_ROLL_UP_EVENTS_PER_READ = 1000;
 
 /**
- * Adds new events to the numbers behind the charts. Idempotent, and safe to run several times at once.
+ * Aggregates new events into the chart data. This is idempotent and safe to run concurrently.
  *
- * @param input.calls stop after this many transactions of `MAX_ROLL_UP_EVENTS` events
- * @param input.least do nothing if there are fewer new events (default 1)
+ * @param input.calls the maximum number of transactions, each covering up to `MAX_ROLL_UP_EVENTS` events
+ * @param input.least do nothing unless there are at least this many new events (default 1)
  */
 export async function rollUpStats(
   sql: Sql,

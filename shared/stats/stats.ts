@@ -1,20 +1,21 @@
 /**
- * The numbers behind the charts: how many jobs ended, how long they waited and ran, and which errors they had.
+ * The data for the charts: how many jobs finished, how long they waited and ran, and which errors occurred.
  *
- * Running a job writes no statistics. Instead, `rollUpStats` adds new events of the log to the table `stats`, in steps of a
- * minute, half an hour and two hours. Maintenance calls it, and so does each read. `readStats` and `listErrors` then sum the steps of
- * a range.
+ * Running a job doesn't write any statistics. Instead, `rollUpStats` aggregates new log events into the `stats` table, in time
+ * buckets (called steps) of one minute, 30 minutes and two hours. The roll-up runs during maintenance and on every read.
+ * `readStats` and `listErrors` then sum the buckets in the requested range.
  *
- * Times are stored as histograms. Each histogram is one large number with twelve digits per bin, so Postgres adds histograms
- * with `sum`. `percentileMs` reads them.
+ * Durations are stored as histograms. Each histogram is packed into one large number with twelve digits per bin, so that Postgres
+ * can merge histograms with `sum`. `percentileMs` decodes them.
  *
- * shared/api/stats.ts has the HTTP calls. The metrics for monitoring are in `shared/metrics/`, and problems in `shared/health/`.
+ * The HTTP endpoints are in shared/api/stats.ts. Monitoring metrics are in `shared/metrics/`, and problem detection is in
+ * `shared/health/`.
  */
 import { MAX_STATS_GROUPS } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';
 import { fitToData } from './fit.ts';
 
-/** The steps of each range. `leasehold.roll_up_stats` keeps numbers for these lengths. */
+/** The size and number of time buckets for each range. The sizes must match those that `leasehold.roll_up_stats` stores. */
 const RANGES = {
   '1h': { stepSeconds: 60, steps: 60 },
   '24h': { stepSeconds: 1800, steps: 48 },
@@ -23,18 +24,21 @@ const RANGES = {
 type Range = keyof typeof RANGES;
 type Scale = Readonly<Record<'stepSeconds' | 'steps', number>>;
 
-/** For the first minutes of an app. `leasehold.read_stats` counts these from the newest 10,000 events, and a job has at least three. */
+/**
+ * Smaller time buckets for an app's first few minutes. `leasehold.read_stats` computes them from the newest 10,000 events. Each
+ * job has at least three events, so that covers at most 3,333 jobs.
+ */
 const FINE_SCALES = [3, 5, 15].map((stepSeconds) => ({ stepSeconds, steps: 60 }));
 const MAX_FINE_OUTCOMES = 3333;
 
 export interface StatsFilter {
   readonly range: Range;
-  /** Only these queues. Default: all. */
+  /** Include only these queues. Default: all. */
   readonly queues?: readonly string[];
   readonly type?: string;
 }
 
-/** The start of the statements that read a range. It uses the clock of the database, and the first two of `filterValues`. */
+/** The opening CTE for queries that read a time range. It uses the database clock and the first two `filterValues`. */
 export const WITH_PERIOD = `with period as (
   select
     date_bin(make_interval(secs => $1::int), now(), 'epoch') - make_interval(secs => $1::int * ($2::int - 1)) as start,
@@ -44,7 +48,8 @@ export const WITH_PERIOD = `with period as (
 const NOTHING = { done: 0, retried: 0, dead: 0, expired: 0, caught: 0, waits: '0', runs: '0' };
 type Sums = typeof NOTHING;
 
-// Only a part of the last step has passed, so the same part of step -1 counts towards the range before.
+// The current time bucket is incomplete. To keep the comparison fair, `done_before` counts only the same fraction of the previous
+// period's last bucket (step -1).
 const READ_STATS = `${WITH_PERIOD},
   found as (
     select s.step, s.name, s.done, s.retried, s.dead, s.expired, s.caught, s.waits, s.runs, s.retried + s.dead + s.expired + s.caught as failed
@@ -79,22 +84,23 @@ const READ_STATS = `${WITH_PERIOD},
   from period p`;
 
 /**
- * Reads throughput, backlog, waiting time and run time, per step and in total.
+ * Reads throughput, backlog, wait time and run time, both per time bucket and in total.
  *
- * @param input.byType whether the parts are types or queues
- * @param input.fit if the first job ran less than 15 minutes ago, return a shorter range in steps of seconds
+ * @param input.byType true to break down `parts` by job type, or false to break it down by queue
+ * @param input.fit if the first job ran less than 15 minutes ago, return a shorter range with buckets of a few seconds
  */
 export async function readStats(sql: Sql, input: StatsInput) {
   const whole = await readScale(sql, input, RANGES[input.range]);
   const outcomes = countOutcomes(whole.total);
   if (!input.fit || outcomes > MAX_FINE_OUTCOMES) return whole;
-  // Only the whole range tells when the first job ran, so the first 15 minutes need a second read.
+  // We only learn when the first job ran by reading the full range, so zooming in on a new app takes a second query.
   const ageSeconds = (Date.parse(whole.at) - Date.parse(fitToData(whole).from)) / 1000;
   const scale = FINE_SCALES.find(
     ({ stepSeconds, steps }) => ageSeconds < stepSeconds * (steps - 2),
   );
   const fine = scale && (await readScale(sql, input, scale));
-  // The history may lack jobs that the roll-up has counted, because they are deleted or too many events have followed.
+  // Fall back to the full range if the zoomed-in result is missing jobs. That result is computed from recent events, so it misses
+  // jobs that were deleted or were followed by too many newer events.
   return fine && countOutcomes(fine.total) >= outcomes ? fine : whole;
 }
 
@@ -157,9 +163,9 @@ const DIGITS_PER_BIN = 12;
 const BINS_PER_DOUBLING = 4;
 
 /**
- * Reads a percentile in milliseconds from a histogram of the table `leasehold.stats`; null if it is empty.
+ * Returns a percentile, in milliseconds, of a histogram from the `leasehold.stats` table. Returns null if the histogram is empty.
  *
- * @param histogram the digits of the number: twelve per bin, with bin 0 at the right
+ * @param histogram a decimal string with twelve digits per bin, where bin 0 is the rightmost
  * @example percentileMs('3000000000001', 95) // bin 1 has three of the four values
  */
 export function percentileMs(histogram: string, percent: number): number | null {
@@ -187,7 +193,7 @@ const LIST_ERRORS = `${WITH_PERIOD},
     (select coalesce(max(left_out), 0)::int from found) as left_out
   from period p`;
 
-/** Groups bad outcomes by queue, type and fingerprint. The group with the most dead jobs comes first. */
+/** Groups failures by queue, job type and error fingerprint. Groups with the most dead jobs come first. */
 export async function listErrors(sql: Sql, input: StatsFilter & { readonly fingerprint?: string }) {
   const [row] = await sql.query<
     PeriodRow & {
@@ -232,9 +238,9 @@ type WorkerRow = Record<'worker' | 'version' | 'first_at' | 'last_at', string> &
   Record<'running' | 'done' | 'failed', number> & { queues: string[] };
 
 /**
- * Lists the workers of the last 24 hours, and the versions of the last 90 days.
+ * Lists the workers seen in the last 24 hours, and the code versions seen in the last 90 days.
  *
- * @param queues count only the jobs of these queues. Default: all
+ * @param queues count only jobs in these queues. Default: all
  */
 export async function listWorkers(sql: Sql, queues?: readonly string[]) {
   const [row] = await sql.query<
@@ -258,13 +264,13 @@ export async function listWorkers(sql: Sql, queues?: readonly string[]) {
   };
 }
 
-/** The columns that both statements return. Times are JSON texts. */
+/** The columns that both `READ_STATS` and `LIST_ERRORS` return. Timestamps are JSON strings. */
 type PeriodRow = Readonly<{
   period: { start: string; at: string };
   gap: string | null;
 }>;
 
-/** The parameters $1 to $4 of the statements that read a range. */
+/** Returns parameters $1 to $4 for the queries that read a time range. */
 export function filterValues(
   { range, queues, type }: StatsFilter,
   { stepSeconds, steps }: Scale = RANGES[range],
@@ -281,10 +287,10 @@ function toPeriod(scale: Scale, { period: { start, at }, gap }: PeriodRow) {
   };
 }
 
-/** Values by the number of their step. Steps in which nothing happened are missing. */
+/** Values keyed by time bucket index. Buckets with no activity are omitted. */
 type ByStep<Value> = Readonly<Record<number, Value>>;
 
-/** One value for each step of the range. */
+/** Returns one value for every time bucket in the range, filling the gaps with `empty`. */
 function fillSteps<Value>(scale: Scale, values: ByStep<Value>, empty: Value): Value[] {
   return Array.from({ length: scale.steps }, (_, step) => values[step] ?? empty);
 }

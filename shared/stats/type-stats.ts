@@ -1,7 +1,8 @@
 /**
- * The figures of each job type: what has changed, and how its steps do. Both come from the roll-up (stats.ts).
+ * Statistics per job type: what changed recently, and how its workflow steps are performing. Both use the roll-up data
+ * (stats.ts).
  *
- * A change is shown, and raises no alert, because a slower handler or a quiet producer may well be intended.
+ * Changes are displayed but don't trigger alerts, because a slower handler or a quiet producer may be intentional.
  */
 import { MAX_STATS_GROUPS } from '../lib/limits.ts';
 import type { Sql } from '../lib/ports.ts';
@@ -13,7 +14,10 @@ const MINUTE_MS = 60_000;
 const HOUR_MS = 3_600_000;
 const DAY_MS = 86_400_000;
 
-/** The steps that the roll-up keeps, the oldest split that each serves, and how far it looks back from there. */
+/**
+ * The roll-up's bucket sizes. `maxAgeMs` is how long ago the before/after boundary can be for that size, and `beforeMs` is the
+ * length of the "before" period.
+ */
 const SCALES = [
   { stepMs: MINUTE_MS, maxAgeMs: HOUR_MS, beforeMs: 2 * HOUR_MS - MINUTE_MS },
   { stepMs: HOUR_MS / 2, maxAgeMs: DAY_MS, beforeMs: DAY_MS },
@@ -29,10 +33,13 @@ const NOTHING = {
   steps_with_successes: 0,
 };
 type Sums = typeof NOTHING;
-/** One side of a comparison, and its length. */
+/** The totals for the "before" or "after" period of a comparison, and that period's duration. */
 type Side = Sums & { readonly ms: number };
 
-/** Compares arrivals, success and run time of each type with the time before, and across the newest deploy. */
+/**
+ * Compares each job type's recent arrival rate, success rate and run time with the preceding period. Also compares them before
+ * and after the latest deploy.
+ */
 export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter, 'range'>) {
   const {
     at,
@@ -63,7 +70,7 @@ export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter,
             ms: Date.parse(before_until) - Date.parse(row.before?.since ?? before_from),
           };
           const after = { ...(row.after ?? NOTHING), ms: now - Date.parse(after_from) };
-          // While the roll-up is behind, every producer would seem to have stopped.
+          // Don't report changes while the roll-up is lagging, because every producer would appear to have stopped.
           const changes =
             complete_until === null
               ? [
@@ -89,12 +96,15 @@ export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter,
   return { complete_until, comparisons: comparisons.filter(({ types }) => types.length > 0) };
 }
 
-/** The whole steps on both sides of the time `ageMs` ago, if the roll-up has them. */
+/**
+ * Returns the periods before and after the point `ageMs` ago, aligned to time buckets. Returns undefined if the roll-up doesn't
+ * cover them.
+ */
 function toWindow(period: '5m' | '1h' | '24h' | 'deploy', now: number, ageMs: number) {
   const scale = SCALES.find(({ maxAgeMs }) => ageMs <= maxAgeMs);
   if (scale === undefined) return undefined;
   const split = Math.floor((now - ageMs) / scale.stepMs) * scale.stepMs;
-  // The step of a deploy has jobs of both versions.
+  // Skip the bucket that contains the deploy, because it has jobs from both versions.
   const after = period === 'deploy' ? split + scale.stepMs : split;
   if (after >= now) return undefined;
   return {
@@ -122,7 +132,7 @@ function getWorst(row: Parameters<typeof getSeverity>[1] & { changes: Change[] }
 const FACTOR = 3;
 const MIN_JOBS = 5;
 
-/** A fall of 10 points that is also three standard errors large (the z-test for two proportions). */
+/** Reports a drop in the success rate if it is at least 10 percentage points and three standard errors (two-proportion z-test). */
 function compareSuccess(before: Side, after: Side): Change | undefined {
   const [earlier, later] = [before.done + before.lost, after.done + after.lost];
   if (earlier < MIN_JOBS || after.lost < 3) return undefined;
@@ -134,18 +144,22 @@ function compareSuccess(before: Side, after: Side): Change | undefined {
 }
 
 /**
- * Jobs that hang, retry or find no worker don't end, so the success rate misses them. Successes must have been steady enough to
- * expect them in three of the later steps, because a type whose jobs all wait for the full hour is healthy in between.
+ * Detects jobs that keep arriving but don't finish. The success rate misses these, because jobs that are hanging, retrying or
+ * waiting for a worker have no outcome yet. Earlier successes must have been regular enough to expect some in at least three of
+ * the later time buckets. Otherwise we would flag a healthy type whose jobs all wait until the top of the hour.
  */
 function compareFinishing(before: Side, after: Side): Change | undefined {
   const share = Math.min(after.steps_with_arrivals / before.steps_with_arrivals, 1);
   const wasSteady = before.steps_with_successes * share >= 3;
-  // Jobs that all came in one step may have arrived only a moment ago.
+  // Require arrivals in more than one time bucket, because otherwise all the jobs may have only just arrived.
   const hasWork = after.added >= MIN_JOBS && after.steps_with_arrivals > 1;
   return wasSteady && hasWork && after.done === 0 ? 'not_finishing' : undefined;
 }
 
-/** The median of a mix of short and long jobs jumps by chance, so three quarters of the jobs must be well past the old one. */
+/**
+ * Detects a large change in the median run time. Three quarters of the jobs must also be well above or below the old median,
+ * because with a mix of short and long jobs the median can jump by chance.
+ */
 function compareRunTime(before: Side, after: Side): Change | undefined {
   const old = percentileMs(before.runs, 50);
   const [low, median, high] = [25, 50, 75].map((percent) => percentileMs(after.runs, percent));
@@ -155,13 +169,17 @@ function compareRunTime(before: Side, after: Side): Change | undefined {
   return median <= old / FACTOR && high <= old / 2 ? 'faster' : undefined;
 }
 
-/** Only a steady producer can change: one whose jobs would have come in four of the later steps. A batch just ends. */
+/**
+ * Detects a change in the arrival rate. Earlier arrivals must have been regular enough to expect some in at least four of the
+ * later time buckets, so that the end of a one-off batch isn't reported.
+ */
 function compareArrivals(before: Side, after: Side, stepMs: number): Change | undefined {
   const share = after.ms / before.ms;
   if (before.steps_with_arrivals * Math.min(share, 1) < 4) return undefined;
   if (after.added === 0) return 'stopped';
   const expected = before.added * share;
-  // One large batch distorts the rate, but matters less the more of the steps have jobs.
+  // Ignore small differences. Also require arrivals in at least half of the earlier buckets, because otherwise one large batch
+  // could distort the rate.
   if (Math.abs(after.added - expected) < 20 || before.steps_with_arrivals * stepMs < before.ms / 2)
     return undefined;
   if (after.added >= FACTOR * expected) return 'more';
@@ -180,7 +198,7 @@ const LIST_STEPS = `${WITH_PERIOD},
 type StepRow = Record<'queue' | 'type' | 'times', string> &
   Record<'runs' | 'failures', number> & { name: string | null };
 
-/** Counts the tries of each kind of step. The one with the most failures comes first. */
+/** Counts the attempts for each kind of workflow step. Steps with the most failures come first. */
 export async function listSteps(sql: Sql, input: StatsFilter) {
   const [row] = await sql.query<{ gap: string | null; steps: StepRow[] | null }>(LIST_STEPS, [
     ...filterValues(input),
