@@ -1,4 +1,4 @@
-/** What the models and tools of one attempt share. `durable.ts` has the overview. */
+/** The state shared by the models and tools of one attempt. See `durable.ts` for an overview. */
 import type { ToolSet, UIMessageChunk } from 'ai';
 
 import type { JobContext } from '../../shared/handlers/context.ts';
@@ -13,27 +13,27 @@ export interface AgentContext extends Pick<
   readonly '~clock': JobContext['~clock'];
 }
 
-/** A data part as the step of its tool stores it. `order` is the attempt's fencing token, and a counter. */
+/** A data part as stored in its tool's step. `order` holds the attempt's fencing token and a counter. */
 export interface WrittenPart {
   readonly call: number;
   readonly order: readonly [number, number];
   readonly chunk: UIMessageChunk;
 }
 
-/** One run of a tool, with the latest version of each part that it has written, and their size. */
+/** One run of a tool. Tracks the latest version of each part that the tool wrote, and the parts' total size. */
 export interface ToolRun {
   readonly step: StepContext;
   readonly parts: Map<string | number, WrittenPart>;
   bytes: number;
 }
 
-/** What a chat learns from its steps. See `answer.ts`. */
+/** Callbacks through which steps pass replayed parts and errors to a chat. See `answer.ts`. */
 interface ChatHooks {
   readonly replay: (parts: readonly WrittenPart[]) => void;
   readonly showError: (error: unknown, step: StepContext) => void;
 }
 
-/** The tool that has called the code that runs now. */
+/** Tracks which tool, if any, the current code is running in. */
 const currentTool = createAsyncScope<{ readonly ctx: AgentContext; readonly tool: ToolRun }>();
 
 export class Agent {
@@ -41,15 +41,18 @@ export class Agent {
   readonly chat: ChatHooks | undefined;
   readonly modelSteps = new Set<string>();
   readonly tools: ToolSet = {};
-  /** What the models have asked for, and no tool has begun. `input` is JSON, and `name` is like `model 1.2`. */
+  /** Tool calls that a model requested but that haven't started yet. `input` is JSON, and `name` looks like `model 1.2`. */
   readonly openToolCalls: { readonly id: string; readonly input: string; readonly name: string }[] =
     [];
-  /** The size of the stored results of tools. */
+  /** The total size of the stored tool results. */
   resultBytes = 0;
-  /** How many read the SDK's own stream. With none, the steps show the provider's words. */
+  /** The number of readers of the SDK's output stream. If there are none, the steps stream the provider's raw text. */
   readers = 0;
   partsRead = 0;
-  /** Resolves when the reader has the last replayed answer. A tool's data parts must not overtake it. */
+  /**
+   * Resolves once the reader has received the last replayed answer. Tools wait for this so that their data parts arrive after
+   * that answer.
+   */
   replayRead: Promise<void> | undefined;
   hasSpoken = false;
   readonly #counts = new Map<string, number>();
@@ -59,7 +62,7 @@ export class Agent {
     this.chat = chat;
   }
 
-  /** Undefined outside of this agent's tools. */
+  /** The tool run that the caller is in, or undefined outside this agent's tools. */
   get tool(): ToolRun | undefined {
     const current = currentTool.get();
     return current?.ctx === this.ctx ? current.tool : undefined;
@@ -69,7 +72,7 @@ export class Agent {
     return currentTool.run({ ctx: this.ctx, tool }, run);
   }
 
-  /** Returns how often this name was counted, from 1. */
+  /** Increments the counter for `name` and returns its new value, starting at 1. */
   count(name: string): number {
     const times = (this.#counts.get(name) ?? 0) + 1;
     this.#counts.set(name, times);
@@ -82,7 +85,7 @@ export class Agent {
   }
 }
 
-/** The call also ends when the job is cancelled, or its time is up. */
+/** Adds the step's abort signal to `options`, so that the call is also aborted if the job is cancelled or times out. */
 export function stoppable<Options extends { abortSignal?: AbortSignal }>(
   options: Options,
   { signal }: StepContext,

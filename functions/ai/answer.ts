@@ -1,14 +1,17 @@
 /**
- * Collects the answer of one turn, and shows it to the page meanwhile. `turn.ts` reads it, and `chat.ts` has the overview.
+ * Collects the answer for one chat turn while streaming it to the browser. `turn.ts` reads that stream. See `chat.ts` for an
+ * overview.
  *
- * Each attempt collects all chunks, because the last one saves them. The page must get each once, and lose those of work that
- * runs again. So where a chunk is written depends on its origin:
+ * Every attempt collects all the chunks, because the final attempt has to save the whole answer. The browser, however, must
+ * receive each chunk only once, and must drop the chunks of any work that is rerun. So the step that a chunk is streamed under
+ * depends on where the chunk came from:
  *
  *     origin               its line belongs to   a later attempt
- *     the model            the model's step      gets it from the stored answer, and does not show it
- *     `writer` in a tool   the tool's step       gets it from the tool's stored result, and does not show it
- *     the result of a tool the model's step      shows it again under the same name, because it comes after the step is stored
- *     `writer` elsewhere   no step               runs that code again, and shows it under the same name
+ *     the model            the model's step      reads the chunk from the stored answer, and doesn't stream it
+ *     `writer` in a tool   the tool's step       reads the chunk from the tool's stored result, and doesn't stream it
+ *     the result of a tool the model's step      streams the chunk again under the same name, because tool results arrive after
+ *                                                the step is stored
+ *     `writer` elsewhere   no step               reruns that code, and streams the chunk under the same name
  */
 import * as sdk from 'ai';
 import type {
@@ -32,13 +35,13 @@ import type { StreamResult } from './model.ts';
 import { isPreliminary, isToolOutput, isTransient, toPatch, UI_STREAM } from './turn.ts';
 import type { Line } from './turn.ts';
 
-/** Results of tools leave the other half of the job's stream to the words and the data parts. */
+/** Tool results may fill only half of the job's stream, which leaves the rest for text and data parts. */
 const MAX_SHOWN_RESULT_BYTES = MAX_STREAM_BYTES / 2;
 const NOT_SHOWN = 'The tool ran, but its result is too large to show until you reload.';
-/** They are stored in the tool's step, beside its result. */
+/** The size limit for a tool's data parts, which are stored in the tool's step along with its result. */
 const MAX_TOOL_DATA_BYTES = 1024 * 1024;
 
-/** The options of the SDK's `toUIMessageStream`, without those that begin, end or save a message. */
+/** The options for the SDK's `toUIMessageStream`, except the ones that start, finish or save a message. */
 export type UiOptions<Message extends UIMessage = UIMessage> = Omit<
   UIMessageStreamOptions<Message>,
   | 'originalMessages'
@@ -61,11 +64,14 @@ export class AnswerWriter {
   readonly #jobId: string;
   readonly #options: UiOptions;
   readonly #entries: Entry[] = [];
-  /** What tools have written in earlier attempts. */
+  /** The parts that tools wrote in earlier attempts. */
   readonly #replayed: WrittenPart[] = [];
-  /** The latest entry of each data part that has an id, so that a growing document is not kept a thousand times. */
+  /**
+   * The latest entry for each data part that has an id. Updates overwrite the entry, so that we don't keep every version of a
+   * growing document.
+   */
   readonly #updates = new Map<string, Entry>();
-  /** By source: the JSON that a patch refers to. */
+  /** The last JSON streamed for each source. The next patch is computed against it. */
   readonly #shown = new Map<string, string>();
   readonly #sources = new Map<string, number>();
   readonly #ids = new Map<string, number>();
@@ -83,11 +89,11 @@ export class AnswerWriter {
       replay: (parts) => this.#replayed.push(...parts),
       showError: (error, step) => this.showError(error, step),
     });
-    // The page must never get the provider's own words, also not while `answer` prepares.
+    // Register as a reader right away, so that the provider's raw text never reaches the browser, even before `answer` returns.
     this.agent.readers += 1;
   }
 
-  /** Reads the SDK's stream to its end, and returns all chunks of the answer. */
+  /** Reads the SDK's stream to the end and returns all of the answer's chunks. */
   async read(result: StreamResult): Promise<UIMessageChunk[]> {
     await readResult(this.agent, result, (part, call) => {
       if (part.type === 'start-step') this.#call += 1;
@@ -111,25 +117,26 @@ export class AnswerWriter {
         },
       );
     if (this.#isClosed) return;
-    // The app may go on changing its object, and the page gets only JSON.
+    // Copy the chunk through JSON, because the app may keep mutating its object and the browser only receives JSON anyway.
     const chunk = JSON.parse(JSON.stringify(given)) as UIMessageChunk;
     const key = 'id' in chunk && !isTransient(chunk) ? `${chunk.type} ${chunk.id}` : undefined;
     const { tool } = this.agent;
     if (!isTransient(chunk)) this.#keep(chunk, key, tool);
     if (tool)
       this.#show(tool.step, this.#toSource(`${tool.step.name} ${key ?? chunk.type}`), chunk, true);
-    // Updates are idempotent, and a replay may write fewer. So they get a source per attempt, and are not deduplicated.
+    // A replay may write fewer updates to a part, so updates can't be deduplicated by position. Each attempt uses a new source
+    // for them, which is safe because they are idempotent.
     else this.#show(this.#ctx, key ? this.#toSource(key) : chunk.type, chunk);
   }
 
-  /** The page shows this only if the turn dies. */
+  /** Writes an error chunk to the stream. The browser displays it only if the turn's job dies. */
   showError(error: unknown, target: Target): void {
     const errorText = this.#options.onError?.(error);
     if (errorText !== undefined)
       this.#show(target, this.#toSource('error'), { type: 'error', errorText });
   }
 
-  /** Does what `toUIMessageStream` does, but at once, so that the model's step is still open. */
+  /** Converts a part like `toUIMessageStream` does, but synchronously, while the model's step is still open. */
   *#toChunks(part: TextStreamPart<ToolSet>): Generator<UIMessageChunk> {
     if (part.type === 'ping') return;
     const { messageMetadata: getMetadata, ...options } = this.#options;
@@ -144,7 +151,7 @@ export class AnswerWriter {
       !isReported &&
       sdk.toUIMessageChunk(part, { sendSources: true, ...options, tools, sendStart: false });
     if (chunk) {
-      // The SDK's ids of approvals and parts are random, and would differ in the next attempt.
+      // Replace the SDK's approval ids and part ids, which are random and would differ in the next attempt.
       if ('approvalId' in chunk)
         chunk.approvalId = `${this.#jobId}/${toNumber(this.#ids, chunk.approvalId)}`;
       if ('id' in chunk) chunk.id = String(toNumber(this.#ids, chunk.id ?? ''));
@@ -153,7 +160,7 @@ export class AnswerWriter {
     if (messageMetadata !== undefined) yield { type: 'message-metadata', messageMetadata };
   }
 
-  /** @param step that of the model's call, unless an earlier attempt or turn has made it */
+  /** @param step the model call's step, or undefined if the call was made in an earlier attempt or turn */
   #add(chunk: UIMessageChunk, step: Target | undefined): void {
     const [call, target] = [this.#call, step ?? this.#ctx];
     if (isToolOutput(chunk)) {
@@ -164,7 +171,7 @@ export class AnswerWriter {
       return;
     }
     this.#collect({ call, chunk, isOfTool: false });
-    // The page ends with the job, when the answer is saved.
+    // Don't stream finish or abort chunks. The browser's stream should end when the job does, after the answer is saved.
     if (chunk.type.startsWith('finish') || chunk.type === 'abort') return;
     if (step || chunk.type === 'message-metadata')
       this.#show(target, this.#toSource('model'), chunk);
@@ -194,7 +201,8 @@ export class AnswerWriter {
 
   #collect(entry: Entry, key?: string): void {
     const before = key === undefined ? undefined : this.#updates.get(key);
-    // Only within the tools of one call, because a replayed update may belong between any others.
+    // Overwrite an entry only if both versions came from tools of the same model call. In any other case, a replayed update may
+    // have to be inserted between the two.
     if (before?.call === entry.call && before.isOfTool && entry.isOfTool)
       before.chunk = entry.chunk;
     else {
@@ -205,7 +213,7 @@ export class AnswerWriter {
 
   #limit(chunk: UIMessageChunk): UIMessageChunk {
     if (chunk.type !== 'tool-output-available') return chunk;
-    // The database counts the line as a JSON string.
+    // Encode twice, because the database measures the line as a JSON string.
     const bytes = this.#resultBytes + jsonTextBytes(JSON.stringify(chunk));
     if (bytes > MAX_SHOWN_RESULT_BYTES)
       return { type: 'tool-output-error', toolCallId: chunk.toolCallId, errorText: NOT_SHOWN };
@@ -218,7 +226,10 @@ export class AnswerWriter {
     return `${this.#ctx.fencingToken}.${toNumber(this.#sources, name)}`;
   }
 
-  /** @param asPatch writes only what differs from the source's last chunk. Whole versions of a document would fill the stream */
+  /**
+   * @param asPatch write only the difference from the source's previous chunk, because full copies of a changing document would
+   * fill up the stream
+   */
   #show(target: Target, source: string, chunk: UIMessageChunk, asPatch = false): void {
     const line: Line = [
       this.#call,
@@ -231,11 +242,14 @@ export class AnswerWriter {
       line[3] = toPatch(this.#shown.get(source) ?? '', json);
       this.#shown.set(source, json);
     }
-    // The first line break ends a line that a crash has cut.
+    // The leading newline terminates any partial line left by a crash.
     target.stream(`\n${JSON.stringify(line)}\n`, UI_STREAM);
   }
 
-  /** A model repeats a signal URL in many deltas. Each gets a line of its own, where the reader of the stream could not find it. */
+  /**
+   * Masks tokens across deltas. A model may spread a signal URL over many deltas, and each delta is a separate line, so the
+   * stream's reader couldn't recognize the URL and mask it later.
+   */
   #maskDelta(chunk: UIMessageChunk): UIMessageChunk {
     const mask = this.#mask;
     if (chunk.type === 'tool-input-delta')
@@ -246,7 +260,10 @@ export class AnswerWriter {
   }
 }
 
-/** Puts the parts of finished tools where the page has them: in the order of their writing, and before those of this attempt. */
+/**
+ * Merges in the parts from tools that finished in earlier attempts. To match what the browser shows, they go in the order they
+ * were written, ahead of the tool parts from this attempt.
+ */
 function withReplayed(
   entries: readonly Entry[],
   replayed: readonly WrittenPart[],

@@ -1,17 +1,17 @@
 /**
- * A chat for the SDK's `useChat`. Its history is in the app's table, and each request is one job, called a turn: a new message,
- * or the responses to approvals. So no job waits for the user.
+ * A chat backend for the SDK's `useChat`. The history lives in the app's own table. Each request, which is either a new message
+ * or a set of approval responses, runs as one job called a turn. This way, no job ever waits for the user.
  *
  *     useChat ─▶ transport.ts ─ POST ─▶ route.ts ─ enqueue ─▶ runTurn, in this file ─ save ─▶ the app's table
  *        ▲                                                       │
  *        └────────── turn.ts ◀─ watch ─ the job's stream ◀───────┘ answer.ts
  *
- * A turn saves twice, each time with the next version: first the input, and then the answer. If it is stopped or dies, the route
- * saves what its stream holds, with that second version. The app's `save` ignores a version that it has already. So the first
- * answer stays, and a worker that has lost its lease overwrites nothing.
+ * A turn saves the chat twice, incrementing the version each time: first with the input, and then with the answer. If the turn is
+ * stopped or dies, the route saves the partial answer from the job's stream under that second version. The app's `save` ignores
+ * any version that it already has, so the first saved answer wins, and a worker that lost its lease can't overwrite anything.
  *
- * The chat's id is the dedup key. So one turn runs at a time, and a dead one blocks nothing. `input.ts` checks what the browser
- * sends, and `messages.ts` changes the history.
+ * The chat id is the dedup key, so only one turn runs at a time, and a dead turn doesn't block the next. `input.ts` validates
+ * what the browser sends, and `messages.ts` updates the history.
  */
 import type {
   FinishReason,
@@ -41,7 +41,7 @@ import { toStartChunk } from './turn.ts';
 import type { TurnResult } from './turn.ts';
 import { checkSdkVersion } from './version.ts';
 
-/** More might not fit into the result of a job. The page then keeps what it has got live. */
+/** Larger metadata is omitted from the job's result, where it might not fit. The browser then keeps the streamed metadata. */
 const MAX_RESULT_METADATA_CHARS = 64_000;
 
 type Answer = StreamResult & { readonly output: PromiseLike<unknown> };
@@ -49,7 +49,7 @@ type JobSetting =
   'type' | 'timeout' | 'lease' | 'maxAttempts' | 'backoff' | 'sla' | 'concurrency' | 'rateLimit';
 
 /**
- * Adds data parts and sources to the answer, like the `writer` of the SDK's `createUIMessageStream`.
+ * Adds data parts and sources to the answer, like the `writer` in the SDK's `createUIMessageStream`.
  *
  * @experimental
  */
@@ -59,8 +59,8 @@ export interface ChatWriter<Message extends UIMessage = UIMessage> {
    * If a tool runs again, the page drops the parts from its earlier run. Outside tools, write the same parts in each attempt. Once the
    * answer has ended, this does nothing.
    *
-   * @throws {PermanentError} `invalid_step` in your own `ctx.step`, unless the part is transient; `tool_result_too_large` if the
-   *   parts of a tool exceed 1 MiB
+   * @throws {PermanentError} `invalid_step` if you write a non-transient part inside your own `ctx.step`; `tool_result_too_large`
+   *   if one tool's parts exceed 1 MiB
    * @example writer.write({ type: 'data-letter', id: call.toolCallId, data: { text } });
    */
   write(
@@ -75,7 +75,7 @@ export interface TurnInfo<Context> {
 }
 
 /**
- * The defaults for the job are a `lease` of 10 s, 5 attempts, and a `backoff` from 1 to 10 s.
+ * The options for `defineChat`. By default, the chat's job has a `lease` of 10 s, 5 attempts, and a `backoff` from 1 to 10 s.
  *
  * @experimental
  */
@@ -95,26 +95,29 @@ export interface ChatOptions<
     },
   ) => Answer | PromiseLike<Answer>;
   /**
-   * Returns options of the SDK's `toUIMessageStream`, such as `messageMetadata`, `sendReasoning` and `onError`. `sendSources` is true by
-   * default. Metadata must be an object, and its keys `turn` and `ended` are reserved.
+   * Returns options for the SDK's `toUIMessageStream`, such as `messageMetadata`, `sendReasoning` and `onError`. `sendSources` is
+   * true by default. Metadata must be an object, in which the keys `turn` and `ended` are reserved.
    */
   readonly ui?: (turn: TurnInfo<Context>) => UiOptions<NoInfer<Message>>;
-  /** Returns the user for fair scheduling, 1 to 200 characters. Each gets up to 10 answers at once (docs/guides/fair-scheduling.md). */
+  /**
+   * Returns a key of 1 to 200 characters that identifies the user for fair scheduling. Each user can have up to 10 answers in
+   * progress at a time (docs/guides/fair-scheduling.md).
+   */
   readonly fairShare?: (turn: TurnInfo<Context>) => string;
   /** Validates each finished answer. If it throws, the last model call is repeated, and the text that the user saw from that call disappears. */
   readonly check?: (message: Message) => unknown;
-  /** Needed only for tools that have a `toModelOutput`, so that their results from earlier turns are converted too. */
+  /** Your tools. Pass them here only if some define `toModelOutput`, so that it is also applied to results from earlier turns. */
   readonly tools?: ToolSet;
 }
 
 /** @experimental */
 export interface Chat {
-  /** Add it to the `jobs` of `leasehold()`. */
+  /** The job that produces the answers. Add it to the `jobs` option of `leasehold()`. */
   readonly job: Job<string, TurnPayload, TurnPayload>;
   /**
-   * Handles the GET, POST and DELETE requests from `openChat`. It responds with 403 if `access` refuses, 413 if a size limit is
-   * exceeded, and 409 if the page is out of date. It responds with 400 if the input isn't text, an allowed file or an approval, or
-   * doesn't match the `body` schema.
+   * Handles the GET, POST and DELETE requests from `openChat`. It responds with 403 if `access` denies the request, 413 if a size
+   * limit is exceeded, and 409 if the page is out of date. It responds with 400 if the input isn't text, an allowed file or an
+   * approval, or doesn't match the `body` schema.
    *
    * @param chatId 1 to 200 characters
    * @param env passed to `access`, `load` and `save`. Default: `process.env`
@@ -125,11 +128,11 @@ export interface Chat {
 }
 
 /**
- * Defines a chat whose answers survive a reload and a crash (docs/guides/ai-agents.md). The page opens it with `openChat`
- * from `leasehold/chat`.
+ * Defines a chat whose answers survive page reloads and server crashes (docs/guides/ai-agents.md). In the browser, open it with
+ * `openChat` from `leasehold/chat`.
  *
  * @experimental
- * @throws {LeaseholdError} `config_invalid` without `access`, `load`, `save` or `answer`
+ * @throws {LeaseholdError} `config_invalid` if `access`, `load`, `save` or `answer` is missing
  * @example
  * const chat = defineChat({
  *   type: 'chat', access, load, save,
@@ -142,7 +145,7 @@ export function defineChat<
   Message extends UIMessage = UIMessage,
 >(typed: ChatOptions<Context, Body, Message>): Chat {
   checkSdkVersion();
-  // These types only connect the app's own functions with each other.
+  // Drop the type parameters. They only exist to keep the app's callbacks consistent with each other.
   const options = typed as unknown as ChatOptions;
   const { access, load, save, answer, fairShare, attachmentHosts = [], ...rest } = options;
   const {
@@ -186,14 +189,15 @@ export function defineChat<
   };
 }
 
-/** Returns undefined if the chat has gone on without this turn. */
+/** Saves the input, generates the answer and saves it. Returns undefined if the chat has already moved past this turn. */
 async function runTurn(
   options: ChatOptions,
   { id, payload: { chatId, version, input, context } }: HandlerJob<TurnPayload>,
   ctx: JobContext,
 ): Promise<TurnResult | undefined> {
   const chat = { chatId, env: ctx.env };
-  // A history may be too large for a step. If it changes between attempts, the model's step notices.
+  // Load the history outside a step, because it may be too large to store in one. If it changes between attempts, the model's
+  // step detects that.
   const stored = (await options.load(chat)) ?? NEW_CHAT;
   if (stored.version !== version && stored.version !== version + VERSION.withInput) {
     const { turn } = Object(stored.messages.at(-1)?.metadata) as { turn?: string };
@@ -220,7 +224,7 @@ async function runTurn(
       ctx,
     });
     const chunks = await output.read(result);
-    // The second one keeps the app's metadata from replacing `turn`.
+    // The start chunk is applied again at the end, so that the app's metadata can't overwrite `turn`.
     const start = toStartChunk(id, getMessageId(id, input));
     const messages = await addAnswer(history, [start, ...chunks, start]);
     if (isFinalAnswer(chunks)) {
@@ -246,7 +250,10 @@ function toResult(finishReason: FinishReason, messages: readonly UIMessage[]): T
   return { finishReason, metadata: JSON.parse(json) as unknown };
 }
 
-/** A `save` that ignores the version seems to work, until a stalled worker overwrites newer messages. So new chats test it. */
+/**
+ * Checks that the app's `save` ignores an outdated version. This runs for every new chat, because a `save` without that guard
+ * seems to work until a stalled worker overwrites newer messages.
+ */
 async function checkFence(store: ChatStore, old: Parameters<ChatStore['save']>[0]): Promise<void> {
   await store.save(old);
   const { version } = (await store.load(old)) ?? NEW_CHAT;
@@ -257,7 +264,7 @@ async function checkFence(store: ChatStore, old: Parameters<ChatStore['save']>[0
   );
 }
 
-/** An answer that was aborted, or that ends in calls of tools, as for an approval, has no output to check. */
+/** True if the answer has final output to validate. False if it was aborted, or ends in a tool call or approval request. */
 function isFinalAnswer(chunks: readonly UIMessageChunk[]): boolean {
   const lastCall = chunks.slice(chunks.findLastIndex(({ type }) => type === 'start-step'));
   const callsTool = (chunk: UIMessageChunk): boolean =>

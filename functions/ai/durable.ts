@@ -1,20 +1,20 @@
 /**
- * Makes each model call and each tool call of the AI SDK a step. The app's code stays that of the SDK.
+ * Turns each AI SDK model call and tool call into a step, while the app keeps writing ordinary SDK code.
  *
- * After a crash or a wait, the handler runs again, and so does the SDK's loop. It gets the stored answers and results at once,
- * and continues where the job has stopped.
+ * After a crash or a wait, the handler runs again, and so does the SDK's loop. The loop gets the stored answers and tool results
+ * immediately, and then continues where the job left off.
  *
  *     provider ─▶ step "model 1" ─▶ the SDK, with the app's transforms ─▶ readResult ─▶ the job's stream
  *     provider.ts   model.ts              └▶ step "find for model 1.1"      model.ts
  *                                                  tools.ts
  *
- * 1. The SDK gets each part at once, except `finish`, at which it starts tools. That waits until the answer is stored. So no
- *    tool runs for a call that the next attempt knows nothing of.
- * 2. An answer is stored with a hash of its messages, and serves no other ones.
- * 3. An answer is provisional. If the handler throws right after it, the next attempt asks again.
- * 4. What the user sees of an answer belongs to its step, so it vanishes if that step runs again.
+ * 1. Each part is forwarded to the SDK immediately, except for `finish`, which makes the SDK start the tools. We hold `finish`
+ *    until the answer is stored, so that the next attempt knows about every tool call that may have run.
+ * 2. An answer is stored with a hash of the prompt's messages, and is replayed only for the same messages.
+ * 3. An answer is provisional. If the handler throws right after receiving it, the next attempt calls the model again.
+ * 4. An answer's streamed text belongs to its step, so the text disappears from the user's screen if that step is rerun.
  *
- * `agent.ts` has what the models and tools of one attempt share. `chat.ts` builds a chat on all this, and has its own overview.
+ * `agent.ts` holds the state shared by an attempt's models and tools. `chat.ts` builds a chat on top, and has its own overview.
  */
 import type { LanguageModel, ToolSet } from 'ai';
 
@@ -33,12 +33,13 @@ export interface Durable {
    * Wraps a model so that each call is a step. Calls are numbered in order, so conversations that run in parallel each need their own
    * wrapped model with a `name`. Calls made inside a tool are part of that tool's step.
    *
-   * If a call fails before its first word, for example with a 429, it is tried twice more within the attempt. If it still fails, the
-   * answer is cut off, or your handler throws right after the answer, the job is retried and repeats only that call. The job dies with
-   * `model_rejected` after an error that a retry can't fix, such as a wrong API key, and with `request_changed` if the messages differ
-   * from an earlier attempt. You can catch these two errors only with `generateText`.
+   * If a call fails before producing any output, for example with a 429, it is retried twice within the same attempt. The job
+   * itself is retried, repeating only that call, if the call keeps failing, if the answer is cut off, or if your handler throws
+   * right after the answer. The job dies with `model_rejected` after an error that a retry can't fix, such as a wrong API key,
+   * and with `request_changed` if the messages differ from an earlier attempt. You can catch these two errors only with
+   * `generateText`.
    *
-   * @throws {LeaseholdError} `invalid_request` if another model has this name
+   * @throws {LeaseholdError} `invalid_request` if another model already has the same `name`
    */
   model(model: LanguageModel, options?: DurableModelOptions): Model;
   /**
@@ -47,12 +48,13 @@ export interface Durable {
    * to the service that you call. A tool must not use steps itself, so give a sub-agent unwrapped tools. Preliminary results are passed
    * on if `execute` itself is an `async function*`.
    *
-   * @throws {LeaseholdError} `invalid_request` if `ask` names an unknown tool
+   * @throws {LeaseholdError} `invalid_request` if `ask` refers to an unknown tool
    */
   tools<Tools extends ToolSet>(tools: Tools, options?: DurableToolOptions<NoInfer<Tools>>): Tools;
   /**
-   * Reads a `streamText` result to the end, and returns it. Watchers of the job see the text after your transforms, instead of the
-   * model's raw text. While it runs, they see nothing from results that you haven't passed here.
+   * Reads a `streamText` result to the end and returns it. Clients watching the job see the text with your transforms applied,
+   * instead of the model's raw text. While this method is running, they don't see text from any result that you haven't passed to
+   * it.
    *
    * @throws the first error in the stream. An abort doesn't count as an error
    * @example const answer = await ai.stream(streamText({ model: ai.model(model), prompt, experimental_transform: redact }));

@@ -1,4 +1,4 @@
-/** Reads what a browser sends to a chat. None of it is trusted. `chat.ts` has the overview. */
+/** Parses and validates the untrusted input that a browser sends to a chat. See `chat.ts` for an overview. */
 import * as z from 'zod';
 
 import { waitAtMost } from '../../shared/lib/async.ts';
@@ -10,17 +10,20 @@ import type { StandardSchema } from '../../shared/lib/standard-schema.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import type { TurnInput, TurnPayload } from './messages.ts';
 
-/** The message must fit into the payload of a job, beside its context. */
+/** Limited because the message and its context must fit in a job's payload together. */
 const MAX_MESSAGE_BYTES = 1_000_000;
-/** For `metadata`, and for `body`. JSON of many small values costs far more time than a text of its size. */
+/**
+ * The limit for each of `metadata` and `body`. It is low because JSON with many small values takes far longer to process than a
+ * string of the same size.
+ */
 const MAX_FIELD_BYTES = 16_000;
 const MAX_NAME_CHARS = 255;
 const MAX_URL_CHARS = 4096;
 
 export interface InputOptions<Body = unknown> {
   /**
-   * Parses the `body` of `sendMessage` and `openChat`, of up to 16,000 bytes, for `access`. A request without one counts as `{}`.
-   * Default: any field is rejected.
+   * A schema for the `body` that you pass to `sendMessage` or `openChat`, which can be up to 16,000 bytes. `access` receives the
+   * parsed value. A missing `body` is treated as `{}`. Default: any field is rejected.
    */
   readonly body?: StandardSchema<unknown, Body>;
   /**
@@ -30,14 +33,14 @@ export interface InputOptions<Body = unknown> {
   readonly attachmentHosts?: readonly string[];
 }
 
-/** A POST that has passed all checks. `version` is the last one that its page knows. */
+/** A validated POST request. `version` is the latest chat version that the browser has seen. */
 export interface Post {
   readonly input: TurnInput;
   readonly version: unknown;
   readonly body: unknown;
 }
 
-/** Becomes a response. `useChat` shows its text to the user. */
+/** An error that is turned into an HTTP response. `useChat` shows its message to the user. */
 export class Rejection extends Error {
   readonly status: number;
 
@@ -59,15 +62,15 @@ export async function readPost(request: Request, options: InputOptions): Promise
   const schema: StandardSchema = options.body ?? NO_BODY;
   const parsed = await schema['~standard'].validate(body);
   if (parsed.issues === undefined) return { input, version, body: parsed.value };
-  // Without the issue's code, for which `toFieldProblems` would replace the advice of `NO_BODY`.
+  // Omit the issue's code. Otherwise `toFieldProblems` would replace the advice in `NO_BODY` with a generic message.
   const { path = [], message = '' } = parsed.issues[0] ?? {};
   const [problem] = toFieldProblems([{ path, message }], ['body']);
   throw new Rejection(400, `${problem?.path}: ${message}`);
 }
 
-/** Counts the bytes that arrive, so the limit also holds without a `Content-Length`. */
+/** Reads the JSON body. Bytes are counted as they arrive, so the size limit applies even without a `Content-Length`. */
 async function readBody({ headers, body }: Request): Promise<unknown> {
-  // A form on another site cannot send this type with the user's cookie.
+  // Requiring JSON prevents CSRF, because a form on another site can't send this content type with the user's cookie.
   if (!isJsonMediaType(headers.get('content-type') ?? undefined))
     throw new Rejection(415, 'The Content-Type must be application/json.');
   const reader = (body as ReadableStream<Uint8Array> | null)?.getReader();
@@ -81,7 +84,7 @@ async function readBody({ headers, body }: Request): Promise<unknown> {
       text += decoder.decode(piece, { stream: true });
     }
   });
-  // Cancelling would close the connection on some hosts, before the user has the response.
+  // Release the reader instead of cancelling it. On some hosts, cancelling closes the connection before the response is sent.
   reader?.releaseLock();
   if (bytes > MAX_MESSAGE_BYTES)
     throw new Rejection(413, 'A message is limited to 1 MB, which is about 700 KB of attachments.');
@@ -102,7 +105,7 @@ export const ID = z
   .max(MAX_KEY_CHARS)
   .regex(/^[^\p{Cc}\p{Cs}]+$/u);
 
-/** Other fields are dropped, such as `providerMetadata`, with which a browser could set options of the provider. */
+/** Strips unknown fields, such as `providerMetadata`, which would let a browser set provider options. */
 const USER_PART = z.discriminatedUnion(
   'type',
   [
@@ -110,7 +113,7 @@ const USER_PART = z.discriminatedUnion(
     z.object({
       type: z.literal('file'),
       mediaType: z.string().max(MAX_NAME_CHARS),
-      // `exactOptional` needs zod 4.3. JSON has no `undefined`, so only the type differs.
+      // Cast instead of using `exactOptional`, which requires zod 4.3. Both behave the same here, since JSON has no `undefined`.
       filename: z
         .string()
         .max(MAX_NAME_CHARS)
@@ -134,7 +137,10 @@ const USER_MESSAGE = z.object({
   metadata: z.unknown().optional(),
 });
 
-/** The job checks its input too. Otherwise whoever can add it could put an approved call of a tool into the history. */
+/**
+ * Builds the job's payload schema, which validates the input again. Otherwise anyone who can enqueue the job could inject an
+ * approved tool call into the history.
+ */
 export function toTurnSchema(options: InputOptions): StandardSchema<TurnPayload> {
   const approvals = z.array(APPROVAL.extend({ approved: z.boolean() }));
   return z.object({
@@ -164,7 +170,7 @@ function parseInput(body: unknown): TurnInput {
   const { data: message, error } = MESSAGE.safeParse(body);
   if (message === undefined) throw new Rejection(400, error.issues[0]?.message ?? '');
   if (message.role === 'user') {
-    // Providers reject an empty message, also in each later turn.
+    // Reject an empty message here. Once it is in the history, providers would reject this turn and every later one.
     if (message.parts.some((part) => part.type === 'file' || part.text.trim() !== ''))
       return message;
     throw new Rejection(400, 'The message is empty.');
@@ -181,9 +187,10 @@ function parseInput(body: unknown): TurnInput {
   );
 }
 
-/** The SDK would download any URL from the server. */
+/** True if all attachment URLs are allowed. Without this check, the SDK would make the server download arbitrary URLs. */
 function hasAllowedFiles(input: TurnInput, { attachmentHosts = [] }: InputOptions): boolean {
-  // A prefix, because parsers of URLs disagree about the host if a user name or a backslash comes before the first slash.
+  // Match a prefix instead of parsing the URL. Parsers disagree about the host if a username or backslash precedes the first
+  // slash.
   const isAllowed = (url: string): boolean =>
     /^data:[^,]*;base64,[A-Za-z0-9+/]*={0,2}$/.test(url) ||
     (url.length <= MAX_URL_CHARS &&

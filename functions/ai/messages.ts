@@ -1,4 +1,4 @@
-/** What a turn does to the messages of its chat, and what the model gets of them. `chat.ts` has the overview. */
+/** Applies a turn to the chat's messages, and converts the messages into a prompt. See `chat.ts` for an overview. */
 import * as sdk from 'ai';
 import type { ModelMessage, ToolSet, UIMessage, UIMessageChunk } from 'ai';
 
@@ -7,7 +7,7 @@ import type { ChatMetadata } from './turn.ts';
 
 type Part = UIMessage['parts'][number];
 
-/** A longer part may be why its turn has died. */
+/** Longer parts of a dead turn are shortened in later prompts, because their size may have caused the failure. */
 const MAX_DEAD_PART_CHARS = 20_000;
 
 export interface Approval {
@@ -16,11 +16,14 @@ export interface Approval {
   readonly reason?: string | undefined;
 }
 
-/** The only input accepted from the browser: the user's message, or the user's replies to the approval requests in the message with this id. */
+/**
+ * The only input accepted from the browser. It is either a user message, or the user's replies to the approval requests in the
+ * message identified by `id`.
+ */
 export type TurnInput =
   UIMessage | { readonly id: string; readonly approvals: readonly Approval[] };
 
-/** The payload of a turn. */
+/** The payload of the job that answers one chat request. */
 export interface TurnPayload {
   readonly chatId: string;
   /** The chat's version before this turn. */
@@ -30,15 +33,18 @@ export interface TurnPayload {
   readonly context?: unknown;
 }
 
-/** What a turn adds to the version that it has found. */
+/** The versions that a turn saves, as offsets from the chat's version before the turn. */
 export const VERSION = { withInput: 1, withAnswer: 2 };
 
-/** After approvals, the answer continues the message that has asked. */
+/** Returns the answer's message id. After approvals, the answer continues the message that requested them. */
 export function getMessageId(jobId: string, input: TurnInput): string {
   return 'approvals' in input ? input.id : jobId;
 }
 
-/** Idempotent. A message with a known id is an edit, or asks for a new answer, so all messages after it are dropped. */
+/**
+ * Adds the input to the history, idempotently. If a message's id is already in the history, the user is editing it or
+ * regenerating its answer, so all later messages are dropped.
+ */
 export function addInput(history: readonly UIMessage[], input: TurnInput): UIMessage[] {
   const at = history.findIndex(({ id }) => id === input.id);
   if (!('approvals' in input)) return [...(at < 0 ? history : history.slice(0, at)), input];
@@ -57,7 +63,7 @@ export function addInput(history: readonly UIMessage[], input: TurnInput): UIMes
   );
 }
 
-/** Builds the answer with the code that `useChat` runs, so that both get the same message. */
+/** Adds the answer to the history. Uses the same SDK code as `useChat`, so that server and browser build the same message. */
 export async function addAnswer(
   history: readonly UIMessage[],
   chunks: readonly UIMessageChunk[],
@@ -73,13 +79,13 @@ export async function addAnswer(
   return messages;
 }
 
-/** Converts the history, so that no earlier turn can make the provider reject this one. */
+/** Converts the history into a prompt, cleaning up anything from earlier turns that could make the provider reject it. */
 export function toPrompt(
   history: readonly UIMessage[],
   tools: ToolSet = {},
 ): Promise<ModelMessage[]> {
-  // The URL of an older attachment may have expired, and would kill each later turn too. So the turn after a death goes without.
-  // They stay out only if that turn has succeeded, and the next one has died with them again.
+  // An expired attachment URL would make every later turn die, so the turn after a dead turn omits older URL attachments. The
+  // next turn includes them again. They are dropped for good only if the turn without them succeeded and the following turn died.
   const death = history
     .filter(({ role }) => role === 'assistant')
     .findLast(
@@ -109,7 +115,10 @@ function isDead(message: UIMessage | undefined): boolean {
   );
 }
 
-/** Providers reject half a reasoning, and a call without a result. A stop or an ignored approval leaves these. */
+/**
+ * Drops incomplete reasoning and marks tool calls without a result as failed, because providers reject both. These parts are left
+ * behind when the user stops an answer or ignores an approval request.
+ */
 function closePart(part: Part, isLast: boolean): Part[] {
   if (part.type === 'reasoning' && part.state === 'streaming') return [];
   if (!sdk.isToolUIPart(part) || (part.state.startsWith('output-') && !isPreliminary(part)))

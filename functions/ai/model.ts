@@ -1,4 +1,4 @@
-/** The middleware that makes each call of a model a step, and the reader at the SDK's other end. `durable.ts` has the overview. */
+/** The middleware that turns each model call into a step, and the reader of the SDK's output. See `durable.ts` for an overview. */
 import * as sdk from 'ai';
 import type { LanguageModel, TextStreamPart, ToolSet } from 'ai';
 
@@ -14,38 +14,45 @@ import type { Agent } from './agent.ts';
 import { generateAnswer, streamAnswer } from './provider.ts';
 import type { CallOptions, GenerateResult, Model, StreamPart } from './provider.ts';
 
-/** A transform may hold a ping back or drop it. So a step waits no longer for a reader that has got nothing for this time. */
+/** A step stops waiting for a reader that has received nothing for this long, because a transform may buffer or drop our ping. */
 const READER_IDLE_MS = 1000;
-/** The SDK copies a call's `request` into its `start-step`. Under this key, the reader finds the call there. */
+/**
+ * The key under which we attach a call to its `request`. The SDK copies `request` into the `start-step` part, so the reader can
+ * find the call there.
+ */
 const CALL = Symbol('call');
 
 /** @experimental */
 export interface DurableModelOptions {
   /** The prefix of this model's step names, as in `model 1`. Each model in a job needs a different name. Default: `model`. */
   readonly name?: string;
-  /** Whether watchers of the job see the text from `streamText`. To show it after your transforms, use `ai.stream`. Default: true. */
+  /**
+   * Whether clients watching the job see the text from `streamText`. To show the text with your transforms applied, use
+   * `ai.stream`. Default: true.
+   */
   readonly stream?: boolean;
-  /** A second model that is called immediately if the first fails before its first word. Don't wrap it in `ai.model`. */
+  /** A second model that is called immediately if the first fails before producing any output. Don't wrap it in `ai.model`. */
   readonly fallback?: LanguageModel;
   /**
-   * Each call waits for these limits, except inside a tool. A limit without a `cost` counts calls. A `cost` is an estimate in tokens,
-   * which is later corrected to the real input and output tokens, or to what `actual` returns. A 429 with `Retry-After` pauses the first
-   * limit's key, unless the `fallback` answers. With a limit, a failed call is repeated only when the job is retried.
+   * Limits that each model call waits for, unless the call is made inside a tool. A limit without a `cost` counts calls. A `cost`
+   * is an estimate in tokens, which is later replaced by the real number of input and output tokens, or by the value that
+   * `actual` returns. A 429 with `Retry-After` pauses the first limit's key, unless the `fallback` model succeeds. If you set a
+   * limit, a failed call is repeated only when the job is retried.
    *
    * @example ai.model(model, { limit: llm.for('large-model', { cost: 2000 }) })
    */
   readonly limit?: LimitUses<{ readonly inputTokens: number; readonly outputTokens: number }>;
 }
 
-/** What `streamText` returns. */
+/** The result of `streamText`. */
 export interface StreamResult {
   readonly stream: AsyncIterable<{ readonly type: string }>;
 }
 
-/** What the step of a streamed call stores. */
+/** The stored result of a streaming call's step. */
 interface StreamedAnswer {
   readonly content: StreamPart[];
-  /** The reason, if the app's own signal or timeout has ended the call. */
+  /** The abort reason, if the app's own abort signal or timeout ended the call. */
   readonly abort?: { readonly name: string; readonly message: string };
 }
 
@@ -55,7 +62,7 @@ export function wrapModel(
   model: LanguageModel,
   { name = 'model', stream = true, fallback, limit }: DurableModelOptions = {},
 ): Model {
-  // We cannot number models that share a name, because a replay may create them in another order.
+  // Reject duplicate names. We can't number the models automatically, because a replay may create them in a different order.
   if (!agent.tool && agent.count(name) > 1) {
     const message = `Two models are named "${name}". Give each a unique name: ai.model(model, { name: 'reviewer' }).`;
     throw new LeaseholdError('invalid_request', message);
@@ -89,7 +96,8 @@ export function wrapModel(
 }
 
 /**
- * Reads the SDK's own stream, and says which call each part follows. The results of tools follow the call that has asked for them.
+ * Reads the SDK's output stream, and passes each part to `onPart` along with the model call it belongs to. A tool result belongs
+ * to the call that requested it.
  *
  * @throws the first error in the stream
  */
@@ -113,21 +121,21 @@ export async function readResult(
   } finally {
     agent.readers -= 1;
   }
-  // After an abort, the SDK ends before the step does.
+  // Wait for the step too, because after an abort the SDK's stream ends before the step does.
   await call?.ended;
 }
 
-/** One call of `streamText` to its model. */
+/** A single model call made by `streamText`. */
 class StreamCall {
-  /** Undefined if an earlier attempt has stored the answer, and has shown it. */
+  /** The call's step. Undefined on replay, when an earlier attempt already stored and streamed the answer. */
   step: StepContext | undefined;
-  /** The error with which a stored abort is repeated. */
+  /** The error used to replay a stored abort. */
   abort: Error | undefined;
   ended: Promise<void> | undefined;
   readonly #agent: Agent;
   readonly #isShown: boolean;
   readonly #limits: readonly LimitUse[];
-  /** Undefined once the SDK has stopped reading. */
+  /** Controls the stream that the SDK reads from. Undefined once the SDK has stopped reading. */
   #sdk: ReadableStreamDefaultController<StreamPart> | undefined;
   #gap: string;
   #onCaughtUp: (() => void) | undefined;
@@ -139,7 +147,7 @@ class StreamCall {
     this.#gap = agent.hasSpoken ? '\n\n' : '';
   }
 
-  /** Resolves when the provider responds, because the SDK counts `firstChunkMs` from then. */
+  /** Starts the call. Resolves only once the provider responds, because resolving starts the SDK's `firstChunkMs` timeout. */
   async start(
     name: string,
     models: readonly Model[],
@@ -153,15 +161,15 @@ class StreamCall {
       const ask = (step: StepContext) => this.#ask(step, models, params, resolve);
       this.ended = runStep(this.#agent, name, this.#limits, params, ask)
         .then((answer) => (resolve(), this.#finish(answer)))
-        // `streamText` would swallow the error, and the job would succeed with half an answer.
+        // Fail the attempt directly. `streamText` would swallow the error, and the job would succeed with a partial answer.
         .catch(this.#agent.ctx['~fail'])
-        // Only a context without steps comes here.
+        // Reached only if the context doesn't support steps.
         .catch(reject);
     });
     return { stream, request: { body: undefined, [CALL]: () => this } };
   }
 
-  /** Adds words to the job's text. */
+  /** Appends text to the job's output stream. */
   show(words: string): void {
     if (!this.#isShown || words === '') return;
     this.step?.stream(this.#gap + words);
@@ -183,7 +191,7 @@ class StreamCall {
     this.step = step;
     this.#agent.modelSteps.add(step.name);
     const content: StreamPart[] = [];
-    // If a reader fails in mid-answer, the rest must not pass by the app's transforms.
+    // Decide this once, up front. Otherwise, if a reader failed mid-answer, the remaining text would bypass the app's transforms.
     const showsWords = this.#agent.readers === 0;
     try {
       const request = {
@@ -232,7 +240,10 @@ class StreamCall {
     this.#sdk?.enqueue(part);
   }
 
-  /** Waits until the reader has shown all parts, because a replay will not show them. A ping through the SDK marks their end. */
+  /**
+   * Waits until the reader has streamed all parts so far, because a replay won't stream them. To detect this, we send a ping
+   * through the SDK after the last part.
+   */
   async #waitForReader(): Promise<void> {
     if (this.#agent.readers === 0 || this.#sdk === undefined) return;
     const caughtUp = new Promise<void>((resolve) => (this.#onCaughtUp = resolve));
@@ -244,7 +255,7 @@ class StreamCall {
   }
 }
 
-/** Corrects a limit from the result of a model's step. If the provider has reported no usage, the estimate stays. */
+/** Makes a limit correct its estimated cost from the model's token usage. Keeps the estimate if the provider reports no usage. */
 function withUsage(use: LimitUse): LimitUse<{ answer: StreamedAnswer | GenerateResult }> {
   if ((use.cost ?? use.actual) === undefined) return { ...use, actual: undefined };
   return {
@@ -262,7 +273,7 @@ function withUsage(use: LimitUse): LimitUse<{ answer: StreamedAnswer | GenerateR
   };
 }
 
-/** Returns the stored answer to these messages, or asks for one. */
+/** Returns the stored answer for these messages, or calls the model if there is none yet. */
 async function runStep<Answer extends StreamedAnswer | GenerateResult>(
   agent: Agent,
   modelName: string,
@@ -273,7 +284,7 @@ async function runStep<Answer extends StreamedAnswer | GenerateResult>(
   const name = `${modelName} ${agent.count(`${modelName} `)}`;
   const hash = hashMessages(params);
   const work = async (step: StepContext) => ({ hash, answer: await ask(step) });
-  // The SDK's types have nothing that a step would change.
+  // The cast is safe because the SDK's result types contain only values that a step stores unchanged.
   const stored = (await agent.ctx.step(name, work, {
     provisional: true,
     ...(limit.length > 0 && { limit }),
@@ -292,13 +303,14 @@ async function runStep<Answer extends StreamedAnswer | GenerateResult>(
 }
 
 /**
- * Leaves out instructions and tools: a date in them, or a deployment, must not end a job.
+ * Hashes the prompt's messages. System instructions and tool definitions are excluded, so that the job doesn't die if they
+ * contain the current date or change in a deployment.
  *
- * It is 32-bit FNV-1a with the length, and guards against accidents only. `crypto.subtle` would be I/O outside of steps, during
- * which the scheduler cannot see that the handler is busy.
+ * The hash is 32-bit FNV-1a plus the length, so it only catches accidental changes. We avoid `crypto.subtle` because it would be
+ * async I/O outside a step, during which the scheduler can't tell that the handler is busy.
  */
 function hashMessages({ prompt }: CallOptions): string {
-  // After approvals, the SDK lists results in the order in which their tools have ended.
+  // Sort tool results, because after approvals the SDK lists them in the order that the tools happened to finish.
   const texts = prompt.flatMap((message) => {
     if (message.role === 'system') return [];
     const parts = message.content.map((part) => encode(part)[0] ?? '');
@@ -313,7 +325,7 @@ function hashMessages({ prompt }: CallOptions): string {
   return `${length}:${hash >>> 0}`;
 }
 
-/** Joins deltas, so that the step stays small. */
+/** Appends a part, merging consecutive deltas to keep the stored step small. */
 function append(parts: StreamPart[], part: StreamPart): void {
   const last = parts.at(-1);
   const joins = 'delta' in part && last?.type === part.type && last.id === part.id;
@@ -321,7 +333,7 @@ function append(parts: StreamPart[], part: StreamPart): void {
   else parts.push({ ...part });
 }
 
-/** Finds a text such as `openai/gpt-5` as the SDK does, and converts models of older specifications. */
+/** Resolves a model id such as `openai/gpt-5` the way the SDK does, and adapts models that use an older specification. */
 function toModel(model: LanguageModel): Model {
   const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? sdk.gateway;
   return sdk.wrapLanguageModel({

@@ -1,4 +1,4 @@
-/** Gets one whole answer from a provider, with quick retries and a fallback. It knows nothing of steps. */
+/** Gets one complete answer from a provider, with quick retries and a fallback model. This module doesn't deal with steps. */
 import { APICallError } from 'ai';
 import type { wrapLanguageModel } from 'ai';
 
@@ -15,35 +15,38 @@ export type StreamPart =
     ? Part
     : never;
 
-/** The SDK's own defaults. */
+/** These two values match the SDK's defaults. */
 const TRIES = 3;
 const MAX_PAUSE_MS = 60_000;
-/** Without a `retry-after`. It doubles. */
+/** The first retry delay if the response has no `retry-after` header. The delay doubles with each retry. */
 const FIRST_PAUSE_MS = 500;
-/** Parts that say nothing yet, so that another try may replace them. */
+/** Part types that carry no output. They are buffered until output starts, so that the call can still be retried. */
 const PREAMBLE = new Set(['stream-start', 'response-metadata', 'custom', 'raw']);
 
 interface ModelRequest {
   readonly ctx: AgentContext;
-  /** The model, and then its fallback. */
+  /** The primary model, followed by the fallback if there is one. */
   readonly models: readonly Model[];
   readonly params: CallOptions;
-  /** A limit must count each try, and learn of a 429 at once. So only the retry of the step asks again. */
+  /**
+   * True if the call uses a limit. This disables quick retries in favor of step retries, because the limit has to count every
+   * request and react to a 429 immediately.
+   */
   readonly isLimited: boolean;
 }
 
 export async function generateAnswer(request: ModelRequest): Promise<GenerateResult> {
   const result = await tryModels(request, (model) => model.doGenerate(request.params));
-  // The raw request and response would repeat the whole conversation in each step.
+  // Drop the raw request and response. Otherwise every step would store a copy of the whole conversation.
   const { request: _, response, ...answer } = result;
   const { body: _body, headers: _headers, ...metadata } = response ?? {};
   return { ...answer, response: metadata };
 }
 
 /**
- * Passes on the parts of one answer, up to its `finish`.
+ * Streams the parts of one answer to `onPart`, up to and including `finish`.
  *
- * @param onResponse called when the provider has begun to respond
+ * @param onResponse called when the provider starts responding
  */
 export async function streamAnswer(
   request: ModelRequest,
@@ -67,16 +70,19 @@ export async function streamAnswer(
     }
     throw new TransientError("The model's response was cut off.", { code: 'model_unavailable' });
   };
-  // The SDK cannot take parts back. So after the first one, only a new attempt can ask again.
+  // Retry only until the first part is forwarded, because the SDK can't retract parts. After that, it takes a new job attempt.
   await tryModels(request, read, () => !hasOutput);
 }
 
-/** When the connection closes early, the provider's package may add a `finish` of its own, without a reason from the model. */
+/**
+ * True if the response was cut off. When the connection closes early, the provider package may synthesize a `finish` part that
+ * has no finish reason from the model.
+ */
 function isBrokenOff({ unified, raw }: GenerateResult['finishReason']): boolean {
   return /error|interrupted/.test(unified) || (unified === 'other' && !raw);
 }
 
-/** Asks each model in its order. If all fail, it pauses, and asks those again that may recover. */
+/** Tries each model in order. If they all fail, waits and then retries the models whose errors were transient. */
 async function tryModels<Value>(
   { ctx, models, isLimited, params: { abortSignal } }: ModelRequest,
   call: (model: Model) => PromiseLike<Value>,
@@ -107,11 +113,11 @@ async function tryModels<Value>(
 
 interface Failure {
   readonly error: unknown;
-  /** The pause that the provider has asked for. */
+  /** The retry delay that the provider requested. */
   readonly afterMs?: number;
 }
 
-/** Says whether a retry can help. It keeps only the message, because the SDK's error holds the whole prompt. */
+/** Classifies an error as transient or permanent. Keeps only the message, because the SDK's error contains the whole prompt. */
 function toFailure(error: unknown, nowMs: number): Failure {
   const { message = 'The model call failed.', isRetryable } = Object(
     error,

@@ -1,4 +1,4 @@
-/** The three calls of a chat: GET opens it, POST begins a turn, and DELETE stops one. `chat.ts` has the overview. */
+/** A chat's HTTP endpoint: GET loads the chat, POST starts a turn, and DELETE stops it. See `chat.ts` for an overview. */
 import * as sdk from 'ai';
 import type { UIMessage } from 'ai';
 
@@ -21,21 +21,24 @@ import { readTurn, toStartChunk } from './turn.ts';
 import type { Turn } from './turn.ts';
 
 const MAX_HISTORY_BYTES = 16_000_000;
-/** A token cannot be revoked. So it is short-lived, and the page passes `access` again for the next one. */
+/** Watch tokens are short-lived because they can't be revoked. The browser has to pass the `access` check to get a new one. */
 const TOKEN_LIFE = '1 min';
 const CANCEL_AGAIN_MS = 3000;
-/** Each request loads the whole history, and one that stops a turn polls its job. So one user must not fill the pool. */
+/**
+ * Limits concurrent requests per chat, so that one user can't exhaust the connection pool. Every request loads the whole history,
+ * and a stop request also polls the turn's job.
+ */
 const OPEN_PER_CHAT = { max: 5, ms: 30_000 };
 const HEADERS = { 'cache-control': 'no-store' };
 
 /**
- * A chat as your app stores it: what `load` returns and `save` receives.
+ * A chat as your app stores it. `load` returns this object, and `save` receives it.
  *
  * @experimental
  */
 export interface StoredChat<Message extends UIMessage = UIMessage> {
   readonly messages: Message[];
-  /** A whole number that grows with each save. */
+  /** An integer that increases with each save. */
   readonly version: number;
 }
 
@@ -54,27 +57,32 @@ export interface ChatStore<
   Message extends UIMessage = UIMessage,
 > extends InputOptions<Body> {
   /**
-   * Decides whether this request may read, continue, stop and approve this chat, which may be new. It is called again each minute while
-   * a page reads an answer. `body` is defined only if the request would begin a turn, so count a user's messages then.
+   * Decides whether the request may use this chat, which might not exist yet. Access covers reading, sending messages, stopping
+   * answers and approving tool calls. It is checked again every minute while a page is streaming an answer. `body` is defined
+   * only for requests that would start a new answer, so use it to tell when to count a user's messages.
    *
-   * @returns `true`, or `{ context }` to store a value with the turn, for `answer`, `ui`, `tags` and `fairShare`. The dashboard shows it, so
-   *   leave secrets out. A `Response`, such as a 429, is sent as it is. Anything else means 403
+   * @returns `true` to allow the request, or `{ context }` to also pass a value to `answer`, `ui`, `tags` and `fairShare`. The
+   *   context is stored and visible on the dashboard, so don't include secrets. A `Response`, such as a 429, is sent unchanged.
+   *   Any other value results in a 403
    */
   readonly access: (
     chat: ChatKey & { readonly request: Request; readonly body: Body | undefined },
   ) => Awaitable<boolean | Response | { readonly context: Context }>;
-  /** Returns the tags of a turn, such as `['user:42']`, so that you can erase a user's chats (docs/guides/personal-data.md). */
+  /**
+   * Returns the tags for each answer's job, such as `['user:42']`, so that you can erase a user's chats
+   * (docs/guides/personal-data.md).
+   */
   readonly tags?: (turn: {
     readonly chatId: string;
     readonly context: Context;
   }) => readonly string[];
-  /** The maximum size of the history as JSON. A message that would exceed it gets a 413. Default: 16,000,000. */
+  /** The maximum size of the history, in bytes of JSON. A message that would exceed it gets a 413. Default: 16,000,000. */
   readonly maxHistoryBytes?: number;
-  /** Returns what was saved last, or nothing for a new chat. Do not read from a cache or a replica. */
+  /** Returns the chat as last saved, or null or undefined for a new chat. Don't read from a cache or a replica. */
   readonly load: (chat: ChatKey) => Awaitable<StoredChat<Message> | null | undefined>;
   /**
-   * Stores the whole history, but only if `version` is higher than the stored one. Otherwise it must do nothing. The first turn of each
-   * chat tests this, and dies with `config_invalid` if `save` breaks the rule.
+   * Stores the whole history if `version` is higher than the stored version, and must do nothing otherwise. Each chat's first job
+   * tests this rule, and dies with `config_invalid` if `save` breaks it.
    *
    * @example
    * insert into chats (id, messages, version) values ($1, $2, $3)
@@ -92,9 +100,9 @@ interface Route extends ChatKey {
 }
 
 interface ChatState extends StoredChat {
-  /** The last job, until it has ended. */
+  /** The id of the chat's latest job, if that job hasn't ended yet. */
   readonly activeJobId?: string | undefined;
-  /** The last turn, until its answer is saved. `messages` has its input. */
+  /** The latest turn, if its answer hasn't been saved yet. `messages` already includes the turn's input. */
   readonly turn?: TurnPayload & { readonly id: string };
 }
 
@@ -116,12 +124,12 @@ async function respond(route: Route, request: Request): Promise<Response> {
   if (!ID.safeParse(chatId).success)
     throw new Rejection(400, `A chat id must be 1 to ${MAX_KEY_CHARS} characters.`);
   const reading = request.method === 'POST' ? readPost(request, store) : undefined;
-  // Only those who have access learn what is wrong with their request.
+  // Defer validation errors until after the access check, so that only authorized callers see them.
   const body = (await reading?.catch(() => undefined))?.body;
   const verdict: unknown = await store.access({ chatId, env, request, body });
-  // Not `instanceof`, because some servers replace the global class.
+  // Avoid `instanceof`, because some servers replace the global `Response` class.
   if (Object.prototype.toString.call(verdict) === '[object Response]') return verdict as Response;
-  // No other key, so that a row which happens to have this column opens nothing.
+  // `context` must be the only key. Otherwise, returning a database row with a `context` column would accidentally grant access.
   if (verdict !== true && Object.keys(verdict ?? {}).join() !== 'context')
     throw new Rejection(403, 'You do not have access to this chat.');
   const { context } = verdict as { context?: unknown };
@@ -152,7 +160,7 @@ async function runMethod(route: Route, request: Request): Promise<object> {
   }
 }
 
-/** Also for a turn that has ended, because a page that was offline has yet to read its end. */
+/** Issues a new watch token. This works even after the turn ends, because a browser that was offline still has to read the rest. */
 async function renewToken({ jobs, job, chatId }: Route, id: string): Promise<Turn['token']> {
   const found = isUuid(id) ? await jobs.get(id) : undefined;
   const isTurn = found?.type === job.type && found.queue === job.queue;
@@ -163,14 +171,14 @@ async function renewToken({ jobs, job, chatId }: Route, id: string): Promise<Tur
 
 async function readChat(route: Route): Promise<ChatState> {
   const { store, jobs, job, chatId, env } = route;
-  // First the job, then the history: if the job ends in between, the history has its answer.
+  // Read the job before the history. That way, if the job finishes between the two reads, the history includes its answer.
   const [last] = (await jobs.list(job, { queue: job.queue, dedupKey: chatId, limit: 1 })).jobs;
   const { messages, version } = (await store.load({ chatId, env })) ?? NEW_CHAT;
   if (last?.payload?.chatId !== chatId || last.state === 'succeeded') return { messages, version };
   const { id, payload, state } = last;
   const activeJobId = state === 'dead' || state === 'cancelled' ? undefined : id;
   const isOpen = version === payload.version || version === payload.version + VERSION.withInput;
-  // An old job must not bring back a chat that the app has deleted.
+  // At version 0, ignore a job that has ended, so that it can't resurrect a chat that the app deleted.
   if (!isOpen || (version === 0 && activeJobId === undefined))
     return { messages, version, activeJobId };
   const chat = {
@@ -182,12 +190,12 @@ async function readChat(route: Route): Promise<ChatState> {
   return activeJobId === undefined ? await endTurn(route, chat) : chat;
 }
 
-/** Stops the open turn, and saves what it has said. After a crash in here, the next request does it. */
+/** Stops the current turn and saves its partial answer. If this crashes partway, the next request finishes the work. */
 async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Promise<StoredChat> {
   const { turn, activeJobId } = chat;
   if (turn === undefined) {
     if (activeJobId === undefined) return chat;
-    // The job still holds the dedup key. If it has saved its answer, it is about to end by itself.
+    // The job still holds the dedup key, so it has to end. If it already saved its answer, give it a moment to finish on its own.
     const { turn: savedBy } = Object(chat.messages.at(-1)?.metadata) as { turn?: string };
     if (savedBy !== activeJobId || !(await endsSoon(jobs, activeJobId)))
       await stopJob(jobs, activeJobId, 'The chat has changed.');
@@ -198,12 +206,15 @@ async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Pr
   for await (const chunk of readTurn(jobs.watch(turn.id), chat.messages.at(-1))) chunks.push(chunk);
   const messages = await addAnswer(chat.messages, chunks);
   await store.save({ chatId, env, messages, version: turn.version + VERSION.withAnswer });
-  // The job may have been faster.
+  // Reload the chat, because the job may have saved its answer first.
   const saved = (await store.load({ chatId, env })) ?? NEW_CHAT;
   return { messages: saved.messages, version: saved.version };
 }
 
-/** If the job's function is gone, a cancel after the end of its lease ends it. The host's own clock may come much later. */
+/**
+ * Cancels the job repeatedly until it ends. If its worker died, the first cancel after the lease expires ends the job, which can
+ * be much sooner than the host's next tick.
+ */
 async function stopJob(jobs: ChatJobs, id: string, reason: string): Promise<void> {
   do await jobs.cancel(id, { reason });
   while (!(await endsSoon(jobs, id)));
@@ -245,8 +256,9 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
 }
 
 /**
- * A message may replace only one of the user's own. That deletes all after it, so neither an old tab nor a repeated request may.
- * Approvals must respond to all that the last message asks.
+ * True if the input can be applied to the history. A message can only replace a user message. Replacing deletes all later
+ * messages, so it isn't allowed from a stale tab or a duplicate request. Approvals must cover every approval request in the last
+ * message.
  */
 export function fits(
   history: readonly UIMessage[],

@@ -1,4 +1,4 @@
-/** Makes each call of a tool a step, after a question on the dashboard if the app wants one. `durable.ts` has the overview. */
+/** Turns each tool call into a step, optionally asking for approval on the dashboard first. See `durable.ts` for an overview. */
 import type { ToolSet } from 'ai';
 
 import { PermanentError } from '../../shared/jobs/errors.ts';
@@ -12,9 +12,9 @@ import type { StepContext } from '../../shared/steps/types.ts';
 import { stoppable } from './agent.ts';
 import type { Agent, ToolRun, WrittenPart } from './agent.ts';
 
-/** About 250,000 tokens, which is more than most models take. */
+/** About 250,000 tokens, which is more than most models accept. */
 const MAX_RESULT_BYTES = 1024 * 1024;
-/** Of a job's 32 MiB. The rest is for the answers of the model. */
+/** The share of a job's 32 MiB that tool results may use. The rest is reserved for the model's answers. */
 const MAX_TOTAL_BYTES = 24 * 1024 * 1024;
 const EXCERPT_CHARS = 1500;
 
@@ -25,17 +25,21 @@ type OnResult = (result: unknown) => void;
 /** @experimental */
 export interface DurableToolOptions<Tools> {
   /**
-   * The tools that run only after a person has said yes on the dashboard. If the answer is no, the model is told so. Pass a function to
-   * write the question yourself, and return undefined for a call that needs no approval. It must return the same value in each attempt.
+   * The tools that run only after a person approves the call on the dashboard. If the person declines, the model is told so. To
+   * write the question yourself, pass a function that returns it, or that returns undefined if the call needs no approval. The
+   * function must return the same value in each attempt.
    *
    * @example ask: { refund: ({ cents }) => (cents > 500 ? `Refund ${cents / 100} euros?` : undefined) }
    */
   readonly ask?:
     | readonly (keyof Tools & string)[]
     | { readonly [Name in keyof Tools]?: (input: ToolInput<Tools[Name]>) => string | undefined };
-  /** How long a question stays open. No answer means no. Default: no limit. */
+  /** How long to wait for approval. If nobody answers in time, the call is declined. Default: no limit. */
   readonly askTimeout?: Duration;
-  /** How many times a tool that throws is tried before the model is told of its error. Each try is an attempt of the job. Default: 1. */
+  /**
+   * How many times to try a tool that throws before passing its error to the model. Each retry is a new attempt of the job.
+   * Default: 1.
+   */
   readonly maxAttempts?: number;
 }
 
@@ -62,7 +66,7 @@ export function wrapTools<Tools extends ToolSet>(
       if (question !== undefined) {
         const options = { choices: ['yes', 'no'], ...(askTimeout && { timeout: askTimeout }) };
         const verdict = await agent.ctx.askPerson(`allow ${name}`, question, options);
-        // As an error, it passes the tool's `toModelOutput`, and fits any type of result.
+        // Report the denial as an error, because an error bypasses the tool's `toModelOutput` and works with any result type.
         if (verdict?.answer !== 'yes')
           throw new Error('A person declined this call. Do not try it again.');
       }
@@ -70,7 +74,8 @@ export function wrapTools<Tools extends ToolSet>(
         getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })), onResult),
       );
     };
-    // The SDK must know at once whether results will be preliminary, but the tool runs later, or not at all.
+    // Detect generators without calling the tool. The SDK needs to know synchronously whether to expect preliminary results, but
+    // the tool only runs later, if at all.
     const isGenerator = Object.prototype.toString.call(run) === '[object AsyncGeneratorFunction]';
     const execute: Execute = (input, call) =>
       isGenerator
@@ -83,7 +88,7 @@ export function wrapTools<Tools extends ToolSet>(
 }
 
 /**
- * Returns the step in which a tool runs.
+ * Returns the step that a tool call is running in.
  *
  * @experimental
  * @param call the second argument of the tool's `execute`
@@ -100,8 +105,8 @@ export function getStep(call: { readonly toolCallId: string }): StepContext {
 }
 
 /**
- * Names a tool call after the answer that has asked for it. Its id is not enough: some providers use the same one in each answer,
- * and conversations that run in parallel would then swap their results and approvals in the next attempt.
+ * Names a tool call after the model answer that requested it. We can't rely on the call's id, because some providers reuse ids
+ * across answers. Parallel conversations could then get each other's results and approvals in the next attempt.
  */
 function takeCallName({ openToolCalls }: Agent, id: string, input: unknown): string {
   const candidates = openToolCalls.filter((call) => call.id === id);
@@ -109,14 +114,14 @@ function takeCallName({ openToolCalls }: Agent, id: string, input: unknown): str
     const parsed = parseJsonString(call.input);
     return parsed.ok && toKey(parsed.value) === toKey(input);
   };
-  // The tool's schema may have changed the input.
+  // Fall back to the first candidate if no input matches, because the tool's schema may have transformed the input.
   const call = (candidates.length > 1 && candidates.find(hasInput)) || candidates[0];
   if (call !== undefined) openToolCalls.splice(openToolCalls.indexOf(call), 1);
-  // If an earlier job has asked for the call, only the id is known.
+  // If the call was requested in an earlier job, we only know its id.
   return call?.name ?? id;
 }
 
-/** A canonical text of the value, whatever the order of its keys. */
+/** Returns a canonical string for the value that doesn't depend on key order. */
 function toKey(value: unknown): string {
   if (typeof value !== 'object' || value === null) return String(value);
   const entries = Object.entries(value).map(([name, one]) => `${name}:${toKey(one)}`);
@@ -124,8 +129,8 @@ function toKey(value: unknown): string {
 }
 
 /**
- * A result that is too large becomes the step's final error. So the job lives, and the tool does not run again. In a chat, the step
- * also stores the tool's data parts, beside its result or its error.
+ * Runs a tool call as a step. An oversized result is stored as the step's final error, so that the job continues and the tool
+ * isn't rerun. In a chat, the step also stores the tool's data parts along with the result or error.
  */
 async function runStep(
   agent: Agent,
@@ -135,7 +140,7 @@ async function runStep(
 ): Promise<unknown> {
   const { ctx, chat } = agent;
   const toJson = (value: unknown): string => toStepValue(name, value).result ?? '';
-  /** Undefined if an earlier attempt has run it. */
+  /** Stays undefined if the tool already ran in an earlier attempt. */
   let tool: ToolRun | undefined;
   const getParts = () => (tool?.parts.size ? { '~parts': [...tool.parts.values()] } : {});
   const replay = (outcome: unknown): void => {
@@ -168,7 +173,7 @@ async function runStep(
 
 type Question = (input: unknown) => string | undefined;
 
-/** A misspelt name would let a tool run without its approval. */
+/** Maps tool names to approval questions. Throws for an unknown name, because a typo would let a tool run without approval. */
 function toQuestions(ask: object, names: readonly string[]): Map<string, Question | undefined> {
   const questions = new Map<string, Question | undefined>(
     Array.isArray(ask)
@@ -181,14 +186,14 @@ function toQuestions(ask: object, names: readonly string[]): Map<string, Questio
   throw new LeaseholdError('invalid_request', message);
 }
 
-/** A person must not allow what they could not read. */
+/** Builds the default question. Warns if the input will be truncated, so that nobody unknowingly approves input they can't see. */
 function askAbout(tool: string, input: unknown): string {
   const question = `Allow ${tool} with ${JSON.stringify(input)}?`;
   if (question.length <= MAX_NOTE_CHARS) return question;
   return `The input of ${tool} is too long to show in full. ${question}`;
 }
 
-/** A tool may yield results on its way, and only the last one is stored. */
+/** Returns the tool's final result, which is the only one we store. A generator's results are each passed to `onResult`. */
 async function getLast(returned: unknown, onResult?: OnResult): Promise<unknown> {
   if (!(Symbol.asyncIterator in Object(returned))) return await returned;
   let last: unknown;
@@ -196,7 +201,7 @@ async function getLast(returned: unknown, onResult?: OnResult): Promise<unknown>
   return last;
 }
 
-/** Yields the results of a running tool, or the stored one of a finished tool. It ends only when the step is stored. */
+/** Yields a running tool's results, or the stored result on replay. Doesn't finish until the step has been stored. */
 async function* yieldResults(run: (onResult: OnResult) => Promise<unknown>): AsyncGenerator {
   const results: unknown[] = [];
   let [hasRun, hasEnded] = [false, false];

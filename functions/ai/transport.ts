@@ -1,4 +1,4 @@
-/** The browser's side of a chat. It imports only types from the SDK. `chat.ts` has the overview. */
+/** The browser side of a chat. It imports only types from the SDK. See `chat.ts` for an overview. */
 import type { ChatRequestOptions, ChatTransport, UIMessage, UIMessageChunk } from 'ai';
 
 import { watch } from '../../shared/client/watch.ts';
@@ -11,25 +11,31 @@ type Resolvable<Value> = Value | (() => Value | PromiseLike<Value>);
 
 /** @experimental */
 export interface OpenChatOptions {
-  /** Sent with each request to the chat's URL, such as `authorization`. Cookies need nothing here. */
+  /** Headers to send with every request to the chat's URL, such as `authorization`. You don't need to add cookies here. */
   readonly headers?: Resolvable<Readonly<Record<string, string>> | Headers>;
-  /** Sent with each message, approval and `regenerate`, for the chat's `body` schema. The `body` of `sendMessage` adds to it. */
+  /**
+   * Extra fields to send with every message, approval and `regenerate`. They are merged with the `body` that you pass to
+   * `sendMessage`, and validated by the chat's `body` schema.
+   */
   readonly body?: Resolvable<object>;
-  /** Sends the requests to the chat's URL. Default: the global one. */
+  /** The function used to send requests to the chat's URL. Default: the global `fetch`. */
   readonly fetch?: (url: string, init: RequestInit) => Promise<Response>;
-  /** The address of Leasehold, from which the answers are read. Default: its path on the origin of the chat's URL. */
+  /** The Leasehold URL that answers are streamed from. Default: Leasehold's path on the same origin as the chat's URL. */
   readonly watchUrl?: string;
 }
 
 /** @experimental */
 export interface OpenedChat<Message extends UIMessage = UIMessage> {
-  /** The history when the chat was opened, without the running answer. */
+  /** The history at the time the chat was opened, excluding any answer in progress. */
   readonly messages: Message[];
   readonly transport: ChatTransport<Message>;
-  /** Ends the running answer, and saves the text so far. `useChat`'s own `stop` only stops reading, because it also runs on unmount. */
+  /**
+   * Stops the answer in progress and saves the text so far. The `stop` from `useChat` only stops reading the answer, because it
+   * also runs on unmount.
+   */
   readonly stop: () => Promise<void>;
   /**
-   * Loads the history again. `resumeStream` alone brings the last answer, but not the messages that another tab has sent.
+   * Reloads the history. On its own, `resumeStream` fetches the latest answer, but not messages sent from another tab.
    *
    * @example chat.setMessages(await loadMessages()); await chat.resumeStream();
    */
@@ -37,11 +43,13 @@ export interface OpenedChat<Message extends UIMessage = UIMessage> {
 }
 
 /**
- * Opens a chat of `defineChat` for `useChat`. With `resume`, the page continues a running answer.
+ * Opens a chat created with `defineChat`, for use with `useChat`. Pass `resume: true` to `useChat` to pick up an answer in
+ * progress.
  *
  * @experimental
- * @param url where your app calls `chat.serve`
- * @throws {Error} with the `status` and the text of a failed response, such as 403. `useChat` shows later ones as its `error`
+ * @param url the URL of the route where your app calls `chat.serve`
+ * @throws {Error} if the request fails, with the response's text and its `status`, such as 403. `useChat` reports later failures
+ * in its `error`
  * @example
  * const { stop, ...opened } = await openChat(`/chat/${id}`);
  * useChat({ ...opened, resume: true });
@@ -52,9 +60,12 @@ export async function openChat<Message extends UIMessage = UIMessage>(
 ): Promise<OpenedChat<Message>> {
   type State = { messages: Message[]; version: number; turn?: Turn };
   const call = createCaller(url, options);
-  /** The version up to which this page has all messages of the user. Only with the latest may it replace one. */
+  /**
+   * The chat version up to which this page has all user messages. The page can replace a message only if this is the latest
+   * version.
+   */
   let version = 0;
-  /** The version whose last answer this page has in full. */
+  /** The chat version of the last answer that this page received in full. */
   let shownVersion = 0;
   let sending: Promise<Turn> | undefined;
   let sentId: string | undefined;
@@ -84,7 +95,10 @@ export async function openChat<Message extends UIMessage = UIMessage>(
     }
   }
 
-  /** The SDK builds a resumed message from nothing, so it first gets what is saved of it. */
+  /**
+   * Replays the saved parts of the last answer before following the turn, because the SDK rebuilds a resumed message from
+   * scratch.
+   */
   async function* resume(
     state: State,
     request: Parameters<typeof follow>[2],
@@ -121,9 +135,10 @@ export async function openChat<Message extends UIMessage = UIMessage>(
       reconnectToStream: async (request) => {
         const before = sending;
         const state = await call<State>('GET', { headers: request.headers, query: 'resume' });
-        // The page has sent a message meanwhile, and reads its answer already.
+        // Don't resume if this page sent a message in the meantime, because it is already streaming that answer.
         if (sending !== before) return null;
-        // The turn is this page's own, and only the response to its request was lost.
+        // Our last message reached the server and only the response was lost, so update the version as if the request had
+        // succeeded.
         if (state.messages.some(({ id }) => id === sentId))
           [version, sentId] = [(state.turn ?? state).version, undefined];
         const hasMissed =
@@ -132,7 +147,7 @@ export async function openChat<Message extends UIMessage = UIMessage>(
       },
     },
     stop: async () => {
-      // `sendMessage` awaits a few promises before it calls the transport.
+      // Let a pending `sendMessage` reach the transport first. It awaits a few promises before it gets there.
       await webTimer.sleep(0);
       await sending?.catch(() => undefined);
       await call('DELETE');
@@ -164,13 +179,19 @@ async function resolve<Value>(value: Resolvable<Value>): Promise<Value> {
   return typeof value === 'function' ? await (value as () => PromiseLike<Value>)() : value;
 }
 
-/** `watch` asks again after a `TypeError`. A server that restarts or is busy has not ended the access. */
+/**
+ * Rethrows a 5xx or 429 as a `TypeError`, which `watch` retries. A restarting or busy server doesn't mean that access was
+ * revoked.
+ */
 function toRefreshError(error: Error & { status?: number }): never {
   const { status = 0, message } = error;
   throw status >= 500 || status === 429 ? new TypeError(message) : error;
 }
 
-/** Of an answer, the server takes only the approvals. With the results of its tools, it could be too large to send. */
+/**
+ * Strips an assistant message down to its approvals. The server ignores the rest, and tool results could make the request too
+ * large.
+ */
 function toInput(message: UIMessage | undefined): object | undefined {
   if (message?.role !== 'assistant') return message;
   const parts = message.parts.flatMap((part) =>

@@ -1,9 +1,9 @@
 /**
- * Reads the answer of one turn from its job, in the browser and on the server. `chat.ts` has the overview.
+ * Reads a turn's answer from its job. Used both in the browser and on the server. See `chat.ts` for an overview.
  *
- * The job writes the SDK's chunks to its stream `ui`, one on each line (`answer.ts`). Lines vanish when their work runs again, and
- * some come twice. `useChat` must get each chunk once, and can only take back its whole last step. So if a line of that step
- * vanishes, the reader takes the step back, and builds it again from the lines that are left.
+ * The job writes the SDK's chunks to its `ui` stream, one per line (`answer.ts`). Lines disappear when the work that wrote them
+ * is rerun, and some lines are written twice. `useChat` must receive each chunk only once, and the only thing it can undo is its
+ * entire last step. So if a line from that step disappears, the reader resets the step and rebuilds it from the remaining lines.
  */
 import type { DynamicToolUIPart, FinishReason, ToolUIPart, UIMessage, UIMessageChunk } from 'ai';
 
@@ -15,11 +15,11 @@ const FAILED = 'The response could not be generated.';
 
 type Part = UIMessage['parts'][number];
 
-/** One job, and the message that it writes. */
+/** Identifies a turn's job and the message that the job writes. */
 export interface Turn {
   readonly token: WatchToken;
   readonly messageId: string;
-  /** That of the chat after this turn. */
+  /** The chat's version after this turn. */
   readonly version: number;
 }
 
@@ -31,20 +31,29 @@ export interface Turn {
 export interface ChatMetadata {
   /** The id of the last job that wrote to this message. */
   readonly turn: string;
-  /** Only if the answer is incomplete: it was stopped, or has failed. */
+  /** Set only if the answer is incomplete: `cancelled` if it was stopped, or `dead` if it failed. */
   readonly ended?: 'cancelled' | 'dead';
 }
 
-/** The result of a turn's job. `metadata` is the saved one, since `messageMetadata` may return another in each attempt. */
+/**
+ * The result of a turn's job. It includes the saved metadata, because `messageMetadata` may return a different value in each
+ * attempt.
+ */
 export interface TurnResult {
   readonly finishReason: FinishReason;
   readonly metadata?: unknown;
 }
 
-/** `call` counts the model's calls from 1. `count` counts the lines of a source from 1, and both together name the line. */
+/**
+ * One line of the stream. `call` numbers the model calls, and `count` numbers the lines within a source, both starting at 1.
+ * Together, `source` and `count` identify the line.
+ */
 export type Line = [call: number, source: string, count: number, chunk: UIMessageChunk | Patch];
 
-/** The JSON of a chunk: so many characters from the start and the end of the source's last one, with a text between them. */
+/**
+ * A diff against the JSON of the source's previous chunk. Keep the first `start` and last `end` characters, and put `text`
+ * between them.
+ */
 type Patch = [start: number, text: string, end: number];
 
 export function toPatch(before: string, after: string): Patch {
@@ -74,9 +83,9 @@ export function isTransient(chunk: UIMessageChunk): boolean {
 }
 
 /**
- * Yields the chunks of a turn after its start chunk, until its job has ended.
+ * Yields a turn's chunks, excluding the start chunk, until its job ends.
  *
- * @param last the last message of the history. After approvals, the turn continues it
+ * @param last the last message in the history. A turn that follows approvals continues this message
  */
 export async function* readTurn(
   updates: AsyncIterable<WatchedJob>,
@@ -98,23 +107,26 @@ export function* interrupt(
   ended: ChatMetadata['ended'],
   errorText = FAILED,
 ): Generator<UIMessageChunk> {
-  // With `interrupted`, useChat sends no approval again by itself.
+  // The `interrupted` reason stops `useChat` from automatically resending approvals.
   yield { type: 'finish', finishReason: 'interrupted', messageMetadata: { ended } };
   if (ended === 'dead') yield { type: 'error', errorText };
 }
 
 class LineReader {
-  /** What the app's `onError` has made of the last error. */
+  /** The text that the app's `onError` returned for the latest error. */
   errorText: string | undefined;
-  /** The last step of the message that this turn continues. It is the page's last step until the first call of the model. */
+  /**
+   * The parts in the last step of the message that this turn continues. A reset before the first model call removes them from the
+   * page, so we keep them to send again.
+   */
   readonly #earlier: readonly Part[];
-  /** The whole lines so far. */
+  /** The complete lines received so far. */
   #text = '';
   #call = 0;
-  /** The names of the lines that the page has, and of those among them that are in its last step. */
+  /** The names of all lines passed to the page. `#inLastStep` is the subset that belongs to the page's last step. */
   readonly #passed = new Set<string>();
   readonly #inLastStep = new Set<string>();
-  /** By source: what its next patch refers to. */
+  /** The latest JSON for each source. The source's next patch is applied to it. */
   readonly #bases = new Map<string, { readonly count: number; readonly json: string }>();
 
   constructor(parts: readonly Part[]) {
@@ -143,7 +155,7 @@ class LineReader {
     const chunk = this.#toChunk(line);
     if (chunk?.type === 'error') this.errorText = chunk.errorText;
     if (chunk === undefined || chunk.type === 'error') return;
-    // `onData` cannot take a transient part back, so it gets one again only if that differs.
+    // A transient part can't be retracted from `onData`, so deliver it again only if its content changed.
     const name =
       toName(line) + (isTransient(chunk) && chunk === line[3] ? JSON.stringify(chunk) : '');
     const hasResult = isToolOutput(chunk) && this.#passed.has(`${call} ${chunk.toolCallId} 1`);
@@ -158,7 +170,10 @@ class LineReader {
     if (chunk.type !== 'start-step') yield chunk;
   }
 
-  /** Undefined if the line before a patch is missing. That happens only to preliminary results, and the final one is whole. */
+  /**
+   * Returns the line's chunk, or undefined if the line is a patch and the previous line is missing. That only happens with
+   * preliminary results, and is harmless because the final result is sent in full.
+   */
   #toChunk([, source, count, chunk]: Line): UIMessageChunk | undefined {
     if (!Array.isArray(chunk)) return chunk;
     const base = count === 1 ? { count: 0, json: '' } : this.#bases.get(source);
@@ -174,7 +189,7 @@ function toName([, source, count]: Line): string {
   return `${source} ${count}`;
 }
 
-/** Returns chunks from which `useChat` builds this part. A transport has no other way to give it a saved one. */
+/** Converts a saved part back into chunks, which are the only way for a transport to pass a part to `useChat`. */
 export function toChunks(part: Part): UIMessageChunk[] {
   if (part.type === 'step-start') return [{ type: 'start-step' }];
   if ('toolCallId' in part) return toToolChunks(part);
@@ -212,7 +227,7 @@ function toToolChunks(part: ToolUIPart | DynamicToolUIPart): UIMessageChunk[] {
   ].filter(Boolean) as UIMessageChunk[];
 }
 
-/** A crash may cut a long line. The next attempt writes it again. */
+/** Parses a line, skipping it if a crash truncated it. The next attempt writes that line again. */
 function parseLine(line: string): Line[] {
   try {
     return line === '' ? [] : [JSON.parse(line) as Line];

@@ -3,8 +3,9 @@ import * as sdk from 'ai';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 
 /**
- * Any version of `ai` may be installed, because a peer range would block apps that never import this part. The files here
- * import it as a namespace: with a missing name, they would fail to load before this check.
+ * Throws unless the installed version of `ai` is supported. We don't restrict the peer dependency's range, because that would
+ * block apps that never import `leasehold/ai`. The files in this folder import `ai` as a namespace, since a missing named import
+ * would fail at load time, before this check runs.
  */
 export function checkSdkVersion(): void {
   if (typeof sdk.toUIMessageChunk === 'function') return;

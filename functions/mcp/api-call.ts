@@ -3,28 +3,33 @@ import { defined } from '../../shared/lib/collections.ts';
 import { isJsonObject } from '../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../shared/lib/json.ts';
 
-/** One call of this deployment's HTTP API. */
+/** A request to this deployment's HTTP API. */
 export interface ApiRequest extends CallRequest {
   readonly idempotencyKey?: string | undefined;
 }
 
 export interface ApiResponse {
   readonly status: number;
-  /** A problem document if the status is 400 or more. `retry_after_seconds` comes from the header. */
+  /**
+   * The response body, which is a problem document if the status is 400 or higher. `retry_after_seconds` is copied from the
+   * `Retry-After` header.
+   */
   readonly body: JsonObject;
 }
 
 export type CallApi = (request: ApiRequest) => Promise<ApiResponse>;
 
-/** Headers that belong to the MCP message. The other headers identify the caller and go with every API call. */
+/**
+ * Headers that apply only to the MCP message itself. All other headers identify the caller and are forwarded with every API call.
+ */
 const MESSAGE_HEADERS = /^(?:accept|content|if|mcp)-|^(?:accept|idempotency-key|last-event-id)$/;
 
 /**
- * Calls the API for the sender of an MCP message, with the sender's own credential. Each call goes through the whole app, so
- * sign-in, scopes, limits, checks and the log are the same as for direct calls.
+ * Creates a function that calls the API on behalf of an MCP client, using that client's credentials. Each call goes through the
+ * whole app, so authentication, scopes, limits, validation and logging work the same as for direct calls.
  *
  * @param send sends a request through the whole app
- * @param outer the request with the MCP message; if its caller disconnects, the running call is aborted
+ * @param outer the request that carried the MCP message. If the client disconnects, the in-flight API call is aborted
  * @example const { status, body } = await callApi({ method: 'GET', path: '/v1/queues' });
  */
 export function createApiCaller(

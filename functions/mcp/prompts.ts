@@ -1,7 +1,10 @@
 import { ProtocolError, ProtocolErrorCode } from '@modelcontextprotocol/server';
 import type { GetPromptResult, Prompt } from '@modelcontextprotocol/server';
 
-/** Every agent gets this text when it connects. Together with the descriptions of the tools, it must be all an agent needs. */
+/**
+ * Every agent receives this text when it connects. This text and the tool descriptions must cover everything an agent needs to
+ * know.
+ */
 export const INSTRUCTIONS = `\
 Leasehold is a job queue that agents and people share. You take a job, work on it, and report the result.
 
@@ -36,7 +39,7 @@ export const PROMPTS: readonly Prompt[] = [
   },
 ];
 
-/** @throws {ProtocolError} when the prompt does not exist or lacks an argument */
+/** @throws {ProtocolError} if the prompt doesn't exist or a required argument is missing */
 export function getPrompt(name: string, args: Readonly<Record<string, string>>): GetPromptResult {
   const { queue, how } = args;
   if (name !== 'work_on_queue') {

@@ -27,7 +27,7 @@ export const RESOURCES: readonly Resource[] = [
   },
 ];
 
-/** Resources with the id of a job in their URI. */
+/** Resources whose URI contains a job id. */
 export const RESOURCE_TEMPLATES: readonly ResourceTemplateType[] = [
   {
     uriTemplate: 'leasehold://jobs/{job_id}',
@@ -46,7 +46,7 @@ export const RESOURCE_TEMPLATES: readonly ResourceTemplateType[] = [
   },
 ];
 
-/** Returns the API call for a URI. Undefined: no resource has this URI. */
+/** Returns the API request for a resource URI, or undefined if the URI is unknown. */
 function requestFor(uri: string): ApiRequest | undefined {
   if (uri === 'leasehold://queues') return toCallRequest('listQueues', {});
   const [, jobId, history] = /^leasehold:\/\/jobs\/([0-9a-f-]{36})(\/history)?$/i.exec(uri) ?? [];

@@ -1,12 +1,12 @@
 /**
- * The MCP server, with which AI agents use Leasehold.
+ * The MCP server, which lets AI agents use Leasehold.
  *
- * It has no logic and no state of its own. Each tool makes one call of the HTTP API with the agent's own token (api-call.ts), so
- * scopes, limits and the log are the same as for any other caller. A tool takes its fields from the API's schemas, and adds
- * descriptions that are written for agents (tool.ts, tools.ts, worker-tools.ts). Agents can also read jobs and queues as
- * resources (resources.ts), and get instructions when they connect (prompts.ts).
+ * The server is a thin, stateless layer over the HTTP API. Each tool calls the API with the agent's own token (api-call.ts), so
+ * scopes, limits and logging work the same as for any other caller. Tools reuse the fields of the API's schemas, with
+ * descriptions written for agents (tool.ts, tools.ts, worker-tools.ts). Agents can also read jobs and queues as resources
+ * (resources.ts), and they receive instructions when they connect (prompts.ts).
  *
- * functions/extensions/mcp.ts has the route, and loads this file with the first message.
+ * The route is defined in functions/extensions/mcp.ts, which loads this file when the first message arrives.
  */
 import {
   createMcpHandler,
@@ -34,9 +34,9 @@ import type { Tool, ToolCaller } from './tool.ts';
 import { TOOLS } from './tools.ts';
 
 /**
- * Handles one MCP message (Model Context Protocol, streamable HTTP): JSON for a request, 202 for anything else. It supports the
- * current protocol, which has no sessions, and the older one, which starts with a handshake. Neither gets a session or a stream
- * here.
+ * Handles one MCP message (Model Context Protocol, streamable HTTP). Responds to a request with JSON, and to any other message
+ * with 202. Supports both the current, sessionless protocol and the older one that starts with a handshake, but never opens a
+ * session or a stream.
  *
  * @throws {LeaseholdError} `invalid_request` when the body is not an MCP message
  */
@@ -57,12 +57,12 @@ export async function handleMessage(
   }
   const handler = createMcpHandler(() => createMcpServer(deps), {
     legacy: 'reject',
-    maxSubscriptions: 0, // a subscription is a stream
+    maxSubscriptions: 0, // subscriptions would require a stream
   });
   return await handler.fetch(request, { parsedBody: message });
 }
 
-/** Rejects batches. Only an old version of the protocol has them, and a batch that cancels its own request would hang. */
+/** Rejects batches. Only an old protocol version allows them, and a batch that cancels one of its own requests would hang. */
 function requireOneMessage(message: JsonValue): void {
   try {
     parseJSONRPCMessage(message);
@@ -76,16 +76,16 @@ interface McpServerDeps {
   readonly callApi: CallApi;
   readonly caller: ToolCaller;
   readonly requestId: string;
-  /** Adds the request id to each line. */
+  /** A logger that adds the request id to each line. */
   readonly log: Logger;
 }
 
-/** Built on first use, in the order of `TOOLS`. They are the same for every caller. */
+/** The tool listings, in the same order as `TOOLS`. Built on first use and cached, since they don't depend on the caller. */
 let toolDocuments: readonly ReturnType<typeof toolDocument>[] | undefined;
 
 /**
- * Creates the MCP server for one message. It keeps no state, so any isolate can handle the next one. It lists the tools that
- * the caller's token allows; the API still checks each call.
+ * Creates an MCP server for a single message. The server is stateless, so any isolate can handle the next message. It lists only
+ * the tools that the caller's token allows, but the API still authorizes every call.
  */
 function createMcpServer(deps: McpServerDeps): Server {
   const { callApi, caller } = deps;
@@ -97,7 +97,9 @@ function createMcpServer(deps: McpServerDeps): Server {
       jsonSchemaValidator: { getValidator: noValidator },
     },
   );
-  /** The SDK would send the message of any error to the agent, and log nothing. */
+  /**
+   * Logs an unexpected error and throws a generic one. Otherwise the SDK would leak the message to the agent without logging it.
+   */
   const hideUnexpected = (error: unknown): never => {
     if (error instanceof ProtocolError) throw error;
     deps.log.error('request_failed', errorFields(error));
@@ -132,7 +134,7 @@ function canUse({ scopes }: ToolCaller, tool: Tool | undefined): boolean {
   return tool !== undefined && [tool.scope].flat().some((scope) => scopes.has(scope));
 }
 
-/** Calls a tool. Invalid arguments are returned as the tool's result, like any rejection, so that the agent can correct them. */
+/** Calls a tool. Validation errors are returned in the tool's result, like API errors, so that the agent can fix its arguments. */
 async function callTool(
   { callApi, caller, requestId }: McpServerDeps,
   tool: Tool,
@@ -167,19 +169,25 @@ function toolDocument({ name, title, description, hints, input, output }: Tool) 
   };
 }
 
-/** The SDK's validator would check responses of clients, which we never ask. It also compiles code, which Workers forbid. */
+/**
+ * Replaces the SDK's validator, which compiles code at runtime and so can't run on Cloudflare Workers. We don't need it, because
+ * it only validates client responses and we never send requests to clients.
+ */
 function noValidator(): never {
   throw new Error('This server sends no requests to its clients.');
 }
 
-/** Converts a schema to the JSON Schema of a tool's message. Output schemas stay open, so that results can get new fields. */
+/**
+ * Converts a tool's input or output schema to JSON Schema. Output schemas allow extra properties, so that we can add fields
+ * later.
+ */
 export function objectSchema(schema: z.ZodType): JsonObject & { readonly type: 'object' } {
   const { $schema: _dialect, ...rest } = z.toJSONSchema(schema, {
     io: 'input',
     // JSON Schema cannot express custom checks, so they accept anything here. Their `.meta` describes the rule.
     unrepresentable: 'any',
     override: ({ jsonSchema }) => {
-      // The format is enough. The pattern is very long, because it covers leap years.
+      // Drop the pattern, since `format` is enough. The pattern is very long because it handles leap years.
       if (jsonSchema.format === 'date-time') delete jsonSchema.pattern;
     },
   });

@@ -1,4 +1,4 @@
-/** What a tool is, how it takes its fields from the API, and how the API's response becomes its result. */
+/** The `Tool` type, with helpers that reuse fields from the API's schemas and convert API responses into tool results. */
 import type { CallToolResult, ToolAnnotations } from '@modelcontextprotocol/server';
 import * as z from 'zod';
 
@@ -18,7 +18,7 @@ export type ToolCaller = Pick<Caller, 'queues' | 'scopes'>;
 
 export const READ_ONLY: ToolAnnotations = { readOnlyHint: true, openWorldHint: false };
 
-/** A call that changes something. Repeating it may change more. */
+/** Annotations for a tool that changes state and isn't idempotent. */
 export const CHANGES: ToolAnnotations = {
   readOnlyHint: false,
   destructiveHint: false,
@@ -29,33 +29,36 @@ export const CHANGES: ToolAnnotations = {
 export const IDEMPOTENT: ToolAnnotations = { ...CHANGES, idempotentHint: true };
 
 export interface Tool<Input = unknown> {
-  /** In snake_case. */
+  /** The tool's name, in snake_case. */
   readonly name: string;
-  /** For people. */
+  /** A human-readable name. */
   readonly title: string;
-  /** Everything an agent must know: what the tool does, when to use it, what it returns, and what to do then. */
+  /** Everything an agent needs to know: what the tool does, when to use it, what it returns, and what to do next. */
   readonly description: string;
-  /** The scope that the token needs. A list: one of them is enough. */
+  /** The scope that the token needs. If this is a list, any one of the scopes is enough. */
   readonly scope: Scope | readonly Scope[];
   readonly hints: ToolAnnotations;
   readonly input: z.ZodType<Input>;
-  /** For a call that has an id in its path: the call that finds `job_id` first, if the input has a key instead. */
+  /**
+   * Returns a request that looks up `job_id` if the input identifies the job by a key. Needed when the tool's API path contains
+   * the job id.
+   */
   find?(input: Input): ApiRequest | undefined;
-  /** Creates the API call that the tool makes, from the parsed input. */
+  /** Builds the tool's API request from the parsed input. */
   request(input: Input, caller: ToolCaller): ApiRequest;
-  /** Schema of a successful result. Undefined: the result is the document that the description names. */
+  /** The schema of a successful result. If omitted, the result is documented only in `description`. */
   readonly output?: z.ZodType;
   /** Converts the API's response to the tool's result. Default: unchanged. */
   toResult?(body: JsonObject): JsonObject;
 }
 
-/** Infers the input of `request` from the schema. */
+/** Defines a tool, inferring the input type of `request` from the `input` schema. */
 export function tool<Input>(definition: Tool<Input>): Tool {
   return definition;
 }
 
 /**
- * Takes fields from a schema of the API, each with a description for agents.
+ * Picks fields from an API schema and gives each a description written for agents.
  *
  * @example pick(LEASE_API.releaseLease.body, { reason: 'Why you return it, for people.' })
  */
@@ -69,7 +72,10 @@ export function pick<Shape extends Readonly<Record<string, z.ZodType>>, Name ext
   return Object.fromEntries(fields) as Pick<Shape, Name>;
 }
 
-/** The output of a call that needs a lease. MCP allows only one object, so the fields of all variants of `body` are optional. */
+/**
+ * Builds the output schema for a call that needs a lease. MCP requires a single object schema, so the variants of `body` are
+ * merged and their fields become optional.
+ */
 export function leaseOutput(body: z.ZodType, outcomes: readonly string[]) {
   return z
     .object(allFields(body))
@@ -82,7 +88,7 @@ function allFields(schema: z.core.$ZodType): z.core.$ZodShape {
   return Object.fromEntries(schema.options.flatMap((one) => Object.entries(allFields(one))));
 }
 
-/** Fields that identify the lease. Every call of the worker needs them. */
+/** The fields that identify a lease. A worker sends them with every call about its job. */
 export const leaseFields = {
   job_id: jobId.describe('`job.id` from the claim.'),
   fencing_token: fencingToken.describe('`job.fencing_token` from the claim, as a string.'),
@@ -93,7 +99,7 @@ export const adviceField = {
   advice: z.string().optional().describe('What to do next.'),
 };
 
-/** Creates an API call about one job. The API names the job `id`, the tools name it `job_id`. */
+/** Builds an API request for one job, renaming the tool's `job_id` field to the API's `id`. */
 export function requestOfJob(
   name: CallName,
   input: JobFields & Readonly<Record<string, unknown>>,
@@ -115,7 +121,7 @@ const jobFields = z.strictObject({
 
 type JobFields = z.infer<typeof jobFields>;
 
-/** The input of a tool that names one job, by its id or by a key. */
+/** Builds the input schema for a tool that refers to one job, either by id or by key. */
 export function jobInput<Shape extends z.ZodRawShape>(shape: Shape) {
   return jobFields.extend(shape).refine((input) => {
     const { job_id: id, ...others } = input as JobFields;
@@ -124,7 +130,7 @@ export function jobInput<Shape extends z.ZodRawShape>(shape: Shape) {
   }, 'must have either "job_id", or "queue" and "dedup_key", or "type" and one key');
 }
 
-/** Replaces the fields that name a job by the `job` of the API. */
+/** Replaces the fields that identify a job with the API's single `job` field. */
 export function withJob<Input extends JobFields>(input: Input) {
   const { job_id, queue, type, dedup_key, debounce_key, unique_key, ...others } = input;
   return {
@@ -139,7 +145,10 @@ export function findByKey(input: JobFields, prefer?: 'stopped'): ApiRequest | un
   return typeof job === 'string' ? undefined : toCallRequest('findJob', { ...job, prefer });
 }
 
-/** A lost lease is an expected outcome, not an error. The agent must learn that it has to stop. */
+/**
+ * The result that tells the agent to stop working on the job. Losing a lease is an expected outcome, so it isn't marked as an
+ * error.
+ */
 const LEASE_LOST: JsonObject = {
   outcome: 'lease_lost',
   advice:
@@ -156,7 +165,7 @@ export function toToolResult(tool: Tool, { status, body }: ApiResponse): CallToo
   return { ...structured(toRejection(body)), isError: true };
 }
 
-/** Removes the fields of a problem document that only HTTP needs, and puts those first that help an agent. */
+/** Removes the HTTP-specific fields from a problem document, and moves the fields that are most useful to an agent to the front. */
 export function toRejection(problem: JsonObject): JsonObject {
   const { type: _type, title: _title, status: _status, ...facts } = problem;
   const { code, detail, remedy, problems, retry_after_seconds, request_id } = facts;

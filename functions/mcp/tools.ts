@@ -1,4 +1,6 @@
-/** The list of all tools, and those that add jobs, read them, and decide about them. Those for work are in worker-tools.ts. */
+/**
+ * Lists all tools, and defines the ones that add, inspect and manage jobs. The tools for working on a job are in worker-tools.ts.
+ */
 import * as z from 'zod';
 
 import { ACTION_API } from '../../shared/api/actions.ts';
@@ -64,14 +66,14 @@ const enqueue = tool({
   }),
 });
 
-/** Describes each field as the API document does. */
+/** Gives each field the same description as in the OpenAPI document. */
 function withNotes(shape: Readonly<Record<string, z.ZodType>>): Record<string, z.ZodType> {
   return Object.fromEntries(
     Object.entries(shape).map(([name, field]) => [name, field.describe(FIELD_NOTES[name] ?? '')]),
   );
 }
 
-/** Small, because a model has to read all of them. */
+/** Kept small because the model has to read every entry on the page. */
 const DEFAULT_PAGE_SIZE = 20;
 
 const limit = integer(1, MAX_PAGE_SIZE)
@@ -213,7 +215,7 @@ const anyway = LEASE_API.sendBackLease.body.shape.anyway.describe(
   'Runs the failed step again after `error_handled`. Later steps stay done, so a refunded order may ship. Ask the person first.',
 );
 
-/** These tools name one job, so their result never has the fields of a filter. */
+/** These tools act on a single job, so omit the result fields that only apply to filters. */
 const actionOutput = ACTION_API.rerunJob.responses[200].body.omit({
   preview: true,
   next_cursor: true,
@@ -381,7 +383,7 @@ const sendBack = tool({
   request: (input) => requestOfJob('sendBackLease', input),
 });
 
-/** All tools, in the order in which agents see them. */
+/** All tools, in the order that agents see them. */
 export const TOOLS: readonly Tool[] = [
   ...WORKER_TOOLS,
   enqueue,

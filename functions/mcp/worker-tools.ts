@@ -1,4 +1,4 @@
-/** The tools with which an agent works: it claims a job, renews the lease, and ends the attempt. */
+/** The tools that let an agent act as a worker: claim a job, renew the lease, and end the attempt. */
 import * as z from 'zod';
 
 import { toCallRequest } from '../../shared/api/calls.ts';
@@ -26,7 +26,7 @@ import {
 } from './tool.ts';
 import type { ToolCaller } from './tool.ts';
 
-/** The fields of a claimed job that a worker needs. The result has more. */
+/** The fields of a claimed job that a worker needs. The actual result includes additional fields. */
 const heldJob = leasedJob
   .pick({
     id: true,
@@ -92,7 +92,7 @@ const claim = tool({
   ...oneJob('Nothing is due now. Claim again with wait_seconds, or do something else first.'),
 });
 
-/** The result of a tool that claims: one job, or null with this advice. */
+/** Defines a claim tool's result, which contains either one job, or `job: null` and the given advice. */
 export function oneJob(advice: string) {
   return {
     output: z.object({ claim_id: uuidText, job: heldJob.nullable(), ...adviceField }),

@@ -1,6 +1,6 @@
 /**
- * One attempt of a job under test. It is the worker's own `Attempt`, with its context, middleware, steps and time limits. Only
- * what the database would keep is in memory: `memory-steps.ts` and `memory-jobs.ts`.
+ * Runs one attempt of a job under test. This uses the worker's real `Attempt`, including its context, middleware, steps and time
+ * limits. Only the database is replaced, by the in-memory stores in `memory-steps.ts` and `memory-jobs.ts`.
  */
 import type { Middleware } from '../../shared/handlers/context.ts';
 import type { Job } from '../../shared/handlers/define-job.ts';
@@ -54,20 +54,26 @@ export interface TestRun {
   readonly aroundStep?: AroundStep;
   readonly isRehearsal?: boolean;
   readonly batchCall?: BatchCall;
-  /** The attempt goes on after its waits. It then has no time limit and an endless lease, because it may span days. */
+  /**
+   * True if the attempt continues through waits instead of suspending. It may then span days, so it has no time limit and its
+   * lease never expires.
+   */
   readonly isUnbroken?: boolean;
-  /** Gets the name of each step whose function runs. */
+  /** Collects the names of the steps whose callbacks ran. */
   readonly started?: Set<string>;
-  /** Ends the attempt, although a step may still run. */
+  /** When this resolves, the attempt is interrupted, even if a step is still running. */
   readonly crash?: Promise<void>;
-  /** Watches for code that goes on after the attempt has ended. */
+  /** Detects handler code that keeps running after the attempt has ended. */
   readonly watch?: Watch | undefined;
 }
 
 export interface Watch {
-  /** Until then, the handler's signal does not fire, so that nothing goes on because of it. */
+  /**
+   * Resolves when we stop watching. The handler's abort signal is delayed until then, so that the abort itself doesn't cause code
+   * to run.
+   */
   readonly ended: Promise<void>;
-  /** Gets the fields of the warning `handler_late`. */
+  /** Called with the fields of each `handler_late` warning. */
   readonly onLate: (fields: LogFields) => void;
 }
 
@@ -76,15 +82,15 @@ export interface Succeeded {
   readonly resultProblem?: string | undefined;
 }
 
-/** That of a new queue. */
+/** The default lease duration for a new queue. */
 const LEASE_SECONDS = 30;
 const QUIET = createOutputFunctions(() => undefined).log;
-/** Sleeps without a real timer, so that it also works in a test with fake ones. */
+/** A timer whose sleeps resolve immediately, so that it works even if the test uses fake timers. */
 const NO_DELAY: Timer = {
   ...webTimer,
   sleep: () => Promise.resolve(),
   turn: async () => {
-    // Enough ticks for the handler to reach its next step.
+    // Yield for enough microtasks to let the handler reach its next step.
     for (let tick = 0; tick < 200; tick += 1) await Promise.resolve();
   },
 };
@@ -100,7 +106,10 @@ export async function addInTest(
   return await addThrough(chain, [added], async ([one]) => one as NewJob);
 }
 
-/** Returns the job's result, or undefined if it continues after a wait or a pause. Throws any error that has ended the attempt. */
+/**
+ * Runs one attempt. Returns the job's result, or undefined if the job was suspended for a wait or a pause. Rethrows any error
+ * that ended the attempt.
+ */
 export async function runAttempt(
   job: Job,
   added: NewJob,
@@ -227,7 +236,10 @@ export async function runAttempt(
   throw (attempt.thrown as Error | undefined) ?? new LeaseLost('The attempt was cut off.');
 }
 
-/** With real turns, a long chain of promises is not taken for late code. The grace for such code lasts as long as the watch. */
+/**
+ * Creates the timer used while watching for code that outlives its attempt. It yields to the real event loop, so that a long
+ * promise chain isn't flagged by mistake, and it extends the handler's grace period until the watch ends.
+ */
 function createWatchTimer(watch: Watch, isHandled: () => boolean): Timer {
   return {
     ...webTimer,
@@ -252,11 +264,12 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
   const undoes = given.undoes && { job_id: jobId, step, idempotency_key: idempotencyKey };
   const toRemaining = (seconds: number) => String(run.isUnbroken ? Infinity : seconds * 1000);
   return {
-    // The keys of steps derive from it. In a batch, each job needs its own.
+    // Use the test's idempotency key as the job id, because step keys derive from the id. Skip this in a batch, where ids must be
+    // distinct.
     job_id: (run.batchCall ? undefined : given.idempotencyKey) ?? added.id,
     queue: added.queue,
     type: added.type,
-    // A copy, because a handler may change its payload.
+    // Copy the payload, because the handler may mutate it.
     payload: JSON.parse(JSON.stringify(added.payload)) as NewJob['payload'],
     payload_types: added.payload_types ?? null,
     headers: toStoredHeaders(added.headers),
@@ -268,7 +281,7 @@ function toClaim(job: Job, added: NewJob, given: TestContext, run: TestRun): Cla
     lease_remaining_ms: toRemaining(lease_seconds),
     run_remaining_ms: toRemaining(runSeconds),
     run_deadline_at: new Date(run.jobs.world.now() + runSeconds * 1000),
-    // The time in the UUID, so that all attempts get the same.
+    // Use the UUID's timestamp, so that every attempt sees the same creation time.
     created_at: new Date(Number.parseInt(added.id.replace('-', '').slice(0, 12), 16)),
     ordering_key: added.ordering_key ?? null,
     note: given.note ?? null,
@@ -327,7 +340,7 @@ function createStore(
     steps: {
       ...steps,
       write: async (lease, write) => {
-        // In production, the transaction has stored its own result.
+        // Store the transaction's result now. In production, the transaction would already have stored it.
         const isCommit = write.routine === 'save_step' && write.state === 'committed';
         const sent = isCommit
           ? { ...write, state: 'done' as const, ...commits.get(write.name) }
@@ -336,7 +349,7 @@ function createStore(
       },
       wait: async (lease, waits, suspend, known) => {
         const rows = await steps.wait(lease, waits, suspend, known);
-        // The wait is over, but in production only a later attempt would learn that.
+        // Suspend even though the wait is already over, because in production only a later attempt would see its result.
         if (suspend && !isUnbroken && rows.length > 0 && !undos.isCancelled)
           return [{ outcome: 'suspended', run_at: new Date(world.now()) }];
         return rows.map((row) => ({ ...row, ...held }));

@@ -1,6 +1,6 @@
 /**
- * The app's part of the context of a job under test, and the parts that the test replaces. `watchErrors` is stricter than
- * production, so that a test finds the mistake.
+ * Builds the app-level part of the handler's context for a job under test, and applies the test's overrides. `watchErrors` is
+ * deliberately stricter than production, so that tests catch `instanceof` checks on stored errors.
  */
 import { checkOpen, createOpener, isList, sendList } from '../../shared/database/adapters.ts';
 import type { NeonHttp } from '../../shared/database/adapters.ts';
@@ -37,18 +37,18 @@ export type TestContext = Partial<Omit<JobContext, 'env' | 'loop'>> &
   Replies &
   AppSettings &
   Pick<HandlerJob<unknown>, 'scheduledAt' | 'event'> & {
-    /** The `attempt` of the job, and of each of its steps. Default: 1. */
+    /** The attempt number that the job and each of its steps see. Default: 1. */
     readonly attempt?: number;
     readonly env?: Partial<Env>;
     /** The app's middleware. It runs when the job is added, around the attempt, and for any jobs that the handler adds. */
     readonly use?: readonly Middleware[];
-    /** The headers with which the job is added. */
+    /** The headers to enqueue the job with. */
     readonly headers?: Readonly<Record<string, string>>;
-    /** The implemented undo jobs, if a step's `undo` refers to a definition without `run`. */
+    /** The implementations of your undo jobs. Needed if a step's `undo` refers to a definition without `run`. */
     readonly undos?: readonly Job[];
   };
 
-/** Calls the function of a step, or fails in its place. */
+/** Wraps a step's callback, so that a test can inject a failure. */
 export type AroundStep = <Result>(
   name: string,
   run: () => Result | PromiseLike<Result>,
@@ -59,17 +59,17 @@ interface Surroundings {
   readonly undos: MemoryUndos;
   readonly aroundStep?: AroundStep;
   readonly isRehearsal?: boolean;
-  /** Gets the result of each `ctx.transaction`. */
+  /** Collects the result of each `ctx.transaction`. */
   readonly commits: Map<string, StepValue>;
   readonly jobs: MemoryJobs;
   readonly started?: Set<string>;
-  /** Gets the functions to call after the attempt. */
+  /** Collects cleanup functions to call after the attempt. */
   readonly restores: (() => void)[];
   readonly onFinish: (result: unknown) => void;
   readonly knowsTime: boolean;
 }
 
-/** The attempt itself passes these on to the test, so they don't replace a part of the context. */
+/** These overrides aren't copied onto the context, because the real attempt already forwards to them. */
 const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 
 export function extendInTest(
@@ -86,7 +86,7 @@ export function extendInTest(
   };
   const commitStep = (step: StepContext, db: unknown, work: Work, options: unknown) => {
     if (isList(work)) return commit(db, work, options);
-    // As in production, a step that has lost, or whose result cannot be stored, rolls back.
+    // As in production, roll back if the step was aborted or its result can't be stored.
     const save = async (tx: never): Promise<void> => {
       commits.set(step.name, toStepValue(step.name, await work(tx)));
       step.signal.throwIfAborted();
@@ -100,7 +100,7 @@ export function extendInTest(
   const timeLeftMs = (): never => {
     throw jobs.world.cannotKnow('how much time your host allows', 'Pass `timeLimit`');
   };
-  // With middleware, the attempt extends the same context twice.
+  // Track the contexts that are already wrapped, because with middleware the attempt extends the same context twice.
   const prepared = new WeakSet<object>();
   return (context, { hold, onCancel }) => {
     if (!prepared.has(context)) {
@@ -112,7 +112,7 @@ export function extendInTest(
       hideListeners(context as JobContext, jobs);
       if (signal) restores.push(cancelOn(signal, context as JobContext, onCancel));
     }
-    /** As in a worker, the attempt does not end for its waits during these calls, also if the test has replaced them. */
+    /** Keeps the attempt from suspending while `call` is in flight, as a worker does. This applies to the test's overrides too. */
     const held = <Call extends (...args: never[]) => unknown>(effect: string, call: Call): Call =>
       ((...args) => hold(Promise.resolve(call(...args)), effect)) as Call;
     return {
@@ -142,12 +142,15 @@ const COMMENT_OR_STRING = /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\.|(?!\1)[^\\])*\1/g;
 const SAGA_OPTION =
   /\bundo: *[\w$.]+\.job\(|\bpivot: *true\b[^{}]*\bcheck\b|\bcheck\b[^;]*\bpivot: *true\b/;
 
-/** A called child does not run in a test, so only the text of its handler can suggest that production would escalate it. */
+/**
+ * Fails the test if `ctx.call` targets a saga, which production would escalate. Called children don't run in tests, so we have to
+ * guess from the source code of the child's handler.
+ */
 function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
   const { call } = context;
   const checked: JobContext['call'] = (name, job, ...args) => {
     const { run } = Object(Reflect.get(job, '~options')) as JobDefinition;
-    // Stored, so that neither a `catch` nor a race hides it.
+    // Record the error instead of throwing it, so that a `catch` or a race in the handler can't hide it.
     if (SAGA_OPTION.test(String(run).replaceAll(COMMENT_OR_STRING, '')))
       world.unknown ??= new Error(`The child of "${name}" looks like a saga. ${NOT_IN_CALL}`);
     return call(name, job, ...args);
@@ -155,7 +158,9 @@ function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
   Object.assign(context, { call: checked });
 }
 
-/** Notes what the store of steps does not see: the code of each undo, and whether its step's function still runs. */
+/**
+ * Wraps `step` to record two things that the step store can't see: each undo's definition, and whether its step is still running.
+ */
 function watchUndos(
   step: JobContext['step'],
   undos: MemoryUndos,
@@ -173,7 +178,7 @@ function watchUndos(
   };
 }
 
-/** For the results of `publish` that come back from a step. */
+/** Applies `MemoryJobs.hideListeners` to `publish` results that are returned from a step. */
 function hideListeners(context: JobContext, jobs: MemoryJobs): void {
   const { step, '~add': add } = context;
   Object.assign(context, {
@@ -197,7 +202,10 @@ function hideListeners(context: JobContext, jobs: MemoryJobs): void {
   } satisfies Partial<JobContext>);
 }
 
-/** The test's signal cancels the job, and the handler sees that at once. Returns the function that stops listening. */
+/**
+ * Cancels the job when the test's signal aborts, and lets the handler see that immediately. Returns a function that removes the
+ * listener.
+ */
 function cancelOn(signal: AbortSignal, context: JobContext, onCancel: () => void): () => void {
   Object.defineProperty(context, 'signal', { value: AbortSignal.any([signal, context.signal]) });
   if (signal.aborted) queueMicrotask(onCancel);
@@ -233,7 +241,7 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
     jobs.publish(events, undo);
     return jobs.hideListeners(events.map(({ id }) => ({ id })));
   });
-  // Only checks the arguments. To see the calls, a test passes `schedules` of its own.
+  // This stub only validates the arguments. To inspect the calls, a test can pass its own `schedules`.
   const schedules = given.schedules ?? {
     upsert: async (name, job, options) =>
       await upsertQuery(name, job, withoutTx(options) as never)['~schedule'](),
@@ -242,7 +250,7 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
       return await deleteQuery(name)['~schedule']();
     },
   };
-  // The test's own database: there, your changes are committed, and no table of Leasehold is needed.
+  // Commits the handler's changes to the test's own database, which doesn't need any Leasehold tables.
   const commit = async (db: unknown, work: Work, options: unknown, resultOfList?: unknown) => {
     if (isList(work)) {
       await sendList(db as NeonHttp, work, options);
@@ -259,7 +267,7 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
         open.set(tx, { undo, calls });
         try {
           const value = await runCallback(() => work(tx));
-          // As in production, a call that has failed rolls everything back, also if the callback has caught its error.
+          // As in production, a failed call rolls back the whole transaction, even if the callback caught the error.
           await Promise.all(calls);
           await checkOpen(adapter);
           return value;
@@ -276,7 +284,10 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
   return { enqueue, publish, schedules, commit };
 }
 
-/** A recorded error loses its class, so in production `instanceof` is just false. A test fails instead, and says why. */
+/**
+ * Fails the test with an explanation if the handler uses `instanceof` on a step's stored error. A stored error loses its class,
+ * so in production the check would silently return false.
+ */
 function watchErrors(
   step: JobContext['step'],
   restores: (() => void)[],
@@ -308,7 +319,7 @@ function watchErrors(
   };
 }
 
-/** Makes `recorded instanceof lost` throw. Returns the function that undoes this. */
+/** Makes `recorded instanceof lost` throw. Returns a function that restores the original behavior. */
 function rejectInstanceof(
   lost: object & { readonly name: string },
   recorded: unknown,

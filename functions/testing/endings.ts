@@ -1,16 +1,19 @@
-/** The ways in which `rehearse` lets a saga end: each step is refused, loses its response, and meets a cancel. A person retries it after a rollback. */
+/**
+ * The failure scenarios that `rehearse` puts a saga through. Each step is rejected, loses its response, or is interrupted by a
+ * cancel. A manual retry after a rollback is simulated too.
+ */
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import type { StepStore } from '../../shared/leases/store.ts';
 import type { AroundStep } from './context.ts';
 import type { EndState } from './memory-undos.ts';
 
-/** A second fault reaches a fallback. Without a limit, a loop that tries again would have endless endings. */
+/** Two faults per run are enough to test a fallback step. Without a limit, a retry loop would produce infinitely many scenarios. */
 const MAX_FAULTS = 2;
 const KEY_ADVICE =
   '\nCheck that each step with an undo sends its own `idempotencyKey`. With any other key, the service treats a retry as a duplicate and returns the result that was undone.';
 export const REFUSAL = { code: 'rehearsed', message: 'The rehearsal injected this failure.' };
 
-/** How one run of a saga ended, after its undos. */
+/** The outcome of one run of a saga, after any undos have run. */
 export interface Ending {
   /** Describes the scenario, such as `"charge" fails after its effect`. */
   readonly name: string;
@@ -28,12 +31,12 @@ export interface Fault {
   readonly kind: 'before' | 'after' | 'cancel' | 'retry';
 }
 
-/** One run, with the faults that could have met it. */
+/** Runs the saga once with the given faults. Returns its ending, and all the faults that could have been injected into that run. */
 type Play = (
   faults: readonly Fault[],
 ) => Promise<{ readonly ending: Omit<Ending, 'name'>; readonly possible: readonly Fault[] }>;
 
-/** Plays each fault once, after those that lead to its step. */
+/** Injects each possible fault once, along with any faults needed to reach its step, and calls `verify` on every ending. */
 export async function verifyEndings(
   play: Play,
   verify: (ending: Ending) => unknown,
@@ -72,7 +75,7 @@ function describeEnd({ state, pivot, question }: Omit<Ending, 'name'>): string {
   return `${end}${pivot ? ` after its pivot "${pivot}"` : ''}${question ? `, a person is asked (${question})` : ''}`;
 }
 
-/** Causes the faults of one run, and notes which others are possible. */
+/** Injects the planned faults into one run, and records which other faults are possible. */
 export class Faults {
   readonly possible: Fault[] = [];
   #planned: readonly Fault[];
@@ -87,7 +90,7 @@ export class Faults {
     return this.#planned.some((fault) => fault.step === step && fault.kind === kind);
   }
 
-  /** Whether a person retries the job that one fault has killed. The fault is then over. */
+  /** Returns true if this run simulates a manual retry after a fault killed the job. If so, it clears the fault. */
   takeRetry(): boolean {
     if (this.#planned.length === 0 || !this.strikes('', 'retry')) return false;
     this.#planned = [];
@@ -99,13 +102,13 @@ export class Faults {
     const { message, code } = REFUSAL;
     if (this.strikes(name, 'before')) throw new PermanentError(message, { code });
     const result = await run();
-    // A transaction commits with its checkpoint, so its outcome is never unknown.
+    // Don't simulate a lost response for a transaction. It commits together with its checkpoint, so its outcome is always known.
     if (isTransaction || !this.strikes(name, 'after')) return result;
     this.#lost.add(name);
     throw new TransientError(message, { code });
   };
 
-  /** Makes a lost response the last error of its step, because a retry would only lose it again. */
+  /** Disables retries for a step whose response was lost, because each retry would just hit the same fault. */
   withoutRetries(write: StepStore['write']): StepStore['write'] {
     return (lease, step) =>
       write(

@@ -1,6 +1,6 @@
 /**
- * The jobs that a job under test adds. It follows `leasehold.enqueue_batch` in a database that has no other jobs.
- * `test/engine/handlers/test-kit.test.ts` compares the two.
+ * An in-memory store for the jobs that a job under test adds. It mimics `leasehold.enqueue_batch` on an otherwise empty database.
+ * `test/engine/handlers/test-kit.test.ts` checks that the two behave the same.
  */
 import * as z from 'zod';
 
@@ -26,7 +26,7 @@ import type { World } from './world.ts';
 export interface AddedJob {
   readonly type: string;
   readonly payload: unknown;
-  /** The options from the call and the definition, if there are any. Durations are in milliseconds. */
+  /** The job's options, if any were set when enqueuing it or in its definition. Durations are in milliseconds. */
   readonly options?: Omit<EnqueueOptions, 'id' | 'headers' | 'delay' | 'expiresIn' | 'debounce'> & {
     readonly delayMs?: number;
     readonly expiresInMs?: number;
@@ -41,17 +41,17 @@ export interface AddedJob {
 interface Entry {
   readonly id: string;
   readonly type: string;
-  /** Undefined for a job under test. */
+  /** Undefined if this entry is the job under test itself. */
   readonly added: AddedJob | undefined;
   readonly dueAt: number;
-  /** `World.waits` when it was added. */
+  /** The value of `World.waits` when the job was added. */
   readonly waits: number;
-  /** The run of a step that has added it. */
+  /** The step run that added the job, if any. */
   readonly step: { readonly name: string } | undefined;
   state: 'live' | 'ended' | 'replaced';
 }
 
-/** Undoes the writes of a transaction, if they are called from the last to the first. */
+/** A transaction's undo log. Call the functions in reverse order to roll back its writes. */
 export type Undo = (() => unknown)[];
 
 export const OPTION_SCHEMAS = createOptionSchemas(z.array, fields).request;
@@ -63,7 +63,7 @@ export class MemoryJobs {
   readonly #byKey = new Map<string | undefined, Entry | undefined>();
   readonly #ownKeys: Set<string | undefined>;
 
-  /** @param running the jobs under test, which hold their keys */
+  /** @param running the jobs under test, which keep holding their dedup and unique keys while they run */
   constructor(world: World, running: readonly NewJob[]) {
     this.world = world;
     this.#ownKeys = new Set(running.map((job) => toKeys(job)[1]));
@@ -111,9 +111,12 @@ export class MemoryJobs {
         this.#store({ id, type }, { type, payload: data, isEvent: true }, 0, [], undo);
   }
 
-  /** Finds the results of `publish` in a value, also in one that was stored, and makes a read of their `jobs` throw. */
+  /**
+   * Finds the `publish` results nested in a value, including stored copies, and makes their `jobs` property throw when read,
+   * because a test doesn't know an event's listeners.
+   */
   hideListeners<Value>(value: Value): Value {
-    // The loop also visits what it adds.
+    // This walks the whole value, because iterating over a Set also visits the items added along the way.
     const parts = new Set<unknown>([value]);
     for (const part of parts) {
       if (typeof part !== 'object' || part === null || ArrayBuffer.isView(part)) continue;
@@ -131,13 +134,13 @@ export class MemoryJobs {
     return value;
   }
 
-  /** A child that has ended frees its dedup key. */
+  /** Marks a child as ended, which frees its dedup key. */
   end(id: string): void {
     const entry = this.#byId.get(id);
     if (entry?.added && entry.state === 'live') entry.state = 'ended';
   }
 
-  /** Returns a step that has added the same type in two of its attempts. */
+  /** Returns the name of a step that added the same job type in two different attempts, if there is one. */
   findRepeatingStep(): string | undefined {
     const runs = new Map<string, object>();
     for (const { step, added, state } of this.#byId.values()) {
@@ -200,7 +203,7 @@ export class MemoryJobs {
   }
 }
 
-/** The unique key and the dedup key, each with its scope. */
+/** Returns the job's unique key, scoped by queue and type, and its dedup key, scoped by queue. */
 function toKeys({ queue, type, unique_key, dedup_key, debounce_key }: NewJob) {
   const dedup = debounce_key === undefined ? dedup_key : `${type}:${debounce_key}`;
   return [
@@ -217,7 +220,10 @@ function getRunAt({ run_at, delay_ms = 0 }: NewJob, now: number): number {
   return run_at === undefined ? now + delay_ms : Date.parse(run_at);
 }
 
-/** The options go through the schemas of the HTTP API, which have the limits of `leasehold.check_new_jobs`. */
+/**
+ * Validates a new job. Its options are checked with the HTTP API's schemas, which enforce the same limits as
+ * `leasehold.check_new_jobs`.
+ */
 export function checkNewJob(job: NewJob, now: number): void {
   if (!UUID_V7.test(job.id)) throw invalid('id: must be a UUID version 7');
   checkPayloadSize(job.payload, job.payload_types);
@@ -271,7 +277,7 @@ function toMs(seconds: number | undefined): number | undefined {
   return seconds && Math.round(seconds * 1000);
 }
 
-/** Middleware may set a header to undefined. */
+/** Drops any headers that middleware set to undefined. */
 export function toStoredHeaders(headers: NewJob['headers']): Record<string, string> {
   return JSON.parse(JSON.stringify(headers ?? {})) as Record<string, string>;
 }

@@ -1,9 +1,12 @@
-/** Limits in a test. They always have room, but reject what `leasehold.limit_notice` would with the values of the code. */
+/**
+ * In-memory limits for tests. They never make a job wait, but they reject the same requests as `leasehold.limit_notice`, based on
+ * the values declared in code.
+ */
 import type { Limit } from '../../shared/jobs/define-limit.ts';
 import type { Acquired, LimitRequest, StepStore } from '../../shared/leases/store.ts';
 import { collectLimits } from '../../shared/limits/declare.ts';
 
-/** Returns this part of the store of one job. */
+/** Creates the limit methods of one job's step store. */
 export function createMemoryLimits(): Pick<StepStore, 'callLimits' | 'declareLimits'> {
   const declared = new Map<string, Limit>();
   let held: string | undefined;
@@ -25,10 +28,10 @@ export function createMemoryLimits(): Pick<StepStore, 'callLimits' | 'declareLim
     declareLimits: (uses) => {
       for (const use of uses) if ('~options' in use) declared.set(use.name, use as Limit);
       const limits = [...declared.values()];
-      collectLimits(limits, []); // Throws for wrong values, as the start of an app does.
+      collectLimits(limits, []); // Throws on invalid values, as app startup does.
       return limits;
     },
-    // Nobody reads the outcome of a release.
+    // Releases go through `acquire` too. That is harmless, because their outcome is never read.
     callLimits: async (_, requests) => requests.map(acquire),
   };
 }

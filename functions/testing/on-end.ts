@@ -1,4 +1,4 @@
-/** `runOnDeadOnce` and `runOnCancelOnce` of `leasehold/testing`. */
+/** Implements `runOnDeadOnce` and `runOnCancelOnce` for `leasehold/testing`. */
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { toDeadJobError } from '../../shared/handlers/on-end.ts';
 import type { Cancellation } from '../../shared/handlers/on-end.ts';
@@ -9,13 +9,13 @@ import { runOnce } from './run-once.ts';
 import type { TestContext } from './context.ts';
 import type { Ran } from './run-once.ts';
 
-/** As in production, the limit of a job is only for its `run`. */
+/** Clears the job's `limit`, because in production it applies only to `run`. */
 const NO_LIMIT: object = { limit: undefined };
 
 /**
- * Runs the `onDead` of a job once, without a database, as `runOnce` does with `run`.
+ * Runs a job's `onDead` once without a database, just as `runOnce` runs its `run`.
  *
- * @param thrown what the last attempt threw
+ * @param thrown the error that the job's last attempt threw
  * @throws {LeaseholdError} `invalid_request` if the job has no `onDead`, or the payload does not match its schema
  * @example const { enqueued } = await runOnDeadOnce(importFile, { fileId: 'f1' }, new Error('The file is gone.'));
  */
@@ -37,9 +37,9 @@ export async function runOnDeadOnce<J extends Job>(
 }
 
 /**
- * Runs the `onCancel` of a job once, without a database, as `runOnce` does with `run`.
+ * Runs a job's `onCancel` once without a database, just as `runOnce` runs its `run`.
  *
- * @param cancellation what the handler gets. Default: `{ reason: 'cancelled', by: 'test' }`
+ * @param cancellation the cancellation details to pass to `onCancel`. Default: `{ reason: 'cancelled', by: 'test' }`
  * @throws {LeaseholdError} `invalid_request` if the job has no `onCancel`, or the payload does not match its schema
  * @example const { enqueued } = await runOnCancelOnce(importFile, { fileId: 'f1' }, { reason: 'expired' });
  */

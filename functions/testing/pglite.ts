@@ -1,8 +1,8 @@
 /**
- * `createTestQueue`: the app's own `jobs`, on any platform, with PGlite as their database and without anything that starts work.
+ * `createTestQueue` connects the app's real `jobs` object, for any platform, to PGlite. Nothing starts jobs automatically.
  *
- * PGlite is Postgres in WebAssembly, and reads its time from `Date`. So moving `Date` moves the clock of the database too, and
- * delays, retries, sleeps, rates and schedules need no code for tests.
+ * PGlite is Postgres compiled to WebAssembly, and it gets the time from `Date`. So advancing `Date` also advances the database's
+ * clock, and delays, retries, sleeps, rate limits and schedules all work without any test-only code.
  */
 import type { NodeJobs } from '../platforms/node/leasehold.ts';
 import { useTestHost } from '../platforms/node/test-host.ts';
@@ -18,7 +18,7 @@ import { webClock, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
 import { migrationSql } from '../platforms/node/migrations/sql.ts';
 import { replaceDate } from './replace-date.ts';
 
-/** What we use of `PGlite` from `@electric-sql/pglite`. */
+/** The `PGlite` methods that `createTestQueue` needs. `PGlite` comes from `@electric-sql/pglite`. */
 export interface PGliteDatabase {
   exec(text: string): Promise<unknown>;
   close(): Promise<unknown>;
@@ -26,25 +26,25 @@ export interface PGliteDatabase {
 }
 
 export interface TestQueueOptions {
-  /** What jobs get as `env`. Default: `process.env`. */
+  /** The `env` that is passed to jobs. Default: `process.env`. */
   readonly env?: object;
 }
 
 export type TestJob = JobDetails;
 
 export interface TestQueue {
-  /** Runs all jobs that are due, one at a time, and those that they add. */
+  /** Runs all due jobs one at a time, including any due jobs that they add. */
   runDue(): Promise<RunDueResult>;
-  /** Moves `Date` and the clock of the database forward. It runs no job, and fires no timer. */
+  /** Advances `Date` and the database's clock. It doesn't run any jobs or fire any timers. */
   skip(time: Duration): void;
-  /** Returns all jobs, the oldest first, with their state, payload, result and error. */
+  /** Returns all jobs, oldest first, with their state, payload, result and error. */
   list(): Promise<TestJob[]>;
   /** Closes PGlite, restores `Date`, and reconnects `jobs` to its original host. */
   close(this: void): Promise<void>;
 }
 
 /**
- * Installs the schema in PGlite, and lets `jobs` use it until `close`. A job then runs only in `runDue`.
+ * Installs Leasehold's schema in PGlite, and connects `jobs` to it until you call `close`. Jobs run only when you call `runDue`.
  *
  * @param jobs the result of `leasehold()`, for any host. Don't call its `start`
  * @throws {LeaseholdError} `config_invalid` for an invalid job or setting
@@ -62,9 +62,10 @@ export async function createTestQueue(
   const { ports, restoreHost } = useTestHost(jobs, createPGliteSql(database), env);
   const { sql } = ports;
   await database.exec(await migrationSql({ schema: sql.schema }));
-  // PGlite has one connection, so a watch token in a transaction would wait for the first read for ever.
+  // Cache the app id now. PGlite has only one connection, so reading the id for a watch token during a transaction would
+  // deadlock.
   await readAppId(ports);
-  // This writes the schedules and limits of the code.
+  // This runs no jobs, but stores the schedules and limits that the code declares.
   await jobs.runDue({ stopAfter: '0 s' });
 
   let resetDate: (() => void) | undefined;
@@ -85,7 +86,7 @@ export async function createTestQueue(
     },
     close: async () => {
       restoreHost();
-      // First, because its timers would wait for the shifted time.
+      // Close PGlite before restoring `Date`. Otherwise its timers would wait for the real clock to reach the shifted time.
       await database.close().finally(() => resetDate?.());
     },
   };

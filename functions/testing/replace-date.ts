@@ -1,4 +1,4 @@
-/** Replaces the global `Date` by one that reads the time from `now`. Returns the function that undoes this. */
+/** Replaces the global `Date` with a version that gets the time from `now`. Returns a function that restores the original. */
 export function replaceDate(now: () => number): () => void {
   const real = Date;
   const shifted = new Proxy(real, {

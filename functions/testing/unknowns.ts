@@ -1,4 +1,7 @@
-/** What only the app or its host knows. A test fails where it would use a guess. */
+/**
+ * Settings that only the app or its host knows. If a test depends on one that it didn't pass, we fail the test instead of
+ * guessing.
+ */
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
@@ -10,19 +13,19 @@ import type { World } from './world.ts';
 
 /** Your app's settings. You need them only if a test's outcome depends on them, in which case the test tells you. */
 export interface AppSettings {
-  /** The `queues` of your `leasehold()`, or `{}` if it has none. */
+  /** The `queues` option that you pass to `leasehold()`, or `{}` if you don't set it. */
   readonly queues?: Readonly<Record<string, QueueOptions>>;
-  /** The `defaults` of your `leasehold()`. */
+  /** The `defaults` option that you pass to `leasehold()`. */
   readonly defaults?: QueueOptions;
   /** How long an attempt may run on your host (docs/reference/hosts.md), such as `'55 s'`. */
   readonly timeLimit?: Duration;
 }
 
 export const PASS_QUEUES = "Pass your app's `queues` ({} if it has none) and `defaults`";
-/** The shortest time limit that a host sets by itself: the default on Cloudflare. */
+/** The shortest default time limit of any host, which is Cloudflare's. */
 export const SAFE_SECONDS = 25;
 
-/** Undefined: the test does not say. */
+/** Returns the options for the job's queue, or undefined if the test passed neither `queues` nor `defaults`. */
 export function getQueueOptions(
   job: Job,
   { queues, defaults }: AppSettings,
@@ -41,7 +44,7 @@ export function getQueueOptions(
   return options;
 }
 
-/** Only the database applies these settings to a failure. */
+/** Fails the test if the queue uses retry settings that are implemented only in the database. */
 export function checkRetryPolicy(world: World, queue: QueueOptions = {}): void {
   for (const name of ['retryFor', 'onExhausted'] as const)
     if (queue[name] && queue[name] !== 'dead')
@@ -55,7 +58,7 @@ export function knowsTimeLimit(job: Job, { timeLimit }: AppSettings): boolean {
   return timeLimit !== undefined || Number(toSeconds(job['~options'].timeout)) <= SAFE_SECONDS;
 }
 
-/** Makes a read of the field throw. It is not enumerable, so that the object can still be logged and stored. */
+/** Makes the field throw when it is read. The field is non-enumerable, so that the object can still be logged and stored. */
 export function forbidRead(object: object, field: string, toError: () => Error): void {
   const get = (): never => {
     throw toError();

@@ -1,36 +1,37 @@
 /**
- * Time and chance for a job under test. A test skips each sleep, so the job's `Date` must jump too: otherwise a loop that is
- * paced by the clock would never end. Only code in the job's asynchronous context sees this, so tests may run concurrently.
+ * Controls the clock and `Math.random` for a job under test. Tests skip sleeps, so the job's `Date` has to jump ahead too.
+ * Otherwise a loop that waits for a certain time would never end. Only code in the job's async context is affected, so tests can
+ * run concurrently.
  */
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import { createAsyncStorage } from '../../shared/lib/web-ports.ts';
 import { currentStep } from '../../shared/steps/step-function.ts';
 import { replaceDate } from './replace-date.ts';
 
-/** Later draws are really random, because code may draw until it gets another number. */
+/** Only this many `Math.random` calls return the fixed value, because code may loop until it gets a different number. */
 const FIXED_DRAWS = 100;
 
 const current = createAsyncStorage<World>();
 let installed: { users: number; readonly now: () => number; undo(): void } | undefined;
 
-/** What surrounds one job, from its first attempt to its last. */
+/** The simulated environment for one job, shared by all its attempts. */
 export class World {
-  /** The time that waits and backoffs have taken, and how many there were. */
+  /** The total time skipped for waits and backoffs. `waits` counts them. */
   skippedMs = 0;
   waits = 0;
-  /** For `rehearse`: how far `Date` is ahead, and what `Math.random` returns, outside of steps. */
+  /** Set by `rehearse`. Outside steps, `Date` is ahead by `skewMs`, and `Math.random` returns `chance`. */
   skewMs = 0;
   chance: number | undefined;
-  /** How often `Math.random` was called outside of steps. */
+  /** The number of times that `Math.random` was called outside steps. */
   draws = 0;
-  /** Fails the test, also if the handler has caught it. */
+  /** An error that fails the test even if the handler caught it. */
   unknown: Error | undefined;
 
   now(): number {
     return (installed ?? Date).now() + this.skippedMs;
   }
 
-  /** Returns the error for a question that only a database can answer. */
+  /** Records and returns an error saying that the test depends on something that only a database could determine. */
   cannotKnow(what: string, cure: string): Error {
     const message = `Without a database, a test cannot know ${what}. ${cure}, or use createTestQueue.`;
     return (this.unknown ??= new LeaseholdError('invalid_request', message));

@@ -1,7 +1,7 @@
 /**
- * `npm run openapi` writes docs/openapi.json from the code. `npm run openapi -- --release` also writes
- * docs/openapi.released.json, which is a promise to clients. It refuses to break that promise, unless the major
- * version in `CONTRACT_VERSION` has grown.
+ * `npm run openapi` generates docs/openapi.json from the code. `npm run openapi -- --release` also updates
+ * docs/openapi.released.json, the contract that clients rely on. That update fails on breaking changes, unless the major version
+ * in `CONTRACT_VERSION` was bumped.
  */
 import { existsSync, writeFileSync } from 'node:fs';
 

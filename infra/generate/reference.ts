@@ -1,4 +1,4 @@
-/** `npm run reference` writes the tables of docs/reference/ that come from the code, and docs/llms.txt. */
+/** `npm run reference` regenerates docs/llms.txt and the generated tables in docs/reference/. */
 import { writeFileSync } from 'node:fs';
 
 import { createLlmsText } from './reference/llms.ts';

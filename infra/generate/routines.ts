@@ -1,4 +1,7 @@
-/** Writes `shared/database/routines.ts` from the catalogue of a freshly migrated database. Run it after you change a routine that has roles. */
+/**
+ * Generates `shared/database/routines.ts` from the catalog of a freshly migrated database. Run this script after changing any
+ * routine that is granted to a role.
+ */
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -11,7 +14,10 @@ import { migrate } from '../migrate.ts';
 
 export const ROUTINES_FILE = new URL('../../shared/database/routines.ts', import.meta.url);
 
-/** By the type in Postgres: the type of an argument, and that of a column (see `createTypeParsers`). Only `jsonb` is encoded for the caller. */
+/**
+ * Maps each Postgres type to its TypeScript types as an argument and as a result column (see `createTypeParsers`). Only `jsonb`
+ * arguments are serialized automatically.
+ */
 const TYPES: Readonly<Record<string, readonly [string, string]>> = {
   bigint: ['string | number', 'string'],
   boolean: ['boolean', 'boolean'],
@@ -28,10 +34,10 @@ const TYPES: Readonly<Record<string, readonly [string, string]>> = {
   void: ['never', 'unknown'],
 };
 
-/** Returns the text of `routines.ts` for the database of this client. */
+/** Returns the contents of `routines.ts` for the database that `client` is connected to. */
 export async function describeRoutines(client: pg.ClientBase): Promise<string> {
   const all = await readSignatures(client);
-  // Of overloaded routines, the first counts: `fail` with its error as JSON.
+  // Keep only the first overload of each routine. For `fail`, that is the overload that takes the error as JSON.
   const routines = all.filter(({ name }, at) => name !== all[at - 1]?.name);
   const types = routines.map(
     (one) => `  ${one.name}: { args: ${argumentsType(one)}; row: ${rowType(one)} };`,
@@ -63,7 +69,7 @@ function argumentsType({ parameters }: Signature): string {
   return fields.length === 0 ? 'Record<string, never>' : `{ ${fields.join('; ')} }`;
 }
 
-/** Postgres names a plain result after its function. */
+/** Returns a routine's row type. A scalar result is a single column, which Postgres names after the function. */
 function rowType({ name, columns, type }: Signature): string {
   const fields = (columns?.split(', ') ?? [`${name} ${type}`]).map((column) => {
     const [field = '', ...words] = column.split(' ');

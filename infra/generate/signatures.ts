@@ -1,7 +1,7 @@
-/** Reads the routines that roles may run from the catalogue of a database. */
+/** Reads the signatures of all routines that are granted to a role from the database catalog. */
 import type pg from 'pg';
 
-/** A routine of a database, as `pg_proc` describes it. */
+/** A routine's signature, as described by `pg_proc`. */
 export interface Signature {
   readonly name: string;
   readonly parameters: readonly {
@@ -9,7 +9,7 @@ export interface Signature {
     readonly type: string;
     readonly default: string | null;
   }[];
-  /** Names and types of its result columns. Null: it returns a plain value of `type`. */
+  /** The names and types of the result columns, or null if the routine returns a single value of `type`. */
   readonly columns: string | null;
   readonly type: string;
 }
@@ -37,7 +37,7 @@ const SIGNATURES = `
   where p.pronamespace = 'leasehold'::regnamespace and obj_description(p.oid, 'pg_proc') ~ 'roles: ' and not starts_with(p.proname, 'retired_')
   order by p.proname, pg_get_function_identity_arguments(p.oid) collate "C"`;
 
-/** Returns the routines of a migrated database that one of the roles may run, sorted by name. */
+/** Returns the routines in a migrated database that at least one role may call, sorted by name. */
 export async function readSignatures(client: Pick<pg.Pool, 'query'>): Promise<Signature[]> {
   return (await client.query<Signature>(SIGNATURES)).rows;
 }

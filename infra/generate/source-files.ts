@@ -4,12 +4,12 @@ import { fileURLToPath } from 'node:url';
 
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
-/** Folders that tools create. They are not checked. */
+/** Folders created by tools, which are skipped when listing source files. */
 const MADE = new Set(['node_modules', '.git', '.wrangler', '.leasehold', 'dist', 'coverage']);
 const TYPESCRIPT_REFERENCE = join(ROOT, 'docs/reference/typescript');
 
 export interface SourceFile {
-  /** Path from the top folder of the project, with forward slashes. */
+  /** The path relative to the project root, with forward slashes. */
   readonly path: string;
   readonly text: string;
 }

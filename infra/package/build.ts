@@ -1,14 +1,15 @@
 /**
  * Builds `dist/`. `npm pack` and `npm publish` call this first.
  *
- * - `dist/esm/` has one bundle for each sub-path, and the chunks that they share or load on use. Names with `_` are private.
+ * - `dist/esm/` has one bundle per sub-path, plus shared and lazily loaded chunks. Files that start with `_` are private.
  * - `dist/cjs/` has the same files as CommonJS, for `require` and Jest.
- * - `dist/types/` has the types of both.
+ * - `dist/types/` has the type declarations for both formats.
  * - `dist/THIRD_PARTY_NOTICES.txt` has the licence of each package in these bundles.
  *
- * It also writes the docs that git does not have: `docs/openapi.json` and `docs/reference/typescript/`.
+ * The build also generates the docs that aren't checked into git: `docs/openapi.json` and `docs/reference/typescript/`.
  *
- * All bundles lie two folders deep, as `infra/dev/state-folder.ts` does. So `ROOT` is the top of the package there too.
+ * All bundles are two folders deep, like `infra/dev/state-folder.ts`, so that file's `ROOT` still resolves to the package root
+ * after bundling.
  */
 import { globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
@@ -22,7 +23,7 @@ import { buildTypes } from './types.ts';
 
 const ESM = join(ROOT, 'dist/esm');
 const CJS = join(ROOT, 'dist/cjs');
-/** Each file is a sub-path. Those in infra/ read SQL files, so they need Node. */
+/** Each of these files is a sub-path export. The ones in infra/ require Node, because they read SQL files. */
 const sources = globSync('{functions/package,infra/package/entries}/*.ts', { cwd: ROOT });
 const entries = sources.map((file) => {
   const name = basename(file, '.ts');
@@ -35,11 +36,11 @@ for (const folder of [ESM, CJS]) {
 }
 writeNotices([...(await buildCode()), ...(await listDashboardInputs())]);
 buildTypes(entries);
-// Programs read this copy, and indentation would take half of its size.
+// Write the JSON without indentation, which would double its size. Only programs read this copy.
 writeFileSync(CURRENT_FILE, JSON.stringify(GENERATED));
 writeTypeScriptReference();
 
-/** @returns the files that it has bundled */
+/** @returns the source files that went into the bundles */
 async function buildCode(): Promise<string[]> {
   const { dependencies, peerDependencies } = readManifest();
   const { outputFiles, metafile } = await build({
@@ -59,7 +60,8 @@ async function buildCode(): Promise<string[]> {
   });
   writeFileSync(join(CJS, 'package.json'), '{ "type": "commonjs", "sideEffects": false }\n');
   for (const { path, text: bundled } of outputFiles) {
-    // esbuild also imports chunks of which a file uses nothing. No bundled module has effects, so that only costs time.
+    // Remove esbuild's bare imports of unused chunks. No bundled module has side effects, so these imports only slow down
+    // loading.
     const text = foldProducts(bundled.replaceAll(/^import "\.\/_chunk-\w+\.js";\n/gm, ''));
     const isProgram = basename(path) === '_cli.js';
     writeFileSync(path, text, { mode: isProgram ? 0o755 : 0o644 });
@@ -68,7 +70,7 @@ async function buildCode(): Promise<string[]> {
     const { code } = await transform(text, {
       format: 'cjs',
       platform: 'node',
-      // Jest rejects `import()`.
+      // Convert `import()` to `require`, because Jest rejects dynamic imports.
       supported: { 'dynamic-import': false },
       define: { 'import.meta.url': '__url' },
       banner: `"use strict";${ownUrl ? 'const __url = require("node:url").pathToFileURL(__filename).href;' : ''}`,
@@ -94,7 +96,7 @@ function writeNotices(inputs: readonly string[]): void {
   writeFileSync(join(ROOT, 'dist/THIRD_PARTY_NOTICES.txt'), `${text}\n`);
 }
 
-/** An app's bundler keeps an unused `var LIMIT = 4 * 1024`, but drops `var LIMIT = 4096`. */
+/** Folds constant multiplications, because an app's bundler drops an unused `var LIMIT = 4096` but keeps `var LIMIT = 4 * 1024`. */
 function foldProducts(code: string): string {
   return code.replaceAll(/(?<=^var \w+ = )\d[\de]*(?: \* \d[\de]*)+(?=;$)/gm, (product) =>
     String(product.split(' * ').reduce((result, factor) => result * Number(factor), 1)),

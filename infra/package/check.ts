@@ -1,4 +1,7 @@
-/** `npm run package`: packs the package into `dist/`, checks its manifest and its types, and prints its sizes. It publishes nothing. */
+/**
+ * `npm run package` packs a tarball into `dist/`, checks its manifest and types, and prints its sizes. It doesn't publish
+ * anything.
+ */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
@@ -18,7 +21,9 @@ interface Packed {
 
 const KB = 1024;
 const ESM = join(ROOT, 'dist/esm');
-/** The most that a sub-path may load at a cold start, in KB. The HTTP API, the dashboard and the drivers load on first use. */
+/**
+ * Each sub-path's cold start size budget, in KB. The HTTP API, dashboard and drivers don't count, because they load on first use.
+ */
 const LIMITS: Readonly<Record<string, number>> = {
   index: 5,
   client: 5,
@@ -28,7 +33,7 @@ const LIMITS: Readonly<Record<string, number>> = {
   node: 70,
   serverless: 72,
 };
-/** The most that `node_modules/leasehold` may take on disk, in millions of bytes. */
+/** The maximum size of `node_modules/leasehold` on disk, in millions of bytes. */
 const MAX_INSTALLED_MB = 13;
 const BLOCK = 4 * KB;
 const manifest = readManifest();
@@ -79,7 +84,7 @@ for (const message of messages) {
 const subPaths = names.map((name) => (name === 'index' ? '.' : name));
 run('attw', [tarball, '--format=ascii', '--no-definitely-typed', '--entrypoints', ...subPaths]);
 
-/** Returns the output. After a failure, it prints the output and ends this process. */
+/** Runs a command and returns its output. If the command fails, prints the output and exits. */
 function run(command: string, args: readonly string[]): string {
   const done = spawnSync(command, args, {
     cwd: ROOT,
@@ -93,14 +98,20 @@ function run(command: string, args: readonly string[]): string {
   return done.stdout;
 }
 
-/** In bytes, as `du` counts on most file systems: each file fills whole blocks, and each folder takes one. */
+/**
+ * Estimates disk usage in bytes, matching `du` on most file systems. Files are rounded up to whole blocks, and each folder takes
+ * one block.
+ */
 function sizeOnDisk({ files }: Packed): number {
   const folders = new Set(files.map(({ path }) => dirname(path)));
   for (const folder of folders) folders.add(dirname(folder));
   return files.reduce((blocks, { size }) => blocks + Math.ceil(size / BLOCK), folders.size) * BLOCK;
 }
 
-/** What a sub-path adds to the bundle of an app, minified and compressed. Optional peers don't count: the app has them anyway. */
+/**
+ * Returns how many KB a sub-path adds to an app's bundle, minified and gzipped. Optional peer dependencies are excluded, because
+ * the app would include them anyway.
+ */
 async function bundleKb(name: string, plugins: Plugin[]): Promise<number> {
   const { outputFiles } = await build({
     entryPoints: [join(ESM, `${name}.js`)],

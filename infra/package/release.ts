@@ -1,10 +1,10 @@
 /**
- * `node infra/package/release.ts <tag>` prepares a checkout for `npm publish`, and publishes nothing. The workflow runs it for
- * each tag.
+ * `node infra/package/release.ts <tag>` prepares a checkout for `npm publish`, but doesn't publish it. The release workflow runs
+ * this script for each tag.
  */
 import { globSync, readFileSync, writeFileSync } from 'node:fs';
 
-/** The pages say this until the first release. In a published package, it would be false. */
+/** The docs carry these pre-release instructions, which we remove because they would be wrong in a published package. */
 const UNPUBLISHED = /^> \*\*Not on npm yet\.\*\*.*\n\n/gm;
 const FROM_CLONE = /^npm pack \.\.\/leasehold\nnpm i \S+/gm;
 
@@ -23,7 +23,7 @@ for (const page of globSync(['README.md', 'docs/{*,*/*,examples/*/*}.md'])) {
   writeFileSync(page, text.replace(UNPUBLISHED, '').replace(FROM_CLONE, 'npm i leasehold'));
 }
 
-// npm rejects provenance unless the package names the repository that has built it.
+// npm rejects provenance unless package.json specifies the repository that the package was built from.
 if (server && repository) {
   const home = `${server}/${repository}`;
   const source = {

@@ -1,8 +1,8 @@
 /**
- * Writes the declarations of the package to `dist/types/`, which `exports` keeps private.
+ * Writes the package's type declarations to `dist/types/`. That folder is private, since it isn't listed in `exports`.
  *
- * An ES module can use the types of CommonJS, but not the other way round. So there is one copy of each type, as CommonJS, and
- * each entry in `dist/esm/` and `dist/cjs/` only exports from it.
+ * ES modules can import CommonJS types, but not the other way around. So we ship a single CommonJS copy of the types, and each
+ * entry point in `dist/esm/` and `dist/cjs/` re-exports from it.
  */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -14,17 +14,20 @@ const DIST = join(ROOT, 'dist');
 /** Where the compiler writes a declaration for every source file. */
 const EMITTED = join(DIST, 'emitted');
 const TYPES = join(DIST, 'types');
-/** Our types derive from those of the bundled libraries, which an app may lack or have in another version. */
+/**
+ * The bundled libraries whose declarations we copy too. Our types depend on them, and an app may have a different version or none
+ * at all.
+ */
 const LIBRARIES: Readonly<Record<string, string>> = {
   zod: 'node_modules/zod',
   hono: 'node_modules/hono/dist/types',
 };
-/** A comment, which stays as it is; or else the path of an import. */
+/** Matches import paths. It also matches block comments, so that imports inside comments are left unchanged. */
 const IMPORT = /\/\*[^]*?\*\/|(?<=\b(?:from |import[( ])['"])[^'"]+/g;
-/** The signatures of these entries also name types of `leasehold/client`. */
+/** The entry points whose signatures also refer to types from `leasehold/client`. */
 const USES_CLIENT = new Set(['pull', 'react']);
 
-/** @param entries the source file of each entry, and its name in `dist/` */
+/** @param entries each entry point's source file and its name in `dist/` */
 export function buildTypes(entries: readonly { in: string; out: string }[]): void {
   for (const folder of [EMITTED, TYPES]) rmSync(folder, { recursive: true, force: true });
   execFileSync(join(ROOT, 'node_modules/.bin/tsc'), ['-p', 'infra/package'], {
@@ -34,7 +37,8 @@ export function buildTypes(entries: readonly { in: string; out: string }[]): voi
   copyWithImports(entries.map((entry) => findDeclaration(entry.in)));
   writeFileSync(join(TYPES, 'package.json'), '{ "type": "commonjs" }\n');
   for (const entry of entries) {
-    // When an app emits declarations, its compiler can name a type only through an entry that it has loaded.
+    // Import the entry points that export shared types. When an app emits declarations, its compiler can only refer to a type
+    // through an entry point that it has loaded.
     const lines = [
       entry.out === 'index' ? readHeader(entry.in) : "import './index.js';\n",
       USES_CLIENT.has(entry.out) ? "import './client.js';\n" : '',
@@ -45,9 +49,9 @@ export function buildTypes(entries: readonly { in: string; out: string }[]): voi
   }
 }
 
-/** Copies these declarations and all that they import. Paths are relative to `dist/types/`. */
+/** Copies these declaration files and everything they import. Paths are relative to `dist/types/`. */
 function copyWithImports(files: readonly string[]): void {
-  // The loop also reaches what it adds to the set.
+  // This follows imports transitively, because iterating over a Set also visits the items added along the way.
   const found = new Set(files);
   for (const file of found) {
     const folder = posix.dirname(file);
@@ -79,7 +83,10 @@ function toSource(file: string): string {
   return library === undefined ? join(EMITTED, file) : join(ROOT, library, ...rest);
 }
 
-/** The first comment of a source file. That of the index says where `leasehold()` is, so it belongs in the file that people open first. */
+/**
+ * Returns a source file's header comment. The index's header explains where to find `leasehold()`, so we copy it into
+ * `index.d.ts`, which people open first.
+ */
 function readHeader(file: string): string {
   return `${readFileSync(join(ROOT, file), 'utf8').split('*/')[0]}*/\n`;
 }

@@ -1,4 +1,7 @@
-/** The site's HTTP reference, written from the OpenAPI document: a list of all calls, a page per tag, and a page of objects. */
+/**
+ * Generates the site's HTTP reference from the OpenAPI document: an index of all calls, one page per tag, and a page of object
+ * schemas.
+ */
 import { markdownTable, toSlug } from './markdown.ts';
 
 interface Schema {
@@ -19,7 +22,7 @@ interface Schema {
   readonly required?: readonly string[];
 }
 
-/** A parameter, a request body or a response; or a reference to one. */
+/** A parameter, request body or response, or a `$ref` to one of them. */
 interface Part {
   readonly $ref?: string;
   readonly name?: string;
@@ -153,7 +156,7 @@ function describeObject(schema: Schema): string {
   return toTable(['field', 'type', 'meaning'], listFields(schema)) || describeType(schema);
 }
 
-/** The fields of inner objects follow their parent, as `error.code` or `jobs[].id`. */
+/** Returns a table row for each field. Nested fields follow their parent, with names like `error.code` or `jobs[].id`. */
 function listFields(schema: Schema, path = ''): string[][] {
   const { properties = {}, required = [], items, anyOf = [], oneOf = [] } = schema;
   return [
@@ -190,7 +193,7 @@ function showExample(title: string, example: unknown): string {
   return `::: details ${title}\n\`\`\`${typeof example === 'string' ? '' : 'json'}\n${text}\n\`\`\`\n:::`;
 }
 
-/** Returns an empty text if there are no rows. */
+/** Returns a Markdown table, or an empty string if there are no rows. */
 function toTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
   return rows.length === 0 ? '' : markdownTable(head, rows);
 }

@@ -30,7 +30,7 @@ const { files, plainPages } = collectSite();
 write(SOURCE, files);
 if (values.build) {
   await runVitePress(['build', `--base=${values.base}`]);
-  // The links of llms.txt lead to these.
+  // Publish the raw Markdown pages too, because llms.txt links to them.
   write(join(SITE, 'dist/site'), plainPages);
   console.log('The site is in infra/site/dist/site.');
 } else {
@@ -46,7 +46,7 @@ function writeChanges(): void {
     for (const [path, content] of changed) files.set(path, content);
     write(SOURCE, changed);
   } catch (error) {
-    console.error((error as Error).message); // such as a link that is half written
+    console.error((error as Error).message); // for example, a link that is still being typed
   }
 }
 

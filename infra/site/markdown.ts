@@ -1,6 +1,6 @@
-/** Markdown as GitHub reads it, for the site and for the generated tables of the reference. */
+/** Helpers for GitHub-flavored Markdown, used by the site and the generated reference tables. */
 
-/** Writes a table in Markdown. Cells may contain Markdown. */
+/** Formats a Markdown table. Cells may contain Markdown. */
 export function markdownTable(
   titles: readonly string[],
   rows: readonly (readonly string[])[],
@@ -13,7 +13,7 @@ export function markdownTable(
     .join('\n');
 }
 
-/** The anchor that GitHub makes from a heading. The site uses the same, so that links work in both. */
+/** Returns the anchor that GitHub generates for a heading. The site uses the same anchors, so that links work in both places. */
 export function toSlug(heading: string): string {
   return heading
     .toLowerCase()

@@ -1,8 +1,8 @@
 /**
- * Turns the repository's pages into the sources of the site.
+ * Converts the repository's Markdown docs into the site's source files.
  *
- * The pages are written to be read in the repository and in the package, so their links lead to files and folders. We start at
- * the README and follow each link. A source file or a folder becomes a page too, so the site needs no other host.
+ * The docs are written to be read in the repository and in the package, so their links point to files and folders. We start at
+ * the README and follow every link. Linked source files and folders become pages too, which keeps the site self-contained.
  */
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, posix } from 'node:path';
@@ -11,11 +11,11 @@ import { ROOT } from '../dev/state-folder.ts';
 import { fileText, GENERATED } from '../generate/openapi/documents.ts';
 import { createHttpReference } from './http-reference.ts';
 
-/** These pages stand in for generated files, which git does not have. On the site, a link to one leads to the real reference. */
+/** These pages are placeholders for generated files that aren't in git. On the site, links to them point to the real reference. */
 const OPENAPI = 'docs/reference/openapi.md';
 const TYPESCRIPT = 'docs/reference/typescript.md';
 const STAND_INS = [OPENAPI, TYPESCRIPT];
-/** A block of code, which stays as it is; or else the target of a link or of a picture. */
+/** Matches link and image targets. It also matches code blocks, so that links inside them are left unchanged. */
 const LINK = /^( *)```[^]*?^\1```$|(?<=\]\()[^()\s]+(?=\))|(?<=\bsrc(?:set)?=")[^"]+/gm;
 const PICTURE = /\.(?:png|svg)$/;
 const NOT_SHOWN = /^\.|^(?:node_modules|dist|package-lock\.json)$/;
@@ -36,12 +36,12 @@ hero:
 ---
 `;
 
-/** @throws if a link leads to no file */
+/** @throws if a link points to a file that doesn't exist */
 export function collectSite() {
   const reference = createHttpReference(fileText(GENERATED));
   const files = new Map<string, string | Buffer>(reference.pages);
   const plainPages = new Map(STAND_INS.map((path) => [path.slice('docs/'.length), read(path)]));
-  // The loop also reaches what `toLink` adds to the set.
+  // `toLink` adds each link's target to this set, and the loop below visits those new entries too.
   const found = new Set(['README.md', 'docs/reference/typescript/README.md']);
   const toLink = (from: string, path: string, anchor = ''): string => {
     if (!existsSync(join(ROOT, path))) throw new Error(`${from} links to ${path}, which is gone.`);
@@ -86,7 +86,7 @@ export function collectSite() {
   return { files, plainPages };
 }
 
-/** The tables of docs/README.md. They are the sidebar, and `llms.txt`. Paths are relative to docs/. */
+/** Parses the tables of contents in docs/README.md, which define the sidebar and `llms.txt`. Paths are relative to docs/. */
 export function readContents() {
   return read('docs/README.md')
     .split(/^## /m)
@@ -107,11 +107,14 @@ function toSitePath(path: string): string {
   const inSite = path.startsWith('docs/') ? path.slice('docs/'.length) : `repository/${path}`;
   if (PICTURE.test(path)) return inSite;
   if (path.endsWith('.md')) return inSite.replace(/README\.md$/, 'index.md');
-  // VitePress would take `a.json` in a link for a file to download.
+  // Replace the dots, because VitePress would treat a link to `a.json` as a file download.
   return isFolder(path) ? `${inSite}/index.md` : `${inSite.replaceAll('.', '-')}.md`;
 }
 
-/** The hero replaces the README's title and its first line. The theme's switch, not the system, chooses the picture. */
+/**
+ * Turns the README into the home page. Replaces its title and first line with the hero section, and makes the picture follow the
+ * site's light/dark toggle instead of the system setting.
+ */
 function toHome(readme: string): string {
   const body = readme
     .replace(/^# .*\n\n.*\n/, '')
@@ -122,7 +125,7 @@ function toHome(readme: string): string {
   return `${HERO}${body}`;
 }
 
-/** An example shows its files. Any other folder lists them. */
+/** Renders a folder's page. An example's folder shows the contents of its files, and any other folder shows a list of links. */
 function showFolder(folder: string, toLink: (path: string) => string): string {
   if (folder.startsWith('docs/examples/')) return showFiles(folder);
   return listFolder(folder)

@@ -1,19 +1,20 @@
 /**
- * The settings of the TypeScript reference. `typescript-reference.ts` adds the entries.
+ * The TypeDoc settings for the TypeScript reference. `typescript-reference.ts` supplies the entry points.
  *
- * TypeDoc also checks the public types: it fails if one names a type that no entry exports. Export that type, or mark the member
- * that names it as `@internal`. The two lists below are only for types that an app never needs to name.
+ * TypeDoc also validates the public types, and fails if one of them refers to a type that no entry point exports. To fix that,
+ * export the type or mark the member that uses it as `@internal`. The two lists below are only for types that an app never needs
+ * to import.
  */
 import { Converter, ReflectionKind, TypeScript as ts } from 'typedoc';
 
-/** Public types are built from these, so the reference shows them, and what they name is checked too. */
+/** Unexported building blocks of public types. They appear in the reference, and the types they refer to are validated too. */
 const PARTS = [
-  // Bases of exported interfaces and classes.
+  // Base types of exported interfaces and classes.
   `ChatStore ClassedError DefinedOptions DurableObject EnqueueMiddleware InputOptions ObjectLocation ScheduleTimes TargetOptions
    TimerStub TypeParsers`,
-  // Lists from which a union derives.
+  // Constants that union types are derived from.
   `DELIVERIES FAILURE_CLASSES JOB_STATES LEVELS NOT_FOR_SCHEDULES PRIORITIES SCOPES UNITS`,
-  // Aliases that the compiler resolves, or writes out in an app's declarations because their file doesn't export them.
+  // Aliases that the compiler either resolves, or inlines into an app's declarations because their file doesn't export them.
   `AlreadyOpen Answer AnyValue ApiErrorDetails Awaitable ChildReply ChildResult ClaimRequest DataArgs Definition Details
    EnqueueResult ErrorCodes Found HasOpaque IfFind Implementation Instead IsAny Isolation JobFor JobSetting LibraryTypes
    ListOfJobsOrTypeWithPayload LoopResult Method NamesOne NoFind NotApplied NoTimeout NotStorable NullAsUndefined OnlyLists Opaque PayloadOf
@@ -21,7 +22,10 @@ const PARTS = [
    UndoneResult Untyped ValueKind Variables`,
 ].flatMap((names) => names.split(/\s+/));
 
-/** The types of HTTP calls and error codes derive from these. They have references of their own, so this one leaves them out. */
+/**
+ * The types for HTTP calls and error codes are derived from these names. They are omitted here because they have their own
+ * reference pages.
+ */
 const DOCUMENTED_ELSEWHERE = [
   'CallInput',
   'CALLS',
@@ -40,7 +44,8 @@ function prune({ converter }) {
       project.removeReflection(one);
   };
   const shouldIgnore = converter.shouldIgnore.bind(converter);
-  // Once the exports are converted, the plugin would add every missing type, and so leave nothing for the validation to find.
+  // Once the exports are converted, let the missing-exports plugin add only the types in `PARTS`. Otherwise it would add every
+  // unexported type, and validation could never fail.
   let areExportsDone = false;
   converter.on(Converter.EVENT_RESOLVE_BEGIN, () => (areExportsDone = true), Infinity);
   const isMissing = ({ name, declarations = [] }) =>
@@ -72,7 +77,7 @@ export default {
   plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports', prune],
   router: 'module',
   readme: 'none',
-  // `npm run check` checks the types of each platform by themselves, because they contradict each other.
+  // The platforms' global types conflict with each other, so `npm run check` type-checks each platform separately instead.
   skipErrorChecking: true,
   excludeExternals: true,
   disableSources: true,

@@ -12,13 +12,13 @@ const OUT = join(ROOT, 'docs/reference/typescript');
 
 if (import.meta.main) writeTypeScriptReference();
 
-/** Prints only to stderr, because scripts read the name of the tarball from the output of `npm pack`. */
+/** Generates the reference. Logs only to stderr, because scripts read the tarball's name from the stdout of `npm pack`. */
 export function writeTypeScriptReference(): void {
   installPackages('infra/site', console.error);
   rmSync(TYPES, { recursive: true, force: true });
   run(ROOT, 'tsc', ['-p', 'infra/package', '--outDir', TYPES]);
 
-  // Each entry is documented under the name by which an app imports it. Its first comment describes it.
+  // Document each entry point under its import path, and use its header comment as the description.
   const entries = globSync('{functions/package,infra/package/entries}/*.ts', { cwd: ROOT })
     .filter((file) => !file.endsWith('-in-node.ts'))
     .map((file) => ({ file, name: `leasehold/${basename(file, '.ts')}`.replace('/index', '') }))

@@ -1,4 +1,4 @@
-/** Authorization: which queues, jobs and scopes a caller may use. functions/http/auth.ts has authenticated the caller. */
+/** Authorization checks for queues, jobs and scopes. The caller has already been authenticated by functions/http/auth.ts. */
 import { allowedJobs, allowsQueue } from '../actions/context.ts';
 import { callValue } from '../database/call-sql.ts';
 import type { DispatchDeps, RateLimitedCall, RateVerdict } from '../dispatch/platform.ts';
@@ -9,13 +9,13 @@ import type { RouteScope } from '../lib/names.ts';
 import type { Sql } from '../lib/ports.ts';
 import type { CallContext } from './operation.ts';
 
-/** The part of a caller that queue checks need. */
+/** The caller's fields that are needed to check queue access. */
 type Caller = Pick<CallContext, 'onlyQueues'>;
 
 type CallerWithSql = Caller & { readonly sql: Sql };
 
 /**
- * @param what names the queue in the message. Pass it if the caller should not learn the name.
+ * @param what how the error message refers to the queue. Pass this to avoid revealing the queue's name to the caller.
  * @throws {LeaseholdError} `forbidden`
  */
 export function requireQueue(caller: Caller, queue: string, what = `"${queue}"`): void {
@@ -26,8 +26,8 @@ export function requireQueue(caller: Caller, queue: string, what = `"${queue}"`)
 }
 
 /**
- * Rejects tokens that are limited to certain queues. Use it for resources without a queue, such as the outbox, and for
- * calls that skip or repeat effects, which may be in any queue.
+ * Rejects tokens that are limited to certain queues. Use it for resources that don't belong to a queue, such as the outbox. Also
+ * use it for calls that skip or repeat side effects, because those can affect any queue.
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -39,8 +39,8 @@ export function requireAllQueues({ onlyQueues }: Caller): void {
 }
 
 /**
- * Checks that the caller may use the job that the request names. Jobs of other queues are "not found". Queries the database
- * only when the token is limited to certain queues.
+ * Checks that the caller may access this job. A job outside the token's queues is reported as not found. Queries the database
+ * only if the token is limited to certain queues.
  *
  * @throws {LeaseholdError} `not_found`
  */
@@ -49,10 +49,12 @@ export async function requireJob(caller: CallerWithSql, jobId: string): Promise<
 }
 
 /**
- * Decides which queue a list shows: the requested one, or the only one that the token may use. Undefined: all queues.
+ * Returns the queue to filter a list by, which is the requested queue or else the token's only queue. Returns undefined to list
+ * all queues.
  *
- * @param path of the field that names the queue
- * @throws {LeaseholdError} `forbidden`; `invalid_request` when the token allows several queues and the request names none
+ * @param path the path of the request's queue field, for the error message
+ * @throws {LeaseholdError} `forbidden`; `invalid_request` if the token is limited to several queues and the request doesn't
+ * specify one
  */
 export function listedQueue(
   caller: Caller,
@@ -70,9 +72,9 @@ export function listedQueue(
 }
 
 /**
- * The handlers of internal jobs trust their input, and any job in their queue could take their keys. So no caller of the API may
- * add, copy, edit or claim one there. This checks what the code of this deployment defines, at no cost. The database checks the
- * rest: see `migrations/routines/queues/internal.sql`.
+ * Stops API callers from adding, copying, editing or claiming jobs in an internal queue. Internal handlers trust their input, and
+ * any other job in their queue could take over their keys. This check needs no query, because it only covers the jobs that this
+ * deployment's code defines. The database checks the rest (see `migrations/routines/queues/internal.sql`).
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -88,26 +90,31 @@ export function requirePublic({ handlers }: CallContext, { queue, type }: Target
 type Target = {
   readonly queue: string;
   readonly type?: string;
-  /** In the database, an onDead or onCancel closes the queue too. */
+  /** Makes the database check also treat a queue as internal if it has `onDead` or `onCancel` hooks, or stored undos. */
   readonly with_handlers?: true;
 };
 
 /**
- * The same for a claim, which cannot choose its type. Whoever holds a job decides its result, so a queue with any handler is
- * closed too.
+ * Like `requirePublic`, but for claims, which can't select a job type. It also rejects any queue that has a handler in the app,
+ * because a caller who claimed one of its jobs could forge the result.
  */
 export function requireClaimable(call: CallContext, queue: string): void {
   requirePublic(call, { queue });
   if (call.handlers.serves(queue)) throw handledByApp();
 }
 
-/** The same for a call whose routine does not check the declarations. */
+/**
+ * Like `requirePublic`, but also checks the declarations stored in the database. Use it if the call's SQL function doesn't check
+ * them.
+ */
 export async function requirePublicInDatabase(call: CallContext, target: Target): Promise<void> {
   requirePublic(call, target);
   if (await callValue(call.sql, 'is_internal_queue', target)) throw internal();
 }
 
-/** The same for a stored job. An unknown id passes, and so does a question, which no handler runs. */
+/**
+ * Like `requirePublicInDatabase`, but for an existing job. Unknown ids are allowed, and so are questions, which have no handler.
+ */
 export async function requirePublicJob(
   call: CallContext,
   job_id: string,
@@ -119,7 +126,10 @@ export async function requirePublicJob(
   return job;
 }
 
-/** The same for a report, which must not use the lease of one of the app's workers. People still report on escalated jobs. */
+/**
+ * Like `requirePublicJob`, but also stops a caller from reporting on a lease held by one of the app's own workers. People can
+ * still report on escalated jobs.
+ */
 export async function requireReportable(call: CallContext, jobId: string): Promise<void> {
   const job = await requirePublicJob(call, jobId);
   if (job === undefined || ['escalated', 'succeeded', 'cancelled'].includes(job.state)) return;
@@ -155,7 +165,7 @@ function insufficientScope(message: string): HttpError {
 export const CHALLENGE = 'Bearer realm="leasehold"';
 
 /**
- * Checks that the caller has one of these scopes. A handler calls it when the scope depends on the request.
+ * Checks that the caller has at least one of these scopes. Handlers call this when the required scope depends on the request.
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -174,7 +184,7 @@ export function requireScope(
 }
 
 /**
- * Lets an operator change any job, and a person only the job that they have claimed.
+ * Allows a caller with the `operate` scope to change any job. Other callers can only change an escalated job that they claimed.
  *
  * @throws {LeaseholdError} `forbidden`, `not_found`
  */
@@ -186,7 +196,7 @@ export async function requireOperatorOrLease(
   const job = await callValue<'get_job', Job | null>(sql, 'get_job', { job_id: jobId });
   if (job === null) throw noSuchJob();
   if (job.state === 'escalated' && job.lease?.owner === actor) return;
-  // A person may repeat a cancel whose response was lost.
+  // Allow the person who cancelled the job to repeat the request, in case the response was lost.
   if (job.state === 'cancelled' && job.finished_by === actor && !job.replaced_by) return;
   throw new LeaseholdError(
     'forbidden',
@@ -194,7 +204,10 @@ export async function requireOperatorOrLease(
   );
 }
 
-/** Whether signal URLs and watch tokens would give the caller nothing new. One may belong to a job of any queue. */
+/**
+ * True if the caller already has all the access that a signal URL or watch token could grant. This requires access to all queues,
+ * because the URL or token could be for any job.
+ */
 export function maySeeTokens(
   scopes: ReadonlySet<string>,
   onlyQueues: Iterable<string> | undefined,
@@ -203,9 +216,10 @@ export function maySeeTokens(
 }
 
 /**
- * Checks the deployment's rate limit, if it has one. A public route with a token of its own calls it after it has checked that.
+ * Enforces the deployment's rate limit, if there is one. Public routes that use their own kind of token call this after verifying
+ * the token.
  *
- * @throws {LeaseholdError} `rate_limited` with the seconds to wait
+ * @throws {LeaseholdError} `rate_limited`, with the number of seconds to wait
  */
 export async function checkRate(
   deps: Pick<DispatchDeps, 'platform' | 'log'>,

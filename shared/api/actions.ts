@@ -1,12 +1,13 @@
 /**
- * The calls of the HTTP API that change existing jobs. Each checks what the caller may do, and calls its action in
- * `shared/actions/`.
+ * The HTTP endpoints that change existing jobs. Each one authorizes the caller and then runs its action from `shared/actions/`.
  *
- * They all name a `job` by its id or by a key. Cancel, retry and delete also take a list of `jobs` or a `filter`. They all respond
- * with a count and the outcomes, also for a job that is unknown, or in a queue that the caller may not use.
+ * Every endpoint accepts a `job`, identified by id or by key. Cancel, retry and delete also accept a list of `jobs` or a
+ * `filter`. The response has a count and a list of outcomes, even if a job doesn't exist or is in a queue that the caller can't
+ * access.
  *
- * Dead jobs are resolved with a reason. A filter for them takes two calls: a dry run counts the matches, and the real call must
- * repeat that count. With the same `Idempotency-Key`, a repeat changes nothing, even if a job has died again.
+ * Resolving dead jobs requires a reason. Selecting them by filter takes two requests: a dry run counts the matches, and the real
+ * request must confirm that count. Repeating a request with the same `Idempotency-Key` is a no-op, even if a job has died again
+ * since.
  */
 import * as z from 'zod';
 
@@ -179,7 +180,7 @@ function isOfDeadJobs({
   return state === 'dead' || getStates(filter).includes('dead');
 }
 
-/** @param needs what the call needs, unless it is a dry run. Only a filter needs a count */
+/** @param needs the fields that are required unless this is a dry run. `expected_count` is required only with a filter */
 function checkSelection(
   request: Request,
   context: z.RefinementCtx,
@@ -273,12 +274,12 @@ const jobOutcome = z.object({
 const preview = z.object({
   more: z.boolean().meta({ description: 'is true if more jobs match than a dry run counts' }),
   sample: z.array(uuidText),
-  /** The five most common errors of these jobs, each with the message of its newest job. */
+  /** The five most common errors among the matching jobs. Each message comes from the newest job with that error. */
   errors: z.array(z.object({ fingerprint: z.string(), message: z.string(), count })),
   messages: messageCounts,
 });
 
-/** For a `job`, the fields of its result also stand at the top. */
+/** If the request specified a single `job`, that job's result fields are repeated at the top level. */
 const actionResult = named(
   'ActionResult',
   jobOutcome.partial().extend({
@@ -352,7 +353,7 @@ export const ACTION_API = {
     },
     async (request, call) => {
       const selected = select(call, request, true);
-      // That repeats finished steps, such as a refund that a user has approved once.
+      // `from_step` needs stricter checks because it reruns finished steps, such as a refund that a user approved only once.
       if (request.from_step !== undefined) {
         requireAllQueues(call);
         for (const job of selected.jobs ?? []) await requirePublicRef(call, job);
@@ -372,7 +373,7 @@ export const ACTION_API = {
       responses: responses('deleted'),
     },
     async (request, call) => {
-      // A dry run shows errors, and the count of a search tells what payloads contain.
+      // Require `read`, because a dry run returns error messages, and a search's match count can reveal what payloads contain.
       if (request.dry_run || request.expected_count !== undefined) requireScope(call, 'read');
       const internal = call.handlers.jobs
         .filter((job) => job['~options'].internal)
@@ -444,8 +445,9 @@ export const ACTION_API = {
 };
 
 /**
- * @param needsOneQueue a token for several queues must name one of them in its filter, as for the list of dead jobs
- * @throws {LeaseholdError} `forbidden` if a key or the filter names a queue that the caller may not use
+ * @param needsOneQueue true if a token that is limited to several queues must specify one in the filter, as when listing dead
+ * jobs
+ * @throws {LeaseholdError} `forbidden` if a key or the filter refers to a queue that the caller can't access
  */
 function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue: boolean) {
   const queue =
@@ -458,12 +460,13 @@ function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue
   };
 }
 
-/** A key without a queue has that of its type, as a new job does. */
+/** Converts a job reference from a request. A key's queue defaults to its job type's queue, as it does when enqueuing. */
 export function toRef(call: CallContext, job: JobRef): Ref {
   if (typeof job === 'string') return job;
   const { type = '', queue = call.handlers.definition(type)?.queue ?? type } = job;
   requireQueue(call, queue);
-  // After a type has changed its queue, its unique keys also name jobs in the other one, which the token may lack.
+  // Restrict unique key lookups to the token's queues. If a job type has moved, its unique keys also match jobs in the old queue,
+  // which the token may not cover.
   const { onlyQueues } = call;
   return { ...job, queue, ...(job.unique_key && onlyQueues && { only_queues: onlyQueues }) };
 }

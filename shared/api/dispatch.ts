@@ -27,7 +27,10 @@ import type { Overview } from '../queues/schemas.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';
 import { runRelay, runWork } from '../dispatch/tasks.ts';
 
-/** The queue to take a job from. With `relay`, the call publishes events of the outbox instead, and only echoes `queue`. */
+/**
+ * A request to run a job from `queue`. If `relay` is true, the call publishes outbox events instead, and just echoes `queue`
+ * back.
+ */
 const workRequest = named(
   'WorkRequest',
   z.strictObject(
@@ -42,8 +45,8 @@ const workRequest = named(
 const QUEUES_RULE = `must be an array of at most ${MAX_WAKE_QUEUES} queue names`;
 
 /**
- * Reports that jobs or events were added by SQL. `next_due_at` is when the first delayed job is due, or null when no job is
- * delayed. When it is left out, the service queries the database to find out.
+ * Notifies the service that jobs or events were added through SQL. `next_due_at` is when the earliest delayed job is due, or null
+ * if no job is delayed. If it is omitted, the service looks it up in the database.
  */
 const wakeRequest = named(
   'WakeRequest',
@@ -60,7 +63,7 @@ const wakeRequest = named(
   ),
 );
 
-/** What the call did. If it ran several jobs, the fields describe the last one. */
+/** The outcome of a work request. If several jobs ran, the fields describe the last one. */
 const workOutcome = named(
   'WorkOutcome',
   z.object({
@@ -98,10 +101,13 @@ const workOutcome = named(
   }),
 );
 
-/** The service runs. */
+/** The response that confirms the service is running. */
 const health = named('Health', z.object({ status: z.literal('ok') }));
 
-/** The database responds, and its schema fits the code. `last_tick_at` is when the tick last finished its work. */
+/**
+ * The response when the database is reachable and its schema is compatible with the code. `last_tick_at` is when a tick last
+ * completed.
+ */
 const ready = named(
   'Ready',
   z.object({
@@ -112,7 +118,7 @@ const ready = named(
   }),
 );
 
-/** The owner of a token. `queues` is null for a token for all queues. */
+/** Describes a token's owner. `queues` is null if the token can access all queues. */
 const caller = named(
   'Caller',
   z.object({
@@ -246,10 +252,10 @@ export const SERVICE_API = {
         return { body: { outcome: 'relayed', queue, published, failed, quarantined, ended } };
       }
       requireQueue(call, queue);
-      // In a long-running process, running the job here would bypass the worker's slots. So only wake that worker.
+      // In a long-running process, just wake the worker. Running the job here would bypass the worker's concurrency limit.
       if (call.platform.worker)
         return { body: { outcome: 'woken', queue }, changed: { queues: [queue] } };
-      // The owner of a lease can report on it over HTTP. So the caller must not become the owner.
+      // Claim under the platform's worker name. If the caller owned the lease, it could report the job's outcome over HTTP.
       const ended = await runWork(call, { queue, owner: call.platform.workerName });
       const last = ended.at(-1);
       if (last === undefined)
@@ -284,12 +290,12 @@ export const SERVICE_API = {
       idempotencyKey: 'ignored',
       responses: { 202: { description: 'The service starts the work.' } },
     },
-    // It responds before any wake-up is sent. Calls that arrive close together share one query of the database.
+    // The response is sent before the wake-ups. Requests that arrive close together share one database query.
     ({ queues, next_due_at: nextDueAt, events }, call: CallContext & DispatchDeps) => {
       for (const queue of queues) requireQueue(call, queue);
       if (events) requireAllQueues(call);
       call.feed.changed();
-      // A named queue may have many new jobs, and only the dispatcher can count them.
+      // Wake the dispatcher too if queues are listed, because they may have many new jobs and only the dispatcher can count them.
       const dispatch = queues.length > 0 || nextDueAt === undefined;
       const changed = { queues, relay: events, dispatch };
       if (!nextDueAt) return { changed };
@@ -300,14 +306,14 @@ export const SERVICE_API = {
   ),
 };
 
-/** Shorter than the usual time-out of a probe. A cold database may need more than one probe. */
+/** Shorter than a typical readiness probe's timeout. A database that is waking up may take more than one probe to become ready. */
 const READY_TIMEOUT_MS = 8000;
 const READY_RETRY_SECONDS = 5;
 const DELIVERY_MS = 120_000;
 
-/** @throws {LeaseholdError} `work_stalled`, also if alerts don't get through; `database_unavailable` */
+/** @throws {LeaseholdError} `work_stalled`, including when alerts aren't being delivered; `database_unavailable` */
 async function checkWork(call: CallContext & DispatchDeps, signal: AbortSignal): Promise<void> {
-  // Only a write shows that the database is not read-only, full, or waiting for a standby.
+  // Try a write, because a read would succeed even if the database were read-only, full, or waiting for a standby.
   await callValue(call.sql, 'check_writes', {}, { signal });
   const outage = call.writes?.outage;
   if (outage?.isFailing)
@@ -328,7 +334,7 @@ async function checkWork(call: CallContext & DispatchDeps, signal: AbortSignal):
   throw new LeaseholdError('work_stalled', `${message}.`);
 }
 
-/** Says why a worker has taken no job. */
+/** Returns the reason why the worker didn't claim a job. */
 function explainIdle({ clock, handlers, platform }: DispatchDeps, queue: string) {
   const served = handlers.getQueue(queue);
   if (served === undefined) return 'no_handler';
@@ -336,7 +342,7 @@ function explainIdle({ clock, handlers, platform }: DispatchDeps, queue: string)
   return platform.deadline() - clock.now() <= neededMs ? 'no_time' : 'empty';
 }
 
-/** Reports any database failure as "not ready" (503), so that the probe asks again. */
+/** Reports any database failure as "not ready" (503), so that the probe retries. */
 function notReady(cause: unknown): LeaseholdError {
   if (cause instanceof LeaseholdError && cause.code !== 'database_error') return cause;
   return new LeaseholdError('database_unavailable', 'The database did not respond in time.', {

@@ -1,18 +1,19 @@
 /**
- * The dead-letter queue, and jobs that are escalated to a human in the loop.
+ * The HTTP endpoints for the dead-letter queue and for jobs that are escalated to a person.
  *
  * A job is dead when it has no attempts left, or when its failure is permanent. It stays in the dead-letter queue until an
  * operator resolves it, in one of three ways:
  *
- * - Retry: the job keeps its id, keys and history, and gets all its attempts again. It is refused if the handler has built on
- *   the error that ended the job, as with a refund.
- * - Rerun: a new job takes its place and its keys, and starts from the first step.
- * - Cancel, with the state `dead`: the job ends as cancelled, and the jobs that waited for it can start.
+ * - Retry: the job keeps its id, keys and history, and gets a fresh set of attempts. A retry is rejected if the handler already
+ *   acted on the error that ended the job, for example by issuing a refund.
+ * - Rerun: a new job replaces the dead job, takes over its keys, and starts from the first step.
+ * - Cancel with `state: 'dead'`: the job is marked as cancelled, which unblocks any jobs that were waiting for it.
  *
- * `actions.ts` has these calls. This file lists the jobs, and keeps their owner and note.
+ * Those endpoints are in `actions.ts`. The ones in this file list the jobs and update their owner and note.
  *
- * A job is escalated when a worker asks a person, or when its queue has `on_exhausted: escalate`. Retry and rerun work for
- * these too. Or a person claims one with `as_person`, and ends the lease like a worker does: see `leases.ts`.
+ * A job is escalated when a worker asks a person for help, or when it runs out of attempts in a queue with
+ * `on_exhausted: escalate`. Escalated jobs can also be retried or rerun. Alternatively, a person can claim one with `as_person`
+ * and report an outcome just as a worker would (see `leases.ts`).
  */
 import * as z from 'zod';
 

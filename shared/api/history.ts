@@ -1,5 +1,5 @@
 /**
- * The calls of the HTTP API that read the event log. `shared/history/log.ts` has the overview.
+ * The HTTP endpoints that read the event log. See `shared/history/log.ts` for an overview.
  */
 import * as z from 'zod';
 
@@ -36,12 +36,13 @@ import { createStreamResponse } from '../history/log.ts';
 import type { LiveFeed } from '../history/log.ts';
 import { logEvent } from '../history/schemas.ts';
 
-/** The position in the log of the last event that was read. */
+/** The log position of the last event that the caller read. */
 const logCursor = pageCursor(/^[0-9]{1,19}_[jq][0-9]{1,18}$/, 'must be the cursor of an event');
 
 /**
- * Read on with `next_cursor`, without a pause while `more` is true. With the oldest events first, `next_cursor` is null only
- * when there is no event at all. With the newest first, it is null when there are no older events.
+ * A page of events. Pass `next_cursor` to get the next page, which is available immediately if `more` is true. In oldest-first
+ * order, `next_cursor` is null only if there are no events at all. In newest-first order, it is null once there are no older
+ * events.
  */
 const logEventPage = named(
   'LogEventPage',
@@ -52,7 +53,7 @@ const logEventPage = named(
   }),
 );
 
-/** The events of one job. `next_after` is null when there are no more for now. */
+/** A page of one job's events. `next_after` is null if there are currently no more. */
 const historyPage = named(
   'JobHistory',
   z.object({
@@ -61,19 +62,19 @@ const historyPage = named(
   }),
 );
 
-/** The state of a job at a past moment. */
+/** A job's state at a point in the past. */
 const pastJob = z.object({
   id: uuidText,
   queue: z.string(),
   type: z.string(),
   state: openEnum(JOB_STATES),
   since: instantText,
-  /** The event that brought the job into this state. */
+  /** The event that put the job in this state. */
   event: openEnum(LOG_EVENT_TYPES),
   reason: z.string().nullable(),
   attempt: count,
   fencing_token: bigIntText.nullable(),
-  /** The worker that held its lease. */
+  /** The worker that held the job's lease. */
   owner: z.string().nullable(),
   progress: z.string().nullable(),
   ordering_key: z.string().nullable(),
@@ -82,18 +83,18 @@ const pastJob = z.object({
   created_by: z.string(),
 });
 
-/** The dashboard at a past moment. Only the first page has `counts`, `capped` and `queues`. */
+/** The dashboard as it was at a point in the past. `counts`, `capped` and `queues` are set only on the first page. */
 const pastDashboard = named(
   'PastDashboard',
   z.object({
     at: instantText,
-    /** Newest first. */
+    /** The jobs, newest first. */
     jobs: z.array(pastJob),
-    /** Null on the last page. A page may be short although more pages follow. */
+    /** The cursor for the next page, or null on the last page. A short page isn't necessarily the last. */
     next_before: uuidText.nullable(),
-    /** The number of jobs in each state, among the jobs that the call examined. */
+    /** The number of jobs in each state. Only jobs that the request scanned are counted (see `capped`). */
     counts: z.partialRecord(z.enum(JOB_STATES), count).nullable(),
-    /** Whether there were more jobs than the call examined. */
+    /** True if there were too many jobs to scan them all. */
     capped: z.boolean().nullable(),
     queues: z
       .array(
@@ -112,28 +113,28 @@ export type LogEventPage = z.infer<typeof logEventPage>;
 export type JobHistory = z.infer<typeof historyPage>;
 export type PastDashboard = z.infer<typeof pastDashboard>;
 
-/** One action on a queue, a schedule or jobs. */
+/** One action taken on a queue, a schedule, a limit or a set of jobs. */
 const change = named(
   'Change',
   z.object({
     id: z.string(),
     at: instantText,
     type: openEnum(CHANGE_TYPES),
-    /** The subject of a token. `code` or `code:<app>` is a deployment. */
+    /** Who made the change: a token's subject, or `code` or `code:<app>` for a deployment. */
     actor: z.string(),
-    /** Null for the change of a limit. Only a caller with all queues sees those. */
+    /** The affected queue, or null if a limit was changed. Only callers with access to all queues see limit changes. */
     queue: z.string().nullable(),
     schedule: z.string().nullable(),
-    /** Only for the change of a limit. `key` is null after an erasure. */
+    /** Set only if a limit was changed. `key` is null if the key has since been erased. */
     limit: z.object({ name: z.string(), key: z.string().nullable() }).optional(),
-    /** The number of jobs; null for a change of a queue, a schedule or a limit. */
+    /** The number of affected jobs, or null if a queue, a schedule or a limit was changed. */
     count: count.nullable(),
-    /** Set when it was exactly one job. */
+    /** Set if exactly one job was affected. */
     job_id: uuidText.nullable(),
-    /** Set when all jobs have the same type. */
+    /** Set if all affected jobs have the same type. */
     job_type: z.string().nullable(),
     reason: z.string().nullable(),
-    /** What has changed. Values of `payload` and `headers` are not logged, so both are null. */
+    /** The fields that changed. For `payload` and `headers`, `old` and `new` are null because those values aren't logged. */
     fields: z.array(z.object({ name: z.string(), old: anyJson, new: anyJson })),
   }),
 );
@@ -269,14 +270,15 @@ export const LOG_API = {
         'A stream of server-sent events with four messages. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream ends: connect again with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null comes again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
       access: 'read',
       queueCheck: 'handler',
-      // On some platforms one shared object reads the log for all viewers. Then a resumed stream does not query the database.
+      // Skip the schema check. On some platforms, one shared object reads the log for all viewers, so resuming a stream needs no
+      // query.
       database: false,
       letsSleep: true,
       query: z.strictObject({ cursor: logCursor, queue: queueName.optional() }),
       responses: { 200: { description: 'The stream.', mediaType: 'text/event-stream' } },
       errors: [...DATABASE_ERRORS, 'feed_full'],
     },
-    // The stream ends after a few minutes, or with the caller's token. The caller then reconnects with its last event id.
+    // The stream ends after a few minutes, or when the caller's token expires. The caller then reconnects with its last event id.
     async ({ cursor, queue }, call: CallContext & { readonly feed: LiveFeed }) => {
       if (queue !== undefined) requireQueue(call, queue);
       // EventSource always resends Last-Event-ID and cannot handle a 4xx, so a bad value resets the stream.
@@ -328,13 +330,13 @@ export const CHANGE_API = {
   ),
 };
 
-/** Limits a filter to the queues that the caller may see. Throws if it names another queue. */
+/** Restricts a filter to the queues that the caller can access. Throws if the filter specifies any other queue. */
 function restrictToCaller(filter: { readonly queue?: string }, call: CallContext): object {
   if (filter.queue !== undefined) requireQueue(call, filter.queue);
   return { ...filter, queues: call.onlyQueues };
 }
 
-/** Reads one page of what people changed. */
+/** Reads one page of the audit log of changes. */
 export async function listChanges(
   sql: Sql,
   { filter, limit, cursor }: Args<'list_changes'>,

@@ -1,17 +1,17 @@
 /**
- * The calls of the HTTP API that add, find and read jobs.
+ * The HTTP endpoints that add, find and read jobs.
  *
- * A job is `queued` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. A failed attempt makes
- * it `retrying`, or `dead` when no attempt is left. An `escalated` job waits for a person.
+ * A job is `queued` until a worker claims it, and then `running`. It ends as `succeeded` or `cancelled`. After a failed attempt
+ * it is `retrying`, or `dead` if it has no attempts left. An `escalated` job is waiting for a person.
  *
- * The engine has the rest, in `shared/jobs/`:
+ * The underlying logic is in `shared/jobs/`:
  *
- * - errors.ts, attempt-error.ts: what a handler throws, and how that is stored.
- * - options.ts, payload.ts: what a new job consists of, and how it is checked.
- * - enqueue.ts, result.ts: how a job is added and awaited.
- * - schemas.ts: a stored job as the API shows it. job-status.ts: the part that `jobs.get` returns.
+ * - errors.ts, attempt-error.ts: the errors that handlers throw, and how they are stored.
+ * - options.ts, payload.ts: a new job's fields and their validation.
+ * - enqueue.ts, result.ts: adding a job and waiting for its result.
+ * - schemas.ts: a stored job as the API returns it. job-status.ts: the subset that `jobs.get` returns.
  *
- * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `actions.ts` has the calls that change them.
+ * `shared/handlers/` defines jobs, `shared/worker/` runs them, and `actions.ts` has the endpoints that change them.
  */
 import * as z from 'zod';
 
@@ -69,7 +69,10 @@ import { JOB_STATES } from '../jobs/states.ts';
 import type { JobState } from '../jobs/states.ts';
 import type { Job } from '../jobs/schemas.ts';
 
-/** One new job. Unknown fields are rejected, because a job with a misspelt `delay_second` would run at once. */
+/**
+ * A request to add one job. Unknown fields are rejected, because otherwise a typo like `delay_second` would run the job
+ * immediately.
+ */
 export const enqueueRequest = named(
   'EnqueueRequest',
   z
@@ -107,7 +110,7 @@ export const enqueueRequest = named(
     }),
 );
 
-/** Several jobs; all of them are added, or none. Problems name the field as `jobs[i].field`. */
+/** A request to add several jobs atomically. Validation errors refer to fields as `jobs[i].field`. */
 const enqueueBatchRequest = named(
   'EnqueueBatchRequest',
   z.strictObject(
@@ -134,7 +137,7 @@ function rejectRepeatedIds(
   }
 }
 
-/** The job that is stored now. With the outcome `duplicate` it is another job, which has the same unique key or dedup key. */
+/** The stored job. If the outcome is `duplicate`, this is the existing job that has the same unique key or dedup key. */
 const enqueuedJob = named(
   'EnqueuedJob',
   z.object({
@@ -149,10 +152,10 @@ const enqueuedJob = named(
   }),
 );
 
-/** The jobs in the order of the request. */
+/** The stored jobs, in the same order as in the request. */
 const enqueuedJobs = named('EnqueuedJobs', z.object({ jobs: z.array(enqueuedJob) }));
 
-/** Selects retrying jobs of one queue. */
+/** Selects which of a queue's retrying jobs to run now. */
 const runRetriesRequest = named(
   'RunRetriesRequest',
   z.strictObject(
@@ -167,7 +170,7 @@ const runRetriesRequest = named(
   ),
 );
 
-/** How many jobs can start now, or could after a dry run. Only a dry run has `messages`. */
+/** The number of jobs that were made due, or in a dry run, the number that would be. `messages` is set only for a dry run. */
 const retriesRun = named(
   'RetriesRun',
   z.object({
@@ -317,7 +320,7 @@ export const JOB_API = {
       },
     }),
   ),
-  // Before `getJob`, whose path also matches.
+  // This must come before `getJob`, because `/v1/jobs/:id` also matches `/v1/jobs/find`.
   findJob: operation(
     {
       route: 'GET /v1/jobs/find',
@@ -359,13 +362,13 @@ export const JOB_API = {
       responses: { 200: { description: 'The job.', body: job, example: JOB } },
       errors: ['not_found'],
     },
-    // While it waits, it holds no database connection.
+    // The long poll doesn't hold a database connection between queries.
     async ({ id, wait = 0 }, call) => {
       const seen = await requireVisibleJob(call, id);
       if (ENDED.includes(seen.state) || wait === 0) return { body: seen };
       let polls = 0;
       await waitForCaller(call, wait, async () => {
-        // The job was read just now, so the first poll only begins the pause.
+        // Skip the first poll's query, because we just read the job.
         if ((polls += 1) === 1) return undefined;
         const now = (await readTogether(call, 'job_status', { job_id: id })) as typeof seen | null;
         return now === null || ENDED.includes(now.state) || undefined;
@@ -402,7 +405,7 @@ export const JOB_API = {
   ),
 };
 
-/** In these states no worker changes the job any more, so a caller that waits for its end gets its response. */
+/** The states that end a `getJob` long poll, because workers no longer change a job in these states. */
 const ENDED: readonly JobState[] = ['succeeded', 'dead', 'escalated', 'cancelled'];
 
 async function requireVisibleJob(call: CallContext, id: string): Promise<Job> {
@@ -411,7 +414,7 @@ async function requireVisibleJob(call: CallContext, id: string): Promise<Job> {
   return job;
 }
 
-/** @throws {LeaseholdError} as `checkNewJob` */
+/** @throws {LeaseholdError} the same errors as `checkNewJob` */
 async function toNewJob(
   request: EnqueueRequest,
   call: CallContext,
@@ -436,17 +439,18 @@ async function toNewJob(
     declared: call.declared?.forJobs?.get(queue),
     delay_ms: delay === undefined ? undefined : Math.round(delay * 1000),
     schema_version: checked.schemaVersion,
-    // Headers in the request win over the trace context of the HTTP call.
+    // Job headers from the request body take precedence over the HTTP request's trace context.
     headers: { ...call.trace, ...request.headers },
   });
 }
 
-/** Queues that were found, per isolate. If one is deleted meanwhile, a job creates it again, which does no harm. */
+/** A per-isolate cache of queues that are known to exist. A stale entry is harmless, since the new job just recreates the queue. */
 const FOUND_QUEUES = new WeakMap<CallContext['handlers'], Set<string>>();
 
 /**
- * Adding a job creates its queue, and a caller could use up the limited number of queues. So in an app, a new name needs the
- * scope `operate`, or a token for that queue. A standalone service knows no job types, so there any job may create its queue.
+ * Stops callers from using up the limited number of queues, since adding a job implicitly creates its queue. In an app, creating
+ * a queue requires the `operate` scope or a token for that specific queue. A standalone service doesn't know any job types, so it
+ * lets any job create its queue.
  */
 async function requireKnownQueue(call: CallContext, queue: string): Promise<void> {
   const { mount, scopes, onlyQueues, handlers, sql } = call;

@@ -1,4 +1,4 @@
-/** The calls of the HTTP API for limits. Any queue can use a limit, so each call needs a token for all queues. */
+/** The HTTP endpoints for shared limits. They require a token for all queues, because any queue can use a limit. */
 import * as z from 'zod';
 
 import { getLimit, listLimitKeys, setLimit } from '../actions/limits.ts';

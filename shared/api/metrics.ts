@@ -1,4 +1,4 @@
-/** `GET /metrics` in the text format of Prometheus. Only apps with the extension bundle it. */
+/** Serves `GET /metrics` in the Prometheus text format. This file is bundled only into apps that use the metrics extension. */
 import * as z from 'zod';
 
 import { isCounted, JOB_STATES } from '../jobs/states.ts';
@@ -46,7 +46,7 @@ export interface Measure {
 
 const queue = ['queue'] as const;
 
-/** All metrics of `GET /metrics`, by name. */
+/** All metrics that `GET /metrics` returns, keyed by name. */
 export const MEASURES = {
   leasehold_problem_age_seconds: {
     help: 'Age of each problem that the dashboard names, such as failing. The relay has no queue.',
@@ -160,15 +160,15 @@ export interface Sample {
   readonly value: number;
 }
 
-/** These state changes are reported even if there were none, so that their graphs have no gaps. */
+/** These state changes are reported even when their count is zero, so that graphs have no gaps. */
 const ALWAYS_REPORTED = ['created', 'claimed', 'completed', 'failed', 'lease_expired', 'dead'];
 const WINDOW_MS = 5 * 60_000;
 
 type Labels = Readonly<Record<string, string>>;
 
 /**
- * Converts metrics to samples as of now. Ages keep growing while the metrics are cached. Rates and latencies are dropped
- * after five minutes: the metrics would have been read again if anything had happened.
+ * Converts possibly cached metrics into samples as of `nowMs`, so ages keep increasing between reads. Rates and latencies are
+ * dropped once the cache is five minutes old, because any activity in that time would have refreshed it.
  */
 export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
   const readMs = Date.parse(metrics.at);
@@ -264,7 +264,7 @@ function recentSamples(
   ];
 }
 
-/** Seconds since a time; 0 if there is none or it is in the future. */
+/** Returns the seconds elapsed since `instant`, or 0 if it is null or in the future. */
 function age(instant: string | null, nowMs: number): number {
   return instant === null ? 0 : Math.max(0, (nowMs - Date.parse(instant)) / 1000);
 }
@@ -273,7 +273,7 @@ function sample(name: MeasureName, value: number, labels: Labels = {}): Sample {
   return { name, labels, value };
 }
 
-/** The format requires that the samples of one metric stand together. */
+/** Formats samples as Prometheus text, grouping them by metric as the format requires. */
 export function prometheusText(samples: readonly Sample[]): string {
   const lines = [...groupBy(samples, ({ name }) => name)].flatMap(([name, group]) => [
     `# HELP ${name} ${MEASURES[name].help}`,

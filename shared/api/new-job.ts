@@ -1,9 +1,10 @@
 /**
- * What a caller of the API may choose about a new job, whether it adds the job itself or through a schedule.
+ * Restricts what an API caller can set on a new job, whether the job is added directly or through a schedule.
  *
- * The keys of a definition are rules of the app, such as one bonus per user. The app's code may override them, but a caller
- * may not. That includes the indirect ways: keys belong to a queue, and none can be computed for an unknown schema version.
- * A deployment without the definition cannot compute them either, which `leasehold.definition_problem` checks.
+ * The keys in a job definition enforce business rules, such as one bonus per user. The app's own code can override them, but API
+ * callers can't. Callers also can't bypass them by choosing another queue (keys are scoped to a queue) or an unknown schema
+ * version (for which keys can't be computed). A deployment that lacks the definition can't compute the keys either, and
+ * `leasehold.definition_problem` checks for that case.
  */
 import { requirePublic, requireQueue } from './access.ts';
 import type { CallContext } from './operation.ts';
@@ -14,7 +15,10 @@ import { LeaseholdError } from '../lib/errors.ts';
 import { formatJsonPath } from '../lib/json.ts';
 import type { JsonPath } from '../lib/json.ts';
 
-/** Each field, with the options of a definition that decide it. A debounce key is stored as the dedup key. */
+/**
+ * Maps each request field to the definition options that control it. `dedupKey` and `debounce` overlap because a debounce key is
+ * stored as the dedup key.
+ */
 const DECIDED_BY = {
   ordering_key: ['orderingKey', 'fairShare'],
   unique_key: ['uniqueKey'],
@@ -36,9 +40,9 @@ export type RequestedJob = Parameters<typeof applyDefinition>[1] &
 /**
  * Checks that the caller may add this job, and applies its definition.
  *
- * @param inside the path of the job in the request
+ * @param inside the job's JSON path within the request, for error messages
  * @param fields the caller's options
- * @throws {LeaseholdError} `forbidden`; `invalid_request` as `applyDefinition`
+ * @throws {LeaseholdError} `forbidden`; `invalid_request` in the same cases as `applyDefinition`
  */
 export async function checkNewJob(
   call: CallContext,
@@ -52,7 +56,7 @@ export async function checkNewJob(
     call.handlers.definition(type);
   const { queue = definition?.queue ?? type } = job;
   requireQueue(call, queue);
-  // From a queue that the type once had, the job would move to that of its definition.
+  // Require access to the definition's queue too, because a job added to the type's former queue would be moved there.
   if (definition) requireQueue(call, definition.queue);
   requirePublic(call, { queue, type });
 
@@ -72,7 +76,7 @@ export async function checkNewJob(
     ...Object.fromEntries(decided.map((field) => [field, undefined])),
   });
   const { options } = checked;
-  // The copy of a debounced job has its key in the stored form.
+  // Also accept the debounce key in its stored form, `type:key`, which callers send when they copy a debounced job.
   const own = {
     ...options,
     ...(options.debounce_key && { dedup_key: `${type}:${options.debounce_key}` }),

@@ -1,18 +1,21 @@
-/** All calls in one list, for the OpenAPI document and the command line. The app doesn't load it, because it brings the metrics. */
+/**
+ * A list of all endpoints, for the OpenAPI document and the CLI. Apps don't import this file, because it would pull in the
+ * metrics code.
+ */
 import { METRICS_API } from './metrics.ts';
 import type { Method, Operation } from './operation.ts';
 import { SUBJECTS } from './subjects.ts';
 
-/** A call with everything that the document says about it. */
+/** An endpoint with all the details that the OpenAPI document needs. */
 export interface DescribedCall extends Operation {
   readonly id: string;
   readonly method: Method;
-  /** OpenAPI path, `/v1/jobs/{id}`. */
+  /** The path in OpenAPI syntax, such as `/v1/jobs/{id}`. */
   readonly path: string;
   readonly tag: string;
 }
 
-/** Every call of the API, in the order of the document. */
+/** All endpoints, in the order that they appear in the OpenAPI document. */
 export const OPERATIONS: readonly DescribedCall[] = Object.entries({
   ...SUBJECTS,
   Metrics: METRICS_API,

@@ -1,5 +1,6 @@
 /**
- * The calls of the HTTP API for the outbox: append and read events, and replay or skip quarantined ones. events.ts has the overview.
+ * The outbox's HTTP endpoints, which append and read events, and replay or skip quarantined events. See `shared/outbox/events.ts`
+ * for an overview.
  */
 import * as z from 'zod';
 
@@ -49,11 +50,14 @@ import { createNonce } from '../lib/web-ports.ts';
 import { OUTBOX_STATES } from '../outbox/events.ts';
 import { keepKnownFields } from '../outbox/known-fields.ts';
 
-/** An aggregate is the thing that an event is about, such as `order` 42. Type and id name it. */
+/** An aggregate is the entity that an event is about, such as `order` 42. It is identified by a type and an id. */
 const aggregateType = typeName;
 const aggregateId = keyText(MAX_AGGREGATE_ID_CHARS);
 
-/** One event for the outbox. An event without a `payload` has no body; this differs from a payload that is null. */
+/**
+ * A request to append an event to the outbox. If `payload` is omitted, the event has no body, which isn't the same as a null
+ * payload.
+ */
 const appendEventRequest = named(
   'AppendEventRequest',
   z.strictObject(
@@ -72,7 +76,7 @@ const appendEventRequest = named(
   ),
 );
 
-/** The appended event. With the outcome `exists`, an earlier request had appended it. */
+/** The appended event. The outcome is `exists` if an earlier request already appended it. */
 const appendedEvent = named(
   'AppendedEvent',
   z.object({
@@ -100,30 +104,30 @@ const summaryFields = {
   occurred_at: instantText,
   created_at: instantText,
   created_by: z.string(),
-  /** How often publishing was tried. */
+  /** The number of attempts to publish the event. */
   attempts: count,
   last_error: anyObject.nullable(),
   retry_at: instantText.nullable(),
-  /** The earlier event of its aggregate that it waits for. */
+  /** The earlier event in the same aggregate that is blocking this event, if any. */
   held_by: uuidText.nullable(),
-  /** When it was published or skipped. */
+  /** When the event was published or skipped. */
   done_at: instantText.nullable(),
   done_by: z.string().nullable(),
   payload_dropped_at: instantText.nullable(),
 };
 
-/** An event as lists show it, without payload. */
+/** An event as it appears in lists, without its payload. */
 const eventSummary = named('EventSummary', z.object(summaryFields));
 
 const event = named(
   'Event',
   z.object({
     ...summaryFields,
-    /** False when the event has no body, or when retention has deleted it (see `payload_dropped_at`). */
+    /** False if the event never had a payload, or if retention deleted the payload (see `payload_dropped_at`). */
     has_payload: z.boolean(),
     payload: anyJson,
     headers: anyObject,
-    /** The last 200 entries, oldest first. */
+    /** The event's last 200 log entries, oldest first. */
     log: z.array(
       z.object({
         at: instantText,
@@ -151,7 +155,7 @@ const feedFields = {
   payload_dropped: z.boolean(),
 };
 
-/** Events after a cursor. Continue with `next_cursor`; it is null only while there is no event at all. */
+/** The events after a cursor. Pass `next_cursor` to continue. It is null only if there are no events at all. */
 const eventFeed = named(
   'EventFeed',
   z.object({
@@ -193,50 +197,50 @@ const chosenEvents = named(
 
 const optionalInt = z.int().nullable();
 
-/** The state of the outbox and the inbox, for people and monitors. */
+/** Outbox and inbox metrics, for operators and monitoring. */
 const outboxMetrics = named(
   'OutboxMetrics',
   z.object({
-    /** Age of the oldest event that waits, also if it is held or quarantined; null when no event waits. */
+    /** The age of the oldest unpublished event, including held and quarantined events. Null if there is none. */
     oldest_unpublished_seconds: z.int().nullable(),
     pending: cappedCount,
-    /** Events that failed and wait for a retry, and the events that wait behind them. */
+    /** The number of events that are waiting for a retry, plus the events blocked behind them. */
     held: cappedCount,
     quarantined: cappedCount,
-    /** The last five minutes. */
+    /** Publishing activity in the last five minutes. */
     last_minutes: z.object({
       published: count,
       tries: count,
       failures: count,
-      /** 0 to 1. */
+      /** The fraction of publish attempts that failed, from 0 to 1. */
       failure_rate: z.number(),
       per_second: z.number(),
     }),
-    /** The last batch of each shard. Only shards that published in the last five minutes count. */
+    /** Statistics over each shard's latest batch. Includes only shards that published in the last five minutes. */
     batches: z.object({
       newest_at: instantText.nullable(),
       mean_ms: optionalInt,
       longest_ms: optionalInt,
       mean_events: optionalInt,
     }),
-    /** The last hour. */
+    /** Each consumer's activity in the last hour. */
     consumers: z.array(
       z.object({
         consumer: z.string(),
         accepted: count,
         duplicates: count,
         last_at: instantText.nullable(),
-        /** Time from the append to the consumer's commit; null when the outbox is in another database. */
+        /** The time from appending an event until the consumer's commit. Null if the outbox is in another database. */
         mean_lag_ms: optionalInt,
         longest_lag_ms: optionalInt,
         parked: count,
       }),
     ),
-    /** Sizes include indexes. Row counts are estimates of Postgres. */
+    /** The table sizes, including indexes. Row counts are Postgres's estimates. */
     tables: z.array(z.object({ table: z.string(), bytes: z.int(), rows: z.int() })),
     retention: z.object({
       oldest_event_at: instantText.nullable(),
-      /** Events that were published or skipped before this time have no payload any more. */
+      /** Events that were published or skipped before this time no longer have a payload. */
       payloads_dropped_until: instantText.nullable(),
     }),
   }),
@@ -451,7 +455,10 @@ async function resolveQuarantined(
   };
 }
 
-/** `callSql` won't do here: a driver returns null both for an event without a payload and for the payload `null`. */
+/**
+ * We can't use `callSql` because we need the extra `has_payload` column. Drivers return null for both a missing payload and a
+ * JSON `null`.
+ */
 const SELECT_EVENTS = 'select *, payload is not null as has_payload';
 
 type EventRow = Omit<Routines['events_since']['row'], 'cursor' | 'payload_dropped_at'> & {
@@ -479,7 +486,8 @@ function toEvent(row: EventRow) {
 }
 
 /**
- * The relay signs each event, so receivers trust that it fits its definition. Returns the fields that the definition decides.
+ * Validates an event against its definition, if the app has one, and returns the fields that the definition determines. This
+ * matters because the relay signs every event, so receivers trust it to be valid.
  *
  * @throws {LeaseholdError} `invalid_request`
  */

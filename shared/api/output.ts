@@ -1,4 +1,4 @@
-/** The HTTP calls for the output of a job: a worker adds to it, an operator reads its logs, and a user watches it. */
+/** The HTTP endpoints for a job's output. Workers append output, operators read logs, and end users watch the job live. */
 import * as z from 'zod';
 
 import { CHALLENGE, checkRate, noSuchJob } from './access.ts';
@@ -36,7 +36,7 @@ import { openWatch } from '../output/reader.ts';
 import { readToken } from '../output/tokens.ts';
 
 const MAX_NUMBER = 999_999_999;
-/** A response ends this long before the host would end the invocation. */
+/** A streaming response is closed this long before the host's deadline for the invocation. */
 const END_MARGIN_MS = 2000;
 const CHUNKS_RULE = `must be an array of 1 to ${MAX_CHUNKS_PER_CALL} chunks`;
 
@@ -75,15 +75,20 @@ const outputStored = named(
 const logLine = z.object({
   at: instantText,
   level: openEnum(['debug', 'info', 'warn', 'error']),
-  /** Null: lines were dropped here, because one was too large or the job has reached its limit. */
+  /**
+   * The log message. Null marks a point where lines were dropped, because a line was too large or the job reached its log limit.
+   */
   message: z.string().nullable(),
   fields: anyJson,
   step: z.string().nullable(),
-  /** That of the attempt which wrote it. */
+  /** The fencing token of the attempt that wrote this line. */
   fencing_token: bigIntText,
 });
 
-/** Read on with `position` as `after`: at once while `more` is true, and later while the job runs. */
+/**
+ * A page of log lines. Pass `position` as `after` to continue. If `more` is true, the next page is available immediately.
+ * Otherwise, poll while the job is running.
+ */
 const jobLogs = named(
   'JobLogs',
   z.object({

@@ -1,4 +1,4 @@
-/** The calls of the HTTP API for schedules. `shared/schedules/fire.ts` has the overview. */
+/** The HTTP endpoints for schedules. See `shared/schedules/fire.ts` for an overview. */
 import * as z from 'zod';
 
 import {
@@ -23,10 +23,10 @@ import { slotTimes } from '../schedules/slots.ts';
 import { schedule, scheduleSummary } from '../schedules/schemas.ts';
 import type { Schedule } from '../schedules/schemas.ts';
 
-/** Upcoming times in a response about a schedule. */
+/** The number of upcoming run times that are returned with a schedule. */
 const SHOWN_SLOTS = 5;
 
-/** Whoever chooses these fields of a schedule adds a job of their own. */
+/** Changing these schedule fields requires the `enqueue` scope, because it is equivalent to adding a job. */
 const JOB_FIELDS = [
   'type',
   'payload',
@@ -122,13 +122,14 @@ export const SCHEDULE_API = {
       const stored = await getAllowedSchedule(call, name);
       const { cron, time_zone } = stored;
       await requirePublicInDatabase(call, stored);
-      // A new payload has the newest version, unless the edit names one.
+      // Assume that a new payload uses the latest schema version, unless the edit specifies a version.
       const version = ['type', 'payload', 'payload_types'].some((field) => field in edit) && {
         schema_version: null,
       };
       const checked =
         changesJob && (await checkScheduledJob(call, { ...stored, ...version, ...edit }));
-      // Store both together. Then the next slot fits them, even if another request changes one of them meanwhile.
+      // Always store `cron` and `time_zone` together, so that the next run time matches both even if a concurrent request changes
+      // one.
       const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
       const edited = { ...edit, ...checked, ...times, name };
       return { body: withNextSlots(call, await storeSchedule(call, edited, { must_exist: true })) };
@@ -174,7 +175,10 @@ export const SCHEDULE_API = {
   ),
 };
 
-/** Checks the job that a schedule would add, and returns what to store with it. That has no defaults: each job gets its own. */
+/**
+ * Validates the job that a schedule would add, and returns the fields to store with the schedule. Defaults aren't stored, because
+ * they are applied to each job separately.
+ */
 async function checkScheduledJob(call: CallContext, job: RequestedJob) {
   const { queue, schemaVersion, options, source } = await checkNewJob(call, job);
   await requirePublicInDatabase(call, { queue });
@@ -187,7 +191,10 @@ async function checkScheduledJob(call: CallContext, job: RequestedJob) {
   return defined({ ...source, queue, schema_version: schemaVersion });
 }
 
-/** Adds the next slots. They are empty if plain SQL has stored a time or zone that this code does not understand. */
+/**
+ * Adds the upcoming run times. The list is empty if the schedule is paused, or if an unsupported cron expression or time zone was
+ * stored directly through SQL.
+ */
 function withNextSlots({ clock }: CallContext, schedule: Schedule) {
   const isKnown =
     cronProblem(schedule.cron) === undefined && zoneProblem(schedule.time_zone) === undefined;
@@ -202,7 +209,7 @@ function withNextSlots({ clock }: CallContext, schedule: Schedule) {
   return { ...schedule, next_slots: slots };
 }
 
-/** Stops a token from replacing the schedule of an internal queue, or of one that it may not use. */
+/** Stops the caller from overwriting a schedule whose queue is internal or isn't covered by the caller's token. */
 async function requireOwnName(call: CallContext, name: string): Promise<void> {
   const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (existing === null) return;

@@ -1,5 +1,5 @@
 /**
- * The calls of the HTTP API for charts, error groups and workers. stats.ts has the overview.
+ * The HTTP endpoints for charts, error groups and workers. See `shared/stats/stats.ts` for an overview.
  */
 import * as z from 'zod';
 
@@ -32,7 +32,10 @@ import { compareTypes, listSteps } from '../stats/type-stats.ts';
 const range = oneOf(['1h', '24h', '7d']);
 const filter = { range: range.optional(), queue: queueName.optional(), type: typeName.optional() };
 
-/** Each array has one value per step. The first step starts at `from`, and the last one contains `at`. */
+/**
+ * The time range of a response. Each series has one value per bucket of `step_seconds`. The first bucket starts at `from`, and
+ * the last contains `at`.
+ */
 const period = z.object({
   at: instantText,
   from: instantText,
@@ -43,23 +46,23 @@ const period = z.object({
   }),
 });
 
-/** Within 10% or 1 ms of the exact value; null when nothing was measured. */
+/** A duration that is accurate to within 10% or 1 ms, or null if nothing was measured. */
 const milliseconds = count.nullable();
 
 const totals = z.object({
   /** Jobs that succeeded. */
   done: count,
-  /** Failed attempts and expired leases after which the job runs again. */
+  /** Failed attempts and expired leases that led to a retry. */
   retried: count,
   /** Jobs that died, even if they were retried or cancelled later. */
   dead: count,
   expired: count.meta({ description: 'counts the jobs that expired before an attempt' }),
   caught: count.meta({ description: 'counts the failed steps that did not end their job' }),
   success_rate: z.number().nullable().meta({ description: 'is done / (done + dead + expired)' }),
-  /** From due to started, for each attempt. It includes the wait behind a key, and for a limit of the job. */
+  /** The time from when each attempt was due until it started, including time blocked by a key or by the job's limits. */
   wait_p50_ms: milliseconds,
   wait_p95_ms: milliseconds,
-  /** How long the handler ran, for each job that succeeded: in all its attempts, without its waits. */
+  /** The handler's run time for each successful job, summed over all attempts and excluding waits. */
   run_p50_ms: milliseconds,
   run_p95_ms: milliseconds,
 });
@@ -80,7 +83,7 @@ const stats = named(
       description:
         'counts the due jobs that do not run, and the jobs and steps that wait for a limit: now, and the most that was seen in each step. It covers all types, and stops at 10,000 per queue',
     }),
-    /** Per queue, or per type when the request names a queue. The busiest comes first. */
+    /** A breakdown by queue, or by job type if the request specifies a queue. Sorted with the busiest first. */
     parts: z.array(
       z.object({
         name: z.string(),
@@ -100,9 +103,9 @@ const errorGroup = z.object({
     description:
       'is the code of the error (in a step, with `@` and 8 hex digits), or 12 hex digits if it has none of its own; pass it to other calls to select these jobs. A code alone selects it in all steps',
   }),
-  /** The error first came in the last 24 hours, and not in the 13 days before. */
+  /** True if the error occurred in the last 24 hours, but not in the 13 days before that. */
   is_new: z.boolean(),
-  /** Jobs that are dead now, however long ago they died. */
+  /** Jobs that are currently dead, regardless of when they died. */
   dead: count,
   settled: count.describe('counts the dead jobs that need nobody: sagas that gave up on purpose'),
   retrying: count.meta({
@@ -112,13 +115,16 @@ const errorGroup = z.object({
     description:
       'is true if the group has only past retries, and the failed step or a job of this type has succeeded since the last failure',
   }),
-  /** Failed attempts in the range after which the job runs again. */
+  /** Failed attempts in the time range that led to a retry. */
   retried: count,
   expired: totals.shape.expired,
   caught: totals.shape.caught,
   first_at: instantText,
   last_at: instantText,
-  /** The newest dead job, or else the newest failure. The message is empty if the job was deleted. */
+  /**
+   * An example from the newest dead job, or from the newest failure if no job is dead. The message is empty if the job was
+   * deleted.
+   */
   sample: z.object({
     job_id: uuidText,
     name: z.string().nullable(),
@@ -128,7 +134,7 @@ const errorGroup = z.object({
         'is the step that threw it, with `*` for ids; null outside of steps, or if the job was deleted',
     }),
   }),
-  /** `dead`, `retried`, `expired` and `caught` together, per step. */
+  /** The sum of `dead`, `retried`, `expired` and `caught` in each time bucket. */
   trend: z.array(count),
 });
 
@@ -136,13 +142,13 @@ const errorGroups = named(
   'ErrorGroups',
   period.extend({
     groups: z.array(errorGroup),
-    /** The number of groups that the response leaves out. */
+    /** The number of groups omitted from the response. */
     left_out: count,
   }),
 );
 
 const activity = {
-  /** The queues whose jobs it ran. */
+  /** The queues that this worker or version ran jobs from. */
   queues: z.array(z.string()),
   first_at: instantText.meta({ description: 'is when it started its first job' }),
   last_at: instantText.meta({ description: 'is when it last started or ended a job' }),
@@ -157,7 +163,7 @@ const workerList = named(
   'WorkerList',
   period.pick({ at: true, complete_until: true }).extend({
     workers: z.array(z.object({ name: z.string(), version: z.string().nullable(), ...activity })),
-    /** The number of workers that the response leaves out. */
+    /** The number of workers omitted from the response. */
     left_out: count,
     versions: z.array(z.object({ version: z.string(), ...activity })),
   }),
@@ -172,7 +178,7 @@ const comparison = z.object({
   version: z.string().nullable(),
   before_from: instantText,
   after_from: instantText,
-  /** Those with changes come first, then the busiest. */
+  /** The job types. Types with significant changes come first, followed by the busiest. */
   types: z.array(
     z.object({
       queue: z.string(),
@@ -195,7 +201,7 @@ const stepTotals = z.object({
     .meta({ description: 'has `*` for ids; null if the jobs that it is read from were deleted' }),
   runs: count.meta({ description: 'counts the tries that have returned or thrown' }),
   failures: count,
-  /** Of the tries that succeeded. */
+  /** The run time percentiles include only successful runs of the step. */
   run_p50_ms: milliseconds,
   run_p95_ms: milliseconds,
 });
@@ -307,8 +313,8 @@ export const STATS_API = {
 };
 
 /**
- * Returns the queues that the call may read, and rolls up new events first, because the last tick may be an hour ago. If the
- * roll-up fails, the read still works, and says what it has left out.
+ * Updates the stats roll-up, since the last tick may have been an hour ago, and returns the queues to read. If the roll-up fails,
+ * the read still works, and `complete_until` shows how current its numbers are.
  */
 async function prepareRead(call: CallContext, queue: string | undefined) {
   if (queue !== undefined) requireQueue(call, queue);

@@ -1,6 +1,6 @@
 /**
- * The HTTP calls that reach the steps of a job from outside: read a trace, list children, resolve an uncertain step. Below them
- * is what the calls of other subjects need to know about children.
+ * The HTTP endpoints for a job's steps, which read a trace, list children and resolve an uncertain step. This file also defines
+ * `getVisibleJob`, which other endpoints use to hide child results that the caller can't access.
  */
 import * as z from 'zod';
 
@@ -27,7 +27,7 @@ import {
 import { MAX_STEP_INPUT_BYTES } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 
-/** Queue and type are null if retention has deleted the child. */
+/** A child job. `queue` and `type` are null if retention has deleted the child. */
 const jobChild = z.object({
   id: uuidText,
   queue: z.string().nullable(),
@@ -37,14 +37,14 @@ const jobChild = z.object({
     due_at: instantText.nullable(),
     started_at: instantText.nullable(),
     ended_at: instantText.nullable(),
-    /** From its first start until its end, or until now. */
+    /** The time from when the child first started until it ended, or until now if it hasn't ended. */
     duration_ms: count.nullable(),
   }),
 });
 
 const period = z.object({ step: z.string(), started_at: instantText, ended_at: instantText });
 
-/** `leasehold.job_trace` describes each field. */
+/** See `leasehold.job_trace` for a description of each field. */
 const jobTrace = named(
   'JobTrace',
   z.object({
@@ -145,7 +145,7 @@ export const STEP_API = {
       const outcome: Resolution = await callValue(call.sql, 'resolve_step', args);
       switch (outcome) {
         case 'resolved':
-          // A rollback may have waited for the outcome of its pivot.
+          // Wake the dispatcher, because this step may be a pivot whose outcome a rollback was waiting for.
           return { body: step, changed: { dispatch: true } };
         case 'running':
           throw new LeaseholdError('job_running', 'The worker may still report this step itself.');
@@ -159,14 +159,14 @@ export const STEP_API = {
 };
 
 /**
- * Reads a job for a response. Undefined: there is none in the caller's queues. A join has copies of the results and errors of
- * its children, so its result is left out unless the caller may use all of them.
+ * Reads a job as the caller is allowed to see it. Returns undefined if the job isn't in one of the caller's queues. A join step's
+ * result contains its children's results and errors, so it is omitted unless the caller can access all of those children.
  */
 export async function getVisibleJob(call: CallContext, jobId: string): Promise<Job | undefined> {
   const job = (await readTogether(call, 'get_job', { job_id: jobId, explain: true })) as Job | null;
   if (job === null || call.onlyQueues === undefined) return job ?? undefined;
   if (!allowsQueue(call, job.queue)) return undefined;
-  // Queues share limits, so a holder may be in any of them.
+  // Filter the jobs that hold the limit too. Limits are shared, so those jobs may be in queues that the caller can't access.
   if (job.line) job.line.holders = [...(await allowedJobs(call, job.line.holders))];
   for (const step of job.steps) {
     if (step.kind !== 'join' || step.result_json === null) continue;

@@ -14,7 +14,7 @@ import { SCHEDULE_API } from './schedules.ts';
 import { STATS_API } from './stats.ts';
 import { STEP_API } from './steps.ts';
 
-/** The calls that every deployment has, under their headings in the OpenAPI document. Those for beginners come first. */
+/** The endpoints that every deployment has, grouped by their headings in the OpenAPI document. The most basic groups come first. */
 export const SUBJECTS = {
   Jobs: { ...JOB_API, ...ACTION_API },
   Steps: STEP_API,
@@ -37,8 +37,8 @@ type All<Union> = (Union extends unknown ? (one: Union) => void : never) extends
   ? Joined
   : never;
 
-/** Each call by its name. The client imports only this type, and so loads no schema. */
+/** All endpoints, keyed by name. The client imports only this type, so it doesn't load any schemas at runtime. */
 export type Contract = All<(typeof SUBJECTS)[keyof typeof SUBJECTS]> & typeof METRICS_API;
 
-/** The version of the API under `/v1`, not of the package. A breaking change raises the first number. */
+/** The version of the `/v1` API, which is separate from the package version. A breaking change bumps the major version. */
 export const CONTRACT_VERSION = '1.0.0';

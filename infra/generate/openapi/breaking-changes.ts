@@ -9,11 +9,11 @@ const PROBLEM_BODY = 'application/problem+json';
 /**
  * Lists the changes from `base` to `next` that can break a client, one sentence each.
  *
- * Breaking: a removed route, parameter, answer, answer field or error code; a new required part of a request; a value
- * that a request may no longer hold; a value that an answer can newly hold; another scope. Not breaking: new routes,
- * optional parameters, answer fields and values of an `x-extensible-enum`, and any change of a route with `x-internal`.
+ * It is a breaking change to remove a route, parameter, response, response field or error code, to require something new in a
+ * request, to reject a previously valid request value, to allow a new response value, or to change the scope. It is safe to add
+ * routes, optional parameters, response fields and `x-extensible-enum` values, and to make any change to an `x-internal` route.
  *
- * @param base OpenAPI 3.1 document that clients rely on
+ * @param base the OpenAPI 3.1 document that clients rely on
  * @example breakingChanges(released, openapiDocument()) // ['GET /v1/jobs: the route is gone']
  */
 export function breakingChanges(base: JsonObject, next: JsonObject): string[] {
@@ -38,7 +38,7 @@ export function breakingChanges(base: JsonObject, next: JsonObject): string[] {
   );
 }
 
-/** One operation in both documents. */
+/** The old and new versions of one operation. */
 interface Pair {
   readonly base: JsonObject;
   readonly next: JsonObject;
@@ -56,7 +56,7 @@ function changedScope({ before, after, place }: Pair): string[] {
     : [`${place}: who may call it has changed, ${was ?? 'none'} → ${is ?? 'none'}`];
 }
 
-/** Generated clients use it as the name of the method. */
+/** Reports a changed `operationId`, because generated clients use it as the method name. */
 function changedName({ before, after, place }: Pair): string[] {
   const [was, is] = [before['operationId'], after['operationId']];
   return was === is ? [] : [`${place}: operationId ${JSON.stringify(was)} → ${JSON.stringify(is)}`];
@@ -139,7 +139,7 @@ function lostHeaders(answer: JsonObject, now: JsonObject, at: string): string[] 
     .map((name) => `${at}: the header ${name} is gone`);
 }
 
-/** An old client must be able to read every new answer. So the old schema must allow all that the new one allows. */
+/** Checks that the old response schema allows everything that the new one does, so that old clients can read any new response. */
 function changedAnswerBody(
   { base, next }: Pick<Pair, 'base' | 'next'>,
   answer: JsonObject,

@@ -7,10 +7,10 @@ import type { JsonObject } from '../../../shared/lib/json.ts';
 /** The OpenAPI document that the code generates. */
 export const GENERATED: JsonObject = openapiDocument();
 
-/** The copy for people and tools. The package has it, but git does not. */
+/** The path of the generated document. It ships in the package, but isn't checked into git. */
 export const CURRENT_FILE = fileURLToPath(new URL('../../../docs/openapi.json', import.meta.url));
 
-/** The document of the last release. Only a release changes it. */
+/** The path of the last release's document, which is updated only during a release. */
 export const RELEASED_FILE = fileURLToPath(
   new URL('../../../docs/openapi.released.json', import.meta.url),
 );

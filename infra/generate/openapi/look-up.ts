@@ -2,7 +2,7 @@ import { isJsonObject } from '../../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
 
 /**
- * Finds the part of a document to which a reference points.
+ * Resolves a `$ref` within a document.
  *
  * @param ref such as `#/components/schemas/Job`
  */
@@ -18,7 +18,7 @@ export function lookUp(document: JsonObject, ref: string): JsonValue | undefined
   return current;
 }
 
-/** Returns the object, or follows its reference. Returns an empty object when there is none. */
+/** Returns the value as an object, following any `$ref`. Returns an empty object if the value isn't an object. */
 export function objectAt(document: JsonObject, value: JsonValue | undefined): JsonObject {
   if (value === undefined || !isJsonObject(value)) return {};
   const { $ref } = value;
@@ -26,7 +26,7 @@ export function objectAt(document: JsonObject, value: JsonValue | undefined): Js
   return objectAt(document, lookUp(document, $ref));
 }
 
-/** Returns the text, or an empty one for any other value. */
+/** Returns the value if it is a string, and an empty string otherwise. */
 export function textOf(value: JsonValue | undefined): string {
   return typeof value === 'string' ? value : '';
 }

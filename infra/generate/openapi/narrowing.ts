@@ -2,19 +2,19 @@ import { isJsonObject } from '../../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
 import { lookUp } from './look-up.ts';
 
-/** A schema with the document that its references point into. */
+/** A schema, along with the document used to resolve its references. */
 export interface Side {
   readonly document: JsonObject;
   readonly schema: JsonValue | undefined;
 }
 
-/** The words for a finding, which differ between a request and an answer. */
+/** The phrases used to describe findings. Requests and responses each have their own set. */
 export interface Words {
   readonly nothing: string;
   moved(rule: string, given: string, taken: string): string;
   value(value: string): string;
   only(values: string): string;
-  /** @param known whether the field is still described */
+  /** @param known whether the field is still in the schema */
   required(known: boolean): string;
   readonly unknown: string;
   readonly unsent?: string;
@@ -49,7 +49,7 @@ const UPPER = [
   'x-max-bytes',
 ];
 const LOWER = ['minimum', 'exclusiveMinimum', 'minLength', 'minItems', 'minProperties'];
-/** Rules that are compared as a whole: any difference counts as stricter. */
+/** Keywords that we only compare for equality. Any change to them is assumed to make the schema stricter. */
 const WHOLE = [
   'pattern',
   'format',
@@ -69,11 +69,11 @@ const ADDITIONAL = 'additionalProperties';
 const MAX_DEPTH = 20;
 
 /**
- * Lists what `wide` allows and `narrow` may refuse, each with its place. A difference that it cannot compare counts
- * as stricter.
+ * Lists everything that `wide` allows but `narrow` may reject, with its location. Differences that we can't analyze are reported
+ * too.
  *
- * For a request, `wide` is the old schema. For an answer, `wide` is the new schema, because an old client must be
- * able to read every new answer. `words` describes the findings for one or the other.
+ * For a request, `wide` is the old schema. For a response, `wide` is the new schema, because an old client must be able to read
+ * every new response. `words` supplies the phrasing for each case.
  *
  * @example findNarrowing({ document, schema: { maximum: 9 } }, { document, schema: { maximum: 5 } }, REQUEST_WORDS,
  * 'limit')
@@ -115,7 +115,7 @@ function compare(at: Comparison): string[] {
   ];
 }
 
-/** Follows references, and merges the rules that stand beside a reference. */
+/** Follows references, merging in any keywords that are siblings of a `$ref`. */
 function resolveReferences({ document, schema }: Side): JsonValue | undefined {
   let current = schema;
   for (let steps = 0; steps < MAX_DEPTH; steps += 1) {
@@ -146,7 +146,7 @@ function alternativesOf(schema: JsonObject): readonly JsonValue[] | undefined {
   return Array.isArray(union) ? (union as readonly JsonValue[]) : undefined;
 }
 
-/** Each given alternative must fit one of the accepted alternatives. */
+/** Checks that each alternative in `given` fits at least one alternative in `taken`. */
 function compareUnion(
   at: Comparison,
   given: readonly JsonValue[],
@@ -155,7 +155,7 @@ function compareUnion(
   return given.flatMap((alternative) => {
     const tries = taken.map((one) => compareInner(at, '', alternative, one));
     if (tries.some((faults) => faults.length === 0)) return [];
-    // Report the closest alternative: the one with the fewest faults.
+    // Report the closest match, which is the alternative with the fewest findings.
     return tries.toSorted((one, other) => one.length - other.length)[0] ?? [];
   });
 }
@@ -226,7 +226,7 @@ function compareObject(at: Comparison, given: JsonObject, to: JsonObject): strin
   return [...required, ...fields, ...rest, ...compareOptionalFields(at, givenFields, to)];
 }
 
-/** A removed optional field of an answer breaks clients too. */
+/** Reports optional fields that were removed from a response, since that also breaks clients. */
 function compareOptionalFields(at: Comparison, givenFields: JsonObject, to: JsonObject): string[] {
   if (at.words.unsent === undefined) return [];
   const always = (to['required'] ?? []) as readonly string[];
@@ -254,7 +254,7 @@ function describeChange(at: Comparison, rule: string, given: JsonObject, to: Jso
   return `${at.place}: ${at.words.moved(rule, toText(given[rule]), toText(to[rule]))}`;
 }
 
-/** Texts for people do not count. */
+/** Compares two values, ignoring their `description` fields. */
 function same(one: JsonValue | undefined, other: JsonValue | undefined): boolean {
   const text = (value: JsonValue | undefined): string | undefined =>
     JSON.stringify(value, (key, inner: unknown) => (key === 'description' ? undefined : inner));

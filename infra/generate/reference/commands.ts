@@ -6,15 +6,15 @@ import type { Terminal } from '../../cli/terminal.ts';
 import { markdownTable } from '../../site/markdown.ts';
 import { sections, sentence } from './table.ts';
 
-/** Nothing is printed, so nothing else of a terminal is needed. */
+/** A minimal stub is enough, because nothing is printed. */
 const NO_TERMINAL = { out: () => undefined, err: () => undefined, env: {} } as unknown as Terminal;
 
-/** The program, to look at its commands. */
+/** Creates the CLI program without any output, so that its commands can be inspected. */
 export function createSilentProgram(): Command {
   return createProgram(NO_TERMINAL, false, () => undefined);
 }
 
-/** The commands of the command line, in the groups of its help. */
+/** Builds the tables of CLI commands, grouped the same way as in the help text. */
 export function commandTables(): string {
   const groups = groupBy(createSilentProgram().commands, (command) => command.helpGroup());
   return sections(

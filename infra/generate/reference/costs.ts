@@ -1,4 +1,4 @@
-/** The tables of docs/run/costs.md: the counts of `npm run bench -- bill`, times list prices. */
+/** Builds the tables in docs/run/costs.md by multiplying the counts from `npm run bench -- bill` by list prices. */
 import { markdownTable } from '../../site/markdown.ts';
 import { readBenchTable } from './table.ts';
 
@@ -8,7 +8,7 @@ const LAMBDA =
   '[AWS](https://docs.aws.amazon.com/whitepapers/latest/how-aws-pricing-works/lambda.html)';
 const OBJECTS = '[Cloudflare](https://developers.cloudflare.com/durable-objects/platform/pricing/)';
 
-/** What is sold, its price in US dollars, and where we have that from. */
+/** Each entry has the billed item, its price in US dollars, and our source for that price. */
 const PRICES = {
   neon: ['Neon, Launch plan: one CU-hour', 0.106, '[Neon](https://neon.com/pricing)'],
   objectRequest: ['Durable Objects: requests', 0.15, OBJECTS],
@@ -20,7 +20,7 @@ const PRICES = {
     0.6,
     '[Vercel](https://vercel.com/docs/fluid-compute/pricing), from a mirror',
   ],
-  // $0.0106 per GB-hour. Processor time is billed apart, and a function that waits uses none.
+  // $0.0106 per GB-hour. CPU time is billed separately, and an idle function doesn't use any.
   vercelSecond: ['Vercel: idle seconds with 2 GB', 5.89, SECOND_HAND],
   queueOperation: ['Vercel Queues: operations', 0.6, SECOND_HAND],
   lambdaInvocation: ['Lambda: invocations', 0.2, LAMBDA],
@@ -39,7 +39,10 @@ const PRICES = {
 const price = (name: keyof typeof PRICES): number => PRICES[name][1];
 
 const FREE = { objectsPerDay: 100_000, queueOperationsPerMonth: 1_000_000, neonCuHours: 100 };
-/** Send, notify and delete. A send with an idempotency key counts twice: https://vercel.com/docs/queues/pricing */
+/**
+ * Each message is billed for a send, a notify and a delete. The send counts twice because it has an idempotency key:
+ * https://vercel.com/docs/queues/pricing
+ */
 const OPERATIONS_PER_MESSAGE = 4;
 const MONTH_HOURS = 730;
 const MONTH_DAYS = MONTH_HOURS / 24;
@@ -62,7 +65,10 @@ export const COST_TABLES = {
     ),
 };
 
-/** Neon sleeps if neither the hourly sweep nor a job came in the last 5 minutes. A job's watchdog adds 32 s. Jobs are a Poisson process. */
+/**
+ * Estimates how long Neon stays awake. Neon sleeps after 5 minutes without a job or the hourly sweep, and each job's watchdog
+ * timer adds 32 s to that. Job arrivals are modeled as a Poisson process.
+ */
 function neonTable(): string {
   return markdownTable(
     ['jobs an hour', 'hours awake', 'a month', `the free ${FREE.neonCuHours} CU-hours`],
@@ -80,7 +86,7 @@ function neonTable(): string {
   );
 }
 
-// Cloudflare does not bill a Worker's calls of itself.
+// Invocations aren't listed for Cloudflare, because it doesn't bill a Worker for calling itself.
 const BILLED = {
   Cloudflare: {
     'object requests': price('objectRequest'),
@@ -93,7 +99,7 @@ const BILLED = {
   'AWS Lambda': { invocations: price('lambdaInvocation'), 'Scheduler calls': price('schedule') },
 };
 
-/** What one job uses under a load of the benchmark, and what a million of them cost. */
+/** Returns one job's resource usage under the given benchmark load, and the cost of a million such jobs. */
 export function readBill(host: string, load: string) {
   const { columns, rows } = readBenchTable('bill');
   const row = rows.find((one) => one[0] === host && one[1] === load && one[2] === ROUND_TRIP_MS);
@@ -129,7 +135,10 @@ function jobTable(): string {
   );
 }
 
-/** On Cloudflare, only a runner is billed for the time in which it waits. A request of a user is not. */
+/**
+ * Builds the table of idle waiting costs. Cloudflare bills idle time only in a runner (a Durable Object), not in a user's
+ * request.
+ */
 function waitTable(): string {
   const hosts = [
     ['Cloudflare', 3, 'objectSecond'],

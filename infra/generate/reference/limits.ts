@@ -10,7 +10,7 @@ const UNITS = [
   ['minute', 60],
 ] as const;
 
-/** The limits that callers and operators meet. The others in `shared/lib/limits.ts` concern only the code. */
+/** Builds the tables of limits that callers and operators can run into. The other limits in `shared/lib/limits.ts` are internal. */
 export function limitTables(): string {
   const groups: readonly (readonly [title: string, rows: readonly Row[]])[] = [
     ['Jobs', jobs()],

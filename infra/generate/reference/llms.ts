@@ -1,6 +1,6 @@
 import { readContents } from '../../site/pages.ts';
 
-/** The text of docs/llms.txt (llmstxt.org). Its links work in the repository, in the package and on the site. */
+/** Returns the contents of docs/llms.txt (llmstxt.org). Its links work in the repository, in the package and on the site. */
 export function createLlmsText(): string {
   const sections = readContents().map(({ title, pages }) => {
     const lines = pages.map((page) => `- [${page.title}](${page.path}): ${page.topics}\n`);

@@ -1,4 +1,4 @@
-/** The table of docs/limitations.md that lists each target which a published benchmark has missed. */
+/** Builds the table in docs/limitations.md that lists the targets missed by published benchmarks. */
 import { markdownTable } from '../../site/markdown.ts';
 import type { Target } from './results.ts';
 import { sourceFiles } from '../source-files.ts';
@@ -8,7 +8,7 @@ interface Report {
   readonly targets: readonly (Target & { readonly reached: boolean })[];
 }
 
-/** A target may start with the id of its requirement, which means nothing to a user. */
+/** Matches the requirement id at the start of a target's name. We strip it because it means nothing to users. */
 const LEADING_ID = /^(?:S\d|C)\.\d+ /;
 
 export function missedTargetTable(): string {

@@ -2,7 +2,7 @@ import { markdownTable } from '../../site/markdown.ts';
 import { listSettings } from '../../../shared/queues/settings.ts';
 import { sourceFiles } from '../source-files.ts';
 
-/** Interfaces whose members the pages list, by the name of their place. */
+/** Maps each table placeholder in the docs to the interfaces whose members that table lists. */
 const INTERFACES = {
   'job-options': ['JobOptions', 'DefinedOptions'],
   'cron-options': ['CronOptions'],
@@ -24,7 +24,7 @@ const INTERFACES = {
   functions: ['JobsApi'],
 };
 
-/** One table per interface. Each row is the comment of a member, so the editor and the page say the same. */
+/** The option table generators. Each row comes from a member's doc comment, so the docs always match the editor's hover text. */
 export const OPTION_TABLES: Readonly<Record<string, () => string>> = {
   ...Object.fromEntries(
     Object.entries(INTERFACES).map(([place, names]) => [place, () => memberTable(names)]),
@@ -59,7 +59,7 @@ function membersOf(name: string): string[][] {
   const pattern = new RegExp(`^export interface ${name}\\b[^]*?\\{\\n([^]*?)^\\}`, 'm');
   const [body, other] = SOURCES.flatMap(({ text }) => pattern.exec(text)?.[1] ?? []);
   if (!body || other) throw new Error(`Exactly one file must export the interface ${name}.`);
-  // Of several overloads, the last one with a comment counts.
+  // For an overloaded member, use the last overload that has a comment.
   const comments = new Map<string, string>();
   for (const [, comment, member = ''] of body.matchAll(MEMBER)) {
     comments.set(member, comment ?? comments.get(member) ?? '');
@@ -71,7 +71,7 @@ function membersOf(name: string): string[][] {
   });
 }
 
-/** The comment in one line, without its tags. Pages that it names become links. */
+/** Flattens a doc comment to one line, drops its JSDoc tags, and turns doc paths into links. */
 function textOf(comment: string): string {
   return comment
     .replaceAll(/^ *\* ?/gm, '')

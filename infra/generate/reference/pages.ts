@@ -14,10 +14,10 @@ import { README_TABLES } from './readme.ts';
 import { sqlFunctionTables } from './sql-functions.ts';
 
 const FOLDER = fileURLToPath(new URL('../../../docs/reference/', import.meta.url));
-/** The place of a table on its page, such as `<!-- errors -->…<!-- end of errors -->`. */
+/** Matches a generated table's placeholder in a page, such as `<!-- errors -->…<!-- end of errors -->`. */
 const PLACE = /(<!-- ([a-z-]+) -->\n)[^]*?(<!-- end of \2 -->)/g;
 
-/** What the code can say about itself, by the name of its place. */
+/** The table generators, keyed by placeholder name. */
 export const TABLES: Readonly<Record<string, () => string>> = {
   commands: commandTables,
   ...COST_TABLES,
@@ -49,7 +49,7 @@ export function referencePages(): readonly ReferencePage[] {
     .map((file) => ({ file, text: readFileSync(file, 'utf8') }));
 }
 
-/** Returns the page with all its tables as they should be now. */
+/** Returns the page with all its tables regenerated. */
 export async function withTables(page: string): Promise<string> {
   const text = page.replaceAll(PLACE, (whole, start: string, name: string, end: string) => {
     const write = TABLES[name];

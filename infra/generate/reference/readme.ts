@@ -1,4 +1,4 @@
-/** The figures of the README and of the page on benchmarks, from the stored results of the benchmarks. */
+/** Generates the numbers in the README and on the benchmarks page from stored benchmark results. */
 import { markdownTable } from '../../site/markdown.ts';
 import { readBill } from './costs.ts';
 import { readBench, readBenchTable } from './table.ts';
@@ -33,7 +33,7 @@ function describeStartLatency(): string {
 }
 
 function hostTable(): string {
-  // The two benchmarks name the hosts differently.
+  // Maps each host's name in the `bill` benchmark to its name in the `burst` benchmark.
   const hosts = {
     Cloudflare: 'Cloudflare, paid plan',
     'Vercel with Queues': 'Vercel with Queues',
@@ -77,7 +77,7 @@ function formatCell(cell: string | number | null): string {
   return typeof cell === 'number' ? cell.toLocaleString('en-GB') : (cell ?? '–');
 }
 
-/** A cell, without the range that may follow its median. */
+/** Reads the median from a table cell, dropping the range in parentheses that may follow it. */
 function readMedian(bench: string, row: string, column: string): string {
   const { columns, rows } = readBenchTable(bench, column);
   const cell = rows.find(([name]) => name === row)?.[columns.indexOf(column)];

@@ -1,4 +1,4 @@
-/** What a benchmark stores about its run, as far as the pages use it. */
+/** The parts of a stored benchmark result that the docs use. */
 
 export interface Table {
   readonly title: string;
@@ -7,11 +7,11 @@ export interface Table {
 }
 
 export interface Target {
-  /** What is measured: `jobs per second with 8 clients: Leasehold ÷ pg-boss`. */
+  /** Describes the measurement, such as `jobs per second with 8 clients: Leasehold ÷ pg-boss`. */
   readonly name: string;
   readonly measured: number;
   readonly bound: number;
-  /** `least`: the value must be at least the bound. `most`: it must be at most the bound. */
+  /** Whether `bound` is a minimum (`least`) or a maximum (`most`). */
   readonly kind: 'least' | 'most';
   readonly unit?: string;
 }

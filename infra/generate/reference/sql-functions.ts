@@ -25,12 +25,15 @@ export function sqlFunctionTables(): string {
   );
 }
 
-/** The roles that the comment after a routine names. None if it ends in `; internal`, because we promise nothing about such a routine. */
+/**
+ * Returns the roles listed in a routine's `comment on function`. Returns no roles if that comment ends in `; internal`, because
+ * internal routines aren't part of the public API.
+ */
 function listPublicRoles(routine: string): string[] {
   return /^comment on function .* is 'roles: ([a-z, ]+)';$/m.exec(routine)?.[1]?.split(', ') ?? [];
 }
 
-/** Arguments without a default stand in the call. The others can be given by name. */
+/** Builds a function's table row. Required arguments appear in the signature, and optional ones are listed as named arguments. */
 function rowOf(name: string, routine: string): string[] {
   const [, list = ''] =
     new RegExp(`function leasehold\\.${name}\\(([^]*?)\\)\\s*(?:returns|language)`).exec(routine) ??
@@ -48,12 +51,12 @@ function rowOf(name: string, routine: string): string[] {
   return [`\`${name}(${needed.join(', ')})\``, summaryOf(name, routine), named.join(', ')];
 }
 
-/** The arguments and columns that the comment of a routine keeps out of its public signature. */
+/** Returns the arguments and columns that a routine's comment excludes from its public signature. */
 export function listInternalNames(routine: string): string[] {
   return /^-- Only for our own worker: ([^.]*)/m.exec(routine)?.[1]?.match(/\w+/g) ?? [];
 }
 
-/** The first sentence of the comment, without the name of the function. */
+/** Returns the first sentence of the routine's comment, without the leading function name. */
 function summaryOf(name: string, routine: string): string {
   const comment = routine
     .slice(0, routine.search(/^(?!--)/m))

@@ -11,7 +11,7 @@ export function readBench(bench: string): StoredResult {
   return JSON.parse(readFileSync(file, 'utf8')) as StoredResult;
 }
 
-/** Reads the first table of a benchmark's stored result, or the first that has this column. */
+/** Returns the first table in a benchmark's stored result, or the first table that has `column` if one is given. */
 export function readBenchTable(bench: string, column?: string): Table {
   const { tables } = readBench(bench);
   const table = tables.find(({ columns }) => column === undefined || columns.includes(column));
@@ -19,12 +19,12 @@ export function readBenchTable(bench: string, column?: string): Table {
   return table;
 }
 
-/** Writes sections with a heading each. */
+/** Formats each title and text as a Markdown section. */
 export function sections(list: readonly (readonly [title: string, text: string])[]): string {
   return list.map(([title, text]) => `### ${title}\n\n${text}`).join('\n\n');
 }
 
-/** Turns the start of a comment into a sentence of its own. */
+/** Turns a comment fragment into a sentence by capitalizing it and adding a period if needed. */
 export function sentence(text: string): string {
   const whole = text.charAt(0).toUpperCase() + text.slice(1);
   return /[.!?]$/.test(whole) ? whole : `${whole}.`;

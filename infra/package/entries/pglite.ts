@@ -1,4 +1,4 @@
-/** `leasehold/pglite`: tests of your app with a real queue, and without a server. */
+/** `leasehold/pglite`: lets you test your app against a real queue without running a database server. */
 export { createTestQueue } from '../../../functions/testing/pglite.ts';
 export type {
   PGliteDatabase,

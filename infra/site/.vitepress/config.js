@@ -2,7 +2,7 @@
 import sidebar from '../dist/pages/sidebar.json';
 import { toSlug } from '../markdown.ts';
 
-/** In characters. A table with no longer cell, such as one of numbers, keeps its columns on a phone. */
+/** A table keeps its columns on a phone if all its cells fit in this many characters, as in a table of numbers. */
 const SHORT_CELL = 35;
 
 export default {
@@ -15,19 +15,19 @@ export default {
   metaChunk: true,
   ignoreDeadLinks: 'localhostLinks',
   transformHead: ({ siteData }) => [['link', { rel: 'icon', href: `${siteData.base}logo.svg` }]],
-  // These pages need their width for tables.
+  // Give these pages the full width, because they have wide tables.
   transformPageData: ({ relativePath, frontmatter }) => {
     if (/^(?:compare|reference\/hosts|benchmarks\/index)/.test(relativePath))
       frontmatter.aside = false;
   },
-  // The index of the search is large, and loads on first use.
+  // Raise the warning limit for the search index, which is large but only loads on first use.
   vite: { build: { chunkSizeWarningLimit: 3000 } },
   markdown: {
     anchor: { slugify: toSlug },
     theme: { light: 'github-light-high-contrast', dark: 'github-dark-high-contrast' },
     config: (md) => {
       md.core.ruler.push('label-cells', labelCells);
-      // Vue would take `{{ … }}` in code for a template.
+      // Add `v-pre`, so that Vue doesn't treat `{{ … }}` in inline code as a template expression.
       md.renderer.rules.code_inline = (tokens, at) =>
         `<code v-pre>${md.utils.escapeHtml(tokens[at].content)}</code>`;
     },
@@ -50,8 +50,8 @@ export default {
 };
 
 /**
- * Ranks guides first, then the other pages for users, and last HTTP calls, examples and the project's own pages. The top of a page
- * counts double. VitePress sends this function to the browser as text, so it can use nothing outside of itself.
+ * Ranks search results with guides first, then other user docs, and finally HTTP calls, examples and contributor docs. A match at
+ * the top of a page counts double. This function must be self-contained, because VitePress serializes it for the browser.
  */
 function boostDocument(id, _term, { titles }) {
   const top = titles.length === 0 ? 2 : 1;
@@ -59,14 +59,14 @@ function boostDocument(id, _term, { titles }) {
   return /\/(?:guides\/|run\/|reference\/|start|concepts|compare|limitations)/.test(id) ? top : 0.2;
 }
 
-/** People search for "retry", and the page is called "Retries". This function goes to the browser as text too. */
+/** Adds a term's plural, so that "retry" finds "Retries". Must be self-contained, because it is serialized for the browser. */
 function addPlural(term) {
   const word = term.toLowerCase();
   if (word.length < 3 || word.endsWith('s')) return word;
   return [word, `${word.replace(/(?<=[^aeou])y$/, 'ie')}s`];
 }
 
-/** Gives each cell of a table of texts the title of its column. With that, style.css stacks the cells on a phone. */
+/** Labels each cell in a text-heavy table with its column title, so that style.css can stack the cells on a phone. */
 function labelCells({ tokens }) {
   let titles = [];
   let cells = [];

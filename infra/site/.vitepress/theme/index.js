@@ -1,4 +1,4 @@
 export { default } from 'vitepress/theme-without-fonts';
 
-// It must come after the styles of the theme.
+// Import our styles last, so that they override the theme's.
 import './style.css';
