@@ -1,15 +1,18 @@
--- Backlogs: jobs that could run, but wait for a slot, a rate, a key or a shared limit. For problems.sql.
+-- These functions find backlogs for problems.sql. A backlog is a set of jobs that are ready to run, but are waiting for a slot, a
+-- rate limit, an ordering key or a shared limit.
 --
--- Whatever causes it, a backlog is a "late" finding, and leasehold.judge treats all of them alike:
+-- Every backlog is reported as a "late" finding, and leasehold.judge applies the same rules regardless of the cause:
 --
---   It grows          a warning, even if it is held on purpose (is_growing)
---   It is overdue     from begins_at, 4 minutes after it should have moved. leasehold.critical_at gives the severity
---   Its jobs fail     that is "failing", as for any other job (outcomes.sql)
+--   It grows          a warning, even if the jobs are being held back on purpose (see is_growing)
+--   It is overdue     a problem from begins_at, which is 4 minutes after the backlog should have moved. leasehold.critical_at
+--                     determines the severity
+--   Its jobs fail     reported as "failing", like any other failing jobs (see outcomes.sql)
 --
--- Its fact "arrivals" has the number of jobs that are "waiting", how many of them "joined" lately, and when the last one did.
+-- The finding's facts include "arrivals": how many jobs are "waiting", how many of them "joined" recently, and when the last job
+-- arrived.
 
--- leasehold.queue_backlogs: the jobs of each queue that are due, and those behind a key. A job with an sla has its own deadline, and
--- leasehold.held_keys says when a key is overdue. Internal.
+-- leasehold.queue_backlogs: finds each queue's backlog of due jobs, and its backlog of jobs parked behind an ordering key. Jobs
+-- with an SLA are skipped, because they have their own deadline. leasehold.held_keys decides when a key is overdue. Internal.
 create or replace function leasehold.queue_backlogs(p_read jsonb, p_slas jsonb, p_cap int) returns setof leasehold.finding
 language sql
 stable
@@ -29,7 +32,7 @@ as $$
     name text, paused jsonb, due jsonb, expired jsonb, parked jsonb, wait_reason jsonb, oldest_due_at timestamptz, oldest_expired_at timestamptz
   )
   cross join lateral (
-    -- Waiting for a pause or a rate limit is intended, so the time counts from their end.
+    -- Jobs are meant to wait while the queue is paused or rate limited, so only the time after that counts as a delay.
     select d.since, greatest(d.since, (
         select greatest(leasehold.last_event_at(x.name, '{resumed}'), leasehold.rate_start_at(x)) from leasehold.queues x where x.name = q.name
       )),
@@ -57,9 +60,10 @@ as $$
   where q.paused is null and q.wait_reason ->> 'cause' is distinct from 'no_worker'
 $$;
 
--- leasehold.limit_backlogs: the jobs and steps of each type that are in wait lists, from a sample of 500 flows. It names a list that is
--- overdue, or else the longest. A list isn't overdue while it waits for its rate, for permit holders that show progress, or for up to 15
--- minutes of a pause. A stalled flow waits for a due job, so it is overdue only when its queue is. Internal.
+-- leasehold.limit_backlogs: finds, per job type, the jobs and steps that are waiting for shared limits, based on a sample of 500
+-- flows. Each finding refers to an overdue wait list if there is one, and otherwise to the longest list. A list isn't overdue
+-- while it is waiting for its rate limit, while the permit holders are making progress, or for up to 15 minutes while the limit
+-- is paused. A stalled flow is waiting for a due job to be claimed, so it is only overdue when its queue is. Internal.
 create or replace function leasehold.limit_backlogs(p_slas jsonb, p_cap int) returns setof leasehold.finding
 language sql
 stable
@@ -115,22 +119,23 @@ as $$
   ) w
 $$;
 
--- leasehold.growth_from: the time from which new jobs count as growth of a backlog. Jobs that arrive in its first minute are the
--- original batch. Internal.
+-- leasehold.growth_from: returns the time after which new jobs count as backlog growth. Jobs that arrive in the backlog's first
+-- minute count as part of the original batch instead. Internal.
 create or replace function leasehold.growth_from(p_since timestamptz) returns timestamptz
 language sql
 stable
 return greatest(p_since + interval '1 minute', statement_timestamp() - interval '9 minutes');
 
--- leasehold.is_growing: whether more jobs have kept joining a backlog than have left it, for up to 9 minutes without a pause. Internal.
+-- leasehold.is_growing: returns true if jobs have kept joining a backlog faster than they leave it. It looks back up to 9
+-- minutes, and returns false if the queue was resumed during that time. Internal.
 create or replace function leasehold.is_growing(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
 as $$
   select f.since <= statement_timestamp() - interval '30 seconds' and a.last_at > statement_timestamp() - interval '5 minutes' and (
-    -- The stats also count jobs that are delayed or asleep, so require that a good part of the growth they show is in this backlog.
+    -- The stats also count delayed and sleeping jobs, so require this backlog to account for much of the growth.
     a.waiting >= int8smaller(50, (leasehold.steady_growth(f.queue, p_stats, '9 minutes') + 3) / 2)
-    -- Jobs that come minutes apart show no steady growth, so count those that still wait.
+    -- If jobs arrive minutes apart, the stats show no steady growth, so count the new jobs that are still waiting instead.
     or a.last_at >= f.since + interval '4 minutes' and a.joined > (
       select greatest(1, sum(s.done + s.waited + s.dead + s.expired)) from unnest(p_stats) s
       where s.type = coalesce(a.type, s.type) and s.step_kind = '' and s.at > leasehold.growth_from(f.since) - interval '1 minute'
@@ -139,9 +144,10 @@ as $$
   from jsonb_to_record(f.facts -> 'arrivals') a (type text, waiting bigint, joined bigint, last_at timestamptz)
 $$;
 
--- leasehold.is_draining: whether a backlog is a batch that needs no attention: in the last 3 minutes, at least twice as many jobs finished
--- as joined it. This excuses a backlog for at most 6 hours, so that a trickle of finished jobs can't hide it forever. If none ended and
--- none joined, a long job may be running, so ask this only before leasehold.critical_at, which says how long that may take. Internal.
+-- leasehold.is_draining: returns true if a backlog is just a batch that workers are getting through, meaning that at least twice
+-- as many jobs finished as arrived in the last 3 minutes. This applies for at most 6 hours, so that a trickle of finished jobs
+-- can't hide a backlog forever. The result is also true if no jobs finished or arrived, because a long job may be running. So
+-- only rely on it until the time given by leasehold.critical_at, which limits how long that job may take. Internal.
 create or replace function leasehold.is_draining(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
@@ -150,7 +156,7 @@ as $$
     select coalesce(sum(s.done + s.waited), 0) from unnest(p_stats) s
     where s.queue = f.queue and s.step_kind = '' and s.at > statement_timestamp() - interval '3 minutes'
   )
-  -- Don't use the stats here, because they count a delayed job when it is added.
+  -- Don't take arrivals from the stats, because they count a delayed job when it is enqueued, not when it becomes due.
   from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
   cross join lateral (
     select from leasehold.job_state x
@@ -160,8 +166,8 @@ as $$
   ) joined
 $$;
 
--- leasehold.steady_growth: how many more jobs arrived than ended in the last p_period, or null unless there was a surplus in each third
--- of the period. Internal.
+-- leasehold.steady_growth: returns how many more jobs arrived than ended in the last p_period. The queue must have grown in each
+-- third of the period. Otherwise the result is null. Internal.
 create or replace function leasehold.steady_growth(p_queue text, p_stats leasehold.stats[], p_period interval) returns bigint
 language sql
 stable
@@ -175,8 +181,9 @@ as $$
   having count(*) filter (where thirds.surplus > 0) >= 3
 $$;
 
--- leasehold.starves_type: whether a type that used to finish jobs in most minutes has finished none for 4 minutes, although its jobs
--- keep coming and are due. A low priority or an sla says that they may wait. Internal.
+-- leasehold.starves_type: returns true if a job type is being starved: it used to finish jobs in most minutes, but has finished
+-- none for 4 minutes, even though new jobs keep arriving and are due. Jobs with low priority or an SLA don't count, because they
+-- are allowed to wait. Internal.
 create or replace function leasehold.starves_type(p_queue text, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
@@ -200,8 +207,9 @@ as $$
   )
 $$;
 
--- leasehold.hangs_at: the time from which a queue's running jobs (up to 20) all count as hanging, or null if none is running. After its
--- last sign of progress, a job has 4 minutes, or twice what its type usually takes. Internal.
+-- leasehold.hangs_at: returns the time when all of a queue's running jobs will be considered hung, or null if no job is running.
+-- It checks up to 20 jobs. A job is hung if it shows no progress for 4 minutes or for twice its type's usual run time, whichever
+-- is longer. Internal.
 create or replace function leasehold.hangs_at(p_queue text, p_stats leasehold.stats[]) returns timestamptz
 language sql
 stable
@@ -218,15 +226,16 @@ as $$
     select s.* from leasehold.stats s where s.step_seconds = 1800 and s.queue = p_queue and s.fingerprint = ''
   ),
   half_hours as materialized (
-    -- The length of a histogram gives its longest run. A job's run time is the sum of its attempts, so we divide it by their number. At
-    -- most one retry per success counts, because other retries may belong to jobs that never succeed.
+    -- The longest run time can be read from the histogram's length. A job's run time covers all its attempts, so we divide by the
+    -- average number of attempts. We count at most one retry per success, because the other retries may belong to jobs that never
+    -- succeed.
     select s.type, max(2 ^ ((length(s.runs::text) - 1) / 12 / 4.0) / case s.step_kind when '' then s.attempts else 1 end) as ms
     from (
       select x.*, 1 + (sum(x.waited) over kind + least(sum(x.retried) over kind, sum(x.done) over kind)) / nullif(sum(x.done) over kind, 0) as attempts
       from (
         table counted
         union all
-        -- The first successes may not be rolled up yet.
+        -- Fall back to the recent per-minute stats, because a type's first successes may not have been rolled up yet.
         select y.* from unnest(p_stats) y where y.queue = p_queue and y.step_seconds = 60 and y.type not in (select c.type from counted c where c.runs > 0)
       ) x
       window kind as (partition by x.type, x.step_kind)
@@ -235,9 +244,9 @@ as $$
     group by s.type, date_bin('30 minutes', s.at, 'epoch')
   )
   select max(r.progress_at + greatest(interval '4 minutes', case when r.progress_at <= statement_timestamp() - interval '4 minutes' then coalesce(
-    -- The median ignores an earlier hang.
+    -- Use the median, so that an earlier hang doesn't inflate the usual run time.
     (select interval '2 ms' * percentile_disc(0.5) within group (order by h.ms) from half_hours h where h.type = r.type),
-    -- Before the first success, a timeout above the default is the only sign that the jobs are long.
+    -- Until a job has succeeded, a timeout above the default is our only clue that these jobs are long-running.
     (select make_interval(secs => q.timeout_seconds / 2) from leasehold.queues q where q.name = p_queue and q.timeout_seconds > 900)
   ) end))
   from running r

@@ -1,8 +1,9 @@
--- Expected successes: a definition with expectSuccessEvery has the problem no_success when none of its jobs has succeeded for that
--- long. The period may outlast the stats and the jobs, so the roll-up keeps the time of the last success in leasehold.maintenance.
+-- If a job definition sets expectSuccessEvery and none of its jobs succeeds within that period, we report a no_success problem.
+-- The period may be longer than stats and jobs are retained, so the roll-up stores the time of the last success in
+-- leasehold.maintenance.
 
--- leasehold.missing_successes: when each type is overdue. One minute is added, because the successes
--- after the roll-up are known only by their minute. Internal.
+-- leasehold.missing_successes: returns the time when each type's next success will be overdue. It allows one extra minute,
+-- because successes since the last roll-up are only known to the minute. Internal.
 create or replace function leasehold.missing_successes(p_stats leasehold.stats[]) returns setof leasehold.finding
 language sql
 stable
@@ -14,11 +15,13 @@ as $$
     select greatest(m.at, max(s.at)) from unnest(p_stats) s
     where (s.queue, s.type, s.step_kind, s.step_seconds) = (e.queue, e.type, '', 60) and s.done > 0
   ) l (since)
-  -- The declarations of an unnamed app outlive its code, and would otherwise raise alerts forever.
+  -- Skip expectations that the running code no longer declares. An unnamed app's declarations outlive its code, so they would
+  -- raise alerts forever.
   where (select bool_or(v.queues -> e.queue ? ('success:' || e.type) is true) from leasehold.code_versions v where v.processes <> '{}') is not false
 $$;
 
--- leasehold.note_successes: stores the last successes among these tallies. A new expectation counts from now. Internal.
+-- leasehold.note_successes: stores the latest success in p_tallies for each type that has expectSuccessEvery. If the expectation
+-- is new and has no success yet, its period starts now. Internal.
 create or replace function leasehold.note_successes(p_tallies leasehold.event_tally[]) returns void
 language sql
 as $$
@@ -40,7 +43,8 @@ as $$
   on conflict (kind, name) do update set at = greatest(m.at, excluded.at)
 $$;
 
--- leasehold.expected_successes: what queues.declared has as "success:<type>", with the name of its row in maintenance. Internal.
+-- leasehold.expected_successes: lists the "success:<type>" entries in queues.declared, each with the name of its row in
+-- leasehold.maintenance. Internal.
 create or replace function leasehold.expected_successes() returns table (queue text, type text, name text, period interval)
 language sql
 stable

@@ -1,34 +1,37 @@
--- What has lately happened to jobs, for problems.sql. Every read is bounded.
+-- These functions analyse recent job outcomes for problems.sql. Every query reads a bounded number of rows.
 
--- leasehold.bad_streaks: finds what has gone badly since its last good minute. A minute without outcomes is not good, so an outage
--- does not end when its retries get rare. Internal.
+-- leasehold.bad_streaks: finds job types that have had a streak of bad outcomes since their last good minute. A minute with no
+-- outcomes doesn't count as good, because otherwise an outage would seem to end as its retries back off. Internal.
 --
 --   cause      outcomes                         a good minute has     a streak is a problem
---   ends       jobs that die                    less than 5 % bad     from 3, if clearly over 5 % of the last 15 minutes
---   expiry     jobs that expire                 none                  at once, because they leave no dead job
---   step       caught errors of a kind of step  less than 80 %        from 3. Of all steps of the type together: 50 %, from 10
---   sla        jobs that end just too late      none                  at once, for 2 minutes
---   attempts   failed attempts                  less than 90 %        while a job retries, if chance does not explain it
---   some_jobs  those of one key or one job      no success of a key   the same, while other jobs succeed
+--   ends       jobs that die                    less than 5 % bad     at 3 jobs, if clearly above 5 % for the last 15 minutes
+--   expiry     jobs that expire                 none                  immediately, because expiry leaves no dead job to notice
+--   step       caught errors of a kind of step  less than 80 %        at 3 errors. Across all of a type's steps, the thresholds
+--                                                                     are 50 % and 10 errors
+--   sla        jobs that end just too late      none                  immediately, and for 2 minutes
+--   attempts   failed attempts                  less than 90 %        while a job is retrying, unless chance explains the streak
+--   some_jobs  failures of one key or job       no success of a key   as for attempts, but while other jobs are succeeding
 --
--- To rule out chance: if a share p of n attempts failed and were fixed by retries, a streak of k failures has a probability of about
--- n * p^k. A streak is a problem only if that is below 0.001. So three failures are a problem for a type that never fails, but not
--- for one with 30 % of failed attempts. Jobs that have ended cannot show a recovery. Their problem ends with a later good minute, or
--- after 15 minutes; after 3 if the dead jobs were retried or cancelled.
+-- We rule out chance as follows. If a fraction p of n attempts failed and were fixed by retries, a streak of k failures has a
+-- probability of about n * p^k. The streak is only a problem if that probability is below 0.001. So three failures are a problem
+-- for a type that never fails, but not for a type that fails 30 % of its attempts.
+-- Jobs that have ended can't recover, so their problem clears after a later good minute, or after 15 minutes. It clears after 3
+-- minutes if the dead jobs were retried or cancelled.
 --
--- A streak is critical when most jobs of the type fail. That counts jobs and keys, not attempts, because the retries of one
--- customer can outnumber all other work. For jobs that have ended, it counts the outage: the minutes since at least half went well.
+-- A streak is critical when most jobs of the type are failing. We count jobs and keys rather than attempts, because one
+-- customer's retries can outnumber all other work. For jobs that have ended, we only count the current outage, which starts after
+-- the last minute in which at least half of the outcomes were good.
 create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[], p_stats leasehold.stats[]) returns setof leasehold.finding
 language sql
 stable
--- It joins counts per type, which have no index.
+-- Allow hash joins, because the query joins per-type counts, which have no index.
 set enable_hashjoin = on
 as $$
   with retrying as materialized (
     select t.queue, (select j.type from leasehold.jobs j where j.id = t.job_id) as type, t.job_id, t.ordering_key as key, n.failures
     from unnest(p_tried) t
     cross join lateral (
-      -- A step with retries of its own spends no attempt of its job.
+      -- Also count step failures, because a step with its own retries doesn't use up the job's attempts.
       select greatest(t.attempt - (t.lane = leasehold.lane('leased'))::int, case
         when t.fencing_token > t.attempt and (t.fingerprint is not null or t.run_at = 'infinity' or t.lane = leasehold.lane('leased')) then (
           select max(x.count) from leasehold.steps x where x.job_id = t.job_id and x.state in ('begun', 'retrying')
@@ -39,13 +42,14 @@ as $$
     where n.failures > 0
   ),
   types as materialized (
-    -- A workflow may pass many waits on its way to the step that fails. So waits count as good only until jobs fail repeatedly.
+    -- Reaching a wait counts as a good outcome, but not once several jobs are failing repeatedly, because a workflow may pass
+    -- many waits on its way to the failing step.
     select r.queue, r.type, count(*) as jobs, sum(r.failures) as failures, (count(*) filter (where r.failures >= 2) < 3)::int as wait_weight
     from retrying r
     group by 1, 2
   ),
   failures as materialized (
-    -- The stats may be far behind, or have forgotten. In that case we can still read the failures from the jobs themselves.
+    -- Also read the failures from each job's history, because the stats may be lagging or may no longer cover them.
     select r.queue, r.type, r.job_id, r.key, e.at
     from (select x.*, row_number() over (partition by x.queue, x.type order by x.failures desc, x.job_id) as rank from retrying x) r
     cross join lateral (
@@ -54,7 +58,8 @@ as $$
     where r.rank <= 30
   ),
   lately as materialized (
-    -- A streak of jobs that have ended is over after 16 minutes, so the minutes of all other types need no sorting.
+    -- Find the types with a bad final outcome in the last 16 minutes. Older streaks of this kind are over, so we can avoid
+    -- sorting the stats of all other types.
     select s.queue, s.type, sum(s.dead) > 0 as has_dead, sum(s.expired) > 0 as has_expired, sum(s.caught) > 0 as has_caught
     from unnest(p_stats) s
     where s.dead + s.expired + s.caught > 0 and s.at > statement_timestamp() - interval '16 minutes'
@@ -100,7 +105,7 @@ as $$
       min(m.at) filter (where m.is_in) as first_at, min(m.own_at) filter (where m.is_in) as own_at,
       max(m.job_id::text) filter (where m.is_in)::uuid as job_id
     from (
-      -- A lost job counts even if there are good minutes between it and the next one.
+      -- Dead, expired and late jobs count toward the same streak even if there are good minutes between them.
       select x.*, x.at <= x.last_bad_at and case when x.cause in ('ends', 'expiry', 'sla')
         then x.at >= min(x.at) filter (where not x.is_good and x.at > x.last_bad_at - interval '15 minutes') over subject
         else x.at > coalesce(max(x.at) filter (where x.is_good and x.at < x.last_bad_at) over subject, '-infinity') end as is_in
@@ -110,19 +115,20 @@ as $$
     group by 1, 2, 3, 4, 5, 6
   ),
   attempts as materialized (
-    -- "unlikely" is the k for which n * p^k = 0.001. The estimate of p starts from 1 failure in 12 attempts, so that it is never
-    -- 0, and a few attempts move it little. It stops at 0.8, because k grows without bound as p nears 1.
+    -- "unlikely" is the streak length k at which n * p^k = 0.001. The estimate of p uses a prior of 1 failure in 12 attempts, so
+    -- it is never 0, and a few attempts barely change it. It is capped at 0.8, because k grows without bound as p nears 1.
     select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
     from streaks s
     join types t on (t.queue, t.type) = (s.queue, s.type)
-    -- Failures of jobs that no longer retry count as fixed, but at most 4 per success, which is again a share of 0.8.
+    -- Assume that a failure was fixed if its job is no longer retrying. The limit of 4 per success matches the 0.8 cap on p.
     cross join lateral (select least(greatest(s.all_bad - t.failures, 0), 4 * s.all_good)) n (mended)
     where s.cause = 'attempts'
   ),
   repeat_failures as materialized (
-    -- Ordering keys, and single jobs without a key, that have too many failures for chance to explain.
+    -- Find the ordering keys, and the individual jobs without a key, that have failed too often for chance to explain.
     select a.queue, a.type, f.key, f.job_id, f.jobs, f.first_at,
-      -- Other jobs must have succeeded between these failures. Otherwise each job that still backs off after an outage would count.
+      -- Require other jobs to have succeeded between these failures. Otherwise we would report every job that is still backing
+      -- off after an outage.
       exists (
         select from minutes m
         where (m.queue, m.type, m.cause) = (a.queue, a.type, a.cause) and m.good > 0 and m.at > f.first_at and m.at + interval '1 minute' <= f.last_at
@@ -141,10 +147,10 @@ as $$
   select 'failing', a.queue, c.since, c.since + interval '1 minute', c.jobs,
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
       'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
-        -- The sample holds at least 50 retrying jobs, so 50 are enough if 90 % of the attempts fail. Jobs that all failed at the
-        -- same moment, as when a deploy ends their worker, aren't an outage yet.
+        -- The sample may be cut off at 50 retrying jobs, so 50 count as a majority when 90 % of attempts are failing. Failures
+        -- that all happened at the same moment, for example when a deploy killed a worker, aren't an outage yet.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
-        -- One job or one tenant says nothing about the others, however quiet they are.
+        -- Failures of a single job or tenant don't prove an outage, even if there is no other traffic.
         when c.cause = 'attempts' and n.jobs > 1
           and n.subjects > (n.has_key and (select q.key_mode = 'fair' from leasehold.queues q where q.name = a.queue) is true)::int
           then greatest(c.since, a.last_success_at + interval '4 minutes')
@@ -162,7 +168,8 @@ as $$
     ('some_jobs', l.since, l.jobs, l.job_id, date_bin('1 minute', statement_timestamp(), 'epoch') - interval '3 minutes')
   ) c (cause, since, jobs, job_id, new_from)
   cross join lateral (
-    -- Keys and jobs that were already failing while others succeeded say nothing about those others.
+    -- Only count keys and jobs that started failing recently. If they were already failing while other jobs succeeded, they
+    -- aren't evidence of an outage.
     select count(*) as subjects, bool_or(k.has_key) as has_key, sum(k.jobs) as jobs, max(k.last_at) - min(k.first_at) as span,
       (array_agg(k.job_id))[:20] as samples
     from (
@@ -194,15 +201,16 @@ as $$
     ) then 4 else 16 end
   ) e (ends_at)
   cross join lateral (values
-    -- Three standard deviations above 5 %, because a steady 3 % often exceeds 5 % of a few jobs.
+    -- Require three standard deviations above 5 %, because a steady failure rate of 3 % often exceeds 5 % in a small sample.
     (s.first_at, s.good, s.bad, null, s.cause <> 'ends' or s.bad >= 0.05 * s.window_total + 3 * sqrt(0.05 * s.window_total)),
-    -- The same test of chance as for attempts. One kind of step is never most of the work.
+    -- Rule out chance with the same test as for attempts. Errors in a single kind of step never count as an outage, because that
+    -- step is only part of the work.
     (s.outage_at, s.outage_good, s.outage_bad, s.outage_at + interval '1 minute', s.step_kind = '' and s.cause <> 'sla'
       and s.outage_bad - s.outage_good >= greatest(3,
         ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.2, (s.all_bad - s.outage_bad + 1) / (s.all_good + 12)))))
   ) w (since, good, bad, critical_at, is_problem)
   cross join lateral (values
-    -- The first deaths show as "dead" at once.
+    -- A streak of dead jobs can wait 2 minutes, because those jobs are reported as a "dead" problem immediately.
     (case s.cause when 'sla' then 'late' else 'failing' end, w.since + case s.cause when 'ends' then interval '2 minutes' else '1 minute' end),
     (null, e.ends_at)
   ) f (kind, begins_at)
@@ -210,8 +218,8 @@ as $$
     and w.bad >= case when s.cause in ('sla', 'expiry') then 1 when s.cause = 'step' and s.step_kind = '' then 10 else 3 end
 $$;
 
--- leasehold.common_error: the most common {"type", "step", "error_code", "version"} among the last errors of a finding's "samples",
--- or of the 20 newest dead jobs. Internal.
+-- leasehold.common_error: returns a finding's most common error as {"type", "step", "error_code", "version"}. It looks at the
+-- last error of each job in the finding's "samples", or of the 20 newest dead jobs. Internal.
 create or replace function leasehold.common_error(f leasehold.finding) returns jsonb
 language sql
 stable
@@ -254,8 +262,9 @@ as $$
   limit 1
 $$;
 
--- leasehold.recent_stats: the stats of p_queues, and of the queues with a bad end in the last 16 minutes. Of the events that are not
--- counted yet, it reads the newest 5,000. The stats keep minutes for three hours. For earlier times, only successes count. Internal.
+-- leasehold.recent_stats: returns the stats for p_queues, and for any queue with a bad final outcome in the last 16 minutes. It
+-- includes the newest 5,000 events that haven't been rolled up yet. Per-minute stats are kept for three hours, and before that
+-- only successes are reported. Internal.
 create or replace function leasehold.recent_stats(p_queues text[]) returns setof leasehold.stats
 language sql
 stable
@@ -275,7 +284,7 @@ as $$
   )
   select m.* from minutes m where (table queues) <> '{}' and m.fingerprint = '' and m.queue = any ((table queues)::text[])
   union all
-  -- An older two-hour bucket that went mostly well becomes one success in its last minute, 119 minutes after its start.
+  -- If an older two-hour bucket had mostly good outcomes, report it as a single success in the bucket's last minute.
   select s.step_seconds, least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), s.queue, s.type, s.fingerprint,
     1 as done, 0 as retried, 0 as dead, 0 as waits, 0 as runs, s.first_at, s.last_at, s.last_job_id, s.waited, 0 as expired, s.caught, 0 as late,
     s.step_kind, s.step_sample, s.added
@@ -284,7 +293,8 @@ as $$
     and s.fingerprint = '' and s.step_kind = '' and s.done + s.waited >= greatest(s.retried + s.dead, 1)
 $$;
 
--- leasehold.key_successes: {"<queue> <key>": its latest success}, from the newest 5,000 events. Internal.
+-- leasehold.key_successes: maps "<queue> <key>" to the time of that ordering key's latest success, based on the newest 5,000
+-- events. Internal.
 create or replace function leasehold.key_successes() returns jsonb
 language sql
 stable
@@ -295,9 +305,9 @@ as $$
   where e.type = 'completed' and j.key is not null
 $$;
 
--- leasehold.tried_jobs: the live jobs of a queue that have already had an attempt. The index job_state_stopped_by_age lists those
--- that back off, but not by queue, and not the others, such as parents that wait. A retry is due soon or was due lately, so this
--- reads p_cap + 1 jobs per lane on either side of now. Internal.
+-- leasehold.tried_jobs: samples a queue's unfinished jobs that have already had an attempt. The index job_state_stopped_by_age
+-- doesn't help, because it isn't ordered by queue and omits jobs that aren't backing off, such as waiting parents. A retry's due
+-- time is close to the current time, so we read p_cap + 1 jobs per lane on either side of now. Internal.
 create or replace function leasehold.tried_jobs(p_queue text, p_cap int)
 returns setof leasehold.job_state
 language plpgsql
@@ -336,8 +346,9 @@ begin
 end
 $$;
 
--- leasehold.tried_in_lists: the jobs at the front of wait lists that have already had an attempt, since a retry returns there. They
--- have no due time there, so a long list would hide them from leasehold.tried_jobs. Internal.
+-- leasehold.tried_in_lists: samples the jobs in wait lists that have already had an attempt. It reads the front of each list,
+-- because that is where a retry rejoins. These jobs have no due time, so leasehold.tried_jobs would miss them if the list is
+-- long. Internal.
 create or replace function leasehold.tried_in_lists(p_queues text[]) returns setof leasehold.job_state
 language sql
 stable
@@ -349,9 +360,9 @@ as $$
   where f.queue = any (p_queues) and s.fencing_token > 0 and s.run_at = 'infinity'
 $$;
 
--- leasehold.longest_waiting: the unfinished jobs of a queue that may have waited longest. No index has that order, because each job
--- would pay for it. So this reads both ends of each lane, the fronts of the wait lists, and the jobs of all queues that were added
--- first. Internal.
+-- leasehold.longest_waiting: samples the unfinished jobs in a queue that are likely to have waited longest. There is no index on
+-- waiting time, because maintaining it would slow down every job. Instead, we read both ends of each lane, the front of each wait
+-- list, and the oldest jobs across all queues. Internal.
 create or replace function leasehold.longest_waiting(p_queue text, p_cap int)
 returns table (job_id uuid, lane smallint, run_at timestamptz, type text, first_due_at timestamptz)
 language sql
@@ -383,13 +394,14 @@ as $$
     union
     select x.job_id, x.lane, x.run_at
     from (select y.* from leasehold.job_state y order by y.job_id limit p_cap) x
-    -- While any queue has watermarks, the primary key begins with many dead entries.
+    -- Skip this scan while any queue has watermarks, because the start of the primary key index is then full of dead entries.
     where x.queue = p_queue and x.lane <> leasehold.lane('dead') and not exists (select from leasehold.queues q where q.has_watermarks)
   ) s
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
 $$;
 
--- leasehold.first_due_at: when a job that was added for p_run_at first became due. An edit before then moves that time. Internal.
+-- leasehold.first_due_at: returns when a job first became due. This is p_run_at, its original due time, unless the job was
+-- rescheduled by an edit before that time. Internal.
 create or replace function leasehold.first_due_at(p_job_id uuid, p_run_at timestamptz) returns timestamptz
 language plpgsql
 stable
@@ -405,8 +417,9 @@ begin
 end
 $$;
 
--- leasehold.held_keys: the ordering keys of a queue whose jobs wait behind one that runs (late), or that is dead or needs a person
--- (blocked_key). `since` is its last sign of progress: its start, a step or output. Internal.
+-- leasehold.held_keys: finds a queue's ordering keys in which one job is holding up others. The kind is "late" if that job is
+-- running, and "blocked_key" if it is dead or needs a person. `since` is the job's last sign of progress, such as its start, a
+-- step or output. Internal.
 create or replace function leasehold.held_keys(p_queue text, p_slas jsonb, p_cap int)
 returns table (kind text, job_id uuid, since timestamptz, grace_period interval)
 language sql
@@ -440,14 +453,14 @@ as $$
         and x.run_at >= coalesce((select t.watermarks[6] from leasehold.trusted_watermarks(p_queue, statement_timestamp()) t), '-infinity')
     )
     and case when s.stop_reason is not null then q.key_after_death = 'block'
-        -- Nobody can free the key before the undos are over.
+        -- Don't report a job that is rolling back, because nobody can unblock its key until the undos have finished.
         and (select b.ended_at is null from leasehold.rollbacks b where b.job_id = s.job_id) is not true
       else q.paused_at is null and leasehold.sla(p_slas, (select j.type from leasehold.jobs j where j.id = w.job_id)) is null end
-  -- One job that makes progress is enough for its key.
+  -- Pick each key's most recently active job, because a key isn't stuck as long as one of its jobs is making progress.
   order by 1, s.ordering_key, 4, 3 desc
 $$;
 
--- leasehold.slas: {queue: {"sla:": seconds, "sla:<type>": seconds}} for the queues that have any. Internal.
+-- leasehold.slas: returns {queue: {"sla:": seconds, "sla:<type>": seconds}} for the queues that have an SLA. Internal.
 create or replace function leasehold.slas() returns jsonb
 language sql
 stable
@@ -457,7 +470,8 @@ as $$
   where q.sla_seconds is not null or exists (select from jsonb_each(q.declared) d where starts_with(d.key, 'sla:') and d.value <> 'null')
 $$;
 
--- leasehold.sla: the SLA of a type, or else its queue's SLA, or null. p_slas is the queue's entry in leasehold.slas. Internal.
+-- leasehold.sla: returns a type's SLA, falling back to its queue's SLA, or null if neither is set. p_slas is the queue's entry in
+-- leasehold.slas. Internal.
 create or replace function leasehold.sla(p_slas jsonb, p_type text) returns interval
 language sql
 immutable

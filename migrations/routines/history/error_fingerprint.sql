@@ -1,10 +1,11 @@
--- leasehold.error_fingerprint: what errors of one kind have in common. Only a failure pays for this. Internal.
+-- leasehold.error_fingerprint: computes the fingerprint that groups similar errors. It only runs on failures, so it adds no cost
+-- to successful jobs. Internal.
 --
--- For an error with a code of its own, it is that code, "@" and 8 hex digits for the kind of its step. Outside of a step, the result
--- is null for such an error, and the code serves as the fingerprint. Other errors get 12 hex digits.
+-- If the error has a specific code and was thrown in a step, the fingerprint is the code, "@", and 8 hex digits that identify the
+-- step's kind. If it was thrown outside a step, the result is null, and the code itself serves as the fingerprint.
 --
--- Those digits are a hash of the error's name, the app's function that threw it, and the kinds of its message, its root cause and
--- its step (p_step). So leasehold.stats never holds the text of a message.
+-- Any other error gets a hash of 12 hex digits, so that leasehold.stats never contains message text. The hash covers the error's
+-- name, the app function that threw it, and normalised forms of its message, root cause and step name (p_step).
 -- Example: select leasehold.error_fingerprint('{"code": "unknown", "message": "Gateway answered 401 for cus_4711"}');
 create or replace function leasehold.error_fingerprint(p_error jsonb, p_step text default null) returns text
 language plpgsql
@@ -21,7 +22,8 @@ begin
 end
 $$;
 
--- leasehold.error_matches: whether a filter selects a fingerprint. A code alone selects its errors in all steps. Internal.
+-- leasehold.error_matches: returns true if a fingerprint matches a filter. A bare error code matches that code in any step.
+-- Internal.
 create or replace function leasehold.error_matches(p_fingerprint text, p_filter text) returns boolean
 language sql
 immutable
@@ -29,9 +31,10 @@ as $$
   select p_fingerprint = p_filter or left(p_fingerprint, -8) = p_filter || '@'
 $$;
 
--- leasehold.app_function: the name of the function in the app's first frame of a JavaScript stack, or null. It leaves out all
--- that a build changes: file, line, class, the number in "send2" or "send$1", and names of up to three characters, which a
--- minifier may have chosen. shared/jobs/read-error.ts folds the same foreign frames. Internal.
+-- leasehold.app_function: returns the function name from the first app frame in a JavaScript stack trace, or null. It ignores
+-- anything that can change between builds: the file, line and class, the suffix in "send2" or "send$1", and names of up to three
+-- characters, which may be minified. It skips the same library and runtime frames that shared/jobs/read-error.ts collapses.
+-- Internal.
 create or replace function leasehold.app_function(p_stack text) returns text
 language plpgsql
 immutable
@@ -50,8 +53,9 @@ begin
 end
 $$;
 
--- leasehold.root_cause: the message of the last cause of an error, or else of the first error in an AggregateError. Null if there
--- is none, or if the error's own message repeats it. "fetch failed" says nothing without it. Internal.
+-- leasehold.root_cause: returns the message of an error's innermost cause, or else of the first error in an AggregateError. This
+-- distinguishes errors with a generic message such as "fetch failed". The result is null if there is no cause, or if the error's
+-- own message already includes it. Internal.
 create or replace function leasehold.root_cause(p_error jsonb) returns text
 language sql
 immutable
@@ -60,42 +64,42 @@ as $$
     then coalesce(p_error #>> '{causes,-1,message}', p_error #>> '{errors,0,message}') end
 $$;
 
--- leasehold.message_kind: the constant words of a message, and the names and numbers that say what went wrong.
--- An HTTP status counts because 401 needs a new key, and 503 only a retry. Internal.
+-- leasehold.message_kind: normalises an error message to its constant words, plus the names and numbers that identify what went
+-- wrong. For example, it keeps an HTTP status, because a 401 calls for a new API key, while a 503 only needs a retry. Internal.
 create or replace function leasehold.message_kind(p_message text) returns text
 language plpgsql
 stable
 strict
 as $$
 declare
-  -- Drizzle lists the values of a failed query, without quotes.
+  -- Cut off the parameter values that Drizzle appends, unquoted, when a query fails.
   v_message text collate "C" := split_part(p_message, e'\nparams: ', 1);
   v_words text;
 begin
-  -- An apostrophe within a word starts no quotation.
+  -- Remove quoted text. An apostrophe inside a word doesn't count as a quote.
   v_words := leasehold.constant_words(
     regexp_replace(v_message, e'"(?:[^"\\\\]|\\\\.)*"|`[^`]*`|“[^”]*”|‘[^’]*’|(?:^|\\W)''(?:[^'']|''\\w)*''(?!\\w)', ' ', 'g')
   );
   if v_words = '' then
-    -- All of it is quoted, as in a JSON response.
+    -- The whole message was quoted text, as in a JSON response, so use the words inside the quotes.
     v_words := leasehold.constant_words(translate(v_message, '"', ' '));
   end if;
   return concat_ws(
     e'\n', v_words,
-    -- Names in the errors of Postgres, and the reason in a JSON response.
+    -- Keep constraint, table and column names from Postgres errors, and the reason from a JSON response.
     (
       select leasehold.constant_words(string_agg(m.found[1], ' ' order by m.place))
       from regexp_matches(
         v_message, e'(?:constraint |relation |column |"(?:code|error|type|reason|message|detail)": ?)"([^"''`\\\\]*)', 'g'
       ) with ordinality m (found, place)
     ),
-    -- Names in the messages of Node. The key of an object may be an id.
+    -- Keep property and module names from Node errors. Property names are normalised too, because they may be ids.
     leasehold.constant_words(substring(v_message from e'(?:\\((?:reading|setting|evaluating)|property) [''"]([^''"]+)')),
     substring(v_message from e'Cannot find (?:module|package) [''"]([@a-z][^''":]*)[''"]'),
-    -- Which service is down. Its address may change, but its name and port stay.
+    -- Keep the host name or port, which identify the service that is down. Its IP address may change, so we ignore that.
     substring(v_message from e'getaddrinfo E[A-Z_]+ (\\S+)'),
     substring(v_message from e'connect E[A-Z]+ \\S*:([0-9]+)'),
-    -- Exit codes, and the error numbers of vendors and of mail servers.
+    -- Keep exit codes, and error numbers from third-party APIs and mail servers.
     substring(regexp_replace(lower(v_message), '(?:zip|postal|area|promo|coupon|discount|product|verification) code', '', 'g')
       from e'\\m(?:(?:code|errno|status|signal|smtp|exited with)[ :=("#]{1,3}|error [(#]?)(-?[0-9]{1,5})(?![.,:-]?\\w)'),
     substring(v_message from e'\\m([45][0-9][0-9])[ -][45]\\.[0-9]\\.[0-9]'),
@@ -110,29 +114,30 @@ begin
 end
 $$;
 
--- leasehold.constant_words: the words of a message that are the same for each job, in lower case. Internal.
+-- leasehold.constant_words: strips the parts of a message that vary from job to job, and returns the remaining words in lower
+-- case. Internal.
 create or replace function leasehold.constant_words(p_message text) returns text
 language sql
 immutable
 as $$
   select left(btrim(regexp_replace(lower(regexp_replace(
     p_message collate "C",
-    -- Amounts with a currency or a unit, and the names in dates.
+    -- Strip amounts with a currency or unit, and the names of weekdays and months.
     e'\\S*[0-9]\\S* (?:[A-Z]{3}|ms|s|min|h|[kKMG]i?B)\\M|\\m(?:USD|EUR|GBP|CHF|JPY|CAD|AUD)\\M'
     || e'|\\m(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun|Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\\M'
-    -- Whatever has a digit, masked keys, mail addresses, URLs, hosts, paths, and values after "=".
+    -- Strip words that contain a digit, masked keys, email addresses, URLs, hosts, paths, and values after "=".
     || e'|\\S*(?:[0-9@]|[*]{3}|://|::|\\.(?:com|net|org|io|dev|app|internal|local)\\M)\\S*|(?:^|\\s)/\\S+|=\\S+'
-    -- File names, but not "response.json is not a function".
+    -- Strip file names, but keep the method name in "response.json is not a function".
     || e'|\\S+\\.(?:mov|avi|mkv|webm|wav|ogg|flac|jpe?g|png|gif|webp|avif|heic|svg|tiff?|pdf|docx?|xlsx?|pptx?|[ct]sv|txt|md|xml|html?'
     || e'|jsonl?|ya?ml|zip|gz|tar|tmp|[cm]?js|MOV|AVI|WAV|JPE?G|PNG|HEIC|PDF|CSV|TXT|XML|ZIP)\\M(?! is not a function)'
-    -- Ids that happen to have no digit: cus_NffrFeUf, hex, and random letters.
+    -- Strip ids that happen to contain no digit, such as cus_NffrFeUf, hex strings and random letters.
     || e'|\\S*(?:[a-z]_[a-z]*[A-Z]|[a-f]{8}|(?:[a-z]{1,3}[A-Z]+){4})\\S*',
     ' ', 'g'
   )), e'(?:[\\x01-\\x40\\x5b-\\x60\\x7b-\\x7f]|€|£|¥)+', ' ', 'g')), 1000)
 $$;
 
--- leasehold.step_kind: what the steps of one place in the code have in common: their name without the words that look like ids.
--- It is a hash, because a name may hold personal data. Internal.
+-- leasehold.step_kind: returns a key that groups the steps created at the same place in the code. The key is the step name with
+-- any ids masked, and it is hashed because names may contain personal data. Internal.
 create or replace function leasehold.step_kind(p_name text) returns text
 language sql
 immutable
@@ -140,17 +145,18 @@ as $$
   select to_hex(hashtext(leasehold.step_pattern(p_name)))
 $$;
 
--- leasehold.step_pattern: the name of a step with "*" for each part that looks like an id: "page-7/save" is "page-*/save". Internal.
+-- leasehold.step_pattern: replaces each part of a step name that looks like an id with "*". For example, "save/page-7" becomes
+-- "save/page-*". Internal.
 create or replace function leasehold.step_pattern(p_name text) returns text
 language sql
 immutable
 as $$
   select regexp_replace(
-    -- A word that only ends in digits keeps its letters, as in "uploadToS3".
+    -- If a word merely ends in digits, like "uploadToS3", mask only the digits.
     regexp_replace(p_name collate "C", e'\\m((?![a-f]+[0-9])[a-z]{4,}(?:[A-Z][a-z]*)*)[0-9]+\\M', e'\\1*', 'g'),
-    -- URLs, mail addresses, hosts and file names.
+    -- Mask URLs, email addresses, hosts and file names.
     e'[a-z]+://\\S*|[^ /:#_-]*(?:@[^ /:]*|\\.(?:com|net|org|io|jpe?g|png|pdf|docx?|xlsx?|csv|txt|zip|mov)\\M)'
-    -- Words with a digit, hex, or the end of cus_NffrFeUf, and then the further parts of a UUID or a date.
+    -- Mask words that contain a digit, hex strings and the suffix in cus_NffrFeUf, along with the rest of a UUID or date.
     || e'|(?:[^ /:#_-]*(?:[0-9]|[a-f]{8})|(?<=_)[a-z]*[A-Z]+[a-z]+[A-Z])[^ /:#_-]*(?:[_-]+(?:[^ /:#_-]*[0-9A-Z][^ /:#_-]*|(?:[a-f]{4})+\\M))*',
     '*', 'g'
   )

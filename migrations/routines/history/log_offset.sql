@@ -1,14 +1,14 @@
--- Transaction ids that stay in order when the database moves to another server.
+-- These functions keep stored transaction ids in order when the database moves to another server.
 --
--- Feeds, charts and watermarks store transaction ids, and readers keep them in their cursors. But each server counts its own
--- transactions, so after a restore new ids may be lower than stored ones. Therefore every stored xid8 is the id of the server
--- plus 2^48 per generation, and each restore starts a new generation, before anything is written.
--- Routines take ids from log_xact_id, and snapshots from log_snapshot. All functions here are internal.
+-- Feeds, charts and watermarks store transaction ids, and readers keep them in their cursors. But each server has its own
+-- transaction counter, so after a restore, new ids may be lower than the stored ones. To prevent that, every stored xid8 is the
+-- server's transaction id plus 2^48 times a generation number, and each restore starts a new generation before anything is
+-- written. Routines must therefore get ids from log_xact_id, and snapshots from log_snapshot. All functions here are internal.
 
--- leasehold.log_offset: what is added to the transaction ids of this server.
--- It is declared immutable, because the generation does not change while the database is in use. So Postgres calls it once
--- per plan, and a job pays nothing for it. After changing the generation by hand, clear migrations.catalog_hash and run
--- migrate, which then writes the routines again, and so discards all plans.
+-- leasehold.log_offset: returns the offset to add to this server's transaction ids. The generation doesn't change while the
+-- database is in use, so the function is declared immutable, and Postgres calls it once per plan instead of once per job. If you
+-- change the generation by hand, clear migrations.catalog_hash and run migrate. That recreates the routines, which discards all
+-- cached plans.
 create or replace function leasehold.log_offset() returns bigint
 language plpgsql
 immutable
@@ -22,9 +22,10 @@ begin
 end
 $$;
 
--- leasehold.installation_mark: a text that changes with a restore, but not with a physical copy, which keeps the transaction
--- ids. A restore creates each constraint anew, with another oid and xmin. On two fresh servers these can be equal, so the mark
--- also has the id of the server, unless the provider hides it.
+-- leasehold.installation_mark: returns a string that changes when the database is restored from a dump. It doesn't change with a
+-- physical copy, which preserves transaction ids. The string contains a constraint's oid and xmin, because a restore recreates
+-- every constraint. These can coincide on two fresh servers, so it also contains the server's system identifier, unless the
+-- provider hides it.
 create or replace function leasehold.installation_mark() returns text
 language plpgsql
 stable
@@ -43,8 +44,8 @@ begin
 end
 $$;
 
--- leasehold.record_generation: stores a generation that has begun, so that the next restore starts another one. It does not
--- change the offset. migrate and each tick call it.
+-- leasehold.record_generation: saves the new generation number after a restore, so that the next restore increments it again.
+-- This doesn't change the current offset. It is called by migrate and on every tick.
 create or replace function leasehold.record_generation() returns void
 language sql
 as $$
@@ -53,7 +54,8 @@ as $$
   where g.only_row and g.mark <> leasehold.installation_mark()
 $$;
 
--- leasehold.log_xact_id: the id of this transaction, as it is stored. The planner inlines it.
+-- leasehold.log_xact_id: returns the current transaction id plus the generation's offset, which is the form that we store. The
+-- planner inlines it.
 create or replace function leasehold.log_xact_id() returns xid8
 language sql
 stable
@@ -62,8 +64,8 @@ as $$
     else (pg_current_xact_id()::text::bigint + leasehold.log_offset())::text::xid8 end
 $$;
 
--- leasehold.log_snapshot: the current snapshot, for comparisons with stored ids. All transactions of earlier generations have
--- ended in it. The planner inlines it.
+-- leasehold.log_snapshot: returns the current snapshot, shifted so that it can be compared with stored transaction ids. It treats
+-- all transactions from earlier generations as finished. The planner inlines it.
 create or replace function leasehold.log_snapshot() returns pg_snapshot
 language sql
 stable

@@ -1,16 +1,20 @@
--- Dedup, unique and debounce keys: whether a new job is added at all, and what becomes of the job that has its key.
+-- These functions implement dedup, unique and debounce keys. They decide whether a new job is added at all, and what happens to
+-- the existing job with the same key.
 --
--- Only transactions that add or revive a job lock these keys (lock_keys). Nobody locks the row of a running job for them. So an
--- open transaction delays no heartbeat and no report.
+-- These keys are only locked by transactions that add or revive a job (lock_keys), and checking a key doesn't lock a running
+-- job's row. An open transaction therefore doesn't delay heartbeats or reports.
 --
--- With "replace", the new job takes the place of the job that has the dedup key:
---   that job has not begun          it ends at once as cancelled
---   it is running                   the new job is parked until it has ended. It is not tried again, unless it makes progress
---   it has progress (has_begun.sql) the new job is parked until it has ended, with all its waits and retries
--- So a dedup key has at most two live jobs, and the second has after_job_id. Later jobs find, or replace, the second.
+-- With "replace", a new job takes over the dedup key. What happens depends on the old job:
+--   it has not begun                it is cancelled immediately
+--   it is running                   the new job is parked until the old job ends. The old job isn't retried unless it makes
+--                                   progress
+--   it has progress (has_begun.sql) the new job is parked until the old job ends, including all its waits and retries
+-- A dedup key therefore has at most two live jobs, and the second one has after_job_id set. Any later job is deduplicated against
+-- that second job, or replaces it.
 
--- leasehold.add_job_with_keys: adds one valid job, or finds its duplicate. Returns its row for leasehold.enqueue_batch. The
--- caller has locked its keys. The other parameters are those of leasehold.store_jobs. Internal.
+-- leasehold.add_job_with_keys: adds one validated job, or finds the existing job that it duplicates, and returns the result row
+-- for leasehold.enqueue_batch. The caller must have locked the job's keys. The other parameters are the same as for
+-- leasehold.store_jobs. Internal.
 create or replace function leasehold.add_job_with_keys(p_job jsonb, p_index int, p_now timestamptz, p_actor text, p_key_seq bigint)
 returns leasehold.enqueued_job
 language plpgsql
@@ -23,7 +27,7 @@ declare
   v_is_overdue boolean;
   v_tickets leasehold.tickets[];
   v_stored leasehold.enqueued_job;
-  -- The live job that has the dedup key.
+  -- The live job that currently holds the dedup key, if any.
   r leasehold.job_state;
 begin
   if n.debounce_key is not null then
@@ -31,10 +35,11 @@ begin
     n.on_duplicate := 'replace';
   end if;
 
-  -- 1. Is it a duplicate? If its id exists, this is a retry of an earlier call, which must not replace anything.
+  -- 1. Check for a duplicate. Skip this if the job's id already exists, because then this call is a retry and must not replace
+  --    anything.
   if not exists (select from leasehold.jobs j where j.id = n.id) then
     if n.unique_key is not null then
-      -- The lock keeps retention from deleting the job before the caller has read it.
+      -- Lock the existing job, so that retention can't delete it before the caller has read it.
       select j.id into v_duplicate_id from leasehold.jobs j
       where j.type = n.type and j.unique_key = n.unique_key
         and (j.queue = n.queue or leasehold.shares_unique_keys(j.id, n.queue, n.app))
@@ -60,7 +65,7 @@ begin
     return v_stored;
   end if;
 
-  -- 2. End the job that has the key, or wait behind it if it has begun.
+  -- 2. End the job that currently holds the key. If it has already begun, make the new job wait behind it instead.
   if r.job_id is null then
     null;
   elsif leasehold.has_begun(r) then
@@ -72,7 +77,8 @@ begin
     v_after_job_id := r.after_job_id;
     r.replaced_by := n.id;
     if r.waits_for is not null or r.has_steps then
-      -- An inherited ticket isn't passed on again if an attempt ran without reaching its step.
+      -- The new job inherits the old job's tickets (its places in wait lists). Drop a step's ticket if the old job inherited it
+      -- too, and then ran without reaching that step.
       select array_agg(t) into v_tickets from leasehold.tickets t
       where t.job_id = r.job_id and case t.step when '' then r.waits_for = leasehold.limit_wait()
         else r.fencing_token = 0 or exists (select from leasehold.steps x where x.job_id = r.job_id and x.name = t.step) end;
@@ -81,7 +87,7 @@ begin
     if r.ordering_key = n.ordering_key then
       p_key_seq := r.key_seq;
     end if;
-    -- Inherit the deadline of max_wait_seconds, unless the replaced job has already had an attempt. Waiting for a limit doesn't
+    -- Inherit the max_wait_seconds deadline, unless the replaced job has already had an attempt. Waiting for a limit doesn't
     -- count as an attempt.
     if n.debounce_key is not null and (r.fencing_token = 0 or r.attempt = 0 and (r.waits_for = leasehold.limit_wait() or v_tickets is not null)) then
       v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
@@ -92,7 +98,7 @@ begin
     perform leasehold.check_key_at_commit('dedup', n.queue, n.dedup_key, p_actor);
   end if;
 
-  -- 3. Store it.
+  -- 3. Store the new job.
   if n.debounce_key is not null then
     v_debounce_until := least(v_debounce_until, p_now + n.max_wait_seconds * interval '1 second', 'infinity');
     p_job := p_job || jsonb_build_object('dedup_key', n.dedup_key, 'run_at', greatest(
@@ -112,9 +118,10 @@ begin
 end
 $$;
 
--- leasehold.shares_unique_keys: whether the unique keys of a stored job also count in another queue. They do if a deploy moved
--- its type to another queue, which we can tell because the same app has run the type in both queues. Internal.
---   p_app  the app whose code gives the type p_queue, or null
+-- leasehold.shares_unique_keys: returns true if a stored job's unique key also applies in another queue, p_queue. This is the
+-- case when a deploy has moved the job's type between the queues, which we detect by checking that the same app has run the type
+-- in both. Internal.
+--   p_app  the app whose code assigns the type to p_queue, or null
 create or replace function leasehold.shares_unique_keys(p_job_id uuid, p_queue text, p_app text) returns boolean
 language plpgsql
 stable
@@ -127,8 +134,8 @@ begin
 end
 $$;
 
--- leasehold.app_of_type: the app that has run a type in a queue, or null if several have. If no app has, it returns p_app, as
--- named by the producer, because a new version may add jobs before its first worker has declared anything. Internal.
+-- leasehold.app_of_type: returns the app that has run a job type in a queue, or null if several apps have. If none has, it falls
+-- back to the producer's p_app, because a new version may enqueue jobs before its first worker has declared its types. Internal.
 create or replace function leasehold.app_of_type(p_type text, p_queue text, p_app text) returns text
 language sql
 stable
@@ -138,19 +145,20 @@ as $$
   where v.types ->> p_type = p_queue
 $$;
 
--- leasehold.dedup_problem: why the new job n can neither be a duplicate of the live job r nor replace it, or null. Internal.
+-- leasehold.dedup_problem: checks whether the new job n may be deduplicated against the live job r, or replace it. It returns an
+-- error message if not, and otherwise null. Internal.
 create or replace function leasehold.dedup_problem(n leasehold.new_job, r leasehold.job_state) returns text
 language plpgsql
 as $$
 declare
   v_type constant text := (select j.type from leasehold.jobs j where j.id = r.job_id);
 begin
-  -- One of the two would never run, and its caller would get the result of the other.
+  -- Reject two types with the same key, because one job would never run, and its caller would get the other job's result.
   if v_type <> n.type then
     return format('dedup_key: a job of type "%s" in the same queue already has this key; include the type in the key, or give "%s" its own queue', v_type, n.type);
   end if;
-  -- A job that adds its own next run would run only once. Children and listeners have an origin, and cannot choose "replace".
-  -- shared/jobs/enqueue.ts knows this error by its text.
+  -- If a job enqueues its own next run with the same key, deduplication would silently drop that run. Children and listeners,
+  -- which have an origin, are exempt because they can't use "replace". shared/jobs/enqueue.ts matches this error by its text.
   if n.added_by in (r.job_id, r.after_job_id) and n.on_duplicate is null and n.origin is null then
     return 'dedup_key: the running job already holds this key, so nothing would be added; pass onDuplicate: ''replace'' to run the new job after it, or ''return'' to add nothing';
   end if;
@@ -163,8 +171,8 @@ begin
 end
 $$;
 
--- leasehold.job_of_dedup_key: the newest live job with a dedup key, or null. Internal.
--- A job that has not begun is locked, so it starts after the caller's commit, and sees the caller's rows.
+-- leasehold.job_of_dedup_key: returns the newest live job with a dedup key, or null. If that job hasn't begun, we lock it, so
+-- that it starts after the caller commits and sees the caller's writes. Internal.
 create or replace function leasehold.job_of_dedup_key(p_queue text, p_key text) returns leasehold.job_state
 language plpgsql
 as $$
@@ -181,12 +189,12 @@ begin
 end
 $$;
 
--- leasehold.lock_if_waiting: locks a job that the caller has read, if it waits to be claimed. Returns its current row. Internal.
---   p_if_begun  lock it even if it has begun
--- If the job starts while we wait for its lock, we must release the lock, or it would block the worker. That takes a
--- subtransaction, but Postgres caches only 64 committed ones per transaction, and more slow down all sessions. So after 16, we
--- always roll back, and lock again without waiting. If a whole claim fits into that gap, the job's heartbeats and report wait
--- for the caller's commit.
+-- leasehold.lock_if_waiting: locks the job r, but only if it is still waiting to be claimed. Returns its current row. Internal.
+--   p_if_begun  if true, lock a waiting job even if it has already begun
+-- If the job starts while we are waiting for its lock, we must release the lock again, or we would block the worker. Releasing a
+-- row lock requires a subtransaction. But Postgres only caches 64 committed subtransactions per transaction, and an overflow
+-- slows down all sessions. So after the first 16, we always roll the subtransaction back, and then retake the lock without
+-- waiting. If a whole claim runs in that short gap, the job's heartbeats and report are blocked until the caller commits.
 create or replace function leasehold.lock_if_waiting(r leasehold.job_state, p_if_begun boolean) returns leasehold.job_state
 language plpgsql
 as $$
@@ -195,7 +203,7 @@ declare
   v_seen leasehold.job_state;
 begin
   while r.stop_reason is null and r.lane <> leasehold.lane('leased') and (p_if_begun or not leasehold.has_begun(r)) loop
-    -- Each claim raises the fencing token, so with the same token, the job still waits.
+    -- Every claim increments the fencing token, so if the token is unchanged, the job is still waiting.
     v_seen := r;
     begin
       select s.* into r from leasehold.job_state s where s.job_id = v_seen.job_id for no key update;
@@ -217,9 +225,10 @@ begin
 end
 $$;
 
--- leasehold.take_position: a debounced job that is past max_wait_seconds takes the queue position of the job r that it has
--- replaced. Otherwise each replacement would go to the back of a busy queue, and with steady input none would start. Internal.
--- Low watermarks and ordering keys stay right, because one commit swaps two rows with the same lane, time and key.
+-- leasehold.take_position: moves a debounced job that is past max_wait_seconds to the queue position of r, the job that it
+-- replaced. Otherwise each replacement would go to the back of a busy queue, and under steady input the job would never start.
+-- This is safe for low watermarks and ordering keys, because a single commit swaps two rows with the same lane, due time and key.
+-- Internal.
 create or replace function leasehold.take_position(p_job_id uuid, r leasehold.job_state, p_actor text) returns void
 language plpgsql
 as $$
@@ -234,8 +243,9 @@ begin
 end
 $$;
 
--- leasehold.hand_over_dedup_key: decides between the two jobs of a dedup key, during a commit. Returns 1 if the second no longer
--- waits for the first, else 0; null if another transaction has locked one of them. Internal: check_keys calls it.
+-- leasehold.hand_over_dedup_key: runs at commit time, and passes a dedup key from its first job to the replacement if it can.
+-- Returns 1 if it unblocked the replacement, 0 if not, and null if another transaction has locked either job. Internal:
+-- check_keys calls it.
 create or replace function leasehold.hand_over_dedup_key(p_queue text, p_key text, p_actor text) returns int
 language plpgsql
 as $$
@@ -261,8 +271,8 @@ begin
   end if;
 
   if leasehold.has_begun(v_first) then
-    -- With replaced_by, the end of the first job checks this key again. cancel_requested_by prevents its retry, but without
-    -- cancel_requested_at, its worker is not asked to stop.
+    -- Setting replaced_by makes us check this key again when the first job ends. Setting cancel_requested_by prevents a retry. We
+    -- leave cancel_requested_at null, so that the worker isn't asked to stop.
     if v_first.cancel_requested_by is null and not leasehold.has_progress(v_first.job_id) then
       v_first.cancel_requested_by := p_actor;
       v_first.cancel_reason := 'replaced';
@@ -288,10 +298,10 @@ begin
 end
 $$;
 
--- leasehold.lock_keys: locks dedup and unique keys by their ids (leasehold.key_lock_id) until the end of the transaction. Call it
--- before locking any row. Internal.
--- An insert into a unique index waits for an open transaction that inserted the same value, even if that transaction deleted the
--- row again. Unlike advisory locks, such locks take no room in the server's memory, so a transaction can have any number of them.
+-- leasehold.lock_keys: locks dedup and unique keys, given their ids from leasehold.key_lock_id, until the transaction ends. Call
+-- it before locking any row. It works by inserting a row and deleting it again. Another insert of the same value into the unique
+-- index still has to wait for our transaction. Unlike advisory locks, these locks use no shared memory, so a transaction can hold
+-- any number of them. Internal.
 create or replace function leasehold.lock_keys(p_ids bigint[]) returns void
 language plpgsql
 as $$
@@ -306,7 +316,8 @@ begin
 end
 $$;
 
--- leasehold.unique_lock_id: the id of the lock for a unique key, which belongs to a type in all its queues. Internal.
+-- leasehold.unique_lock_id: returns the lock id for a unique key. The lock is scoped to the job type, across all queues.
+-- Internal.
 create or replace function leasehold.unique_lock_id(p_type text, p_key text) returns bigint
 language plpgsql
 immutable
@@ -316,7 +327,7 @@ begin
 end
 $$;
 
--- leasehold.lock_dedup_keys: locks the dedup keys of these stored jobs, before they become live again. Internal.
+-- leasehold.lock_dedup_keys: locks the dedup keys of existing jobs. Call it before making the jobs live again. Internal.
 create or replace function leasehold.lock_dedup_keys(p_job_ids uuid[]) returns void
 language plpgsql
 as $$

@@ -1,7 +1,7 @@
--- Defines when a job counts as having begun. Until then, dropping it leaves nothing half done. So it may expire, a newer job
--- may replace it, and a cancel with unless_started ends it.
+-- This file defines when a job counts as having begun. Before that point, the job can be dropped without leaving work half done,
+-- so it can expire, be replaced by a newer job, or be cancelled with unless_started.
 
--- leasehold.has_begun: whether a job is running, or an attempt has left progress. Internal.
+-- leasehold.has_begun: returns true if a job is running, or if an earlier attempt made progress. Internal.
 create or replace function leasehold.has_begun(r leasehold.job_state) returns boolean
 language plpgsql
 stable
@@ -11,9 +11,9 @@ begin
 end
 $$;
 
--- leasehold.has_progress: whether a job has work that its next attempt must continue: a finished step, a wait, or a step with a
--- check or an undo that may have taken effect. Any other step that only waits for its retry or for a limit does not count, just
--- as a plain job that waits for these has not begun. Internal.
+-- leasehold.has_progress: returns true if a job has partial work that its next attempt must continue. That means a finished step,
+-- a wait, or a step that has a check or an undo and may have taken effect. Other steps don't count while they are only waiting
+-- for a retry or a limit, because a job without steps wouldn't count as begun in that situation either. Internal.
 create or replace function leasehold.has_progress(p_job_id uuid) returns boolean
 language sql
 stable

@@ -1,6 +1,6 @@
--- leasehold.check_new_jobs: checks the jobs of leasehold.enqueue_batch in one pass, and raises LH001 for the first invalid
--- one. Returns what the batch needs: its queues, the locks of its dedup and unique keys (null: none), and whether it has
--- ordering keys. Internal.
+-- leasehold.check_new_jobs: validates the jobs for leasehold.enqueue_batch in one pass, and raises LH001 for the first invalid
+-- job. It returns the batch's queues, the lock ids for its dedup and unique keys (null if there are none), and whether any job
+-- has an ordering key. Internal.
 create or replace function leasehold.check_new_jobs(
   p_jobs jsonb,
   p_now timestamptz,
@@ -11,9 +11,10 @@ create or replace function leasehold.check_new_jobs(
 language plpgsql
 as $$
 declare
-  -- This copies the list. If it came compressed from a table, Postgres would otherwise unpack it again for each job.
+  -- Force a copy of the array. If it came from a table in compressed form, Postgres would otherwise decompress it again for each
+  -- job.
   v_jobs constant jsonb := p_jobs || '[]';
-  -- A plain job has only these fields, and skips the rules of all others.
+  -- If a job has only these basic fields, we skip the validation of all other options.
   v_plain constant text[] := '{id, queue, type, payload, nonce, build, app, declared}';
   v_max_checked constant int := 200;
   v_checked text[] := '{}';
@@ -23,13 +24,14 @@ declare
   i leasehold.new_job;
 begin
   has_ordering_keys := false;
-  -- A loop prepares only the expressions that it reaches. A query would prepare all rules in each call.
+  -- A loop is faster here, because PL/pgSQL only prepares the expressions that it reaches. A single query would prepare every
+  -- rule on every call.
   for v_index in 0 .. jsonb_array_length(v_jobs) - 1 loop
     v_job := v_jobs -> v_index;
     i := jsonb_populate_record(null::leasehold.new_job, v_job);
     v_problem := case
       when i.id is null or get_byte(uuid_send(i.id), 6) >> 4 <> 7 or get_byte(uuid_send(i.id), 8) >> 6 <> 2 then 'id: must be a UUID version 7'
-      -- Its first 48 bits are milliseconds since 1970.
+      -- The id's first 48 bits are a Unix timestamp in milliseconds.
       when abs(('x' || encode(uuid_send(i.id), 'hex'))::bit(48)::bigint - date_part('epoch', p_now) * 1000) > 86400000
         then 'id: the time in the UUID must be within a day of the database clock'
       else 'payload: ' || leasehold.json_problem(i.payload, 1048576)
@@ -45,7 +47,7 @@ begin
         key_locks := key_locks || leasehold.unique_lock_id(i.type, i.unique_key);
       end if;
     end if;
-    -- Most jobs of a batch have the same queue and type, so we remember which ones we have checked.
+    -- Most jobs in a batch have the same queue and type, so cache the combinations that we have already checked.
     v_target := row(i.queue, i.type, i.by_token, i.lacks_definition)::text;
     if v_problem is null and v_target <> all (v_checked) then
       v_problem := leasehold.target_problem(i);
@@ -59,7 +61,7 @@ begin
 end
 $$;
 
--- leasehold.option_problem: the rule that the options of a new job break, or null. Internal.
+-- leasehold.option_problem: validates a new job's options, and returns an error message, or null if they are valid. Internal.
 create or replace function leasehold.option_problem(i leasehold.new_job, p_now timestamptz) returns text
 language plpgsql
 stable
@@ -97,7 +99,8 @@ begin
 end
 $$;
 
--- leasehold.target_problem: why the caller may not add a job of this type to this queue, or null. Internal.
+-- leasehold.target_problem: checks that the caller may add a job of this type to this queue. It returns an error message if not,
+-- and otherwise null. Internal.
 create or replace function leasehold.target_problem(i leasehold.new_job) returns text
 language plpgsql
 stable
@@ -114,7 +117,8 @@ begin
 end
 $$;
 
--- leasehold.with_for_all: gives each job these options and the "for_all" of the first job, unless it has its own. Internal.
+-- leasehold.with_for_all: merges p_options and the first job's "for_all" options into every job. A job's own options take
+-- precedence. Internal.
 create or replace function leasehold.with_for_all(p_jobs jsonb, p_options jsonb) returns jsonb
 language sql
 immutable
@@ -125,9 +129,9 @@ as $$
   ) a (options), jsonb_array_elements(p_jobs) with ordinality i (job, ord)
 $$;
 
--- leasehold.with_declared: a new job copies some settings from its queue. After a deploy, it may be added before any worker
--- has stored the new settings. So the producer sends them in "declared", and they become options of the job. A setting that is
--- already in queues.declared is ignored, because a person may have changed the queue since. Internal.
+-- leasehold.with_declared: turns the queue settings in each job's "declared" field into job options. A new job normally copies
+-- these settings from its queue, but right after a deploy, no worker may have stored the new values yet. So the producer sends
+-- them along. We ignore a value that is already in queues.declared, because a person may have overridden it since. Internal.
 create or replace function leasehold.with_declared(p_jobs jsonb) returns jsonb
 language plpgsql
 stable
@@ -135,7 +139,8 @@ as $$
 begin
   return (
     select jsonb_agg(i.job || (
-      -- A declared max_errors or max_crashes of null means no limit. In a job, null means the queue's setting, so use the maximum.
+      -- A declared max_errors or max_crashes of null means no limit. But as a job option, null would fall back to the queue's
+      -- setting, so use the maximum instead.
       select coalesce(jsonb_object_agg(d.key, case d.value when 'null' then '100' else d.value end), '{}')
       from jsonb_each(i.job -> 'declared') d
       where i.job ->> d.key is null and d.value is distinct from q.declared -> d.key
@@ -146,9 +151,9 @@ begin
 end
 $$;
 
--- leasehold.new_job_options: the names of the fields of the type leasehold.new_job. Internal.
--- It is declared immutable, so Postgres reads the catalogue once per plan. Only a migration changes the type, and that discards
--- all plans.
+-- leasehold.new_job_options: returns the field names of the type leasehold.new_job. It is declared immutable, so that Postgres
+-- reads the catalogue only once per plan. That is safe because only a migration changes the type, and migrating discards all
+-- cached plans. Internal.
 create or replace function leasehold.new_job_options() returns text[]
 language plpgsql
 immutable
@@ -163,7 +168,8 @@ begin
 end
 $$;
 
--- leasehold.debounce_problem: the rule that the debounce options of a new job break, or null. Internal.
+-- leasehold.debounce_problem: validates a new job's debounce options, and returns an error message, or null if they are valid.
+-- Internal.
 create or replace function leasehold.debounce_problem(i leasehold.new_job) returns text
 language plpgsql
 stable
@@ -181,8 +187,9 @@ begin
 end
 $$;
 
--- leasehold.debounce_dedup_key: the dedup key of a debounced job. It has the type, so that jobs of different types in one queue
--- do not replace each other. Like every dedup key, it has at most 200 characters. Internal.
+-- leasehold.debounce_dedup_key: builds the dedup key for a debounced job. The key includes the type, so that different types in
+-- the same queue don't replace each other's jobs. A long key is shortened with a hash to fit the limit of 200 characters.
+-- Internal.
 create or replace function leasehold.debounce_dedup_key(p_type text, p_key text) returns text
 language plpgsql
 immutable
@@ -194,7 +201,7 @@ begin
 end
 $$;
 
--- leasehold.tags_problem: why a JSON value is not a valid list of tags, or null when it is valid. Internal.
+-- leasehold.tags_problem: validates a JSON list of tags, and returns an error message, or null if it is valid. Internal.
 create or replace function leasehold.tags_problem(p_tags jsonb) returns text
 language sql
 immutable
@@ -209,7 +216,7 @@ return case
   ) then 'tags: each tag must be a string of 1 to 100 characters, with no control characters'
 end;
 
--- leasehold.with_defaults: a payload with the values that its schema has filled in. Internal.
+-- leasehold.with_defaults: writes the schema defaults in p_defaults into a payload, and returns the result. Internal.
 --   p_defaults  [{"path": ["items", "0", "key"], "value": …}], or null
 create or replace function leasehold.with_defaults(p_payload jsonb, p_defaults jsonb) returns jsonb
 language plpgsql
@@ -219,7 +226,7 @@ declare
   d record;
 begin
   for d in select * from jsonb_to_recordset(p_defaults) as x (path text[], value jsonb) loop
-    -- If the id belongs to another job, its payload may have any shape, on which jsonb_set could fail.
+    -- Check the path first. If the caller reused an unrelated job's id, the payload may have any shape, and jsonb_set could fail.
     if jsonb_typeof(p_payload #> trim_array(d.path, 1)) = 'object' then
       p_payload := jsonb_set(p_payload, d.path, coalesce(d.value, 'null'));
     end if;

@@ -1,5 +1,5 @@
--- leasehold.new_job_id: creates a UUID version 7, for producers that add jobs by SQL. Works from Postgres 15 on.
--- Create it once per job and keep it: a repeated enqueue with the same id does not add a second job.
+-- leasehold.new_job_id: generates a version 7 UUID, for producers that add jobs in SQL. It works on Postgres 15 and later.
+-- Generate one id per job and reuse it if you retry the enqueue, so that the job isn't added twice.
 -- Example: select leasehold.enqueue(leasehold.new_job_id(), 'emails', 'email.send', '{"to": "a@example.com"}');
 create or replace function leasehold.new_job_id() returns uuid
 language sql
@@ -13,7 +13,8 @@ return overlay(
 )::uuid;
 comment on function leasehold.new_job_id is 'roles: producer';
 
--- leasehold.min_job_id: the smallest UUID whose version 7 time is p_at. It turns a search by time into one by id.
+-- leasehold.min_job_id: returns a lower bound for the version 7 UUIDs generated at p_at, so that a time range can be searched as
+-- an id range.
 -- Example: select leasehold.min_job_id('2026-11-30T00:00:00Z');
 create or replace function leasehold.min_job_id(p_at timestamptz) returns uuid
 language sql
@@ -23,7 +24,7 @@ return (
   lpad(to_hex(floor(extract(epoch from p_at) * 1000)::bigint), 12, '0') || '00000000000000000000'
 )::uuid;
 
--- leasehold.job_id_time: the time in a UUID version 7 (RFC 9562 §5.7), or null for any other id.
+-- leasehold.job_id_time: extracts the timestamp from a version 7 UUID (RFC 9562 §5.7), or returns null for any other id.
 -- Example: select leasehold.job_id_time('019ad2c0-5a00-7000-8000-000000000000');
 create or replace function leasehold.job_id_time(p_id uuid) returns timestamptz
 language sql

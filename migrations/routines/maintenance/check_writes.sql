@@ -1,9 +1,11 @@
--- leasehold.check_writes: fails or hangs if the database takes no writes. It does nothing within a second of its last success.
+-- leasehold.check_writes: fails or hangs if the database isn't accepting writes. It is a no-op if it succeeded less than a second
+-- ago.
 --
--- Updating a row shows that the database is not read-only, or waiting for a standby. But it works on a full disk too, because the
--- row stays in its page. So this also fills ten new pages beside the jobs, and rolls that back (docs/internals/health.md).
+-- Updating a row proves that the database is neither read-only nor stuck waiting for a standby. But the update succeeds even on a
+-- full disk, because the row stays in its page. So the function also writes ten new pages in the jobs table's tablespace, and
+-- rolls that back (docs/internals/health.md).
 --
--- Raises the error of Postgres, such as 25006 or 53100. Example: select leasehold.check_writes();
+-- Raises the underlying Postgres error, such as 25006 or 53100. Example: select leasehold.check_writes();
 create or replace function leasehold.check_writes()
 returns void
 language plpgsql
@@ -20,7 +22,7 @@ begin
     raise exception 'roll back';
   exception
     when disk_full or io_error then raise;
-    -- Besides our own error, this may be an event trigger that forbids new tables, which isn't an outage.
+    -- Ignore our own 'roll back' error and any other. For example, an event trigger may forbid new tables, which isn't an outage.
     when others then null;
   end;
 end

@@ -1,10 +1,11 @@
--- The chart of the backlog. No event says that a job has become due, so the roll-up samples what waits. Each waiting job also tells
--- since when it has waited, which fills in the steps without a sample. So the numbers can be too low, but the chart never shows a
--- drained backlog as lasting through an hour in which the database slept.
+-- These functions provide the backlog chart. No event is logged when a job becomes due, so the stats roll-up samples the waiting
+-- jobs instead. We also know how long each sampled job has been waiting, and use that to backfill time buckets that have no
+-- sample. This can undercount. But unlike carrying the last sample forward, it never shows a backlog that had already drained
+-- while the database was asleep.
 
--- leasehold.read_backlog: the backlog of a range. The parameters are those of leasehold.read_stats.
--- Returns {"count", "oldest_at"} of the work that waits now, and "series": the most that was seen in each step, added up over
--- the queues. Steps of less than a minute have the value of their minute.
+-- leasehold.read_backlog: returns the backlog over a time range. The parameters are the same as for leasehold.read_stats.
+-- Returns {"count", "oldest_at"} for the current backlog, plus a "series" with one value per time bucket: the sum of each queue's
+-- peak backlog. Buckets shorter than a minute get the value for the whole minute.
 -- Example: select leasehold.read_backlog(60, date_trunc('hour', now()), 60, null);
 create or replace function leasehold.read_backlog(p_step_seconds int, p_from timestamptz, p_steps int, p_queues jsonb) returns jsonb
 language sql
@@ -36,8 +37,8 @@ as $$
 $$;
 comment on function leasehold.read_backlog is 'roles: reader';
 
--- leasehold.sample_backlog: stores the backlog for steps of these lengths, unless this minute already has a sample. Without a
--- backlog, it writes nothing. Internal: roll_up_stats calls it, with the cursor locked.
+-- leasehold.sample_backlog: stores a sample of the backlog for each bucket size in p_steps. It writes nothing if there is no
+-- backlog, or if the current minute already has a sample. Internal: roll_up_stats calls it, with the cursor locked.
 create or replace function leasehold.sample_backlog(p_steps int[]) returns void
 language plpgsql
 as $$
@@ -52,9 +53,9 @@ begin
 end
 $$;
 
--- leasehold.count_backlog: the jobs that are due but don't run, and the jobs and steps in the wait lists of limits. For each minute
--- in which some began to wait, "since" has the first such time, and "jobs" their number. It counts up to 10,000 per queue, and
--- 100,000 in all. Internal.
+-- leasehold.count_backlog: counts each queue's jobs that are due but not running, plus the jobs and steps that are waiting for
+-- shared limits. They are grouped by the minute in which they started waiting. "since" holds each group's earliest time, and
+-- "jobs" holds its size. Counting stops at 10,000 per queue, and 100,000 in total. Internal.
 create or replace function leasehold.count_backlog(p_queues jsonb) returns table (queue text, since timestamptz[], jobs int[])
 language sql
 stable
@@ -95,8 +96,8 @@ as $$
   group by 1
 $$;
 
--- leasehold.backlog_steps: how much of a row of leasehold.count_backlog was already waiting in each of the last 84 steps. No chart
--- has more steps. Internal.
+-- leasehold.backlog_steps: takes a row from leasehold.count_backlog, and returns how many of those jobs were already waiting in
+-- each of the last 84 time buckets, which is the most that any chart shows. Internal.
 create or replace function leasehold.backlog_steps(p_queue text, p_since timestamptz[], p_jobs int[], p_step_seconds int)
 returns setof leasehold.backlog_stats
 language sql
