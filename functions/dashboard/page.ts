@@ -1,13 +1,13 @@
 /**
- * What all pages of the dashboard share. A proxy may serve them under another path, which no header reliably tells. So pages,
- * forms and redirects name only relative addresses.
+ * The HTML layout and headers shared by all dashboard pages. A proxy may serve the pages under a different path, and no request
+ * header reliably reveals that path. So all pages, forms and redirects use relative URLs.
  */
 import { html } from 'hono/html';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 
 import type { RouteContext } from '../http/route.ts';
 
-/** Load only files of this origin, never run text as code, and let no other site show the page in a frame. */
+/** The Content Security Policy. It only allows same-origin resources, and blocks inline scripts, `eval` and framing. */
 const POLICY = [
   "default-src 'none'",
   "script-src 'self'",
@@ -23,7 +23,7 @@ const POLICY = [
 
 type Html = ReturnType<typeof html>;
 
-/** Renders a page of the dashboard, with the headers that all its pages need. */
+/** Renders a dashboard page and sets its security headers. */
 export function dashboardPage(
   context: RouteContext,
   page: { readonly title: string; readonly head?: Html; readonly body: Html },
@@ -52,14 +52,15 @@ export function dashboardPage(
   );
 }
 
-/** Returns the address of the script or the style, relative to the requested page. */
+/** Returns the URL of the script or stylesheet, relative to the requested page. */
 export function toAssetAddress(context: RouteContext, name: string): string {
-  // From `/ops/queue`, no relative path leads below it without naming `queue`. A query does.
+  // Use a query parameter on the root page. From `/ops/queue`, a relative path to the assets would have to include `queue`, and
+  // we don't know that segment behind a proxy.
   if (countPathParts(context) === 0) return `?asset=${name}`;
   return `${'../'.repeat(context.req.path.split('/').length - 3)}assets/${name}`;
 }
 
-/** How many parts of the requested path come after the dashboard's own address: 2 for `/jobs/1`. */
+/** Counts the path segments after the dashboard's root. For example, `/jobs/1` has 2. */
 export function countPathParts(context: RouteContext): number {
   return context.req.path.split('/').filter(Boolean).length - 1;
 }

@@ -1,4 +1,4 @@
-/** The server side of the dashboard: one HTML page, its script and style, and the session. The script is in client/. */
+/** The dashboard's server routes: one HTML page, its script and stylesheet, and the session. The browser code is in client/. */
 import { html } from 'hono/html';
 
 import { placeOf } from '../../shared/lib/dashboard-pages.ts';
@@ -12,8 +12,8 @@ import { signIn, signInPage, signOut } from './sign-in.ts';
 import { sendSignal, signalPage } from './signal-url.ts';
 
 /**
- * The HTML page of the dashboard. It contains no data, so it is public. It must be, because browsers send no session cookie
- * with links from other sites. The page's own requests do send it.
+ * Serves the dashboard's HTML page. The page has to be public, because browsers don't send the session cookie when following a
+ * link from another site. This is safe because the page contains no data. Its own API requests do include the cookie.
  */
 const dashboardHome: Route = {
   method: 'GET',
@@ -23,26 +23,28 @@ const dashboardHome: Route = {
   handle: shell,
 };
 
-/** Serves the same page for every path of the dashboard. The script reads the path, and explains one that it doesn't know. */
+/** Serves the same page for every dashboard path. The client does the routing, and shows "Not found" for unknown paths. */
 const dashboardPath: Route = { ...dashboardHome, path: '/dashboard/*' };
 
 function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response | Promise<Response> {
   const depth = countPathParts(context);
   const asset = context.req.query('asset');
   if (depth === 0 && asset !== undefined) return serveAsset(context, asset);
-  // React Router resolves a relative `Location` itself, as if the requested path were a folder. So the redirects of the
-  // sign-in and the sign-out arrive below these. Only a whole path gets through it unchanged.
+  // React Router resolves a relative `Location` header itself, treating the requested path as a directory. As a result, our
+  // redirects end up under `/sign-in/` or `/sign-out/`. Redirect again with an absolute path, which React Router leaves
+  // unchanged.
   const { pathname, search } = new URL(context.req.url);
   const meant = /^\/dashboard\/sign-(?:in|out)(\/.*)/.exec(pathname)?.[1];
   if (meant !== undefined) return context.redirect(mount.dashboard + meant + search, 303);
-  // A scheduler that calls a wrong path must not look healthy.
+  // Return 404 for an unknown path, so that a scheduler that is calling the wrong URL doesn't appear to succeed.
   const status =
     placeOf(context.req.path.slice('/dashboard'.length)).page === 'unknown' ? 404 : 200;
   const script = toAssetAddress(context, 'dashboard.js');
   const page = {
     title: 'Leasehold',
     head: html`<script type="module" src="${script}"></script>`,
-    // The script finds its addresses from these attributes, and replaces the text. The page's policy allows no inline script.
+    // Pass the paths as data attributes, because the Content Security Policy blocks inline scripts. The client replaces the
+    // fallback text when it starts.
     body: html`<div
       id="dashboard"
       data-dashboard="${mount.dashboard}"
@@ -74,8 +76,8 @@ function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response |
 }
 
 /**
- * Serves script and style of the dashboard. Browsers cache them, and check for a new version each time. Compression is left
- * to the platform.
+ * Serves the dashboard's script and stylesheet. Browsers cache them, but revalidate on every load. Compression is left to the
+ * platform.
  */
 const dashboardAsset: Route = {
   method: 'GET',
@@ -97,12 +99,15 @@ function serveAsset(context: RouteContext, name: string): Response {
   return new Response(file.text, { headers: { ...headers, 'content-type': file.type } });
 }
 
-/** A platform that compresses the file marks its tag as weak (`W/`). The content is still the same. */
+/**
+ * Whether an `If-None-Match` header includes the ETag. Ignores the weak prefix (`W/`), because platforms add it when they
+ * compress a file, even though the content is the same.
+ */
 function isAmong(etag: string, list = ''): boolean {
   return list.split(',').some((tag) => tag.trim().replace(/^W\//, '') === etag);
 }
 
-/** Tells the dashboard's pages who is signed in. Without a session, the response is 401. */
+/** Tells the client who is signed in. Responds with 401 if there is no session. */
 const readSession: Route = {
   method: 'GET',
   path: '/dashboard/session',
@@ -124,7 +129,7 @@ const readSession: Route = {
   },
 };
 
-/** The dashboard's own routes. Its pages also use the API. Fixed paths come before the pattern. */
+/** The routes that the dashboard needs in addition to the API. Specific paths must come before the wildcard route. */
 export const DASHBOARD_ROUTES: readonly Route[] = [
   dashboardAsset,
   readSession,

@@ -20,8 +20,8 @@ const PATH = '/dashboard/sign-in';
 const FORM_TYPE = /^application\/x-www-form-urlencoded(?:;|$)/i;
 
 /**
- * A form for a bearer token, which works without a script. `?next=` is the page to open after sign-in. `?token=` takes only
- * the token of `leasehold dev`, because addresses get logged.
+ * Serves the sign-in form, which takes a bearer token and works without JavaScript. `?next=` is the page to open afterward.
+ * `?token=` only accepts the `leasehold dev` token, because URLs end up in logs.
  */
 export const signInPage: Route = {
   method: 'GET',
@@ -46,7 +46,7 @@ export const signIn: Route = {
   handle: async (context, deps) => {
     let next: string | undefined;
     try {
-      // Check this first. Otherwise, a page of another site could sign the visitor in with its own token.
+      // Check the origin first. Otherwise, a malicious site could sign the visitor in with the attacker's token (login CSRF).
       requireSameOrigin(context);
       const form = await readForm(context);
       next = form.get('next') ?? undefined;
@@ -60,7 +60,7 @@ export const signIn: Route = {
   },
 };
 
-/** @throws {LeaseholdError} with a message that the sign-in page shows */
+/** @throws {LeaseholdError} if the token is rejected. The message is shown on the sign-in page. */
 async function verifyDashboardToken(token: string, deps: HttpDeps): Promise<VerifiedToken> {
   if (token.length > MAX_SESSION_TOKEN_CHARS) {
     throw new LeaseholdError(
@@ -86,7 +86,10 @@ async function readForm(context: RouteContext): Promise<URLSearchParams> {
   return new URLSearchParams(new TextDecoder().decode(await readBody(context)));
 }
 
-/** Returns a page of the dashboard, or its home page, relative to the sign-in page. It never leads to another site. */
+/**
+ * Converts `next` to a redirect target that is relative to the sign-in page. Falls back to the home page if `next` isn't a
+ * dashboard page, which prevents open redirects.
+ */
 function toDashboardPath(context: RouteContext, next = ''): string {
   const { mount } = context.env;
   const here = new URL(toAddress(PATH, mount), context.req.url);
@@ -167,7 +170,7 @@ function formPage(
   );
 }
 
-/** Without a secret for tokens, only the app around the dashboard can let people in. */
+/** Replaces the sign-in form when no token secret is configured. In that case, only the host app can sign users in. */
 function closedPage(context: RouteContext, next: string | undefined): Response | Promise<Response> {
   return dashboardPage(context, {
     title: 'Closed · Leasehold',
@@ -209,7 +212,7 @@ export const signOut: Route = {
   },
 };
 
-/** Verifies a token, and stores its rights in a cookie that scripts cannot read. The session ends with the token. */
+/** Verifies a token and stores its permissions in an HttpOnly cookie. The session expires no later than the token. */
 async function startSession(context: RouteContext, deps: HttpDeps, token: string): Promise<void> {
   const verified = await verifyDashboardToken(token, deps);
   const { name, ...attributes } = sessionCookie(context);

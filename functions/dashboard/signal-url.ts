@@ -1,6 +1,7 @@
 /**
- * What `ctx.signalUrl` points to. A POST answers the wait. A GET only shows a button, because mail scanners open every link.
- * The token in the path is the only credential, so the log has only the pattern of the route.
+ * The routes behind `ctx.signalUrl`. A POST sends the signal that the job is waiting for. A GET only shows a confirmation button,
+ * because email scanners open every link. The token in the path is the only credential, so we log the route pattern instead of
+ * the actual path.
  */
 import { html } from 'hono/html';
 
@@ -23,7 +24,10 @@ import { dashboardPage } from './page.ts';
 const ACTOR = 'signal URL';
 const NOT_VALID = 'This link has expired, is incomplete, or belongs to another app.';
 const USED = 'This link was used several times in the last hour. Only the first answer counts.';
-/** How often one URL may reach the database in an hour, per process. It works only once, but is valid for up to 90 days. */
+/**
+ * Limits how often a signal URL can hit the database, per hour and per process. A URL only delivers its signal once, but its
+ * token stays valid for up to 90 days.
+ */
 const USES = { max: 5, ms: 3_600_000 };
 
 const route = {
@@ -37,7 +41,7 @@ export const signalPage: Route = {
   method: 'GET',
   handle: async (context, deps) => {
     const claims = await readToken(deps, 'signal', context.req.param('token') ?? '');
-    // The page changes nothing, so it also opens while the database is down.
+    // Show the page even if the database is down and we can't check the app id. This is safe because a GET changes nothing.
     if (claims === undefined || !(await isOwnAppId(deps, claims.app, true).catch(() => true)))
       return await showPage(context, 'Invalid link', html`<p>${NOT_VALID}</p>`, 404);
     const form = html`<p>Nothing has happened yet. Send your answer with this button.</p>
@@ -65,16 +69,17 @@ export const sendSignal: Route = {
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
     const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
-    // Not "ended": only the database knows that, because a retry of the job can open the wait again.
+    // Respond with 429 rather than "ended". Only the database knows whether the wait has ended, because retrying the job can
+    // reopen it.
     if (!giveBack) {
       if (isPerson) return await showPage(context, 'Already used', html`<p>${USED}</p>`, 429);
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
     }
     const fail = (error: unknown): never => {
-      giveBack(); // An outage must not use up the sender's retries.
+      giveBack(); // Don't count a database error against the URL's rate limit.
       throw error;
     };
-    // An answer can't be taken back, so this check trusts no cache.
+    // Bypass the cache when checking the app id, because a signal can't be taken back.
     if (claims.app !== (await readAppId(deps).catch(fail))) return await reject();
     const sent = await callRow<'signal', SignalRow>(deps.sql, 'signal', {
       job_id: claims.job,
@@ -88,7 +93,7 @@ export const sendSignal: Route = {
     const isTaken = sent.outcome === 'woken' || sent.outcome === 'buffered';
     if (isTaken) deps.feed.changed();
     if (sent.is_due) afterCommit(deps, { queues: [sent.queue] });
-    // A sender repeats a callback until it gets a success. So one that comes again or late gets a 200 too.
+    // Respond with 200 even to a duplicate or late callback, because senders keep retrying until they get a success.
     if (!isPerson) return context.json({ outcome: isTaken ? 'accepted' : 'ended' });
     return await (isTaken
       ? showPage(context, 'Thank you', html`<p>Your answer was saved. You can close this page.</p>`)
@@ -100,7 +105,7 @@ export const sendSignal: Route = {
   },
 };
 
-/** Returns the body as JSON text. Undefined without a body. */
+/** Returns the request body as a JSON string, or undefined if the body is empty. */
 async function readPayload(context: RouteContext): Promise<string | undefined> {
   context.set('bodyLimit', { ...TOKEN_BODY, maxBytes: MAX_PAYLOAD_BYTES });
   const bytes = await readBody(context);
@@ -114,12 +119,13 @@ async function readPayload(context: RouteContext): Promise<string | undefined> {
   );
 }
 
-/** The closing quote is optional, so that a text without it takes linear time. */
+/** Matches a JSON string or number. The closing quote is optional, so that an unterminated string still takes linear time. */
 const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"?|-?\d[-+.\deE]*/gs;
 
 /**
- * The app cannot change what a vendor sends, so nothing is rejected. A form becomes an object. In JSON, a number that would be
- * rounded becomes a string. Anything else that cannot be stored exactly stays a text.
+ * Parses a callback's body. It never rejects a body, because the app can't control what a vendor sends. Form data becomes an
+ * object. In JSON, numbers that would be rounded become strings. Any other body that can't be stored exactly is kept as plain
+ * text.
  */
 function parseCallback(text: string, type: string): unknown {
   if (type.toLowerCase().startsWith('application/x-www-form-urlencoded'))

@@ -1,4 +1,4 @@
-/** The changes that people can make to jobs and queues. Each dialog says beforehand what will happen. */
+/** Actions that users can take on jobs and queues. Each opens a confirmation dialog that explains what will happen. */
 import type { ActionResponse } from '../../../shared/api/actions.ts';
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
@@ -34,7 +34,7 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
       const done = requireChange(
         await call('cancelJobs', { job: job.id, reason: reason || undefined, skip_undos }),
       );
-      // The job may have passed its pivot while the dialog was open.
+      // Check the response for a pivot, because the job may have passed that point of no return while the dialog was open.
       const saga = startedUndos(done.undos) + (done.pivot ? ` ${pivotText(done.pivot)}` : '');
       if (done.outcome === 'cancel_requested') return `The worker was asked to stop.${saga}`;
       return (
@@ -63,7 +63,7 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
   });
 }
 
-/** What a cancel leaves standing. */
+/** Returns a warning if cancelling the job would leave the effects of some steps in place. */
 export function warnOfCancel({ undoes, on_cancel }: Partial<Job>): string | undefined {
   if (undoes)
     return `This job is an undo. If you cancel it, the effect of “${undoes.step}” stays in place and the earlier undos run. A retry of the saga cannot repeat that step.`;
@@ -78,7 +78,7 @@ export function startedUndos(count = 0): string {
   return count > 0 ? ` ${plural(count, 'undo')} will run.` : '';
 }
 
-/** Throws if a write has left its job unchanged, so that the dialog stays open and says why. */
+/** Throws if an action left the job unchanged, so that the dialog stays open and shows the reason. */
 export function requireChange(done: ActionResponse): ActionResponse {
   const why = OUTCOME_TEXTS[done.outcome ?? ''];
   if (why) throw new Problem(why);
@@ -116,7 +116,7 @@ export function askAssign(job: JobSummary): void {
       if (owner === now?.owner && note === (now?.note ?? '')) return '';
       await call('noteDeadJob', {
         id: job.id,
-        // Send only what the person has changed, so that a colleague's change of the other field stays.
+        // Send only the fields that the user changed, to avoid overwriting a colleague's edit to the other field.
         ...(owner !== now?.owner && { owner }),
         ...(note !== (now?.note ?? '') && { note }),
       });
@@ -129,12 +129,15 @@ export function nameOfJobs(jobs: readonly NamedJob[]): string {
   return jobs[0] && jobs.length === 1 ? nameOfJob(jobs[0]) : plural(jobs.length, 'job');
 }
 
-/** For buttons: "the job", or "28 jobs". */
+/** Returns a phrase for a button label, such as "the job" or "28 jobs". */
 export function theJobs(count: number): string {
   return count === 1 ? 'the job' : plural(count, 'job');
 }
 
-/** A question gets an answer instead, and the person who holds a job sends it back. */
+/**
+ * Whether the job can be retried. Questions are excluded because they need an answer instead. So is a job that a person has
+ * leased, because it is up to that person to send it back.
+ */
 export function canRetry({ state, escalated, lease }: JobSummary): boolean {
   return (
     state === 'dead' ||

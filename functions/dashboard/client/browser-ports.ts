@@ -5,24 +5,27 @@ export function nowMs(): number {
   return Date.now();
 }
 
-/** A UUID of version 4. Pages that came over plain http have no `crypto.randomUUID`. */
+/** Generates a version 4 UUID. We need this because `crypto.randomUUID` isn't available on pages served over plain HTTP. */
 export function newUuid(): string {
   return 'xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx'.replaceAll('x', () =>
     ((crypto.getRandomValues(new Uint8Array(1))[0] ?? 0) % 16).toString(16),
   );
 }
 
-// The client makes job ids and idempotency keys with it.
+// Polyfill `crypto.randomUUID`, which the API client uses for job ids and idempotency keys.
 if (!('randomUUID' in crypto)) Object.assign(crypto, { randomUUID: newUuid });
 
 export function everySecond(run: () => void): void {
   setInterval(run, 1000);
 }
 
-/** One signal per name, because each listens to the window for as long as the page is open. */
+/** Caches the signals by name, because each signal adds a window listener that is never removed. */
 const signals = new Map<string, Signal<string>>();
 
-/** A text that this browser remembers; empty at first. If storage is blocked, it lasts until the page closes. */
+/**
+ * Returns a string signal that is persisted in `localStorage` and is empty by default. If storage is blocked, the value only
+ * lasts until the page is closed.
+ */
 export function stored(name: string): Signal<string> {
   const known = signals.get(name);
   if (known) return known;

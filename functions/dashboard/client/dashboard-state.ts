@@ -1,6 +1,6 @@
 /**
- * The state that all views share: the session, live data and the current place. A page has one dashboard, so views import these
- * signals directly. A component that reads a signal's `value` renders again when it changes.
+ * State shared by all views: the session, live data and the current route. There is only one dashboard per page, so views import
+ * these signals directly. A component that reads a signal's `value` re-renders when the value changes.
  */
 import { computed, signal } from '@preact/signals';
 
@@ -18,7 +18,7 @@ import { placeOf, type Place } from './router.ts';
 import { findMount, goToSignIn, readSession, toHref, type Session } from './session.ts';
 
 export interface FreshChange {
-  /** Contains each event once, even if the stream sends it twice. */
+  /** The new events, deduplicated because the stream may send an event twice. */
   readonly events: readonly LogEvent[];
   readonly jobs: readonly JobSummary[];
 }
@@ -29,25 +29,28 @@ interface Notice {
   readonly bad: boolean;
 }
 
-/** If the stream takes longer to open, views load without it, and load again when it is open. */
+/** How long views wait for the event stream to open. After that, they load without it and reload once it opens. */
 const STREAM_HEAD_START_MS = 400;
 const SIGNS_OF_USE = ['pointermove', 'pointerdown', 'keydown', 'wheel', 'focus'];
 const NOTICE_MS = 6000;
 const LATEST_EVENTS = 1000;
-/** How often the overview is loaded while jobs should start, and no event comes. */
+/** How often to poll the overview while jobs are due or running but no events are arriving. */
 const POLL_MS = 10_000;
 
 export const mount = findMount(document.getElementById('dashboard')?.dataset ?? {});
 export const apiUrl = location.origin + mount.api;
-/** `startDashboard` sets it before the first view renders. */
+/** The current session. Set by `startDashboard` before the first view renders. */
 export let session: Session;
 export const memory = changeMemory();
 export const connection = signal<StreamState>('connecting');
-/** Grows when loaded data may have missed a change; views then load again. 0: wait a moment before the first load. */
+/**
+ * A counter that makes views reload. It is incremented whenever their data may have missed a change. While it is still 0, views
+ * hold off on their first load.
+ */
 export const generation = signal(0);
-/** Milliseconds of the server's clock, updated every second. */
+/** The server's current time in milliseconds, updated every second. */
 export const clock = signal(nowMs());
-/** Events since the page opened, newest first, at most a thousand. */
+/** The last 1,000 events received since the page opened, newest first. */
 export const latestEvents = signal<readonly LogEvent[]>([]);
 
 const snapshot = signal<Overview>();
@@ -57,7 +60,7 @@ export const overview = computed(() => {
   const later = latestEvents.value.filter(({ at }) => Date.parse(at) >= Date.parse(seen.at));
   return withSwitches(seen, later.toReversed());
 });
-/** Why the overview could not be loaded. */
+/** The error, if the overview failed to load. */
 export const overviewFailure = signal<unknown>();
 
 export const currentPlace = signal(readPlace());
@@ -71,7 +74,7 @@ export const theme = stored('theme');
 const listeners = new Set<(change: FreshChange) => void>();
 /** How far the server's clock is ahead of the browser's. */
 let aheadMs = 0;
-/** Whether this page has sent a write in the current second. */
+/** True if this page has sent a write request during the current second. */
 let hasSent = false;
 
 const client = connect({
@@ -83,11 +86,14 @@ const client = connect({
   },
 });
 
-/** One attempt, so that a person sees a failure at once. Without automatic retries, it needs no automatic idempotency key. */
+/**
+ * Calls the API without retrying, so that the user sees a failure immediately. Because there are no retries, no idempotency key
+ * is generated.
+ */
 export const call: ApiCaller = async (name, input, options) =>
   (await client.send(name, input, { ...options, maxAttempts: 1, keyed: false })).value;
 
-/** Reads the session, and from then on keeps the signals above up to date. */
+/** Loads the session and starts keeping the signals above up to date. */
 export async function startDashboard(): Promise<void> {
   addEventListener('popstate', () => {
     asked.value = undefined;
@@ -95,7 +101,7 @@ export async function startDashboard(): Promise<void> {
     currentPlace.value = readPlace();
   });
   session = await readSession(mount);
-  // A tab that was opened with another session may see other queues.
+  // Include the session in the channel name, because a tab with a different session may have access to different queues.
   const channel = new BroadcastChannel(JSON.stringify([mount.api, session.actor, session.queues]));
   const stream = new SharedStream(client, {
     message(message) {
@@ -120,10 +126,10 @@ export async function startDashboard(): Promise<void> {
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
-    // The outbox writes no event into the stream.
+    // Outbox changes don't appear in the event stream, so reload the overview to see whether a write fixed an outbox problem.
     if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null)) loadOverview();
     hasSent = false;
-    // The stream sends the overview after events. When workers stop, no event says so.
+    // The stream only sends a new overview after events, and there is no event when workers stop, so fall back to polling.
     const seen = overview.peek();
     const now = clock.peek();
     if (document.hidden || !seen || now - Math.max(Date.parse(seen.at), polledAt) < POLL_MS) return;
@@ -133,7 +139,7 @@ export async function startDashboard(): Promise<void> {
   });
 }
 
-/** Loads the overview and the data of all views again. */
+/** Reloads the overview and every view's data. */
 export function reloadAll(): void {
   generation.value = generation.peek() + 1;
   loadOverview();
@@ -144,7 +150,7 @@ function loadOverview(): void {
 }
 
 function takeOverview(seen: Overview): void {
-  // Overviews come from requests and from the stream, in any order.
+  // Ignore a stale overview. Overviews come from both requests and the stream, so they can arrive out of order.
   if (Date.parse(seen.at) < Date.parse(snapshot.peek()?.at ?? '')) return;
   aheadMs = Date.parse(seen.at) - nowMs();
   clock.value = nowMs() + aheadMs;
@@ -168,7 +174,7 @@ export function may(scope: string): boolean {
   return session.scopes.includes(scope);
 }
 
-/** Opens a place of the dashboard; see `router.ts`. */
+/** Navigates to a path within the dashboard. See `router.ts`. */
 export function go(path: string, how: 'push' | 'replace' = 'push'): void {
   history[`${how}State`](null, '', toHref(mount, path));
   currentPlace.value = readPlace();
@@ -188,7 +194,7 @@ export function notifyError(error: unknown): void {
   notify(describe(error).what, true);
 }
 
-/** Opens the dialog of an action. */
+/** Opens an action's confirmation dialog. */
 export function ask(action: AskedAction): void {
   asked.value = action;
 }
@@ -202,24 +208,24 @@ export interface ActionField {
   readonly lines?: number;
   readonly max?: number;
   readonly type?: 'datetime-local' | 'number';
-  /** Radio buttons instead of a text: labels by value. */
+  /** If set, the field shows radio buttons instead of a text input. Maps each value to its label. */
   readonly choices?: Readonly<Record<string, string>>;
 }
 
-/** A change that a person must confirm. The dialog says beforehand what will happen. */
+/** An action that the user must confirm in a dialog, which explains what will happen. */
 export interface AskedAction {
   readonly title: string;
-  /** What will happen, in a sentence. */
+  /** A sentence describing what the action will do. */
   readonly effect: string;
-  /** What the person should look at before they confirm. */
+  /** Items for the user to review before confirming. */
   readonly list?: { readonly title: string; readonly items: readonly string[] } | undefined;
   readonly warning?: string | undefined;
   readonly confirm: string;
   readonly danger?: boolean;
   readonly fields?: readonly ActionField[];
-  /** Other ways to confirm, such as "Try one first". */
+  /** Alternatives to the confirm button, such as "Try one first". */
   readonly instead?: readonly { readonly label: string; readonly run: AskedAction['run'] }[];
-  /** Makes the change. Returns a message for the person, or an empty text. If it throws, the dialog shows the error. */
+  /** Performs the action, and returns a message for the user or an empty string. If it throws, the dialog shows the error. */
   readonly run: (
     values: Readonly<Record<string, string>>,
     progress: (text: string) => void,

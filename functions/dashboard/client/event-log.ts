@@ -1,4 +1,4 @@
-/** The event log from the newest event down to a certain place. New events are added. */
+/** The loaded part of the event log, going back from the newest event. New events are added as they arrive. */
 import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { compare } from './job-list.ts';
 import { dayText, minuteText, plural, stepTitle, words } from './parts/format.ts';
@@ -6,7 +6,7 @@ import { dayText, minuteText, plural, stepTitle, words } from './parts/format.ts
 export interface LogList {
   /** Newest first, without duplicates. */
   readonly events: readonly LogEvent[];
-  /** Cursor of the next older page. Null: everything is loaded. */
+  /** The cursor for the next page of older events, or null if all events have been loaded. */
   readonly older: string | null;
 }
 
@@ -19,7 +19,7 @@ export interface LogFilter {
 /** Maximum length of the list. Older events are dropped and can be loaded again. */
 export const MAX_LISTED_EVENTS = 1000;
 
-/** Heartbeats only show when the filter asks for them, because there are so many. */
+/** Whether an event matches the filter. Heartbeats are noisy, so they only match if the filter explicitly asks for them. */
 export function fitsLog({ queue, actor, type }: LogFilter, event: LogEvent): boolean {
   return (
     (queue === undefined || event.queue === queue) &&
@@ -38,7 +38,8 @@ export function withNews(
   const all = inOrder(list.events, events);
   if (all.length <= most) return { events: all, older: list.older };
   const gone = places(all.slice(most)).at(-1) ?? '';
-  // The log is sorted by transaction, the list by time. So find a cursor such that all dropped events are older than it.
+  // The server sorts the log by transaction, but this list is sorted by time. Pick a cursor that comes after every dropped event
+  // in the server's order, so that they can all be loaded again.
   const older = places(all.slice(0, most)).find((place) => byPlace(gone, place) < 0);
   return older === undefined
     ? { events: all, older: list.older }
@@ -55,12 +56,12 @@ function inOrder(known: readonly LogEvent[], more: readonly LogEvent[]): readonl
   return [...all.values()].toSorted(newestFirst);
 }
 
-/** Returns the cursors of events, in the order of the log. */
+/** Returns the events' cursors, sorted in log order. */
 function places(events: readonly LogEvent[]): readonly string[] {
   return events.flatMap(({ cursor }) => cursor ?? []).toSorted(byPlace);
 }
 
-/** Compares cursors such as `7_j12`: transaction, then `j` (job) before `q` (queue), then number. */
+/** Compares cursors such as `7_j12` by transaction, then by kind (`j` for job before `q` for queue), then by event number. */
 function byPlace(left: string, right: string): number {
   const [ours = '', theirs = ''] = [left, right].map((cursor) =>
     cursor
@@ -77,7 +78,7 @@ function newestFirst(left: LogEvent, right: LogEvent): number {
   return Number(right.id.slice(1)) - Number(left.id.slice(1));
 }
 
-// Describes an event in words: what happened, and the most useful details.
+// The rest of this file turns an event into readable text that says what happened and gives the most useful details.
 
 type Tone = 'plain' | 'good' | 'bad' | 'warn' | 'active';
 
@@ -123,7 +124,7 @@ const PHRASES: Readonly<Record<string, readonly [what: string, tone: Tone]>> = {
   signals_unread: ['Ended with unread signals', 'warn'],
 };
 
-/** The event `undo`, by its state. */
+/** The phrases for `undo` events, keyed by the undo's state. */
 const UNDO_PHRASES = new Map<string, readonly [what: string, tone: Tone]>([
   ['started', ['Undo started', 'warn']],
   ['undone', ['Undone', 'good']],
@@ -159,7 +160,7 @@ function getDetail(type: string, given: Details): string {
   const parts = [
     typeof given['attempt'] === 'number' ? `attempt ${given['attempt']}` : '',
     text(given, 'progress'),
-    // These two stand for any error without a code.
+    // Omit these two codes, because they are just placeholders for errors that have no code.
     /^(?:handler_error|unknown)$/.test(text(given, 'code')) ? '' : nameAsWords(given, 'code'),
     nameAsWords(given, 'reason'),
     text(given, 'question'),
@@ -189,7 +190,7 @@ function text(given: Details, name: string, before = ''): string {
   return typeof value === 'string' && value !== '' ? before + value : '';
 }
 
-/** Shows our own names as words. Texts from people stay unchanged, because they are not in snake_case. */
+/** Turns a snake_case identifier into words. Anything else, such as text that a user wrote, is returned unchanged. */
 function nameAsWords(given: Details, name: string): string {
   const value = text(given, name);
   return /^[a-z0-9_]+$/.test(value) ? words(value) : value;

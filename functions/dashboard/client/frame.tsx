@@ -1,4 +1,4 @@
-/** What surrounds every page: the side bar, its menu and the keyboard shortcuts. */
+/** The frame shared by all pages: the sidebar, its menu and the keyboard shortcuts. */
 import { useLayoutEffect } from 'preact/hooks';
 
 import { stored } from './browser-ports.ts';
@@ -22,7 +22,7 @@ import { Face } from './parts/state.tsx';
 import { PAGE_NAMES, pathTo, type Page } from './router.ts';
 import { signOut, toAppHref } from './session.ts';
 
-/** The bottom bar of a phone has room for this many pages. The rest are behind "More". */
+/** The number of page links that fit in the bottom bar on a phone. The rest go in the "More" menu. */
 const PHONE_PAGES = 4;
 const PARENTS: Readonly<Record<string, Page>> = {
   job: 'jobs',
@@ -41,7 +41,7 @@ const THEMES = [
   { value: 'dark', label: 'Dark', icon: 'moon' },
 ] as const;
 
-/** The side bar. On phones it becomes the top and bottom bars. */
+/** The sidebar. On phones, it turns into a top bar and a bottom bar. */
 export function SideBar() {
   const state = connection.value;
   const menu = getMenu();
@@ -104,7 +104,10 @@ export function SideBar() {
   );
 }
 
-/** Names this app, and links to the others. Each has its own script and session, so these links load a new page. */
+/**
+ * Shows the current app's name, with links to the other apps. The links trigger a full page load, because each app has its own
+ * script and session.
+ */
 function Apps() {
   const { app, other_apps: others } = session;
   if (!others) return app ? <strong class="apps clip">{app}</strong> : null;
@@ -198,7 +201,7 @@ function SignOut() {
 interface MenuEntry {
   readonly page: Page;
   readonly icon: IconName;
-  /** Opens the page after `g`. */
+  /** The page's keyboard shortcut is `g` followed by this letter. */
   readonly letter: string;
   readonly count?: 'dead' | 'escalated';
 }
@@ -215,18 +218,21 @@ const MENU: readonly MenuEntry[] = [
   { page: 'history', icon: 'history', letter: 'h' },
 ];
 
-/** Limits and the outbox belong to no queue, so people who may only see certain queues don't get them. */
+/**
+ * Returns the user's menu entries. Users who are restricted to certain queues don't see Limits or Outbox, because those pages
+ * aren't scoped to a queue.
+ */
 export function getMenu(): readonly MenuEntry[] {
   return MENU.filter(
     ({ page }) => (page !== 'outbox' && page !== 'limits') || session.queues === null,
   );
 }
 
-/** Not empty if the person has turned the single-key shortcuts off. */
+/** Non-empty if the user has disabled single-key shortcuts. */
 const keysOff = stored('keys_off');
 const TEXT_INPUTS = 'input:not([type=checkbox],[type=radio]),textarea,select';
 
-/** Shortcuts for every page. Single keys do nothing while the person types, or when they are turned off. */
+/** Registers the global keyboard shortcuts. Single-key shortcuts are ignored if the user is typing or has disabled them. */
 export function useShortcuts(): void {
   useLayoutEffect(() => {
     let afterG = false;

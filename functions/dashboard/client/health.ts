@@ -1,4 +1,4 @@
-/** What the dashboard derives from the overview. Whether a queue has a problem is decided by `leasehold.problems` alone. */
+/** Health information derived from the overview. Only `leasehold.problems` decides whether a queue has a problem. */
 import type { Problem } from '../../../shared/health/problems.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
 import type { CappedCount } from '../../../shared/lib/fields.ts';
@@ -6,32 +6,41 @@ import type { Overview, QueueOverview } from '../../../shared/queues/schemas.ts'
 import type { Stats } from '../../../shared/api/stats.ts';
 import { percent, secondsSince } from './parts/format.ts';
 
-/** A queue that finished a job within this time is not idle. */
+/** A queue counts as busy for this long after it finishes a job. */
 export const BUSY_SECONDS = 5 * 60;
 
-/** The problems of one queue, the worst first. */
+/** Returns a queue's problems, most severe first. */
 export function getProblems(seen: Overview | undefined, name: string): readonly Problem[] {
   return seen?.problems.filter(({ queue }) => queue === name) ?? [];
 }
 
-/** Whether what stands for these problems is red. Warnings are amber, so that red always means what would page a person. */
+/**
+ * Whether any of the problems is critical and should be shown in red. Warnings are amber, because red is reserved for problems
+ * worth paging someone for.
+ */
 export function hasCritical(problems: readonly Problem[]): boolean {
   return problems.some(({ severity }) => severity === 'critical');
 }
 
-/** Jobs that keep failing have not ended, so a perfect rate would speak only of the others. It then counts as unknown. */
+/**
+ * Returns the success rate to display, or null if it is unknown. The rate only counts jobs that have ended, so 100% would be
+ * misleading while other jobs keep failing and retrying. In that case, the rate is treated as unknown.
+ */
 export function getSuccessRate(ofEnded: number | null, isFailing = false): number | null {
   return isFailing && percent(ofEnded) === percent(1) ? null : ofEnded;
 }
 
-/** Whether a job has finished in the last few minutes. */
+/** Whether the queue has finished a job in the last few minutes. */
 export function hasFinishedLately(queue: QueueOverview, hour: Stats, nowMs: number): boolean {
   const done = hour.parts.find(({ name }) => name === queue.name)?.done ?? [];
   const firstRecent = (secondsSince(hour.from, nowMs) - BUSY_SECONDS) / hour.step_seconds;
   return done.slice(Math.max(0, firstRecent)).some(Boolean);
 }
 
-/** Whether time alone can change why its jobs wait. Never true of an idle queue, so that its database can sleep. */
+/**
+ * Whether the queue's wait reason could change without any event, in which case the dashboard has to poll. Always false for an
+ * idle queue, so that the database can sleep.
+ */
 export function mayStall(queue: QueueOverview, nowMs: number): boolean {
   const { wait_reason: reason, next_due_at } = queue;
   if (queue.paused !== null || reason?.cause === 'no_worker') return false;
@@ -39,7 +48,10 @@ export function mayStall(queue: QueueOverview, nowMs: number): boolean {
   return queue.running.count > 0 || (from !== null && Date.parse(from) <= nowMs);
 }
 
-/** Sorts queues in trouble first, the worst on top, then busy ones, then idle ones. Equals stay in place, by name. */
+/**
+ * Returns a comparator that puts queues with problems first (most severe on top), then busy queues, then idle queues. Ties are
+ * broken by name, so that rows don't jump around.
+ */
 export function byNeed(
   seen: Overview,
   isBusy: (queue: QueueOverview) => boolean,
@@ -61,7 +73,10 @@ export function total(counts: readonly CappedCount[]): CappedCount {
   };
 }
 
-/** Applies pauses from the event stream at once, without waiting for the next overview. They explain why nothing moves. */
+/**
+ * Applies pause and resume events to the overview. We don't wait for the next overview, because users need to see immediately why
+ * a queue has stopped.
+ */
 export function withSwitches(seen: Overview, events: readonly LogEvent[]): Overview {
   const switches = events.filter(({ type }) => type === 'paused' || type === 'resumed');
   if (switches.length === 0) return seen;

@@ -1,4 +1,4 @@
-/** Hooks with which views load their data and keep it up to date. */
+/** Hooks that views use to load their data and keep it up to date. */
 import { signal } from '@preact/signals';
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
@@ -8,14 +8,14 @@ import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { nowMs } from './browser-ports.ts';
 import { call, clock, generation, onChange, type FreshChange } from './dashboard-state.ts';
 
-/** Calls the listener with each change while the view is shown. It always calls the newest listener. */
+/** Calls the listener for each change while the view is mounted. Always uses the listener from the latest render. */
 export function useChanges(listener: (change: FreshChange) => void): void {
   const latest = useRef(listener);
   latest.current = listener;
   useLayoutEffect(() => onChange((change) => latest.current(change)), []);
 }
 
-/** Calls the listener once per second while the view is shown in a visible tab. */
+/** Calls the listener once per second while the view is mounted and the tab is visible. */
 export function useTicks(listener: () => void): void {
   const latest = useRef(listener);
   latest.current = listener;
@@ -23,18 +23,18 @@ export function useTicks(listener: () => void): void {
 }
 
 export interface Loaded<T> {
-  /** The last result for this input. It stays while a newer one loads. */
+  /** The latest result for the current input. It remains available during a reload. */
   readonly value: T | undefined;
   readonly error: unknown;
   readonly loading: boolean;
-  /** Whether a request is running now. `loading` only changes with the next render. */
+  /** Whether a request is in flight right now. Unlike `loading`, this doesn't lag until the next render. */
   readonly isBusy: () => boolean;
   readonly reload: () => void;
-  /** Loads the next page, unless a request is running or everything is loaded. */
+  /** Loads the next page. This is a no-op if a request is in flight or there are no more pages. */
   readonly loadMore: () => void;
 }
 
-/** Makes a call, and makes it again when the stream starts anew. */
+/** Loads data with an API call, and reloads it whenever the event stream is reset. */
 export function useLoaded<Name extends CallName>(
   name: Name,
   input: ApiInput<Name>,
@@ -43,20 +43,23 @@ export function useLoaded<Name extends CallName>(
 }
 
 interface Source<T> {
-  /** Loads the value. For a later page, it gets the cursor and the value so far, and returns the longer value. */
+  /**
+   * Loads the value. For pages after the first, it receives the cursor and the value loaded so far, and returns that value with
+   * the new page added.
+   */
   readonly load: (signal: AbortSignal, cursor?: string, before?: T) => Promise<T>;
-  /** The cursor of the next page, or null. */
+  /** Returns the cursor for the next page, or null if there are no more pages. */
   readonly next?: (value: T) => string | null;
-  /** Applies a change from the stream. It must not matter if the value has that change already. */
+  /** Applies a change from the stream. Must be idempotent, because the value may already include the change. */
   readonly update?: (value: T, change: FreshChange) => T;
 }
 
 /**
- * Loads a value or a list, and keeps it up to date. It starts again when `inputs` change, when the stream starts anew, and on
- * `reload`.
+ * Loads a value or a list and keeps it up to date. It starts over when `inputs` change, when the event stream is reset, or when
+ * `reload` is called.
  *
- * An old response never replaces a newer state: a new request aborts the one before, and changes that arrive during a request
- * are applied to its response too.
+ * A stale response never overwrites newer state. Each request aborts the previous request, and changes that arrive while a
+ * request is in flight are replayed on top of its response.
  */
 export function useResource<T>(inputs: readonly unknown[], source: Source<T>): Loaded<T> {
   const era = generation.value;
@@ -125,7 +128,7 @@ function createResource<T>(source: { readonly current: Source<T> }) {
 
 const RELOAD_GAP_MS = 5000;
 
-/** Makes a call, and makes it again after events that matter. */
+/** Loads data with an API call, and reloads it after any event for which `matters` returns true. */
 export function useLive<Name extends CallName>(
   name: Name,
   input: ApiInput<Name>,
@@ -136,7 +139,10 @@ export function useLive<Name extends CallName>(
   return loaded;
 }
 
-/** Reloads at once, and then at most every five seconds. It waits while the tab is hidden or a request is running. */
+/**
+ * Reloads after matching events: immediately the first time, and then at most every five seconds. A reload is deferred while the
+ * tab is hidden or a request is in flight.
+ */
 export function useReloads(
   { reload, isBusy }: Pick<Loaded<unknown>, 'reload' | 'isBusy'>,
   matters: (event: LogEvent) => boolean,
@@ -155,7 +161,7 @@ export function useReloads(
   useTicks(refresh);
 }
 
-/** Matches events of these types, in one queue or in all. */
+/** Returns a predicate that matches events of the given types, optionally only in one queue. */
 export function getEvents(
   types: readonly LogEvent['type'][],
   queue?: string,

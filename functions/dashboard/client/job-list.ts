@@ -1,17 +1,17 @@
-/** Lists of jobs: how they follow the event stream, and which rows are in sight. */
+/** Helpers that keep job lists in sync with the event stream and work out which rows are visible. */
 import type { LogChanges, LogEvent } from '../../../shared/history/schemas.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
 
 export interface ListKind {
-  /** Whether a job belongs to the list. */
+  /** Whether a job belongs in the list. */
   readonly holds: (job: JobSummary) => boolean;
-  /** Negative when `left` comes first. */
+  /** The sort comparator. Returns a negative number if `left` comes first. */
   readonly order: (left: JobSummary, right: JobSummary) => number;
 }
 
 export interface JobList {
   readonly rows: readonly JobSummary[];
-  /** Cursor of the next page. Null: everything is loaded. */
+  /** The cursor for the next page, or null if all jobs have been loaded. */
   readonly next: string | null;
 }
 
@@ -25,8 +25,8 @@ export function withPage(kind: ListKind, list: JobList, page: JobList): JobList 
 }
 
 /**
- * Applies changed jobs: adds new ones in order, and removes those that no longer belong. Jobs behind the loaded part
- * are skipped, because a later page will bring them. Returns the same object if nothing has changed.
+ * Updates the list with changed jobs, inserting new jobs in order and removing jobs that no longer match. Jobs that sort after
+ * the last loaded row are skipped, because they will arrive with a later page. Returns the same object if nothing changed.
  */
 export function withChanges(kind: ListKind, list: JobList, jobs: readonly JobSummary[]): JobList {
   const changed = new Map(jobs.map((job) => [job.id, job]));
@@ -39,7 +39,7 @@ export function withChanges(kind: ListKind, list: JobList, jobs: readonly JobSum
   return { rows: [...kept, ...coming].toSorted(kind.order), next: list.next };
 }
 
-/** A list of jobs that wait for a decision, longest waiting first. */
+/** Defines a list of jobs that are waiting for a decision, with the longest wait first. */
 export function waitingJobs(
   since: (job: JobSummary) => string | undefined,
   queue: string | undefined,
@@ -57,23 +57,24 @@ export function compare(left: string, right: string): number {
 }
 
 /**
- * Remembers what the stream has sent: the ids of its events, and the newest state of each job. A list that was requested before
- * a change arrived must not undo that change. An event that comes twice, first early and then settled, counts once.
+ * Caches the job states and event ids that the stream has sent. Keeping each job's latest state prevents a slow list response
+ * from reverting a newer change. The ids are used to deduplicate events, because the stream may send an event early and then
+ * again once its position in the log is final.
  *
- * @param capacity maximum number of events, and of jobs; the oldest are forgotten first
+ * @param capacity the maximum number of events to keep, and likewise of jobs. The oldest entries are evicted first.
  */
 export function changeMemory(capacity = 5000) {
   const events = new Set<string>();
   const jobs = new Map<string, { readonly job: JobSummary; readonly mark: number }>();
   let mark = 0;
   return {
-    /** Grows with each change. Read it before sending a request. */
+    /** Returns a counter that increases with each change. Read it before sending a request, and pass it to `changedSince`. */
     mark: () => mark,
-    /** Stores a change, and returns its events that are new. */
+    /** Records a change, and returns only the events that haven't been seen before. */
     take(change: LogChanges): readonly LogEvent[] {
       mark += 1;
       for (const job of change.jobs) {
-        jobs.delete(job.id); // so that the job moves to the end
+        jobs.delete(job.id); // Delete first to move the job to the end of the map.
         jobs.set(job.id, { job, mark });
       }
       const fresh = change.events.filter(({ id }) => !events.has(id));
@@ -82,7 +83,10 @@ export function changeMemory(capacity = 5000) {
       forget(jobs, capacity);
       return fresh;
     },
-    /** The current state of all jobs that changed since a mark. The response to a request from that time may be older. */
+    /**
+     * Returns the latest state of every job that changed after the given mark. A request that was sent at that mark may return
+     * stale versions of these jobs.
+     */
     changedSince: (from: number) =>
       [...jobs.values()].filter((changed) => changed.mark > from).map(({ job }) => job),
   };
@@ -98,20 +102,20 @@ function forget(kept: Set<string> | Map<string, unknown>, capacity: number): voi
 interface Viewport {
   readonly rows: number;
   readonly rowHeight: number;
-  /** Distance from the top of the list to the top of the window, in pixels. Negative when the list starts lower. */
+  /** How many pixels of the list have scrolled past the top of the window. Negative if the list starts further down. */
   readonly scrolled: number;
   readonly height: number;
   readonly extra: number;
 }
 
-/** Returns which rows of a long list to draw: the visible ones, and a few around them. `end` is the index after the last. */
+/** Returns the range of rows to render in a long list: the visible rows plus a few on either side. `end` is exclusive. */
 export function rowWindow({ rows, rowHeight, scrolled, height, extra }: Viewport) {
   const first = Math.floor(Math.max(0, scrolled) / rowHeight) - extra;
   const end = Math.ceil((Math.max(0, scrolled) + height) / rowHeight) + extra;
   return { first: clamp(first, rows), end: clamp(end, rows) };
 }
 
-/** The row that a key moves to, from the row `at`. Undefined when the key has no meaning in lists. */
+/** Returns the row to move to when `key` is pressed on row `at`, or undefined if it isn't a navigation key. */
 export function rowAfterKey(
   key: string,
   at: number,

@@ -1,15 +1,15 @@
 /**
- * The tabs of a browser share one stream of changes. Over HTTP/1.1 a browser has only six connections per host, and the app
- * around the dashboard needs them too.
+ * Shares one event stream among all of a browser's tabs. Over HTTP/1.1, a browser allows only six connections per host, and the
+ * app that hosts the dashboard needs some of them too.
  *
- * The tab that was opened or shown last leads: it follows the log, and broadcasts all that it gets to the other visible
- * tabs. Each leader has a higher rank than the one before, which then stops. When a leader is hidden or closed, or falls
- * silent, a visible tab takes over. A hidden tab takes no part, and continues at its own cursor when it is shown. A tab
- * loads its data again if a new leader starts at another cursor. This needs no Web Locks, which pages over plain http don't
- * have.
+ * The most recently opened or shown tab is the leader. It follows the log and broadcasts every message to the other visible tabs.
+ * A new leader picks a higher rank than the previous leader, which makes that tab step down. If the leader is hidden, is closed
+ * or goes silent, another visible tab takes over. A hidden tab ignores broadcasts, and resumes from its last cursor when it is
+ * shown again. If a new leader starts from a different cursor than a tab has reached, that tab reloads its data. We don't use Web
+ * Locks, because they aren't available on pages served over plain HTTP.
  *
- * On some platforms, an open stream makes the server poll the database. There, a quiet and unused leader pauses the stream, and
- * the next tab that a person uses takes over.
+ * On some platforms, the server has to poll the database while a stream is open. On those platforms, the leader pauses the stream
+ * after a period with no changes or user activity. The next tab that the user interacts with takes over.
  */
 import type { Connection } from '../../../shared/client/connection.ts';
 import { followLog, SILENCE_MS, type Followed } from '../../../shared/client/follow-log.ts';
@@ -17,34 +17,34 @@ import { pause } from '../../../shared/lib/async.ts';
 
 export type StreamState = 'connecting' | 'live' | 'paused' | 'lost';
 
-/** What a leader tells all tabs, including itself. */
+/** A message from the leader tab to all tabs, including itself. */
 export interface Broadcast {
   readonly rank: number;
-  /** `released`: the leader has stopped, and another tab should take over. */
+  /** The stream's state, or `released` if the leader has stepped down and another tab should take over. */
   readonly state: StreamState | 'released';
   readonly cursor: string | undefined;
   readonly message?: Followed | undefined;
 }
 
 interface StreamListener {
-  /** After `reset`, loaded data may have missed a change. */
+  /** Called for each message. A `reset` message means that data loaded earlier may have missed a change. */
   readonly message: (message: Followed) => void;
   readonly state: (state: StreamState) => void;
-  /** Must reach `receive` in the other tabs. */
+  /** Sends a broadcast to the other tabs, which must pass it to `receive`. */
   readonly broadcast: (broadcast: Broadcast) => void;
 }
 
-/** A stream that polls is paused after this time without a change or a use of the page. */
+/** If the server has to poll for changes, the stream is paused after this long with no changes or user activity. */
 export const QUIET_MS = 60_000;
-/** After a longer gap, loading again is cheaper than reading all missed events. */
+/** A tab that was disconnected for longer than this reloads its data, which is cheaper than reading all the missed events. */
 const MAX_CATCH_UP_MS = 10 * 60_000;
-/** The pause after an error that only an operator can repair. */
+/** How long to wait before reconnecting after an error that only an operator can fix. */
 const RETRY_MS = 15_000;
 
 export class SharedStream {
   readonly #connection: Connection;
   readonly #listener: StreamListener;
-  /** The last broadcast, and when it came. */
+  /** The most recent broadcast. `#heardAt` is the time when it arrived. */
   #last: Broadcast = { rank: 0, state: 'released', cursor: undefined };
   #heardAt = 0;
   #activeAt = 0;
@@ -64,13 +64,13 @@ export class SharedStream {
     else if (this.#leading) this.#stop('released');
   }
 
-  /** A person uses this tab. */
+  /** Records user activity in this tab, and resumes the stream if it is paused. */
   touch(): void {
     this.#activeAt = this.#connection.clock.now();
     if (this.#isVisible && this.#last.state === 'paused') void this.#lead();
   }
 
-  /** Takes over from a leader that has crashed or is frozen. Call it regularly. */
+  /** Takes over if the leader tab has crashed or frozen. Call this periodically. */
   checkLeader(): void {
     const isSilent = this.#connection.clock.now() - this.#heardAt > SILENCE_MS;
     if (this.#isVisible && !this.#leading && isSilent && this.#last.state !== 'paused')
@@ -94,7 +94,7 @@ export class SharedStream {
       if (!signal.aborted) this.#publish(change);
     };
     publish({
-      // The random part decides between tabs that take over at the same moment.
+      // The random fraction breaks ties between tabs that take over at the same moment.
       rank: Math.max(this.#last.rank + 1, clock.now()) + random.next(),
       state: 'connecting',
       cursor: clock.now() - this.#heardAt > MAX_CATCH_UP_MS ? undefined : this.#last.cursor,
@@ -142,7 +142,7 @@ export class SharedStream {
     this.#last = broadcast;
     this.#heardAt = this.#connection.clock.now();
     this.#listener.state(state === 'released' ? 'connecting' : state);
-    // The stream has started, so data that is loaded from now on misses nothing.
+    // Wait until the stream is live before triggering a reload, so that the reloaded data can't miss a change.
     if (state === 'live' && this.#hasGap) {
       this.#hasGap = false;
       this.#listener.message({ kind: 'reset' });

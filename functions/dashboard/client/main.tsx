@@ -5,11 +5,11 @@ import { mount, startDashboard, theme } from './dashboard-state.ts';
 
 const DIRECTION_MARKS = /[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 
-// Show characters that change the direction of text by their code: with U+202E in front, "0001" would read "1000". The data
-// stays as it is, so forms and "Copy" keep the real value.
+// Render bidirectional control characters as escape sequences. Otherwise, "0001" preceded by U+202E would look like "1000". This
+// only affects the display, so forms and "Copy" still use the real value.
 const nextHook = options.vnode?.bind(options);
 options.vnode = (vnode) => {
-  // The props of a text node are its text.
+  // For a text node, Preact stores the text in `props`.
   if (typeof vnode.props === 'string') Object.assign(vnode, { props: showMarks(vnode.props) });
   nextHook?.(vnode);
 };
@@ -23,7 +23,7 @@ function showMarks(text: string): string {
 
 const root = document.getElementById('dashboard');
 if (root !== null) {
-  // This removes the page's own text, which says that the script has not started.
+  // Remove the fallback message, which says that the script hasn't started.
   root.replaceChildren();
   await start(root).catch((error: unknown) => {
     reportError(error);
@@ -38,7 +38,7 @@ if (root !== null) {
   });
 }
 
-/** Starts the dashboard in the browser. It is a single page that calls the API with the session cookie. */
+/** Starts the dashboard in the browser. It is a single-page app that calls the API with the session cookie. */
 async function start(page: HTMLElement): Promise<void> {
   if (!CSS.supports('color', 'light-dark(red, red)') || !('popover' in page))
     throw new Error('This browser is too old. Use Chrome 123, Firefox 125, Safari 17.5 or later.');

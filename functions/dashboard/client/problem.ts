@@ -6,17 +6,17 @@ import {
   type SendOptions,
 } from '../../../shared/client/connection.ts';
 
-/** Calls the API once, with the session's cookie. It throws a `LeaseholdApiError` for each rejection. */
+/** Calls the API with the session cookie, without retrying. Throws a `LeaseholdApiError` if the request is rejected. */
 export type ApiCaller = <Name extends CallName>(
   name: Name,
   input: ApiInput<Name>,
   options?: SendOptions,
 ) => Promise<ApiResult<Name>>;
 
-/** The dashboard itself rejects what a person wants to do. The message is for that person. */
+/** Thrown when the dashboard, rather than the API, rejects an action. The message is shown to the user. */
 export class Problem extends Error {}
 
-/** Whether the API has rejected a call, with one of these error codes or HTTP statuses. */
+/** Whether the error is an API error with one of the given error codes or HTTP statuses. */
 export function isRejected(error: unknown, ...reasons: readonly (string | number)[]): boolean {
   return (
     error instanceof LeaseholdApiError &&
@@ -24,7 +24,7 @@ export function isRejected(error: unknown, ...reasons: readonly (string | number
   );
 }
 
-/** Text for the page, from any thrown value. */
+/** Turns any thrown value into a user-facing message and a suggested remedy. */
 export function describe(error: unknown): { readonly what: string; readonly remedy: string } {
   if (error instanceof Problem) return { what: error.message, remedy: '' };
   if (!(error instanceof LeaseholdApiError))

@@ -1,22 +1,31 @@
-/** Follows the cursor of `listJobs`. A request searches for only 100 ms, so a short or empty page need not be the last. */
+/** Pages through `listJobs`. Each request only searches for 100 ms, so a short or empty page isn't necessarily the last. */
 import type { ApiInput } from '../../../shared/client/connection.ts';
 import type { JobSearchPage } from '../../../shared/jobs/schemas.ts';
 import type { ApiCaller } from './problem.ts';
 
-/** For one page of jobs; each further page that is wanted adds a request. Without a bound, a filter that matches nothing would read the whole history. */
+/**
+ * The maximum number of requests to make for one page of jobs. Each additional page in `wanted` allows one more request. Without
+ * a limit, a filter that matches nothing would scan the entire history.
+ */
 export const MAX_REQUESTS = 20;
 
 export type JobQuery = ApiInput<'listJobs'> & { readonly limit: number };
 
-/** The jobs of all pages so far, with the cursor of the last one. */
+/** The jobs from all pages read so far, with the last page's cursor. */
 export interface ReadJobs extends JobSearchPage {
-  /** The search ended with too few jobs, although older ones may match. The view must say how far back it looked. */
+  /**
+   * True if the search hit its request limit before it found enough jobs. Older jobs may still match, so the view must show how
+   * far back the search went.
+   */
   readonly gaveUp: boolean;
 }
 
 interface ReadOptions {
   readonly signal: AbortSignal;
-  /** Default: the query's `limit`. Pages are kept whole so that the cursor skips nothing, so the result can have more jobs. */
+  /**
+   * How many jobs to find. The result may contain more, because trimming the last page would make the cursor skip jobs. Default:
+   * the query's `limit`.
+   */
   readonly wanted?: number;
   readonly onPage?: (found: ReadJobs) => void;
 }

@@ -1,6 +1,6 @@
 /**
- * The places of the dashboard. Their paths begin after the address of the dashboard itself. Filters are part of the path, so
- * a shared link shows the same view.
+ * The dashboard's routes. Paths are relative to the dashboard's base URL. Filters are stored in the query string, so that a
+ * shared link shows the same view.
  */
 
 import type { Filters, Page } from '../../../shared/lib/dashboard-pages.ts';
@@ -21,13 +21,13 @@ export function queuePath(name: string): string {
   return `/queues/${encodeURIComponent(name)}`;
 }
 
-/** Adds a query to a path, without empty or missing values. */
+/** Appends a query string to a path, omitting empty and undefined values. */
 export function withQuery(path: string, query: Query): string {
   const text = new URLSearchParams(omitEmpty(query)).toString();
   return text === '' ? path : `${path}?${text}`;
 }
 
-/** Removes empty and missing values. */
+/** Returns a copy of the query without its empty and undefined values. */
 export function omitEmpty(query: Query): Filters {
   return Object.fromEntries(
     Object.entries(query).flatMap(([name, value]) => (value ? [[name, value]] : [])),

@@ -1,25 +1,25 @@
 import type { Mount } from '../../http/mount.ts';
 
-/** The session, as `GET /dashboard/session` returns it. */
+/** The session returned by `GET /dashboard/session`. */
 export interface Session {
   /** The name of this app, if it has one. */
   readonly app?: string;
-  /** The other apps of the deployment that this person may see, with the paths of their dashboards. */
+  /** The other apps in this deployment that the user can access, with their dashboard paths. */
   readonly other_apps?: readonly { readonly name: string; readonly path: string }[];
   readonly actor: string;
   readonly scopes: readonly string[];
-  /** The only queues that this person may see. Null: all. */
+  /** The queues that the user is restricted to, or null if they can see all queues. */
   readonly queues: readonly string[] | null;
-  /** When the session ends. Null: the app around the dashboard has signed the person in. */
+  /** When the session expires, or null if the user was signed in by the app that hosts the dashboard. */
   readonly expires_at: string | null;
-  /** The app's option `schema`, for samples of SQL. */
+  /** The app's `schema` option, which is used in SQL snippets. */
   readonly schema?: string;
 }
 
 /**
- * Returns the session of this browser. Without one, it opens the sign-in page and never resolves.
+ * Fetches the current session. If the user isn't signed in, it redirects to the sign-in page and never resolves.
  *
- * @throws with a message for the person, if the call fails or something other than Leasehold responds
+ * @throws an error with a user-facing message if the request fails or the response doesn't come from Leasehold
  */
 export async function readSession(mount: Mount): Promise<Session> {
   const path = `${mount.dashboard}/session`;
@@ -42,35 +42,38 @@ export async function readSession(mount: Mount): Promise<Session> {
   throw new Error(`${path} responded with status ${response.status}. ${why}`);
 }
 
-/** Opens the sign-in page, which leads back to the current address. */
+/** Redirects to the sign-in page, which sends the user back to the current URL afterward. */
 export function goToSignIn({ dashboard }: Mount): void {
   const here = `.${location.pathname.slice(dashboard.length) || '/'}${location.search}`;
   location.assign(`${dashboard}/sign-in?next=${encodeURIComponent(here)}`);
 }
 
-/** Ends the session, and opens the sign-in page. Throws if the server does not answer. */
+/** Ends the session and redirects to the sign-in page. Throws if the request fails. */
 export async function signOut({ dashboard }: Mount): Promise<void> {
   const { ok } = await fetch(`${dashboard}/sign-out`, { method: 'POST' });
   if (!ok) throw new Error('Could not end the session.');
   location.assign(`${dashboard}/sign-in`);
 }
 
-// Where the browser finds the dashboard and the API. Behind a proxy, that is not where the app serves them.
+// The dashboard and API paths as the browser sees them. Behind a proxy, they can differ from the paths that the app serves.
 
 export interface PublicMount extends Mount {
-  /** Path of the first page. A proxy's rule for `/ops/queue/*` may not cover `/ops/queue`, so there it ends with a slash. */
+  /** The home page's path. Behind a proxy it has a trailing slash, because a rule for `/ops/queue/*` may not match `/ops/queue`. */
   readonly home: string;
-  /** Path of the dashboard as the app knows it. */
+  /** The dashboard's path as the app sees it. */
   readonly own?: string | undefined;
 }
 
-/** @param page the attributes that the server wrote: its own mount, and the number of path parts below the dashboard */
+/**
+ * Works out the browser-facing paths from the data attributes that the server rendered. `dashboard` and `api` are the server's
+ * own paths, and `depth` is the number of path segments after the dashboard's root.
+ */
 export function findMount({ dashboard: own, api, depth }: DOMStringMap): PublicMount {
   const parts = location.pathname.split('/').filter(Boolean);
   const pathWithout = (count: number): string =>
     ['', ...parts.slice(0, Math.max(0, parts.length - count))].join('/');
   const dashboard = pathWithout(Number(depth));
-  // In a service of its own, the API is beside the dashboard.
+  // When Leasehold runs as a standalone service, the API's base path is one level above the dashboard.
   return {
     dashboard,
     own,
@@ -79,12 +82,12 @@ export function findMount({ dashboard: own, api, depth }: DOMStringMap): PublicM
   };
 }
 
-/** Returns the address of a place; see `router.ts`. */
+/** Converts a path within the dashboard to an `href`. See `router.ts`. */
 export function toHref({ dashboard, home }: PublicMount, path: string): string {
   return (path.startsWith('/') ? dashboard : home) + path;
 }
 
-/** Returns the address of another app's dashboard. It leads there from this one, so that a proxy's prefix stays. */
+/** Returns the `href` for another app's dashboard. It is resolved relative to this dashboard, to preserve any proxy prefix. */
 export function toAppHref({ dashboard, own = dashboard }: PublicMount, path: string): string {
   const [from, to] = [own.split('/'), path.split('/')];
   while (from.length > 0 && from[0] === to[0]) for (const parts of [from, to]) parts.shift();

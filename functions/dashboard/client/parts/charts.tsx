@@ -29,15 +29,15 @@ import { Empty, LoadStatus, Moment } from './parts.tsx';
 
 const RANGE_BEFORE = { '1h': 'the previous hour', '24h': 'yesterday', '7d': 'last week' };
 
-/** Jobs done and failed, backlog, waiting time and run time: of all queues, of one, or of one type. */
+/** Charts of completed and failed jobs, backlog, wait time and run time, for all queues, one queue or one job type. */
 export function Charts(props: {
   readonly stats: Loaded<Stats>;
   readonly range: Range;
-  /** Nobody has chosen the range, so the axis may begin with the first job. */
+  /** Whether to trim the time axis so that it starts at the first job. True unless the user has picked a range. */
   readonly fit: boolean;
   readonly onRange: (range: Range) => void;
   readonly queue?: string;
-  /** What the numbers cover, such as "all queues". */
+  /** A label for the scope of the numbers, such as "all queues". */
   readonly subject: string;
 }) {
   const { range, queue } = props;
@@ -72,7 +72,10 @@ export function Charts(props: {
   );
 }
 
-/** The labels show the totals, or the step under the pointer or chosen with the arrow keys. */
+/**
+ * The interactive part of the charts. The labels show totals until the user selects a time bucket (`step`) by hovering or with
+ * the arrow keys.
+ */
 function Figure(props: {
   readonly stats: Stats;
   readonly range: Range;
@@ -142,7 +145,7 @@ function Figure(props: {
   );
 }
 
-/** Marks deployments, and the pauses among the newest 100 changes. */
+/** Marks deployments and queue pauses on the chart. Only the latest 100 changes are searched for pauses. */
 function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string | undefined }) {
   const { value } = useLive(
     'listChanges',
@@ -155,7 +158,8 @@ function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string
     ...pauses.map(({ id, at, queue: name }) => ({ id, at, text: `${name} paused` })),
     ...versions.map(({ version, at }) => ({ id: version, at, text: `Version ${version}` })),
   ].toSorted((left, right) => right.at.localeCompare(left.at));
-  // In percent of the plot. A label ends at its mark, in the first of two rows with room. The newest marks choose first.
+  // Lay out the labels, with positions and widths as percentages of the plot's width. Each label ends at its mark, and goes in
+  // the first of two rows that has room for it. Newer marks are placed first.
   const width = 30;
   const freeUpTo = [100, 100];
   return (
@@ -185,10 +189,10 @@ function valuesAt({ series }: Stats, step: number): StatsTotals {
   ) as StatsTotals;
 }
 
-/** `leasehold.count_backlog` stops here. */
+/** `leasehold.count_backlog` stops counting at this many jobs. */
 const BACKLOG_CAP = 10_000;
 
-/** The backlog now, or in one step. */
+/** Returns the backlog in the selected time bucket, or the current backlog if no bucket is selected. */
 function getBacklog({ backlog, series, total }: Stats, step: number | undefined) {
   const values = backlog.series.slice(-series.done.length);
   const count = step === undefined ? backlog.count : (values[step] ?? 0);
@@ -196,7 +200,8 @@ function getBacklog({ backlog, series, total }: Stats, step: number | undefined)
   if (step !== undefined) return { values, value, note: 'Highest value seen' };
   if (backlog.oldest_at === null) return { values, value, note: 'Nothing is waiting' };
   const waitMs = clock.value - Date.parse(backlog.oldest_at);
-  // Percentiles know only the waits that are over, so they look best while nothing starts.
+  // The percentiles only include jobs that have started, so they look deceptively good when a queue is stuck. Add a caveat if the
+  // oldest job has been waiting longer than they suggest.
   const isLonger = waitMs > Math.max(60_000, total.wait_p95_ms ?? Infinity);
   return {
     values,
@@ -226,7 +231,7 @@ function comparison({ total, done_before }: Stats, range: Range): string {
 
 interface Numbers {
   readonly series: Stats['series'];
-  /** The values for the labels. */
+  /** The values to show in the labels. */
   readonly shown: StatsTotals;
 }
 
@@ -282,7 +287,7 @@ function Lanes(
   );
 }
 
-/** The median as a line, and the 95th percentile as a band. */
+/** Plots a duration, with the median as a line and the 95th percentile as a band. */
 function TimeLane(
   props: Numbers & {
     readonly name: string;
@@ -320,7 +325,7 @@ function Lane(props: {
   readonly note: string;
   readonly steps: number;
   readonly scale: string;
-  /** Shapes by CSS class, from back to front. */
+  /** SVG paths keyed by CSS class, ordered from back to front. */
   readonly paths: Readonly<Record<string, string>>;
   readonly children: ComponentChildren;
 }) {
@@ -347,18 +352,18 @@ function Lane(props: {
   );
 }
 
-// Places and names times on a chart, in the viewer's time zone.
+// Helpers that position and label times on a chart, in the viewer's time zone.
 
 const DAY_MINUTES = 1440;
 const TICK_MINUTES = [0.25, 0.5, 1, 2, 5, 10, 30, 60, 120, 180];
 const MOST_TICKS = 8;
 
-/** The distance of a time from the left edge, in percent. */
+/** Returns a timestamp's offset from the left edge, as a percentage of the chart's width. */
 function percentAt({ from, step_seconds, series }: Stats, ms: number): number {
   return (100 * (ms - Date.parse(from))) / (series.done.length * step_seconds * 1000);
 }
 
-/** Round times for the axis. None is so close to the right edge that its label would stick out. */
+/** Returns axis ticks at round times. Ticks near the right edge are omitted, because their labels would overflow. */
 function getTicks(stats: Stats): { label: string; percent: number }[] {
   const minutes = (stats.series.done.length * stats.step_seconds) / 60;
   const every = TICK_MINUTES.find((length) => minutes / length <= MOST_TICKS) ?? DAY_MINUTES;
@@ -375,7 +380,7 @@ function getTicks(stats: Stats): { label: string; percent: number }[] {
   return ticks;
 }
 
-/** "Fri 25, 14:00 to 14:30". */
+/** Returns a time bucket's label, such as "Fri 25, 14:00 to 14:30". */
 function stepName({ from, step_seconds }: Stats, step: number): string {
   const startOf = (at: number): number => Date.parse(from) + at * step_seconds * 1000;
   return `${day(startOf(step))}, ${time(startOf(step), step_seconds)} to ${time(startOf(step + 1), step_seconds)}`;
@@ -389,14 +394,14 @@ function day(ms: number): string {
   return dayText(ms).split(' ', 2).join(' ');
 }
 
-/** A small trend beside a number: failures as bars, and successes as a line. */
+/** A sparkline to show next to a number, with failures as bars and successes as a line. */
 export function Spark(props: {
   readonly failed: readonly number[];
-  /** The part of `failed` that has died or expired. */
+  /** How many of the failures in `failed` were jobs that died or expired. */
   readonly lost?: readonly number[];
   readonly done?: readonly number[];
   readonly bars: 'dead' | 'retry' | 'known';
-  /** The value at the upper edge, if people should compare the trends of a list. */
+  /** The top of the y-axis. Set it to give all the sparklines in a list the same scale. */
   readonly top?: number;
 }) {
   const { failed, done = [] } = props;
@@ -417,15 +422,19 @@ export function Spark(props: {
   );
 }
 
-// SVG paths for charts. Each value is 1 wide; the chart is 100 high, and `top` is the value at its upper edge.
+// Helpers that build SVG paths for charts. Each data point is 1 unit wide, and the chart is 100 units high. `top` is the value at
+// the top of the y-axis.
 
-/** Null: nothing was measured at that time. */
+/** One value per time bucket, or null where there is no data. */
 type Values = readonly (number | null)[];
 
-/** A single job among thousands must still be visible. */
+/** The minimum bar height, so that a single job is still visible on a scale of thousands. */
 const LOWEST_BAR = 4;
 
-/** Where a bar begins within its step, and its width. A few wide bars get gaps no wider than those of many narrow ones. */
+/**
+ * Returns a bar's inset within its time bucket, and its width. The inset is smaller when there are only a few bars, so that the
+ * gaps don't widen along with the bars.
+ */
 function getBarBox({ length }: Values): readonly [inset: number, width: number] {
   const inset = Math.min(0.15, length / 256);
   return [inset, 1 - 2 * inset];
@@ -438,7 +447,7 @@ function bars(values: Values, top: number): string {
     .join('');
 }
 
-/** The upper edges of the bars. */
+/** Returns a path that traces the top edge of each bar. */
 function caps(values: Values, top: number): string {
   const [inset, width] = getBarBox(values);
   return values
@@ -446,7 +455,7 @@ function caps(values: Values, top: number): string {
     .join('');
 }
 
-/** A line with gaps where nothing was measured. With `filled`, the area below it. */
+/** Returns the path for a line, with gaps where there is no data. If `filled` is true, returns the area under the line. */
 function line(values: Values, top: number, filled = false): string {
   const isGap = (at: number): boolean => (values[at] ?? null) === null;
   return values
@@ -460,7 +469,7 @@ function line(values: Values, top: number, filled = false): string {
     .join('');
 }
 
-/** A round number that no value exceeds. */
+/** Returns the top of the y-axis, which is the largest value rounded up to a round number. */
 function getTop(values: Values): number {
   const most = Math.max(1, ...values.map((value) => value ?? 0));
   const unit = Math.ceil(10 ** Math.floor(Math.log10(most)) / 2);
@@ -475,7 +484,7 @@ function toY(value: number, top: number): number {
   return Math.round(1000 - (1000 * value) / top) / 10;
 }
 
-/** The API counts rare types and codes under this name. No job has it. */
+/** The API groups rare job types and error codes under this placeholder, which doesn't match any real job. */
 export const OTHER = '(other)';
 
 export const OUTCOMES = [
@@ -504,7 +513,7 @@ export function useWorkers(queue?: string): Loaded<WorkerList> {
   return useLive('listWorkers', { queue }, getEvents(['claimed', ...OUTCOMES], queue));
 }
 
-/** When each version that has served the queue ran its first job, in any queue. */
+/** Returns the code versions that have served the queue, each with the time when it first ran a job in any queue. */
 export function useVersions(queue: string | undefined) {
   return (useWorkers().value?.versions ?? [])
     .filter(({ queues }) => !queue || queues.includes(queue))
@@ -516,10 +525,10 @@ export function useErrors(filter: ApiInput<'listErrors'>): Loaded<ErrorGroups> {
   return useLive('listErrors', filter, matters);
 }
 
-/** The message of a group. It is missing if the job was deleted. */
+/** Returns an error group's title. This is normally the sample job's error message, but that job may have been deleted. */
 export function getTitle({ sample, fingerprint, expired }: ErrorGroup): string {
   if (fingerprint === OTHER) return 'Other errors';
-  // Its message names the attempt and the time of just one job.
+  // Use a generic title, because the sample's message includes an attempt number and a time that only apply to one job.
   if (fingerprint === 'lease_expired') return 'The worker stopped reporting';
   return sample.message || (expired > 0 ? 'Expired before it could run' : fingerprint);
 }

@@ -1,4 +1,4 @@
-/** Choices above a list. They are part of the address. */
+/** The filter controls above a list. Their values are stored in the URL. */
 import { nowMs } from '../browser-ports.ts';
 import { overview } from '../dashboard-state.ts';
 import type { Query } from '../router.ts';
@@ -6,14 +6,14 @@ import { sentence } from './format.ts';
 
 interface FilterProps {
   readonly value: string | undefined;
-  /** Gets the filter's new value, by its name in the address. */
+  /** Called with the filter's new value, keyed by its query parameter name. */
   readonly change: (next: Query) => void;
 }
 
 interface SelectProps extends FilterProps {
   readonly name: string;
   readonly label: string;
-  /** The first choice, which removes the filter. */
+  /** The label for the first option, which clears the filter. */
   readonly all: string;
   readonly options: readonly string[];
   readonly textOf?: (option: string) => string;
@@ -55,10 +55,10 @@ export function QueueSelect({ value, change }: FilterProps) {
   );
 }
 
-/** A row of buttons, of which one is pressed. */
+/** A row of toggle buttons, with one selected at a time. */
 export function Choice<Value extends string>(props: {
   readonly label: string;
-  /** Labels by value. */
+  /** Maps each value to its label. */
   readonly options: Readonly<Record<Value, string>>;
   readonly value: string;
   readonly onChange: (value: Value) => void;
@@ -83,14 +83,14 @@ export function Choice<Value extends string>(props: {
 export const RANGES = { '1h': '1 h', '24h': '24 h', '7d': '7 d' };
 export type Range = keyof typeof RANGES;
 
-/** The words that follow "last". */
+/** Each range as it appears in a phrase such as "last 24 hours". */
 export const RANGE_WORDS: Readonly<Record<Range, string>> = {
   '1h': 'hour',
   '24h': '24 hours',
   '7d': '7 days',
 };
 
-/** The range that an address names. Without one: 24 hours, or 1 hour if all these queues are younger than that. */
+/** Parses the time range from the URL. Defaults to 24 hours, or to 1 hour if all the given queues are less than an hour old. */
 export function getRange(
   text = '',
   queues: readonly { readonly created_at: string | null }[] = [],

@@ -1,7 +1,7 @@
 /**
- * The forms of jobs, schedules and queues. A table describes the fields by their names in the API: how a value reads, and
- * how a text becomes a value. A form stores only the texts that the person has changed, and sends only those. All other
- * fields show the newest saved value, so a colleague's change of another field stays.
+ * Shared form logic for jobs, schedules and queues. Each form has a table of fields, keyed by their API names, that says how to
+ * display and parse each value. A form only stores and sends the fields that the user has edited. The other fields show the
+ * latest saved value, so saving doesn't overwrite a colleague's edit to a different field.
  */
 import type { ComponentChildren, ComponentProps } from 'preact';
 import { useRef, useState } from 'preact/hooks';
@@ -14,18 +14,18 @@ import { Icon } from './icon.tsx';
 export interface FieldSpec {
   readonly label: string;
   readonly hint?: string;
-  /** Default: a text without spaces at its ends. A `key` keeps them. A `list` has one text per line. */
+  /** How the input is parsed. By default, it is a trimmed string. A `key` isn't trimmed, and a `list` has one item per line. */
   readonly kind?: 'number' | 'fraction' | 'json' | 'list' | 'key' | 'time';
-  /** For a fraction. Default: 0 to 1. */
+  /** The allowed range for a `fraction` field. Default: 0 to 1. */
   readonly range?: readonly [least: number, most: number];
-  /** For a duration: the milliseconds in one unit of the API's number. */
+  /** Makes the field a duration, and gives the API's unit in milliseconds (for example, 1000 if the API takes seconds). */
   readonly unitMs?: number;
-  /** Labels by value. */
+  /** The options for a dropdown, mapping each value to its label. */
   readonly options?: Readonly<Record<string, string>>;
   readonly required?: boolean;
-  /** What an empty field means. Default: "Default". */
+  /** The text to display for an empty value. Default: "Default". */
   readonly none?: string;
-  /** Puts a text into words for people. */
+  /** Turns the field's text into a human-readable description. */
   readonly words?: (text: string) => string;
 }
 
@@ -37,13 +37,13 @@ export const UNITS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1 
 export type Form = ReturnType<typeof useForm>;
 
 interface FormOptions {
-  /** Starts the ids of the inputs. */
+  /** The prefix for the inputs' element ids. */
   readonly prefix: string;
-  /** The values on the server; missing if the form creates something. */
+  /** The values currently saved on the server. Omit this if the form creates a new record. */
   readonly saved?: Values | undefined;
-  /** The values with which such a form starts. */
+  /** The initial values for a form that creates a new record. */
   readonly initial?: Values;
-  /** Gets the changed values. An emptied field is null. */
+  /** Called on submit with the changed values. A field that the user cleared is passed as null. */
   readonly send: (values: Values) => Promise<void>;
 }
 
@@ -53,7 +53,8 @@ export function useForm(fields: Fields, { prefix, saved, initial, send }: FormOp
   const getSpec = (name: string): FieldSpec => fields[name] ?? { label: name };
   const startText = (name: string): string => toText(getSpec(name), (saved ?? initial)?.[name]);
   const text = (name: string): string => typed[name] ?? startText(name);
-  // Not every value can be typed, such as a fraction of a second. Untouched JSON still has numbers to check.
+  // Use an unedited initial value as is, because the parser rejects some valid values, such as fractional seconds. JSON is always
+  // parsed, because we need to check it for numbers that would be rounded.
   const read = (name: string, spec: FieldSpec): ReadJson =>
     typed[name] === undefined && initial?.[name] && spec.kind !== 'json' && text(name) !== ''
       ? { value: initial[name] as JsonValue }
@@ -86,11 +87,11 @@ export function useForm(fields: Fields, { prefix, saved, initial, send }: FormOp
     text,
     set,
     submit,
-    /** The first field with a mistake, and why the server has rejected the values. The next input clears both. */
+    /** `wrong` is the first invalid field, and `problem` is the server's error message. Both are cleared on the next edit. */
     wrong: submitted ? wrong : undefined,
     problem: submitted ? problem : '',
     reset: (): void => setTyped({}),
-    /** The properties of a `Field`. */
+    /** Returns the props for a `Field`. */
     field: (name: string, input: object = {}) => {
       const { label, hint, kind, options } = getSpec(name);
       return {
@@ -108,7 +109,10 @@ export function useForm(fields: Fields, { prefix, saved, initial, send }: FormOp
   };
 }
 
-/** Submits a form once at a time. `problem` says why the last try failed. */
+/**
+ * Returns a submit handler that does nothing while a request is in flight. If the last submission failed, `problem` is its error
+ * message.
+ */
 export function useSubmit(send: () => Promise<void>) {
   const busy = useRef(false);
   const [problem, setProblem] = useState('');
@@ -124,7 +128,7 @@ export function useSubmit(send: () => Promise<void>) {
   return { problem, submit };
 }
 
-/** A value for an input. A duration gets the largest unit in which it is exact. */
+/** Formats a value for an input. Durations use the largest unit that gives a whole number. */
 function toText({ kind, unitMs, required }: FieldSpec, value: unknown): string {
   if (kind === 'json' && (required || value)) return jsonText(value);
   if (Array.isArray(value)) return value.join('\n');
@@ -138,7 +142,7 @@ function toText({ kind, unitMs, required }: FieldSpec, value: unknown): string {
   return `${ms / size} ${unit}`;
 }
 
-/** The value for the API. The server checks the range. */
+/** Parses an input's text into an API value. Except for fractions, range checks are left to the server. */
 function parseText({ kind, unitMs, range, required }: FieldSpec, input: string): ReadJson {
   const text = input.trim();
   if (text === '' && !required) return { value: null };
@@ -176,7 +180,7 @@ export function describeValue(spec: FieldSpec, value: unknown): string {
   return spec.words?.(text) ?? spec.options?.[text] ?? (text || (spec.none ?? 'Default'));
 }
 
-/** The inputs of some fields of a form. */
+/** Renders the inputs for the given form fields. */
 export function FormFields({ form, fields }: { readonly form: Form; readonly fields: Fields }) {
   return Object.entries(fields).map(([name, { kind }]) => {
     const Input = kind === 'json' ? JsonField : Field;
@@ -184,7 +188,7 @@ export function FormFields({ form, fields }: { readonly form: Form; readonly fie
   });
 }
 
-/** What a form will change. */
+/** Lists the form's unsaved changes. */
 export function FormChanges({ form }: { readonly form: Form }) {
   return form.changes.map(({ name, spec, old, value, problem }) => (
     <OldAndNew
@@ -196,7 +200,7 @@ export function FormChanges({ form }: { readonly form: Form }) {
   ));
 }
 
-/** A changed value, as in "Jobs at once 8 → 12". Without `old`, it only says that the value has changed. */
+/** Shows a changed value, such as "Jobs at once 8 → 12". If `old` is undefined, it shows only the label and "changed". */
 export function OldAndNew(props: {
   readonly label: string;
   readonly old: string | undefined;
@@ -210,7 +214,7 @@ export function OldAndNew(props: {
   );
 }
 
-/** A labelled input with its hint and its problem. With `options` it is a select, with `rows` a text area. */
+/** An input with a label and a hint or error message. Pass `options` for a dropdown, or `rows` for a text area. */
 export function Field(props: {
   readonly id: string;
   readonly label: ComponentChildren;
@@ -218,10 +222,10 @@ export function Field(props: {
   readonly onInput: (value: string) => void;
   readonly hint?: ComponentChildren;
   readonly problem?: string | undefined;
-  /** Labels by value. */
+  /** The options for a dropdown, mapping each value to its label. */
   readonly options?: Readonly<Record<string, string>> | undefined;
   readonly rows?: number | undefined;
-  /** More attributes of the input, such as `type`, `list` or `required`. */
+  /** Extra attributes for the input, such as `type`, `list` or `required`. */
   readonly input?: Readonly<Record<string, unknown>>;
 }) {
   const { id, value, hint, problem, options, rows = 1 } = props;
@@ -261,7 +265,7 @@ export function toOptions(labels: Readonly<Record<string, string>>, chosen: stri
   ));
 }
 
-/** What is wrong with a field or a form. */
+/** An error message for a field or a form. */
 export function ProblemLine(props: {
   readonly id?: string;
   readonly children?: ComponentChildren;
@@ -274,7 +278,7 @@ export function ProblemLine(props: {
   );
 }
 
-/** The values that an input with `list={id}` offers. */
+/** Autocomplete suggestions for an input that has `list={id}`. */
 export function Suggestions(props: { readonly id: string; readonly values: readonly string[] }) {
   const { id, values } = props;
   return (
@@ -286,7 +290,7 @@ export function Suggestions(props: { readonly id: string; readonly values: reado
   );
 }
 
-/** A text area for JSON that shows a mistake while the person types. */
+/** A text area that validates JSON as the user types. */
 export function JsonField(props: Omit<ComponentProps<typeof Field>, 'options' | 'input'>) {
   const { id, value } = props;
   const problem = value.trim() === '' ? props.problem : readJson(value).problem;

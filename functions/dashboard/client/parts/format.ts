@@ -1,4 +1,4 @@
-/** Formats times and counts. The texts are short; the exact value is in the title next to them. */
+/** Formats times and counts. The output is kept short, because views show the exact value in a tooltip. */
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import { isExactJsonNumber, type JsonValue } from '../../../../shared/lib/json.ts';
 
@@ -6,7 +6,10 @@ const MINUTE = 60;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
-/** 0 → "0 s", 75 → "1 min 15 s", 2820 → "47 min", 18720 → "5 h 12 min", 273600 → "3 d 4 h". Never negative. */
+/**
+ * Formats a duration: 0 → "0 s", 75 → "1 min 15 s", 2820 → "47 min", 18720 → "5 h 12 min", 273600 → "3 d 4 h". Negative durations
+ * are treated as 0.
+ */
 export function span(seconds: number): string {
   const whole = Math.max(0, Math.floor(seconds));
   if (whole < MINUTE) return `${whole} s`;
@@ -25,7 +28,7 @@ export function secondsSince(instant: string, nowMs: number): number {
   return (nowMs - Date.parse(instant)) / 1000;
 }
 
-/** "5 min ago", "in 5 min", "now". */
+/** Formats a relative time, such as "5 min ago", "in 5 min" or "now". */
 export function relative(instant: string, nowMs: number): string {
   const seconds = secondsSince(instant, nowMs);
   if (Math.abs(seconds) < 1) return 'now';
@@ -36,7 +39,7 @@ export function duration(fromInstant: string, toInstant: string): string {
   return millis(Math.max(0, Date.parse(toInstant) - Date.parse(fromInstant)));
 }
 
-/** 240 → "240 ms", 3400 → "3.4 s", longer times as in `span`. Null: nothing was measured. */
+/** Formats milliseconds: 240 → "240 ms", 3400 → "3.4 s". Uses `span` for longer durations, and a dash for null (no data). */
 export function millis(ms: number | null): string {
   if (ms === null) return '–';
   if (ms < 1000) return `${Math.round(ms)} ms`;
@@ -47,12 +50,12 @@ export function counted({ count, capped }: CappedCount): string {
   return `${wholeNumber(count)}${capped ? '+' : ''}`;
 }
 
-/** 12345 → "12,345", the same in every locale. */
+/** Formats an integer with commas, regardless of locale: 12345 → "12,345". */
 export function wholeNumber(value: number): string {
   return String(Math.trunc(value)).replace(/\B(?=(\d{3})+$)/g, ',');
 }
 
-/** "1 job", "3 jobs", "1,000+ jobs". */
+/** Formats a count with a singular or plural noun, such as "1 job", "3 jobs" or "1,000+ jobs". */
 export function plural(count: number, one: string, more = `${one}s`, capped = false): string {
   return `${wholeNumber(count)}${capped ? '+' : ''} ${count === 1 && !capped ? one : more}`;
 }
@@ -68,7 +71,7 @@ export function compareCounts(count: number, before: number, period: string): st
   return `${Math.abs(percent)}% ${percent > 0 ? 'more' : 'fewer'} than ${period}`;
 }
 
-/** "14:03:22" for a time today, otherwise "12 Mar 14:03", in the viewer's time zone. */
+/** Formats a timestamp in the viewer's time zone, as "14:03:22" if it is today and as "12 Mar 14:03" otherwise. */
 export function clockTime(instant: string, nowMs: number): string {
   const then = new Date(instant);
   const now = new Date(nowMs);
@@ -84,7 +87,7 @@ function two(value: number): string {
   return String(value).padStart(2, '0');
 }
 
-/** Value for an input of type datetime-local, with seconds, in the viewer's time zone. */
+/** Formats a timestamp for a `datetime-local` input, including seconds, in the viewer's time zone. */
 export function localInput(ms: number): string {
   const at = new Date(ms);
   const date = [at.getFullYear(), two(at.getMonth() + 1), two(at.getDate())].join('-');
@@ -92,33 +95,34 @@ export function localInput(ms: number): string {
 }
 
 /**
- * Reads such an input, in milliseconds; NaN if it is empty. In the hour that autumn repeats, a text can mean two times. It then
- * keeps the offset of the time that the input has shown.
+ * Parses a `datetime-local` value into epoch milliseconds, or NaN if it is empty. A local time is ambiguous during the hour that
+ * repeats when daylight saving time ends. In that case, we use the UTC offset of `shownMs`, the input's original value.
  */
 export function parseLocalInput(text: string, shownMs: number): number {
   const withOffset = Date.parse(`${text}Z`) + new Date(shownMs).getTimezoneOffset() * MINUTE * 1000;
   return localInput(withOffset).startsWith(text) ? withOffset : Date.parse(text);
 }
 
-/** The first step of an undo, which has the result of the step that it undoes. */
+/** The name of an undo job's first step, which holds the result of the step being undone. */
 export const OUTCOME_STEP = '/outcome';
 
-/** The name of a step for people: "mails/joined" → "Wait for mails". */
+/** Returns a step's display name: "mails/joined" → "Wait for mails". */
 export function stepTitle(name: string): string {
   if (name === OUTCOME_STEP) return 'Outcome of the step to undo';
-  // In a loop, "pages/7/joined" is a step that the handler has named so.
+  // A name with an odd number of segments has no internal suffix. For example, "pages/7/joined" is a step inside a loop that the
+  // handler itself named "joined".
   if (name.split('/').length % 2 === 1) return name;
   return name
     .replace(/^(.*)\/joined$/, 'Wait for $1')
     .replace(/^(.*)\/settled$/, 'Wait for late requests from $1');
 }
 
-/** The last characters of an id. They differ even between jobs of the same minute. */
+/** Shortens an id to its last eight characters, which differ even for jobs created in the same minute. */
 export function shortId(id: string): string {
   return id.slice(-8);
 }
 
-/** "attempts_used_up" → "attempts used up". */
+/** Turns snake_case into words: "attempts_used_up" → "attempts used up". */
 export function words(name: string): string {
   return name.replaceAll('_', ' ');
 }
@@ -128,37 +132,37 @@ export function sentence(name: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** "emails · email.welcome". A default queue has the name of its type, which then stands only once. */
+/** Joins names, as in "emails · email.welcome". Duplicates are dropped, because a default queue is named after its job type. */
 export function distinctNames(...names: readonly string[]): string {
   return [...new Set(names)].join(' · ');
 }
 
-/** A person's answer, short enough for one row. */
+/** Formats a person's answer, truncated to fit in one row. */
 export function answerText(answer: unknown): string {
   const text = typeof answer === 'string' ? answer : JSON.stringify(answer ?? null);
   return text.length > 80 ? `${text.slice(0, 80)}…` : text;
 }
 
-/** The message of an error in quotation marks, short enough for a sentence, and without its own full stop. */
+/** Quotes an error message for use inside a sentence, truncating it if necessary and dropping any trailing period. */
 export function quoted(message: string): string {
   return `“${message.length > 80 ? `${message.slice(0, 79).toWellFormed()}…` : message.replace(/(?<!\.)\.$/, '')}”`;
 }
 
-// Days and times of day, in the given time zone or the viewer's.
+// Date and time helpers. They use the viewer's time zone unless another is specified.
 
-/** "Mon 21 Dec". */
+/** Formats a date, such as "Mon 21 Dec". */
 export function dayText(at: number | string, timeZone?: string): string {
   return new Date(at)
     .toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric', month: 'short', timeZone })
     .replace(',', '');
 }
 
-/** "07:30". */
+/** Formats a time of day, such as "07:30". */
 export function minuteText(at: number | string, timeZone?: string): string {
   return new Date(at).toLocaleTimeString('en-GB', { timeStyle: 'short', timeZone });
 }
 
-/** The start of the viewer's day, a number of days later. */
+/** Returns the start of the day that is `days` days after `at`, in the viewer's time zone. */
 export function midnight(at: number | string, days = 0): number {
   return new Date(at).setHours(24 * days, 0, 0, 0);
 }
@@ -167,7 +171,7 @@ export function viewerZone(): string {
   return new Intl.DateTimeFormat().resolvedOptions().timeZone;
 }
 
-// Reads and writes the JSON that people edit.
+// Helpers that parse and format user-editable JSON.
 
 export type ReadJson =
   | { readonly value: JsonValue; readonly problem?: undefined }
@@ -175,7 +179,7 @@ export type ReadJson =
 
 const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"|(-?\d[\d.eE+-]*)/g;
 
-/** Refuses a number that JavaScript would round, as the API does. */
+/** Parses JSON. Like the API, it rejects numbers that JavaScript would round. */
 export function readJson(text: string): ReadJson {
   const line = (at: number): string => `Line ${text.slice(0, at).split('\n').length}: `;
   let value: JsonValue;
@@ -198,12 +202,12 @@ export function jsonText(value: unknown): string {
   return JSON.stringify(value ?? null, null, 2);
 }
 
-/** A share from 0 to 1. It is rounded down, so that 100% means all. */
+/** Formats a fraction from 0 to 1 as a percentage. Rounds down, so that 99.99% isn't shown as 100%. */
 export function percent(share: number | null | undefined): string {
   return typeof share === 'number' ? `${Math.floor(share * 1000 + 1e-9) / 10}%` : '–';
 }
 
-/** The counts that are not zero, such as `['3 dead', '12 retried']`. */
+/** Formats the non-zero counts with their names, such as `['3 dead', '12 retried']`. */
 export function namedCounts(counts: Readonly<Record<string, number | undefined>>): string[] {
   return Object.entries(counts).flatMap(([name, n]) => (n ? `${wholeNumber(n)} ${name}` : []));
 }

@@ -1,4 +1,4 @@
-/** For views that show a few jobs of a filter, and have no button that searches further. */
+/** Loads the first few jobs that match a filter, for views that have no button to continue the search. */
 import { call } from '../dashboard-state.ts';
 import { useResource } from '../hooks.ts';
 import { readJobs, type JobQuery, type ReadJobs } from '../read-jobs.ts';
@@ -8,7 +8,7 @@ export function useJobs(query: JobQuery) {
   return useResource([query], { load: (signal) => readJobs(call, query, { signal }) });
 }
 
-/** Says so if a search gave up. Of several, it names the one that got least far. */
+/** Shows a notice if a search gave up early. If several did, it shows the most recent of their cutoff times. */
 export function SearchGap({ of }: { readonly of: readonly (ReadJobs | undefined)[] }) {
   const at = of
     .flatMap((found) => (found?.gaveUp && found.searched_back_to) || [])

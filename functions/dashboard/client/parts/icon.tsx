@@ -1,4 +1,7 @@
-/** The data of one path, or else a function, because a rendered element can be in only one place. */
+/**
+ * Each icon is either SVG path data or a function that returns JSX. We use functions because a JSX element can only be rendered
+ * in one place at a time.
+ */
 const SHAPES = {
   search: `${circle(7, 7, 4.6)}M10.5 10.5l3.3 3.3`,
   overview: 'M2.5 13.5V9.2M6.2 13.5v-8M9.8 13.5V8M13.5 13.5v-11',
@@ -63,7 +66,7 @@ const SHAPES = {
 
 export type IconName = keyof typeof SHAPES;
 
-/** Screen readers skip icons, so put a word next to each. */
+/** Renders an icon. Icons are hidden from screen readers, so always add a text label. */
 export function Icon({ name }: { readonly name: IconName }) {
   const shape = SHAPES[name];
   return (
@@ -78,7 +81,7 @@ function circle(x: number, y: number, radius: number): string {
   return `M${x - radius} ${y}${half} ${2 * radius} 0${half} ${-2 * radius} 0z`;
 }
 
-/** A filled shape with a sign in the colour of the background. */
+/** Draws a filled shape with a symbol on top in the background colour. */
 function cutOut(shape: string, sign: string) {
   return [<path class="solid" d={shape} />, <path class="cut" d={sign} />];
 }

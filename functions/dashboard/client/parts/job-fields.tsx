@@ -1,4 +1,4 @@
-/** The fields of a job, in the forms of jobs and schedules. */
+/** The job fields that are shared by the job and schedule forms. */
 import type { ComponentProps } from 'preact';
 
 import { PRIORITIES, type JobOptionName } from '../../../../shared/jobs/options.ts';
@@ -64,7 +64,7 @@ export const JOB_FIELDS = {
   ...JOB_OPTIONS,
 } satisfies Fields;
 
-/** The field for a job type. It offers the app's types, and warns of others, which only a worker elsewhere could run. */
+/** The job type input. It suggests the app's types and warns about any other type, which only an external worker could run. */
 export function TypeField(props: Omit<ComponentProps<typeof Field>, 'label'>) {
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
   const recent = useLoaded('listJobs', {}).value?.jobs ?? [];

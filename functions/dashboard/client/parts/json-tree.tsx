@@ -1,4 +1,4 @@
-/** Payloads, results and errors as a tree. */
+/** Renders payloads, results and errors as collapsible trees. */
 import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 
@@ -10,24 +10,27 @@ import { Button, CopyButton, Link } from './parts.tsx';
 
 const ENTRIES_AT_ONCE = 100;
 const MAX_OPEN_ENTRIES = 8;
-/** Longer texts and names are cut. */
+/** Strings and keys longer than this are truncated. */
 const MAX_TEXT_CHARS = 2000;
-/** From this size on, a value has a download. */
+/** Values of at least this size get a download button. */
 const LARGE_BYTES = 2000;
-/** Texts that look like an id or an address, such as `cus_4711`. */
+/** Matches strings that look like an email address or an id, such as `cus_4711`. */
 const SEARCHABLE = /^(?=.*[\d@])[\w@.+-]{4,64}$/;
 
 interface Props {
   readonly value: unknown;
-  /** Links ids to the jobs that have them in their payload. */
+  /** Whether ids link to a search for jobs with the same id in their payload. */
   readonly searchable?: boolean | undefined;
 }
 
-/** A value with a heading and "Copy". A `personal` one can be hidden, and this browser remembers that for its title. */
+/**
+ * Shows a JSON value with a heading and a "Copy" button. If `personal` is set, the user can hide the value. The browser remembers
+ * that choice for all sections with the same title.
+ */
 export function JsonSection(
   props: Props & {
     readonly title: string;
-    /** The job that the value belongs to, if the page is about another one. */
+    /** The name of the job that the value belongs to. Set it when the value appears on a different job's page. */
     readonly of?: string;
     readonly personal?: boolean;
     readonly children?: ComponentChildren;
@@ -62,7 +65,7 @@ export function JsonSection(
   );
 }
 
-/** Only open branches are rendered, so a large value stays fast. */
+/** Shows a JSON value as a tree. Only expanded branches are rendered, so that large values don't slow down the page. */
 export function JsonTree(props: Props) {
   const file = useMemo(
     () => new Blob([JSON.stringify(props.value ?? null)], { type: 'application/json' }),
@@ -150,7 +153,7 @@ function toEntries(value: unknown): [string, unknown][] {
   return typeof value === 'object' && value !== null ? Object.entries(value) : [];
 }
 
-/** An error like a stack trace: the message, the frames of the app, and the causes. Other frames are folded. */
+/** Shows an error's message, stack trace and causes. Stack frames from outside the app's code are collapsed. */
 export function ErrorTrace({ error }: { readonly error: unknown }) {
   const { title, problems, stack, causes, details } = readError(error);
   const lines = (texts: readonly string[]) => texts.map((text) => <p class="trace-line">{text}</p>);

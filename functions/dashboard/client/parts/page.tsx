@@ -1,4 +1,4 @@
-/** What pages are built from: heads, tables, tabs, dialogs and pins. */
+/** Building blocks for pages: headers, tables, tabs, dialogs and pinned filters. */
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
@@ -7,10 +7,10 @@ import type { Filters, Query } from '../router.ts';
 import { Icon } from './icon.tsx';
 import { Button, Link } from './parts.tsx';
 
-/** The top of a page. The children are its actions. The title gets the focus when the page opens. */
+/** A page header. Pass the page's action buttons as children. The title receives focus when the page opens. */
 export function Head(props: {
   readonly title: ComponentChildren;
-  /** The page above this one. */
+  /** A breadcrumb link to the parent page. */
   readonly crumb?: { readonly name: string; readonly to: string };
   readonly children?: ComponentChildren;
 }) {
@@ -33,12 +33,12 @@ export function Head(props: {
   );
 }
 
-/** The sentence that opens a page. Put its main point in `<strong>`. */
+/** The summary sentence at the top of a page. Wrap its main point in `<strong>`. */
 export function Answer({ children }: { readonly children?: ComponentChildren }) {
   return <p class="answer">{children}</p>;
 }
 
-/** Column headings of a table. Those of `numbers` are aligned to the right. */
+/** A table's column headings. The headings in `numbers` are right-aligned. */
 export function Columns({ texts = [], numbers = [] }: { texts?: string[]; numbers?: string[] }) {
   return [...texts, ...numbers].map((name, at) => (
     <th key={name} scope="col" class={at < texts.length ? undefined : 'num'}>
@@ -47,7 +47,7 @@ export function Columns({ texts = [], numbers = [] }: { texts?: string[]; number
   ));
 }
 
-/** A list of names and values. Names without a value are left out. */
+/** A definition list of names and values. Entries with no value are omitted. */
 export function Terms(props: {
   readonly class?: string;
   readonly of: Readonly<Record<string, ComponentChildren>>;
@@ -65,11 +65,11 @@ export function Terms(props: {
   );
 }
 
-// What the tabs of the history share.
+// Props and components shared by the History page's tabs.
 
 export interface TabProps {
   readonly query: Filters;
-  /** Changes filters in the address. */
+  /** Updates the filters in the URL. */
   readonly change: (next: Query) => void;
 }
 
@@ -99,12 +99,12 @@ export function ActorFilter({ query, change }: TabProps) {
   );
 }
 
-/** A dialog that is open while it is rendered. Afterwards the focus returns to where it was. */
+/** A modal dialog that stays open as long as it is mounted. When it closes, focus returns to the previous element. */
 export function Modal(props: {
   readonly label: string;
   readonly describedBy?: string;
   readonly class?: string;
-  /** A click outside closes it. Not for forms, which would lose their input. */
+  /** Whether clicking outside the dialog closes it. Don't use this for forms, because users could lose their input. */
   readonly light?: boolean;
   readonly onClose: () => void;
   readonly children?: ComponentChildren;
@@ -113,13 +113,13 @@ export function Modal(props: {
   useLayoutEffect(() => {
     const before = document.activeElement;
     const element = dialog.current;
-    // Open it as soon as it is in the page. A frame later, the first typed keys would be lost.
+    // Open the dialog as soon as it is in the DOM. Waiting for the next frame would lose the user's first keystrokes.
     queueMicrotask(() => element?.showModal());
     element?.addEventListener('click', ({ target }) => {
       if (props.light === true && target === element) props.onClose();
     });
     return () => {
-      element?.close(); // an open dialog keeps the focus, so close it first
+      element?.close(); // Close first, because an open dialog traps focus.
       if (before instanceof HTMLElement && before.isConnected) before.focus();
     };
   }, []);
@@ -139,7 +139,7 @@ export function Modal(props: {
   );
 }
 
-/** Announces new rows, such as "12 new jobs". It is always there, so that the rows below it never move. */
+/** A button that announces new rows, such as "12 new jobs". It is always rendered, so that the rows below it never shift. */
 export function Fresh(props: {
   readonly news: string | false | undefined;
   readonly calm: string;
@@ -152,16 +152,16 @@ export function Fresh(props: {
   );
 }
 
-/** A filter that a person keeps in the side bar. */
+/** A filter that the user has pinned to the sidebar. */
 interface Pin {
   readonly name: string;
   readonly to: string;
 }
 
-/** One more pin replaces the oldest. */
+/** Adding a pin beyond this limit removes the oldest pin. */
 const MAX_PINS = 12;
 
-/** Returns the pins, and a function that adds or removes one. */
+/** Returns the pinned filters and a function that pins or unpins a filter. */
 export function usePins(): readonly [readonly Pin[], (pin: Pin) => void] {
   const pins = stored('pins');
   const all = new URLSearchParams(pins.value);

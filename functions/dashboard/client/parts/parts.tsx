@@ -1,4 +1,4 @@
-/** Small components that all views use. */
+/** Small components shared by all views. */
 import type { ComponentChildren } from 'preact';
 
 import { clock, go, mount, notify } from '../dashboard-state.ts';
@@ -8,9 +8,9 @@ import { toHref } from '../session.ts';
 import { clockTime, relative, sentence } from './format.ts';
 import { Icon } from './icon.tsx';
 
-/** A link within the dashboard. A plain click changes the view without loading the page; "new tab" works as usual. */
+/** A link within the dashboard. A normal click navigates without a page load, and opening it in a new tab works as usual. */
 export function Link(props: {
-  /** A place of the dashboard; see `router.ts`. */
+  /** A path within the dashboard. See `router.ts`. */
   readonly to: string;
   readonly class?: string;
   readonly children?: ComponentChildren;
@@ -36,9 +36,9 @@ export function Link(props: {
   );
 }
 
-/** A button that acts at once or opens a dialog. A double click counts once. */
+/** A button that performs an action or opens a dialog. A double click only calls `onClick` once. */
 export function Button(props: {
-  /** More classes, such as `primary` or `little`. */
+  /** Extra CSS classes, such as `primary` or `little`. */
   readonly class?: string;
   readonly label?: string;
   readonly onClick: () => void;
@@ -58,7 +58,7 @@ export function Button(props: {
   );
 }
 
-/** A time as "5 min ago" or "in 5 min". It is updated every second. */
+/** Shows a relative time, such as "5 min ago" or "in 5 min", and updates it every second. */
 export function Ago({ at }: { readonly at: string }) {
   const now = clock.value;
   return (
@@ -68,7 +68,7 @@ export function Ago({ at }: { readonly at: string }) {
   );
 }
 
-/** A time of day. Its title shows the exact time and the age. */
+/** Shows a time of day, with the exact timestamp and the relative time in a tooltip. */
 export function Moment({ at }: { readonly at: string }) {
   const now = clock.peek();
   return (
@@ -86,12 +86,12 @@ export function errorText(error: unknown): string {
   return [ownCode, message].filter((part) => typeof part === 'string' && part !== '').join(': ');
 }
 
-/** Whether a job needs a person because a handler or a worker has asked for one. */
+/** Whether the job was escalated because a handler or worker explicitly asked for a person. */
 export function isQuestion(reason: string): boolean {
   return reason === 'question' || reason === 'asked_for_human';
 }
 
-/** The question of a worker, or the error. */
+/** Returns the text that explains why a job is dead or escalated: either the worker's question or the error. */
 export function endedWhy(ended: { readonly reason: string; readonly error: unknown }): string {
   const { reason, error } = ended;
   if (!isQuestion(reason)) return errorText(error) || sentence(reason);
@@ -109,7 +109,7 @@ export function Empty(props: { readonly title: string; readonly children?: Compo
   );
 }
 
-/** Why a call has failed. Without an error, it renders nothing. */
+/** Shows an API call's error with a retry button. Renders nothing if there is no error. */
 export function Failure(props: { readonly error: unknown; readonly retry: () => void }) {
   if (props.error === undefined) return null;
   const { what, remedy } = describe(props.error);
@@ -122,7 +122,7 @@ export function Failure(props: { readonly error: unknown; readonly retry: () => 
   );
 }
 
-/** The failure of a call, or else "Loading" until its first value is there. */
+/** Shows the error if an API call failed. Otherwise, shows "Loading" until the first result arrives. */
 export function LoadStatus({ of: { value, error, reload } }: { readonly of: Loaded<unknown> }) {
   if (error !== undefined) return <Failure error={error} retry={reload} />;
   return value === undefined ? <Loading /> : null;
@@ -159,7 +159,7 @@ export function CopyButton(props: {
   );
 }
 
-/** Pages that came over plain http have no `navigator.clipboard`. */
+/** Copies text to the clipboard. Falls back to `execCommand` over plain HTTP, where `navigator.clipboard` isn't available. */
 async function copyText(text: string): Promise<void> {
   if (isSecureContext) return await navigator.clipboard.writeText(text);
   const fill = (event: ClipboardEvent): void => {

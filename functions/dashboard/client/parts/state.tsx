@@ -27,7 +27,7 @@ const LOOKS = {
 
 export type Look = keyof typeof LOOKS;
 
-/** A state as a shape and a word. Children replace the word; `bare` keeps it for screen readers only. */
+/** Shows a state as an icon and a label. Children replace the label, and `bare` hides it except from screen readers. */
 export function State(props: {
   readonly look: Look;
   readonly bare?: boolean;
@@ -42,7 +42,7 @@ export function State(props: {
   );
 }
 
-/** The look of a state as the API names it. */
+/** Maps an API state name to its key in `LOOKS`. */
 export function getStateLook(state: string): Look {
   if (state === 'succeeded') return 'done';
   if (state === 'escalated') return 'person';
@@ -54,7 +54,7 @@ export function getLook(job: JobSummary, nowMs: number): Look {
   return getStateLook(getState(job, nowMs));
 }
 
-/** The initials of a person in a circle, or of an agent in a square. */
+/** An avatar with initials. It is round for a person and square for an agent. */
 export function Face({ name, agent }: { readonly name: string; readonly agent?: boolean }) {
   const initials = name.replace(/@.*/, '').match(/(?<!\p{L})\p{L}/gu) ?? [];
   return (
@@ -64,7 +64,7 @@ export function Face({ name, agent }: { readonly name: string; readonly agent?: 
   );
 }
 
-/** How much of a lease is left, from 0 to 1. */
+/** A progress ring that shows how much of a lease remains. `left` ranges from 0 to 1. */
 export function Ring({ left }: { readonly left: number }) {
   return (
     <svg
@@ -88,9 +88,10 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Why a pending job does not run.
+ * Explains why a pending job isn't running.
  *
- * @param reason of the job or its queue. The stream can be ahead of it, so `waiting_for` has the last word on pauses and keys
+ * @param reason the wait reason for the job or its queue. It can lag behind the event stream, so the job's `waiting_for` takes
+ * precedence for pauses and ordering keys.
  */
 export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | null): string {
   const { waiting_for, run_at } = job;
@@ -109,17 +110,17 @@ export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | n
   return REASONS[waiting_for ?? ''] ?? (isDue ? 'Waiting for a worker' : later);
 }
 
-/** Says that the worker of a pending job has gone, or that the job waits for dead children. */
+/** Returns a message if a pending job has lost its worker or is waiting for dead children. */
 export function setbackText(job: JobSummary, now: number): string | undefined {
   return describeSetback(job, (instant) => `at ${clockTime(instant, now)}`);
 }
 
-/** Whether only a time holds the job back, which a person may skip. */
+/** Whether the job is only waiting for a delay to pass, in which case the user can run it early. */
 export function waitsForTime({ waiting_for, state }: JobSummary): boolean {
   return state === 'retrying' || waiting_for === 'time' || waiting_for === 'snooze';
 }
 
-/** Whether the job's own handler waits. Its last error, if any, is then over. */
+/** Whether the job is suspended at a wait inside its handler. If so, its last error is no longer relevant. */
 export function waitsInStep({ waiting_for, state }: JobSummary): boolean {
   return (
     state !== 'retrying' &&
@@ -127,7 +128,10 @@ export function waitsInStep({ waiting_for, state }: JobSummary): boolean {
   );
 }
 
-/** Whether the last worker that claimed a pending job had no handler for its type. That is not a failed attempt. */
+/**
+ * Whether the job is pending because the last worker to claim it had no handler for its type. This doesn't count as a failed
+ * attempt.
+ */
 export function lacksHandler(job: JobSummary): boolean {
   return isPending(job.state) && job.last_error?.code === 'unknown_type' && !waitsInStep(job);
 }

@@ -8,7 +8,7 @@ import { Modal } from '../parts/page.tsx';
 import { Button } from '../parts/parts.tsx';
 import { describe } from '../problem.ts';
 
-/** Shows the dialog for the current action. There is one at a time. */
+/** Shows the dialog for the current action. Only one dialog can be open at a time. */
 export function ActionDialog() {
   const action = asked.value;
   const key = useMemo(newUuid, [action]);
@@ -29,7 +29,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
 
   const confirm = async (run: AskedAction['run']): Promise<void> => {
     if (progress !== '') return;
-    // An untouched text stays as it is, so that it does not count as a change.
+    // Only trim edited fields, because trimming an untouched value would make it look like a change.
     const trimmed = Object.fromEntries(
       fields.map(({ name, initial }) => {
         const text = values[name] ?? '';
@@ -50,7 +50,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
       if (message !== '') notify(message);
     } catch (error) {
       const { what, remedy } = describe(error);
-      // The person may have closed the dialog while the request was running.
+      // Show the error as a notification if the user closed the dialog while the request was in flight.
       if (asked.peek() !== action) notify(what, true);
       setProblem(`${what} ${remedy}`);
       setProgress('');
@@ -158,7 +158,7 @@ function Text({ field, value, missing, onInput }: InputProps) {
   );
 }
 
-/** Enter confirms in text areas too. Shift+Enter starts a new line. */
+/** Makes Enter submit the form from a text area, as it does from other inputs. Shift+Enter inserts a line break. */
 function confirmOnEnter(event: KeyboardEvent): void {
   const { target, key, shiftKey, isComposing } = event;
   if (!(target instanceof HTMLTextAreaElement) || key !== 'Enter' || shiftKey || isComposing)

@@ -67,13 +67,16 @@ const BANDS = ['Need a decision', 'Expired or caught', 'Retried automatically', 
 const getBand = ({ dead, settled, expired, caught }: ErrorGroup) =>
   BANDS[dead > settled ? 0 : dead > 0 ? 3 : expired + caught > 0 ? 1 : 2];
 
-/** Selects the jobs of a group. An expiry or a caught error stands only in their history. */
+/**
+ * Returns a filter for an error group's jobs. Expirations and caught errors need `past_error`, because they are only recorded in
+ * a job's history.
+ */
 export function toJobFilter({ queue, type, fingerprint, dead, expired, caught }: ErrorGroup) {
   if (dead > 0) return { queue, type, fingerprint, state: 'dead' } as const;
   return { queue, type, ...(expired + caught > 0 ? { past_error: fingerprint } : { fingerprint }) };
 }
 
-/** Groups keep their place while their numbers change, so a click never retries the wrong one. */
+/** Lists the error groups. Rows aren't reordered when their counts change, so that a click can't retry the wrong group. */
 function Groups(props: {
   readonly answer: ErrorGroups;
   readonly period: string;
@@ -184,11 +187,11 @@ function Summary({ answer, period }: { readonly answer: ErrorGroups; readonly pe
   );
 }
 
-/** The jobs of one queue and type that failed in the same way. */
+/** Shows one error group: the jobs with the same queue and type that failed in the same way. */
 export function Group(props: {
   readonly group: ErrorGroup;
   readonly open?: boolean;
-  /** The largest value of all trends in the list. */
+  /** The largest value in any of the list's sparklines, so that they all use the same scale. */
   readonly top?: number;
 }) {
   const { group } = props;
@@ -198,7 +201,7 @@ export function Group(props: {
   const isCritical =
     dead - settled + retrying + expired + caught > 0 &&
     hasCritical(getProblems(overview.value, group.queue).filter(({ type }) => type === group.type));
-  // Its own code, or else a name that says more than "Error".
+  // Use the error's code if it has one. Otherwise use its name, unless that is just "Error".
   const kind = /^[0-9a-f]{12}$/.test(group.fingerprint)
     ? group.sample.name?.replace(/^Error$/, '')
     : withoutStep(group.fingerprint);

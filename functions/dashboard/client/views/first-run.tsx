@@ -11,7 +11,7 @@ import { jobPath, pathTo } from '../router.ts';
 /** Every deployment has a handler for this type. Its queue has the same name. */
 export const TEST_TYPE = 'leasehold.test';
 
-/** How to get a token, and three ways to add a test job to this deployment. */
+/** Returns snippets that show how to get a token, and three ways to add a test job to this deployment. */
 const listSnippets = (schema = 'leasehold') => [
   {
     title: 'Get a token',
@@ -44,7 +44,7 @@ await client.enqueue('${TEST_TYPE}', { from: 'TypeScript' });`,
   },
 ];
 
-/** A shell command that adds the job with this JSON. */
+/** Returns a `curl` command that enqueues a job, with `json` as the request body. */
 export function curlCommand(json: string): string {
   return `curl ${apiUrl}/v1/jobs \\
   -H "authorization: Bearer $LEASEHOLD_TOKEN" \\
@@ -52,7 +52,7 @@ export function curlCommand(json: string): string {
   -d '${json.replaceAll("'", String.raw`\u0027`)}'`;
 }
 
-/** What an empty dashboard shows: how to add the first job. */
+/** The dashboard's empty state, which explains how to add the first job. */
 export function FirstRun() {
   const maySend = may('enqueue') && (session.queues?.includes(TEST_TYPE) ?? true);
   return (
@@ -98,7 +98,7 @@ const STEPS = [
   ['Succeeded', 'and kept in Jobs'],
 ];
 
-/** Follows the newest test job, whether the button or a snippet has added it. */
+/** Shows the progress of the latest test job, whether it was added with the button or with a snippet. */
 function TestJob({ maySend }: { readonly maySend: boolean }) {
   const { value, reload } = useLoaded('listJobs', { type: TEST_TYPE, limit: 1 });
   useChanges(({ jobs }) => {

@@ -1,4 +1,4 @@
-/** The page of limits: the busiest keys of each, and beside them one key with its wait list and its own values. */
+/** The Limits page. It lists each limit's busiest keys, and a side panel shows the selected key's wait list and overrides. */
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../shared/client/connection.ts';
@@ -79,7 +79,10 @@ export function LimitsView({ query: { name, key = '' } }: { readonly query: Filt
   );
 }
 
-/** Use changes without an event. Once it no longer changes quickly, only events reload, so that the database can sleep. */
+/**
+ * Polls while a limit's usage is changing quickly, because usage changes don't produce events. The rest of the time it only
+ * reloads after events, so that the database can sleep.
+ */
 function usePolling(loaded: Loaded<unknown>, keys: readonly LimitDocument[]): void {
   const lastAt = useRef(clock.peek());
   useReloads(loaded, () => !keys.some(isChanging));
@@ -207,7 +210,7 @@ function Budget({
   readonly used: number;
   readonly of: number;
   readonly unit: string;
-  /** Why the use can be above the limit. Without a reason, "7,519 of 6,000" would look like a limit that doesn't hold. */
+  /** Explains why usage can exceed the limit. Without it, "7,519 of 6,000" would suggest that the limit isn't enforced. */
   readonly excess: string;
 }) {
   const rounded = used < 10 ? Number(used.toFixed(1)) : Math.round(used);
@@ -333,7 +336,10 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
   );
 }
 
-/** The API takes a rate as a whole. So if a person changes part of one, the empty fields get their declared values. */
+/**
+ * Merges the user's edits into the key's overrides. The API only accepts a complete rate, so if the user edits one rate field,
+ * any empty rate fields are filled in with the values declared in code.
+ */
 function toOwnValues({ own, declared }: LimitDocument, changes: Partial<StoredValues>) {
   const values = { ...own, ...changes };
   const rate = ['units', 'per_ms', 'burst'] as const;

@@ -48,7 +48,7 @@ function CopyOf({ id }: { readonly id: string }) {
 
 const WHEN = { '0': 'Now', '600': 'In 10 min', '3600': 'In 1 h', at: 'Other time' };
 const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true } };
-/** These headers tie a job to its trace, to which a copy does not belong. */
+/** Trace headers aren't copied, because the new job isn't part of the original job's trace. */
 const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate']);
 
 function JobForm(props: { readonly source?: Job; readonly queue?: string | undefined }) {
@@ -142,7 +142,10 @@ function toCopy(source: Job): Readonly<Record<string, unknown>> {
   };
 }
 
-/** All requests of a form have the same job id. So a double click, or a second try after a lost answer, adds one job. */
+/**
+ * Returns a function that enqueues the form's job. Every submission uses the same job id, so that a double click or a retry after
+ * a lost response can't create a duplicate.
+ */
 function useAddJob() {
   const id = useRef<string | null>(null);
   return async (request: ApiInput<'enqueueJob'>): Promise<void> => {
@@ -180,7 +183,10 @@ function getWarnings(form: Form, source?: Job, queues?: readonly QueueOverview[]
   ].flatMap((text) => text || []);
 }
 
-/** A job that was added in SQL can have a number that is too large for JavaScript. The API then returns it rounded. */
+/**
+ * Whether the value contains a number that is too large for JavaScript to represent exactly. Jobs enqueued through SQL can
+ * contain such numbers, and the API returns them rounded.
+ */
 function hasUnsafeNumber(value: unknown): boolean {
   if (typeof value === 'number') return Math.abs(value) > Number.MAX_SAFE_INTEGER;
   return typeof value === 'object' && value !== null && Object.values(value).some(hasUnsafeNumber);

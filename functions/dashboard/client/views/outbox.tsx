@@ -17,7 +17,7 @@ const LOOKS: Readonly<Record<string, Look>> = {
   quarantined: 'dead',
 };
 
-/** Loads when it opens, and again on demand. The stream only has events of jobs and queues, not of the outbox. */
+/** The Outbox page. It only loads when it is opened or refreshed, because the event stream doesn't cover the outbox. */
 export function OutboxView() {
   const metrics = useLoaded('readOutboxMetrics', {});
   const stopped = useLoaded('listEvents', { state: 'quarantined', limit: 20 });
@@ -89,7 +89,7 @@ function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
 function Numbers({ metrics }: { readonly metrics: OutboxMetrics }) {
   const bold = (text: string) => (text === '0' ? text : <b>{text}</b>);
   const numbers = {
-    // One number, because an event counts as held only after the relay has seen it.
+    // Combine the pending and held counts, because a blocked event isn't counted as held until the relay has seen it.
     Waiting: bold(counted(total([metrics.pending, metrics.held]))),
     'Published (last 5 min)': bold(wholeNumber(metrics.last_minutes.published)),
     'Failed (last 5 min)': bold(wholeNumber(metrics.last_minutes.failures)),
@@ -133,7 +133,7 @@ function Feed(props: { readonly title: string; readonly events: readonly OutboxE
 
 const SHOWN_BEHIND = 5;
 
-/** A quarantined event, and the events that wait behind it. */
+/** Shows a quarantined event and the later events that it is blocking. */
 function Quarantined(props: {
   readonly event: OutboxEventSummary;
   readonly isFirst: boolean;

@@ -52,7 +52,7 @@ import {
 } from './queue/status.tsx';
 import { Changes } from './queue/trends.tsx';
 
-/** The dashboard teaches the first job while it has fewer jobs than this, and all are test jobs. */
+/** The overview shows the first-run guide as long as there are only test jobs, and fewer than this many. */
 const FIRST_JOBS = 20;
 
 export function OverviewView({ query }: { readonly query: Filters }) {
@@ -132,12 +132,12 @@ function Activity(props: {
   );
 }
 
-/** The headline names each of these kinds, so that one outage does not hide another. */
+/** The headline mentions each of these problem kinds if it occurs, so that one outage doesn't hide another. */
 const OUTAGES = ['no_worker', 'failing', 'missed_schedule'] as const;
 
 function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Overview }) {
   const needy = new Set(problems.flatMap(({ queue }) => queue ?? [])).size;
-  // The worst problem, and the worst of those that no row of the table shows.
+  // Mention the most severe problem overall, and the most severe problem that has no row in the queue table.
   const unlisted = problems.find(({ queue }) => !queues.some(({ name }) => name === queue));
   const outages = OUTAGES.map((kind) => problems.find((problem) => problem.kind === kind));
   const named = problems.filter((problem) => [problems[0], unlisted, ...outages].includes(problem));
@@ -175,15 +175,15 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
   );
 }
 
-/** The columns of counts. Dead and escalated jobs are problems, and stand in the status. */
+/** The states that get a count column. Dead and escalated jobs are problems, so they appear in the status column instead. */
 const COUNTED = ['scheduled', 'queued', 'running', 'waiting', 'retrying'] as const;
 
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
 const WELL = 'Keeping up';
-/** With more queues than this, the healthy ones below the first rows are folded, so that the charts stay in sight. */
+/** If there are more queues than this, healthy queues after the first few rows are collapsed to keep the charts in view. */
 const MOST_UNFOLDED = 12;
 const FIRST_ROWS = 6;
-/** With fewer steps, one bar would fill a trend. */
+/** The minimum number of time buckets in a sparkline. With fewer, a single bar could take up most of its width. */
 const FEWEST_TREND_STEPS = 10;
 
 function QueueTable(props: {
@@ -199,14 +199,14 @@ function QueueTable(props: {
   const [isOpen, setOpen] = useState(false);
   const table = useRef<HTMLTableElement>(null);
   const places = useRef(new Map<string, number>());
-  // A queue stays among the busy ones for some minutes, so that its row does not move with each job.
+  // Keep treating a queue as busy for a few minutes, so that its row doesn't move every time a job starts or ends.
   const busyUntil = useRef(new Map<string, number>()).current;
   for (const queue of props.seen.queues)
     if (calmStatus(queue, hour, now) !== IDLE) busyUntil.set(queue.name, now + BUSY_SECONDS * 1000);
   const queues = props.seen.queues.toSorted(
     byNeed(props.seen, ({ name }) => (busyUntil.get(name) ?? 0) > now),
   );
-  // Rows keep their places while the pointer or the focus is in the table.
+  // Freeze the row order while the table is hovered or has focus.
   const isHeld = table.current?.matches(':hover, :focus-within');
   if (isHeld) {
     const placeOf = ({ name }: QueueOverview): number =>
@@ -271,7 +271,10 @@ function QueueTable(props: {
   );
 }
 
-/** "Keeps up" needs a recent success, and nothing that speaks against it. "Idle" needs an empty queue. */
+/**
+ * Returns the status for a queue that has no problems. "Keeping up" requires a recent success and no warning signs, and "Idle"
+ * requires an empty queue.
+ */
 function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number): Status {
   const { expired, caught } = hour?.parts.find(({ name }) => name === queue.name)?.total ?? {};
   const bad = namedCounts({ 'expired in 1 h': expired, 'caught in 1 h': caught });
@@ -291,7 +294,10 @@ function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number):
   return title ? { look: 'waiting', title, detail: rest.join(', ') } : IDLE;
 }
 
-/** Whether jobs retry, expire, catch errors, or have been due for a minute. */
+/**
+ * Whether the queue shows warning signs: jobs that are retrying, have expired, have caught errors, or have been due for over a
+ * minute.
+ */
 function hasDoubt(queue: QueueOverview, hour: Stats | undefined, now: number): boolean {
   const { expired = 0, caught = 0 } =
     hour?.parts.find(({ name }) => name === queue.name)?.total ?? {};
@@ -305,7 +311,7 @@ function Row(props: {
   readonly queue: QueueOverview;
   readonly status: Status;
   readonly part: Stats['parts'][number] | undefined;
-  /** How many of the latest steps its trend shows. */
+  /** How many of the latest time buckets the row's sparkline shows. */
   readonly steps: number;
   readonly now: number;
 }) {
@@ -331,7 +337,7 @@ function Row(props: {
       )}
     </td>
   );
-  // The last step is still running, so it is left out while it would look like a drop.
+  // The last time bucket is incomplete, so omit it if it would look like a drop in throughput.
   const done = part?.done.slice(-steps) ?? [];
   const trend = (done.at(-1) ?? 0) < (done.at(-2) ?? 0) ? done.slice(0, -1) : done;
   const healthy = ['done', 'running', 'waiting'].includes(status.look);
@@ -391,7 +397,7 @@ function Row(props: {
 }
 
 const SHOWN_EVENTS = 10;
-/** The shape of an event, and the words after the name of its job or queue. */
+/** Maps each event type to its icon and the phrase that follows the job or queue name. */
 const LINES: Readonly<Record<string, readonly [Look, string]>> = {
   created: ['waiting', 'was added'],
   claimed: ['running', 'started'],
@@ -412,10 +418,13 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
   configured: ['done', 'has new settings'],
 };
 
-/** The latest event of each job or queue, without repeats. The list holds still while the pointer or the focus is in it. */
+/**
+ * Shows the latest event for each job or queue, with similar events deduplicated. The list stops updating while it is hovered or
+ * has focus.
+ */
 function Feed() {
   const live = latestEvents.value;
-  void clock.value; // to catch up after the pointer has left
+  void clock.value; // Re-render every second to catch up after a hover ends.
   const { value, error, reload } = useLoaded('readEventLog', { order: 'newest', limit: 50 });
   const list = useRef<HTMLOListElement>(null);
   const shown = useRef<readonly LogEvent[]>([]);

@@ -23,7 +23,7 @@ interface Search extends FoundJobs {
   readonly error?: unknown;
 }
 
-/** The search box of every page. It finds jobs, queues, pages and actions. */
+/** The command palette, which is available on every page. It searches jobs, queues, pages and actions. */
 export function Palette() {
   const [text, setText] = useState('');
   const [chosenKey, setChosenKey] = useState('');
@@ -42,7 +42,7 @@ export function Palette() {
     if (to !== undefined) go(to);
     run?.();
   };
-  // If the person presses Enter before the results are there, open the first one when it arrives.
+  // If the user presses Enter before there are any results, open the first result when it arrives.
   useEffect(() => {
     if (entered && chosen) open(chosen);
   }, [entered, chosen === undefined]);
@@ -132,7 +132,7 @@ function useSearch(text: string): Search {
   return search.text === text ? search : nothing;
 }
 
-/** Jobs come last, so that their late arrival does not move the other rows. */
+/** Groups the search results. Jobs are listed last because they load asynchronously and would otherwise shift the other rows. */
 function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Option[]][] {
   const [pins, togglePin] = usePins();
   const to = pathTo('jobs', { search: text });
@@ -217,7 +217,7 @@ function FoundJob({ job }: { readonly job: JobSummary }) {
   );
 }
 
-/** A line of the search box. It opens a place, or runs an action. */
+/** An entry in the command palette, which either navigates to a page or runs an action. */
 interface Option {
   readonly name: string;
   readonly icon: IconName;
@@ -228,7 +228,7 @@ interface Option {
 
 const MAX_PER_GROUP = 8;
 
-/** The options whose names contain every word of the text. An exact name comes first. */
+/** Returns the options whose names contain every word in `text`, with exact matches first. */
 function matching(options: readonly Option[], text: string): readonly Option[] {
   const wanted = text.toLowerCase();
   const isExact = ({ name }: Option): number => Number(name.toLowerCase() === wanted);
@@ -257,7 +257,7 @@ function queueOptions(): readonly Option[] {
   }));
 }
 
-/** The actions that this person may use. */
+/** Returns the actions that the user has permission to run. */
 function actionOptions(): readonly Option[] {
   const options: Option[] = [];
   if (may('enqueue')) options.push({ name: 'New job', icon: 'plus', to: pathTo('new-job') });

@@ -1,4 +1,4 @@
-/** The tenants that the settings of a queue hold back: its `fairShare`, its concurrency or its rate limit. */
+/** Shows the tenants that are being throttled by a queue's `fairShare`, concurrency limit or rate limit. */
 import { useRef } from 'preact/hooks';
 
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
@@ -11,9 +11,9 @@ import { Link } from '../parts/parts.tsx';
 import { pathTo, queuePath } from '../router.ts';
 import { whyWaiting } from './queue/status.tsx';
 
-/** The largest page of keys or jobs that the API returns. */
+/** The API's maximum page size for keys and jobs. */
 const PAGE = 200;
-/** `leasehold.blocked_keys` counts no further. */
+/** `leasehold.blocked_keys` stops counting a key's jobs at this number. */
 const MOST_COUNTED = 1000;
 const RELOAD_GAP_MS = 5000;
 const SHOWN_TENANTS = 10;
@@ -26,11 +26,11 @@ const QUEUE_LIMITS: Readonly<Record<string, string>> = {
 interface Throttled {
   readonly queue: QueueOverview;
   readonly tenants: readonly (CappedCount & { readonly key: string; readonly by: string })[];
-  /** More keys or jobs wait than were read. */
+  /** True if the counts are incomplete, because the waiting keys or jobs didn't fit in one page. */
   readonly isSample: boolean;
 }
 
-/** The queues whose settings hold jobs back now. */
+/** Loads the queues whose settings are currently throttling jobs. */
 export function useThrottled(): Loaded<Throttled[]> {
   const getQueues = () =>
     overview.value?.queues.filter(
@@ -41,12 +41,12 @@ export function useThrottled(): Loaded<Throttled[]> {
     async load(signal) {
       last.current = { seen: overview.value, at: clock.peek() };
       const all: Throttled[] = [];
-      // One after another, so that many full queues cause no burst of requests.
+      // Read the queues one at a time, to avoid a burst of requests when many queues are throttled.
       for (const queue of getQueues()) all.push(await readThrottled(queue, signal));
       return all.filter(({ queue, tenants }) => getLimit(queue) || tenants.length > 0);
     },
   });
-  // The overview says which queues to read, and it is loaded again whenever their jobs change.
+  // Reload when the overview changes. The overview determines which queues we read, and it updates whenever their jobs change.
   useTicks(() => {
     const { seen, at } = last.current;
     if (seen !== overview.peek() && !loaded.isBusy() && clock.peek() - at >= RELOAD_GAP_MS)

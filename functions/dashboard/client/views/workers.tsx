@@ -16,7 +16,10 @@ const MAX_LOST_JOBS = 20;
 
 type Row = WorkerList['workers'][number];
 
-/** Who ran jobs lately. Workers send no sign of life, so the page never says that one is alive or gone. */
+/**
+ * The Workers page, which lists the workers that ran jobs recently. Idle workers don't send heartbeats, so the page never claims
+ * that a worker is up or down.
+ */
 export function WorkersView({ query }: { readonly query: Filters }) {
   const { queue } = query;
   const workers = useWorkers(queue);
@@ -73,7 +76,7 @@ function Lists({ list, queue }: { readonly list: WorkerList; readonly queue: str
   );
 }
 
-/** What workers were doing when they stopped reporting. */
+/** Lists the jobs whose workers stopped reporting while running them. */
 function LostJobs({ queue }: { readonly queue: string | undefined }) {
   const now = clock.peek();
   const loaded = useJobs({ queue, lease: 'expired', limit: MAX_LOST_JOBS });

@@ -1,4 +1,4 @@
-/** Dialogs for what only a person can decide. */
+/** Dialogs for decisions that only a person can make. */
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../../../../shared/lib/json.ts';
 import { askAssign, askCancel, nameOfJob, stepsAfterRetry } from '../../actions.ts';
@@ -33,15 +33,15 @@ interface Question {
   readonly choices?: readonly string[];
 }
 
-/** The person who is signed in, as the holder of a lease. */
+/** Returns the signed-in user as a lease holder. */
 export const me = (): Holder => ({ call, session, newUuid });
 
-/** The question of a step, if this job is one. */
+/** Returns the question if this job represents a question asked by a workflow step. */
 export function getQuestion({ escalated }: JobSummary): Question | undefined {
   return escalated?.reason === 'question' ? (escalated.error as unknown as Question) : undefined;
 }
 
-/** Without a `choice`, the person writes the answer. */
+/** Opens a dialog to confirm `choice` as the answer, or to type an answer if `choice` is omitted. */
 function askAnswer(id: string, question: string, choice?: string): void {
   ask({
     title: choice === undefined ? 'Answer' : `Answer “${choice}”?`,
@@ -52,7 +52,8 @@ function askAnswer(id: string, question: string, choice?: string): void {
         ? [{ name: 'answer', label: 'Your answer', required: true, lines: 4, max: 4000 }]
         : [],
     async run({ answer }) {
-      // A question never changes, so it is safe to take it again. A person who has it gets the same lease.
+      // Passing no lease makes `report` claim the job again, which is safe because a question never changes. If the user already
+      // holds the job, they get the same lease back.
       await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
       return 'The answer was saved.';
     },
@@ -72,7 +73,7 @@ export function askComplete(job: JobSummary): void {
   });
 }
 
-/** @param typed the note from the form before */
+/** @param typed the note that the user already typed in the previous form */
 export function askSendBack(
   job: JobSummary & Partial<Job>,
   { fromStep, typed = '' }: { readonly fromStep?: string; readonly typed?: string } = {},
@@ -100,7 +101,7 @@ export function askSendBack(
   ask(withSteps(job, fromStep, createAction));
 }
 
-/** Records whether a step with an unknown outcome has happened. */
+/** Opens a dialog to record whether a step with an unknown outcome actually happened. */
 export function askResolveStep({ id, undos }: Job, name: string, happened: boolean): void {
   const outcome = happened ? 'happened' : 'did not happen';
   const final = undos.some((one) => one.step === name && !one.is_pivot) ? '' : ' This is final.';
@@ -119,14 +120,17 @@ export function askResolveStep({ id, undos }: Job, name: string, happened: boole
   });
 }
 
-/** An empty field has no value. A number that would be rounded stays text. Throws a `Problem` for a broken object or array. */
+/**
+ * Parses a field as JSON, falling back to plain text. Returns undefined if the field is empty, and keeps a number as text if it
+ * would be rounded. Throws a `Problem` if the text looks like a malformed object or array.
+ */
 export function jsonOrText(text = ''): JsonValue | undefined {
   const { value, problem } = readJson(text);
   if (problem && /^\s*[{[]/.test(text)) throw new Problem(`${problem} Put plain text in quotes.`);
   return problem ? text || undefined : value;
 }
 
-/** What this person may do with a job that needs a person. They can answer a question without taking it first. */
+/** Shows the actions that the user can take on an escalated job. A question can be answered without claiming it first. */
 export function EscalationActions({ job }: { readonly job: JobSummary }) {
   const { mine, mayAct } = useHolder(job);
   const assign = may('operate') ? <Button onClick={() => askAssign(job)}>Assign</Button> : null;
@@ -150,7 +154,7 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
   );
 }
 
-/** One button per choice of a question, or one for a free answer. */
+/** Shows a button for each of a question's choices, or a single button for a free-text answer. */
 export function Answers(props: {
   readonly id: string;
   readonly text: string;
@@ -167,7 +171,7 @@ export function Answers(props: {
   );
 }
 
-// Who has taken a job, and for how much longer.
+// Components that show who has claimed a job and how much time they have left.
 
 export function HolderLine({ job }: { readonly job: JobSummary }) {
   const { holder, mine, left, now } = useHolder(job);
@@ -206,7 +210,7 @@ function HoldButtons(props: { readonly job: JobSummary; readonly class: string }
     announce(takeJob(me(), { job_id: job.id }), 'You have the job for an hour.');
   const release = (): void =>
     announce(report(me(), job, 'release', {}), 'Released. Others can take it.');
-  // Only a higher step renews a lease, so the time serves as the step.
+  // A heartbeat only renews the lease if its `step` is higher than the last one, so use the current time.
   const renewal = { step: Math.floor(now), lease_seconds: LEASE_SECONDS };
   const keep = (): void =>
     announce(report(me(), job, 'heartbeat', renewal), 'Your time was extended.');

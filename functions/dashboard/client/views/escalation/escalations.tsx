@@ -26,7 +26,7 @@ import {
 } from './decisions.tsx';
 import { report, takeJob } from './lease-calls.ts';
 
-/** The jobs that need a person, with one of them open. */
+/** The "Needs a person" page, which lists escalated jobs and shows the selected job's details. */
 export function EscalationsView({ query }: { readonly query: Filters }) {
   const { queue } = query;
   const kind = waitingJobs((job) => job.escalated?.since, queue);
@@ -100,8 +100,8 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
 }
 
 /**
- * After the person's own answer, the oldest job opens. After a colleague's, the job is `lost` and none opens, because the
- * next click would answer a question that the person has not read.
+ * Decides which job to show. After the user answers, the oldest remaining job opens. If a colleague answers first, the job is
+ * returned as `lost` and no other job opens. Otherwise, the user's next click could answer a question that they haven't read.
  */
 function useOpenJob(live: Loaded<JobList>, query: Filters) {
   const { rows, next } = live.value ?? EMPTY_LIST;
@@ -115,7 +115,7 @@ function useOpenJob(live: Loaded<JobList>, query: Filters) {
   });
   const find = (id?: string) => rows.find((row) => row.id === id);
   const kept = find(query['job']) ?? find(visit.id);
-  // A link may name a job on a later page, or one that was answered long ago.
+  // Keep loading pages until we find the job in the URL. It may be on a later page, or it may already have been answered.
   const sought = kept || visit.id ? undefined : query['job'];
   useEffect(() => {
     if (sought) live.loadMore();
@@ -128,10 +128,10 @@ function useOpenJob(live: Loaded<JobList>, query: Filters) {
   return { open };
 }
 
-/** A job that needs a person: the question or the error, the form, and the facts to decide on. */
+/** Shows an escalated job's question or error, the answer form, and the context needed to make a decision. */
 function Question({ job }: { readonly job: JobSummary }) {
   const { escalated } = job;
-  // The question of a step is a job of its own. The facts are in the job that asked.
+  // A step's question is stored as a separate job, so load the context from the parent job that asked it.
   const isStep = escalated?.reason === 'question';
   const id = (isStep && job.parent_id) || job.id;
   const loaded = useLoaded('getJob', { id });
@@ -182,7 +182,7 @@ function Question({ job }: { readonly job: JobSummary }) {
   );
 }
 
-/** People who took and released the job also have attempts. */
+/** Returns the owner of the last attempt that has an error. This skips people who only claimed and released the job. */
 function lastWorker(job: Job | undefined): string | undefined {
   return job?.attempts.findLast(({ error }) => error !== null)?.owner;
 }
@@ -210,16 +210,16 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
   );
 }
 
-/** Answers a question, or sends a job back with a note. Sending takes the job, if it is still free. */
+/** A form to answer a question or send a job back with a note. Submitting it claims the job, unless someone else already has. */
 function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
   const { retry } = job;
   const [text, setText] = useState('');
   const question = getQuestion(job);
   const choices = question?.choices;
   const { problem, submit } = useSubmit(async () => {
-    // Without a lease, `report` takes the job again. That also works after this person's time has run out.
+    // Pass no lease, so that `report` claims the job again. This works even if the user's lease has expired.
     const free = { id: job.id, lease: null };
-    // The dialog explains which errors stay, and offers the other ways.
+    // Open the full dialog, which explains which step errors a retry would keep and offers alternatives.
     if (retry?.refused || retry?.kept_errors.length)
       return askSendBack({ ...job, ...free }, { typed: text });
     if (question) await report(me(), free, 'complete', { result: text });

@@ -1,6 +1,6 @@
 /**
- * A person has a lease like a worker. The job's summary has its owner and fencing token, so nothing is stored here. That also
- * works for jobs that were taken in another window.
+ * API calls for leases held by people, which work like a worker's lease. We store nothing locally, because the job summary
+ * includes the lease's owner and fencing token. As a result, these calls also work for a job that was claimed in another window.
  */
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
@@ -15,12 +15,12 @@ export interface Holder {
 
 export const LEASE_SECONDS = 60 * 60;
 
-/** The person who has taken the job, or undefined when it is free. */
+/** Returns the person who holds the job's lease, or undefined if nobody does. */
 export function getHolder({ lease }: JobSummary, now: number): string | undefined {
   return lease !== null && Date.parse(lease.expires_at) > now ? lease.owner : undefined;
 }
 
-/** Takes this job, or the one that has waited longest. Throws a `Problem` when no job is free. */
+/** Claims the given job, or the longest-waiting job if none is specified. Throws a `Problem` if no job is available. */
 export async function takeJob(
   holder: Holder,
   wanted: { readonly job_id?: string; readonly queues?: string[] },
@@ -35,7 +35,7 @@ export async function takeJob(
   throw new Problem('Someone else has taken this job, or it no longer needs a person.');
 }
 
-/** Ends or renews this person's lease. If they have none, takes the job first. */
+/** Ends or renews the user's lease on a job. If they don't hold the lease, it claims the job first. */
 export async function report<Verb extends 'complete' | 'heartbeat' | 'release' | 'sendBack'>(
   holder: Holder,
   { id, lease }: Pick<JobSummary, 'id' | 'lease'>,

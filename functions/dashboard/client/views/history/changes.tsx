@@ -30,13 +30,16 @@ import { LIMIT_FIELDS } from '../limits.tsx';
 import { SETTINGS } from '../queue/settings.tsx';
 import { SCHEDULE_FIELDS } from '../schedules/schedule-form.tsx';
 
-/** A change, or the first job of a new version. */
+/** A row in the list: either a change, or the point when a new code version ran its first job. */
 type Line = Change | { readonly version: string; readonly at: string };
 
 const DAY_MS = 86_400_000;
 const lastVisit = stored('history_visit');
 
-/** What people changed, by day. New changes wait behind a button, so that no row moves under the pointer. */
+/**
+ * Lists the changes that people made, grouped by day. New changes only appear when the user clicks a button, so that rows don't
+ * shift under the pointer.
+ */
 export function Changes({ query, change }: TabProps) {
   const { queue, actor } = query;
   const [visit] = useState(Number(lastVisit.peek()));
@@ -45,7 +48,7 @@ export function Changes({ query, change }: TabProps) {
     async load(signal, cursor, before) {
       if (!cursor) setHasNews(false);
       const page = await call('listChanges', { queue, actor, limit: 100, cursor }, { signal });
-      // The clock only moves once per second, so the newest change can be ahead of it.
+      // Record the visit as no earlier than the newest change, because `clock` only updates once per second and may lag.
       if (!(cursor ?? queue ?? actor))
         lastVisit.value = String(
           Math.max(clock.peek(), ...page.changes.map(({ at }) => Date.parse(at))),
@@ -54,7 +57,7 @@ export function Changes({ query, change }: TabProps) {
     },
     next: (page) => page.next_cursor,
   });
-  // The old list stays while another filter loads, so that the filter keeps the focus.
+  // Keep showing the old list while results for a new filter load, so that the filter input doesn't lose focus.
   const shown = useRef(value);
   const list = (shown.current = value ?? shown.current);
   useChanges(({ events }) => {
@@ -151,7 +154,7 @@ function Days(props: {
 
 const VERBS: Readonly<Record<string, string>> = { configured: 'changed', edited: 'changed' };
 
-/** Who changed what, and why. */
+/** A row that shows who made a change, what they changed and why. */
 function ChangeLine(props: { readonly change: Change; readonly changed: () => void }) {
   const { change } = props;
   const { actor, at, reason } = change;
@@ -182,13 +185,16 @@ function ChangeLine(props: { readonly change: Change; readonly changed: () => vo
   );
 }
 
-/** The history of changes keeps no results, so this reads the question itself, for as long as it exists. */
+/**
+ * Shows the answer to a question. The change log doesn't store results, so the answer is loaded from the question's job and is
+ * only available until that job is deleted.
+ */
 function GivenAnswer({ id }: { readonly id: string }) {
   const { value } = useLoaded('getJob', { id });
   return value ? <small>Answer: {answerText(value.result)}</small> : null;
 }
 
-/** The database learns of a deployment only when the new version starts a job. */
+/** A row for a deployment. It shows when the new version ran its first job, because the deploy time itself isn't recorded. */
 function VersionLine({ version, at }: { readonly version: string; readonly at: string }) {
   return (
     <li>
@@ -236,12 +242,12 @@ function Subject({ change }: { readonly change: Change }) {
   );
 }
 
-// The old and new values of a change: how they read, and how to set them back.
+// Helpers that display a change's old and new values, and revert the change.
 
 type Field = Change['fields'][number];
 type Values = Readonly<Record<string, unknown>>;
 
-/** The log does not keep the values of payloads and headers. */
+/** Whether the log recorded the field's values. It omits them for payloads and headers. */
 function isLogged(field: Field): boolean {
   return field.old !== null || field.new !== null;
 }

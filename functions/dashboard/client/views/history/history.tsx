@@ -68,7 +68,7 @@ const STEPS = [
   ['A day ago', 24 * HOUR_MS],
 ] as const;
 
-/** The dashboard as it was at a chosen time, reconstructed from the event log. */
+/** Shows the jobs as they were at a chosen time, reconstructed from the event log. */
 function PastJobs({ query, change }: TabProps) {
   const [anHourAgo] = useState(new Date(clock.peek() - HOUR_MS).toISOString());
   const { at = anHourAgo, queue, state } = query;
@@ -183,7 +183,7 @@ function Past(filter: {
   );
 }
 
-/** How many jobs were in each state, and which queues were paused. */
+/** Shows how many jobs were in each state at the chosen time, and which queues were paused. */
 function Then({ first }: { readonly first: PastDashboard }) {
   const counts = JOB_STATES.map((state) => {
     const count = first.counts?.[state as keyof typeof first.counts] ?? 0;
@@ -208,11 +208,11 @@ function Then({ first }: { readonly first: PastDashboard }) {
   );
 }
 
-/** One search reads at most this many pages before it says that it has found nothing yet. */
+/** The maximum number of pages that a search reads before it reports "No recent matches". */
 const MAX_PAGES = 5;
 const NO_EVENTS: LogList = { events: [], older: null };
 
-/** The event log, newest first. New events appear automatically, except while the pointer is on the list. */
+/** Shows the event log, newest first. New events appear automatically unless the user is hovering over the list. */
 function AllEvents({ query, change }: TabProps) {
   const { queue, actor, type } = query;
   const filter = { queue, actor, type };
@@ -221,7 +221,7 @@ function AllEvents({ query, change }: TabProps) {
       withOlder(before, await readOlder(filter, cursor, signal)),
     next: (list) => list.older,
     update: (list, { events }) =>
-      // Keep everything that the person has loaded, even if it is more than the usual maximum.
+      // Don't shrink the list if the user has loaded more than the usual maximum number of events.
       withNews(
         list,
         events.filter((event) => fitsLog(filter, event)),
@@ -249,7 +249,7 @@ function AllEvents({ query, change }: TabProps) {
   );
 }
 
-/** Reads pages until one has a matching event, but only a few. */
+/** Reads older pages until it finds a matching event or reaches `MAX_PAGES`. */
 async function readOlder(
   filter: LogFilter,
   from: string | undefined,
@@ -307,10 +307,10 @@ function Nothing(props: { readonly log: Loaded<LogList>; readonly isFiltered: bo
   );
 }
 
-/** One event in a list: when it happened, what, to which job, and who did it. */
+/** A row in the event list, showing the time, what happened, the affected job or queue, and the actor. */
 function EventLine({ event }: { readonly event: LogEvent }) {
   const { what, detail, tone } = describeEvent(event);
-  // A list has up to a thousand of these lines, and only the new ones need work.
+  // Memoize the row, because the list can have a thousand rows and only new ones need rendering.
   return useMemo(
     () => (
       <li class="event">

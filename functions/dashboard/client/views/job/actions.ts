@@ -1,4 +1,4 @@
-/** The dialogs that change jobs: one job, the selected ones, or a whole group of errors. */
+/** Dialogs for acting on a single job, the selected jobs or an entire error group. */
 import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import { resolveMatching, toDryRun } from '../../../../../shared/client/resolve-matching.ts';
 import type { DryRun, ActionResponse } from '../../../../../shared/api/actions.ts';
@@ -53,9 +53,9 @@ function resolve(decision: Decision, body: object, options?: SendOptions): Promi
     : call('cancelJobs', { ...body, state: 'dead' }, options);
 }
 
-/** The dialog of Retry on the page of a job, which knows its steps. */
+/** Opens the Retry dialog on a job's page, including details of what will happen to the job's steps. */
 export async function askRetry(job: Job, fromStep?: string): Promise<void> {
-  // The person may not be allowed to see the queue of a child.
+  // Fall back to a child's id if we can't load it, because the user may not have access to its queue.
   const children = await Promise.all(
     (job.retry?.children ?? []).map(async (id, at) =>
       at < MAX_NAMES ? await call('getJob', { id }).then(nameOfJob, () => id) : id,
@@ -87,9 +87,10 @@ export function resolveAction(
 }
 
 /**
- * Counts the group first. If the count has changed when the person confirms, the server does nothing, and the dialog asks again.
+ * Opens a dialog to retry or cancel a group's dead jobs, after counting them with a dry run. If the count has changed by the time
+ * the user confirms, the server rejects the request and the dialog asks again.
  *
- * @param typed the reason from the dialog before
+ * @param typed the reason that the user already typed in the previous dialog
  */
 export async function askResolveGroup(
   decision: Decision,
@@ -144,7 +145,10 @@ export async function askResolveGroup(
   ask(action);
 }
 
-/** Counts the retrying jobs of a group first. Jobs that fail while the dialog is open are left alone. */
+/**
+ * Opens a dialog to run a group's retrying jobs now, after counting them with a dry run. Jobs that fail while the dialog is open
+ * aren't included.
+ */
 export async function askRunRetries(group: ErrorGroup): Promise<void> {
   const { queue, type, fingerprint, sample } = group;
   const filter = { queue, type, fingerprint };
@@ -191,7 +195,7 @@ function listMessages({ count, messages }: DryRun | RetriesRun): AskedAction['li
   };
 }
 
-/** Retries or cancels the dead children that a job waits for. */
+/** Opens a dialog to retry or cancel the dead children that a job is waiting for. */
 export async function askResolveChildren(decision: Decision, job: Job): Promise<void> {
   const lists = await Promise.all(
     job.steps
@@ -201,7 +205,7 @@ export async function askResolveChildren(decision: Decision, job: Job): Promise<
   if (!lists) return;
   const dead = lists.flatMap(({ children }) => children);
   if (dead.length === 0) return notify('None of its children in your queues is dead.');
-  // Children with the same key are one job.
+  // Deduplicate by id, because children that were spawned with the same key refer to the same job.
   const jobs = new Map(dead.map(({ id, type }) => [id, { id, type: type ?? '' }]));
   ask({
     ...resolveAction(decision, [...jobs.values()]),
@@ -219,7 +223,7 @@ function errorsText({ errors }: DryRun): string {
   return `Most common: ${parts.join(', ')}. `;
 }
 
-/** Retries one job and opens it, so that the person can watch it run. */
+/** Returns an action that retries one sample job and opens its page, so that the user can watch it run. */
 function tryOne({ sample: [id = ''] }: DryRun): AskedAction['run'] {
   const once = idempotent<ActionResponse>();
   return async ({ reason = '' }) => {
@@ -249,7 +253,7 @@ function wording(decision: Decision, count: number, fromStep?: string) {
   };
 }
 
-/** @param changed for a filter, whose outcomes are only those of unchanged jobs */
+/** @param changed how many jobs changed. Needed for requests by filter, where `outcomes` only lists the unchanged jobs. */
 function resultText(
   decision: Decision,
   outcomes: readonly ResolvedJob[],
@@ -271,7 +275,7 @@ function resultText(
   );
 }
 
-// The dialogs for jobs that have not ended.
+// Dialogs for jobs that haven't ended yet.
 
 type Jobs = readonly JobSummary[];
 
@@ -327,7 +331,10 @@ export function priorityAction(jobs: Jobs): AskedAction {
   };
 }
 
-/** Skips jobs that had the value already. A request would undo a colleague's change, and cost a due job its place in the queue. */
+/**
+ * Returns an action that applies an edit to each job. Jobs that already had the requested value are skipped, because a redundant
+ * request could overwrite a colleague's change, and would make a due job lose its place in the queue.
+ */
 function edit(
   jobs: Jobs,
   done: string,
@@ -377,7 +384,7 @@ const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
   ended: 'The job had already ended.',
 };
 
-/** @param chosen the name that the dialog starts with */
+/** @param chosen the signal name to prefill in the dialog */
 export function signalAction(job: Job, chosen?: string): AskedAction {
   const names = [...new Set(job.steps.flatMap(getAwaitedSignals))];
   const signal_id = newUuid();
@@ -408,17 +415,20 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
   };
 }
 
-// Changes the selected jobs, a few at a time.
+// Helpers that apply an action to the selected jobs in small batches.
 
 const CALLS_AT_ONCE = 4;
-/** Each job takes two statements, and a Worker on the free plan may send 50 requests. */
+/**
+ * Kept small because cancelling a job takes two SQL statements, and a Cloudflare Worker on the free plan is limited to 50
+ * subrequests.
+ */
 const CANCELS_PER_CALL = 20;
 
 type Progress = (text: string) => void;
 
 /**
- * Returns a function that calls `change` for each part of the jobs. It stops when the person closes the dialog. After an
- * error, the next call continues with the part that failed.
+ * Returns a function that calls `change` for each batch of `size` jobs, and stops if the user closes the dialog. Calling it again
+ * after an error resumes from the batch that failed.
  */
 function inParts<T>(jobs: readonly NamedJob[], size: number) {
   const results: T[] = [];
@@ -436,8 +446,9 @@ function inParts<T>(jobs: readonly NamedJob[], size: number) {
 }
 
 /**
- * Returns a function that sends one request of a dialog. If nobody knows whether the last one was carried out, it sends that
- * one again instead, with the same `Idempotency-Key`. So nothing happens twice, and the response has the true count.
+ * Returns a function that sends a dialog's requests idempotently. If the previous request's outcome is unknown, the function
+ * resends that request with the same `Idempotency-Key` instead of sending a new one. This way, nothing is applied twice and the
+ * response has the correct count.
  */
 function idempotent<T>() {
   let open: (() => Promise<T>) | undefined;

@@ -119,7 +119,7 @@ function Facts({ job }: { readonly job: Job }) {
     Ended: ended && <Moment at={ended} />,
     'Why it ended': job.dead && sentence(describeStop(job.dead.reason, job)),
     Attempts: job.attempt > 0 && describeAttempts(job),
-    // A finished step starts the count of attempts again, which would hide these.
+    // Show step failures separately, because the job's attempt count resets whenever a step finishes.
     'Step failures': job.steps.reduce((sum, { failures }) => sum + (failures ?? 0), 0),
     'Retried by a person': manual_retries && plural(manual_retries, 'time'),
     Snoozed: snoozes && plural(snoozes, 'time'),
@@ -154,7 +154,7 @@ function Facts({ job }: { readonly job: Job }) {
   return <Terms class="facts" of={facts} />;
 }
 
-/** That job may be deleted, or in a queue that the person may not see. Then only its id shows. */
+/** Links to the job that added the current job. Shows only the id if that job was deleted or the user can't access its queue. */
 function AdderLink({ id }: { readonly id: string }) {
   const type = useLoaded('getJob', { id }).value?.type;
   return (
@@ -164,7 +164,7 @@ function AdderLink({ id }: { readonly id: string }) {
   );
 }
 
-/** The job that runs `onDead` or `onCancel`, with its state as it changes. */
+/** Links to the job that runs the `onDead` or `onCancel` hook, and shows its live state. */
 function OnEndLink({ handler, id }: { readonly handler: string; readonly id: string }) {
   const state = useJob(id).value?.state;
   return (
@@ -205,7 +205,7 @@ function Data({ job }: { readonly job: Job }) {
   );
 }
 
-/** These events do not end an attempt, so the job need not be loaded at once. */
+/** Event types that don't trigger an immediate reload of the job, because they don't end an attempt. */
 const QUIET = new Set([
   'heartbeat',
   'progressed',
@@ -216,7 +216,7 @@ const QUIET = new Set([
   'step',
 ]);
 
-/** Loads a job, and keeps it up to date from the stream. */
+/** Loads a job and keeps it up to date from the event stream. */
 function useJob(id: string): Loaded<Job> {
   const loaded = useResource<Job>([id], {
     load: (signal) => call('getJob', { id }, { signal }),
@@ -226,20 +226,20 @@ function useJob(id: string): Loaded<Job> {
     },
   });
   const { value, reload } = loaded;
-  // Steps and children can end many times per second, so load them at most once per second.
+  // Steps and children can finish many times per second, so we only mark the job as stale and reload it on the next tick.
   const stale = useRef(false);
   const ticks = useRef(0);
   useTicks(() => {
-    // No event of the job says that the reason for its wait has changed.
+    // Poll every five seconds for changes that don't produce a job event, such as a new wait reason.
     const isAsked = value !== undefined && !document.hidden && ++ticks.current % 5 === 0;
     const isSettled = ['pause', 'ordering_key', 'rollback', 'no_worker'].includes(
       value?.wait_reason?.cause ?? '',
     );
     const mayWait =
       !isSettled && Date.parse(value?.wait_reason?.until ?? value?.run_at ?? '') <= clock.peek();
-    // Nor does one say that its lease has expired.
+    // There is no event at the moment a lease expires, so poll once its expiry time has passed.
     const isLost = Date.parse(value?.lease?.expires_at ?? '') <= clock.peek();
-    // Or that its rollback is over.
+    // There is no event when a rollback finishes, so poll while undos are running.
     const isUndoing = value?.retry?.refused === 'undo_pending' && !value.undos.some(needsPerson);
     if (stale.current || (isAsked && (isPending(value.state) ? mayWait : isLost || isUndoing)))
       reload();
@@ -248,13 +248,14 @@ function useJob(id: string): Loaded<Job> {
   useChanges(({ jobs, events }) => {
     const types = events.filter((event) => event.job_id === id).map(({ type }) => type);
     if (types.includes('step') || jobs.some((one) => one.parent_id === id)) stale.current = true;
-    // A job that had the key of a child does not name this one as its parent.
+    // Reload after any retry or cancellation if this job has dead children. We can't rely on `parent_id`, because it doesn't
+    // point to this job if the child was deduplicated against an existing job.
     if (
       value?.dead_children &&
       events.some(({ type }) => type === 'retried' || type === 'cancelled')
     )
       stale.current = true;
-    // Undos are jobs of their own.
+    // Undos run as separate jobs, so watch their events too.
     const undos = new Set(value?.undos.map((undo) => undo.undo_job_id));
     if (types.includes('undo') || events.some(({ job_id }) => job_id && undos.has(job_id)))
       stale.current = true;
@@ -267,11 +268,12 @@ function useJob(id: string): Loaded<Job> {
 
 type Sentence = string | false | null | undefined;
 
-/** What has happened to the job, and why. */
+/** The summary at the top of a job's page, which explains what happened to the job and why. */
 function JobAnswer({ job }: { readonly job: Job }) {
   const { queue, type, dead, last_error } = job;
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
-  // A worker declines an unknown type only in a queue that it serves. In any other, the database sees just that none comes.
+  // If no worker is picking up the job, check for an unknown type here. Workers only report an unknown type in queues that they
+  // serve, so for any other queue, the database only knows that nobody has claimed the job.
   const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
   const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
   const [first, ...rest] = [...toSentences(job, clock.value), describeUndos(job), warning].flatMap(
@@ -329,7 +331,7 @@ function toSentences(job: Job, now: number): Sentence[] {
   const error = last_error && (last_error.message || sentence(last_error.code));
   if (dead)
     return [
-      // Steps count their own tries, so the job's count says little about a workflow.
+      // Omit the attempt count for a workflow. It would be misleading, because each step counts its tries separately.
       job.steps.length > 0
         ? `Dead${dead.settled ? ' and settled' : ''}`
         : `Dead after ${plural(job.attempt, 'attempt')}`,
@@ -382,7 +384,7 @@ function toSentences(job: Job, now: number): Sentence[] {
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
 }
 
-/** `waiting_for` names only one of several waits. */
+/** Returns a summary if the job has several open waits, because `waiting_for` only reports one of them. */
 function describeBranches(job: Job): string | undefined {
   const { length } = job.steps.filter(isWaiting);
   return length > 1 && (waitsInStep(job) || job.state === 'retrying') && !job.wait_reason
@@ -394,7 +396,7 @@ function isDebouncing(job: Job): boolean {
   return job.debounce !== null && isPending(job.state) && job.attempts.length === 0;
 }
 
-/** The id of the job that has taken over the dedup key. */
+/** Returns the id of the newer job that replaced this job under the same dedup key, if any. */
 function getReplacement(job: Job): string | undefined {
   return /^replaced by ([\da-f-]{36})$/.exec(job.reason ?? '')?.[1];
 }
@@ -413,19 +415,20 @@ function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerpr
   );
 }
 
-/** Everything that this person may do with the job in its present state. */
+/** Shows a button for each action that the user can take on the job in its current state. */
 function JobActions({ job }: { readonly job: Job }) {
   const state = may('operate') ? job.state : undefined;
   const isLive = isPending(job.state) || job.state === 'running';
-  // The database rejects an edit while the job has its expired lease. With dead children, an edit would not help.
+  // Don't offer edits while the job still has an expired lease, because the database would reject them. Edits also wouldn't help
+  // a job that is blocked by dead children.
   const mayEdit =
     may('operate') && isPending(job.state) && !job.lost_worker && job.dead_children === 0;
   const deadChildren = plural(job.dead_children, 'child', 'children');
-  // An operator retries or cancels a saga or an undo without taking it.
+  // An operator can retry or cancel an escalated saga or undo job without claiming it first.
   const isStoppedSaga =
     state === 'escalated' && !job.lease && (job.undos.length > 0 || job.undoes !== null);
   const isStopped = state === 'dead' || isStoppedSaga;
-  // The children of a job that has ended may still run.
+  // Offer to cancel the children even after the job has ended, because they may still be running.
   const hasOpenChildren = job.steps.some(
     ({ kind, children }) => kind === 'spawn' && (children?.open ?? children?.dead),
   );

@@ -1,4 +1,4 @@
-/** What a job has logged, for its timeline. */
+/** Loads a job's log lines and shows them in its timeline. */
 import { useEffect, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
@@ -16,7 +16,10 @@ const LEVEL_CLASSES: Readonly<Record<string, string>> = { warn: 'watch', error: 
 
 type Logs = ApiResult<'getJobLogs'>;
 
-/** Loads all lines. No event announces a new one, so it asks every second while the job runs, and after each attempt. */
+/**
+ * Loads all of a job's log lines. New lines don't produce events, so it polls every second while the job is running, and once
+ * more after each attempt.
+ */
 export function useLogs({ id, state, attempts }: Job): Loaded<Logs> {
   const logs = useResource<Logs>([id], {
     async load(signal, after, before) {
@@ -37,7 +40,10 @@ export function useLogs({ id, state, attempts }: Job): Loaded<Logs> {
   return logs;
 }
 
-/** Sorts the lines under the keys of the entries: those of a step under that step, and all others under their attempt. */
+/**
+ * Groups log lines by timeline entry. A line that was logged in a step goes under that step, and other lines go under their
+ * attempt.
+ */
 export function groupLines(lines: readonly LogLine[], entries: readonly Entry[]) {
   const keys = new Set(entries.map(({ key }) => key));
   const first = entries.find(({ state }) => state)?.key;
@@ -48,7 +54,7 @@ export function groupLines(lines: readonly LogLine[], entries: readonly Entry[])
   );
 }
 
-/** @param step that of the entry, which the lines need not repeat */
+/** @param step the timeline entry's step name, which is omitted from the individual lines */
 export function LogLines(props: {
   readonly lines: readonly LogLine[];
   readonly step: string | undefined;

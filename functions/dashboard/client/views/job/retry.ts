@@ -1,6 +1,7 @@
 /**
- * What the dialogs of Retry and of sending back say about one job, and what they offer if its handler has built on the error
- * that ended it. The database decides which steps run again (`job.retry`); this file only puts that into words.
+ * Builds the job-specific text for the Retry and "Send back" dialogs. It also offers alternatives to a normal retry if the
+ * handler has already acted on the error that ended the job. The database decides which steps will run again (`job.retry`), and
+ * this file only describes that decision.
  */
 import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
 import type { Job, JobSummary, JobUndo } from '../../../../../shared/jobs/schemas.ts';
@@ -12,10 +13,10 @@ import { jobPath } from '../../router.ts';
 export const MAX_NAMES = 5;
 
 /**
- * Adds what will happen to the steps of the job to a dialog that retries it.
+ * Extends a retry dialog with a description of what will happen to the job's steps.
  *
- * @param createAction the dialog, with or without `anyway`. Its first field is the reason
- * @param children the names of the called jobs that are retried with it
+ * @param createAction creates the base dialog, with or without the `anyway` flag. The dialog's first field is the reason.
+ * @param children the names of the child jobs that will be retried along with this job
  */
 export function withSteps(
   job: JobSummary & Partial<Job>,
@@ -42,7 +43,8 @@ export function withSteps(
       `Keeps its error, so that the job takes the same branch: ${listSteps(kept_errors)}.`,
   ].filter((item) => item !== false);
   const list = items.length > 0 ? { title: 'Steps', items } : undefined;
-  // If no step is to blame, a stored error may still be why the handler has thrown.
+  // Even if no step failed the job directly, a saved step error may have made the handler throw. A normal retry would replay that
+  // error.
   const mayNotHelp =
     failed_step === null &&
     runs_again.length === 0 &&
@@ -91,7 +93,7 @@ export function withSteps(
   };
 }
 
-/** Whether a rollback waits here until a person acts. */
+/** Whether this undo is blocking the rollback until a person steps in. */
 export function needsPerson({ state }: JobUndo): boolean {
   return state === 'stuck' || state === 'asked';
 }
@@ -127,7 +129,7 @@ function explainNotUndone(job: JobSummary & Partial<Job>): AskedAction {
   };
 }
 
-/** The button of a dialog that changes nothing, and opens the page of a job. */
+/** Returns a confirm button for an informational dialog. The button only navigates to a job's page. */
 function leadTo(confirm: string, id: string): Pick<AskedAction, 'confirm' | 'run'> {
   return {
     confirm,
@@ -144,7 +146,7 @@ function warnOfLostResults({ steps = [] }: Partial<Job>): string | undefined {
   return `The result of ${listSteps(lost)} was not stored, so the job would fail again. To run that step again, open it and choose “Retry from this step”.`;
 }
 
-/** A repeat of the call returns the same new job. */
+/** Returns an action that reruns the job as a new job. Repeating the request is safe, because it returns the same new job. */
 function runAsNewJob(job: JobSummary): AskedAction['run'] {
   return async ({ reason, note = '' }) => {
     const { id } = requireChange(await call('rerunJob', { job: job.id, reason: reason ?? note }));

@@ -1,4 +1,4 @@
-/** Merges the attempts, steps and events of a job into one list. */
+/** Merges a job's attempts, steps and events into a single list of timeline entries. */
 import type { JobTrace } from '../../../../../shared/api/steps.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobAttempt, JobStep } from '../../../../../shared/jobs/schemas.ts';
@@ -10,21 +10,21 @@ export interface Entry {
   readonly key: string;
   readonly name: string;
   readonly started_at: string;
-  /** Null: it has not ended. */
+  /** Null if the entry is still in progress. */
   readonly ended_at: string | null;
-  /** Events have no state. */
+  /** The state of the attempt, step or wait. Undefined for events. */
   readonly state?: string;
   readonly detail?: string;
-  /** For attempts: when the wait before it began. */
+  /** When the job started waiting for this attempt. Only set for attempts. */
   readonly waited_from?: string;
-  /** For attempts: how long the job was due before a worker took it. */
+  /** Time from when the job became due until a worker claimed it. Only set for attempts. */
   readonly queued_ms?: number | undefined;
   readonly byPerson?: boolean;
   readonly attempt?: JobAttempt;
   readonly step?: JobStep;
 }
 
-/** Attempts and steps already show these events. */
+/** Event types that are hidden by default, because the attempt and step rows already show the same information. */
 const COVERED = new Set([
   'created',
   'dead',
@@ -39,7 +39,10 @@ const COVERED = new Set([
   'throttled',
 ]);
 
-/** Oldest first, but a join follows its spawn. `events` must be oldest first too. */
+/**
+ * Builds the timeline entries, oldest first, except that each join comes right after its spawn. `events` must also be sorted
+ * oldest first.
+ */
 export function toEntries(
   job: Job,
   events: readonly LogEvent[],
@@ -89,7 +92,7 @@ export function toEntries(
       queued_ms: queued.get(lease.fencing_token),
     });
   }
-  // One branch can fail while another has an open wait.
+  // Check the last outcome as well as the steps, because one branch can fail while another branch is still waiting.
   const isSuspended = last?.outcome === 'suspended' && job.steps.some(isWaiting);
   if (lease === null && (isPending(job.state) || job.escalated) && !isSuspended) {
     entries.push({
@@ -107,13 +110,15 @@ export function toEntries(
   );
   for (const step of job.steps) {
     const state = step.state === 'open' ? 'waiting' : step.state;
-    // A step without an end stopped with its attempt. A wait or a backoff lasts until the job ends.
+    // If a step has no end time, assume that it stopped when its attempt did. An unfinished wait or backoff instead lasts until
+    // the job ends.
     const stopped =
       step.kind === 'step' && step.until === null && step.state !== 'waiting'
         ? attempts.find((one) => one.fencing_token === step.fencing_token)
         : undefined;
     const ended_at = step.ended_at ?? stopped?.ended_at ?? job.finished_at;
-    // The row of a step can be younger than its first try, wait or iteration.
+    // Use the earliest start time, because the step's database row may have been written after its first try, wait or iteration
+    // began.
     const starts = periods.get(step.name)?.map(({ started_at }) => started_at) ?? [];
     const first = starts.length > 1 || step.kind === 'loop' ? starts.toSorted()[0] : undefined;
     entries.push({
@@ -135,10 +140,13 @@ export function toEntries(
     .flatMap((entry) => [entry, byKey.get(`${entry.key}/joined`) ?? []].flat());
 }
 
-/** A shorter time in the queue or between steps is usual, and only counts in the total. */
+/** Shorter delays in the queue or between steps are normal, so they count toward the total but aren't shown individually. */
 export const NOTABLE_MS = 1000;
 
-/** Whether an attempt of a workflow says nothing that its steps don't: it started soon, spent its time in them, and ended well. */
+/**
+ * Whether a workflow's attempt can be hidden because its steps already tell the whole story. That is the case if the attempt
+ * started promptly, spent nearly all its time in steps, and either succeeded or suspended.
+ */
 export function isRoutine({ steps }: Job, { attempt, byPerson, queued_ms = 0 }: Entry): boolean {
   if (
     steps.length === 0 ||
@@ -160,14 +168,14 @@ export function isRoutine({ steps }: Job, { attempt, byPerson, queued_ms = 0 }: 
   return Math.max(queued_ms, attempt.run_ms - inSteps) < NOTABLE_MS;
 }
 
-/** Whether this is an open wait, or a step in its own backoff or in a wait list. */
+/** Whether the step is an open wait, is backing off before a retry, or is waiting for a shared limit. */
 export function isWaiting({ kind, state, until }: JobStep): boolean {
   return state === 'open'
     ? kind !== 'loop' && kind !== 'race'
     : state === 'waiting' || (state === 'retrying' && until !== null);
 }
 
-/** Whether this is a spawn whose dead children keep its join open. */
+/** Whether this spawn step has dead children that the job is still waiting to join. */
 export function holdsUpJob({ steps }: Job, spawn: JobStep): boolean {
   return (
     Boolean(spawn.children?.dead) &&
@@ -180,7 +188,7 @@ export function holdsUpJob({ steps }: Job, spawn: JobStep): boolean {
   );
 }
 
-/** The names of the signals that would end this wait now. */
+/** Returns the names of the signals that this step is currently waiting for. */
 export function getAwaitedSignals({ state, options }: JobStep): readonly string[] {
   return state === 'open' ? ((options?.['signals'] as string[] | undefined) ?? []) : [];
 }
@@ -203,7 +211,8 @@ function attemptStart(job: Job, number: number, before: JobAttempt | undefined) 
 }
 
 function attemptName(number: number, before: JobAttempt | undefined): string {
-  // A wait spends no attempt, and a finished step starts the count again.
+  // Say "Continued" if the attempt number didn't go up. That happens because waits don't use up attempts, and finishing a step
+  // resets the count.
   const wasQueued =
     before !== undefined && isPending(before.next_state) && before.outcome !== 'sent_back';
   return wasQueued && number <= before.attempt ? 'Continued' : `Attempt ${number}`;
@@ -217,11 +226,12 @@ interface Period {
 export type Axis = ReturnType<typeof createAxis>;
 
 /**
- * The axis of the waterfall. Time is linear while work runs. If the waits together are longer than the work, the long ones are
- * shortened, so that the work keeps most of the width.
+ * Creates the waterfall chart's time axis. The scale is linear while the job is running. If the job spent more time waiting than
+ * running, long waits are compressed so that the attempts get most of the width.
  *
  * @param work the attempts, oldest first
- * @param others when other jobs work for this one. Such a wait keeps more room, because their bars lie in it
+ * @param others periods when other jobs, such as children, were working for this job. Waits in these periods are compressed less,
+ * to leave room for those jobs' bars.
  */
 export function createAxis(whole: Period, work: readonly Period[], others: readonly Period[] = []) {
   const workMs = work.reduce((sum, { from, to }) => sum + Math.max(0, to - from), 0);
@@ -233,7 +243,7 @@ export function createAxis(whole: Period, work: readonly Period[], others: reado
     if (to <= end) return [];
     const middle = (end + to) / 2;
     const room = others.some((one) => one.from < middle && middle < one.to) ? workMs : shortMs;
-    // Waits and work alternate.
+    // Waits and attempts alternate, so the even indexes are the waits.
     const shortened = mostlyWaits && at % 2 === 0 && to - end > room;
     const part = { from: end, to, shortened, left: length, width: shortened ? room : to - end };
     end = to;
@@ -246,10 +256,10 @@ export function createAxis(whole: Period, work: readonly Period[], others: reado
     width: (100 * part.width) / length,
   }));
   return {
-    /** Their `left` and `width` are in percent of the axis. */
+    /** The axis segments, with `left` and `width` as percentages of the axis length. */
     stretches,
     workMs,
-    /** The position of a time, from 0 to 100. */
+    /** Returns a timestamp's position on the axis, from 0 to 100. */
     place(ms: number): number {
       const part = stretches.find(({ to }) => ms <= to);
       if (part === undefined) return 100;

@@ -37,14 +37,17 @@ import {
 import { Spans, toBar, toJobSpan, toStepSpans, Track, useAddedJobs, useReload } from './trace.tsx';
 import { OutcomeButtons } from './undos.tsx';
 
-/** A narrower part of the ruler has no room for its duration. */
+/** Ruler segments narrower than this have no duration label, because it wouldn't fit. */
 const MIN_LABEL_PERCENT = 11;
-/** The newest spawns show their first children without a click. Each costs a request. */
+/** How many of the latest spawn steps show their first children by default. This is capped because each needs a request. */
 const PREVIEWED_SPAWNS = 10;
 
 type History = ApiResult<'getJobHistory'>;
 
-/** Attempts, steps, waits, signals, children and questions, oldest first. Routine attempts and all other events show on demand. */
+/**
+ * Shows a job's attempts, steps, waits, signals, children and questions, oldest first. Routine attempts and low-level events are
+ * hidden until the user clicks "All events".
+ */
 export function Timeline({ job }: { readonly job: Job }) {
   const { id } = job;
   const now = new Date(clock.value).toISOString();
@@ -85,7 +88,8 @@ export function Timeline({ job }: { readonly job: Job }) {
     { from: to, to: othersEnd },
   ]);
   const queuedMs = work.reduce((sum, one) => sum + (one.queued_ms ?? 0), 0);
-  // From claim to report, a short job mostly waits for the others of its batch.
+  // Add up the handler's run time rather than the time from claim to report. A short job spends most of the latter waiting for
+  // the other jobs in its batch.
   const workMs = work
     .map((one) => one.attempt?.run_ms ?? Math.max(0, Date.parse(now) - Date.parse(one.started_at)))
     .reduce((sum, ms) => sum + ms, 0);
@@ -187,7 +191,7 @@ const WORDS: Readonly<Record<string, string>> = {
 };
 const FAILED = new Set(['failed', 'lease_expired', 'retrying', 'uncertain']);
 
-/** An attempt, a step or a wait, with its bar and its log lines. Its name opens the details. */
+/** A timeline row for an attempt, step or wait, with its bar and log lines. Clicking the name expands the details. */
 function BarRow(props: {
   readonly job: Job;
   readonly entry: Entry;
@@ -206,17 +210,17 @@ function BarRow(props: {
   const tone = step && holdsUpJob(job, step) ? 'dead' : getTone(entry);
   const outcome = step ? stepSummary(step) : attemptSummary(entry, Date.parse(props.now));
   const word = getWord(entry, outcome);
-  // Between its tries, a step only waits.
+  // Draw a step's tries on top of an idle bar, because the step is only waiting between tries.
   const parts = step?.kind === 'step' ? spans.flatMap((span) => span.bars) : [];
   const whole = toBar(parts.length > 0 ? 'idle' : tone, started_at, ended_at);
-  // Between claim and report, a job also waits for the others of its batch. Only the handler's time is drawn as work.
+  // Only draw the handler's run time as work, because the time from claim to report includes waiting for the rest of the batch.
   const runMs = attempt && !entry.byPerson ? attempt.run_ms : Infinity;
   const bars = [
     ...(waited_from ? [toBar('idle', waited_from, ended_at)] : []),
     { ...whole, to: Math.min(whole.to, whole.from + runMs) },
     ...parts,
   ];
-  // A workflow is about its steps. Only a job without any is about its attempts.
+  // Emphasize the step rows in a workflow, and the attempt rows in a job that has no steps.
   const isMain = step !== undefined || job.steps.length === 0;
   return (
     <li class={isMain ? 'entry main' : 'entry'}>
@@ -267,7 +271,7 @@ function BarRow(props: {
 
 function getWord({ state = '', step }: Entry, outcome: string): string {
   if (step?.caught) return 'Caught';
-  // A spawn is done once it has added its children, which says nothing about them.
+  // Don't label a spawn step "Done", because that only means that its children were enqueued, not that they finished.
   return step?.kind === 'spawn' && outcome ? 'Children' : (WORDS[state] ?? sentence(state));
 }
 
@@ -311,7 +315,7 @@ interface WaitOptions {
   readonly choices?: readonly string[];
 }
 
-/** What a step waits for, and the buttons with which a person lets it continue. */
+/** Shows what a step is waiting for, with buttons that let the user unblock it. */
 export function StepNeeds({ job, step }: Props) {
   const { name, state, question_id } = step;
   const mayDecide = may('operate') || job.lease?.owner === session.actor;
@@ -324,7 +328,7 @@ export function StepNeeds({ job, step }: Props) {
         <OutcomeButtons job={job} />
       </div>
     ) : null;
-  // Once its undo is owed, the outcome of a step is recorded there.
+  // Stop asking about an uncertain step once its undo has been triggered, because the outcome is then recorded on the undo job.
   const undo = job.undos.findLast((one) => one.step === name);
   const isUncertain =
     state === 'uncertain' && (!undo || undo.state === 'held' || undo.state === 'open');
@@ -365,7 +369,7 @@ export function StepNeeds({ job, step }: Props) {
   );
 }
 
-/** The result of a step, and the retry from it. */
+/** Shows a step's result and the "Retry from this step" button. */
 function StepDetails({ job, step }: Props) {
   const result = useMemo(() => getResult(step), [step]);
   const retry = (): void =>
@@ -435,7 +439,7 @@ function Children({ job, step, axis, reach }: Props & JobsProps) {
   );
 }
 
-/** What the job has caused besides its children. */
+/** Shows the jobs that this job added, other than its children. */
 function AddedJobs({ job, axis, reach }: JobsProps) {
   const { jobs, error, reload } = useAddedJobs(job, undefined, job.steps, reach);
   const undos = new Set(job.undos.map(({ undo_job_id }) => undo_job_id));

@@ -1,4 +1,6 @@
-/** The rows below an entry of the timeline: tries, waits for limits, iterations and other jobs. All share its axis. */
+/**
+ * The nested rows under a timeline entry: tries, waits for limits, iterations and related jobs. They all use the timeline's axis.
+ */
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 
@@ -11,7 +13,7 @@ import { Button, Link } from '../../parts/parts.tsx';
 import { jobPath, pathTo } from '../../router.ts';
 import type { Axis } from './timeline-entries.ts';
 
-/** How many rows show at first, and how many each click adds. */
+/** How many rows are shown initially, and how many more each click reveals. */
 const SHOWN = { first: 5, more: 50 };
 
 const TEXT_TONES: Readonly<Record<string, string>> = { dead: 'act', ask: 'watch' };
@@ -83,7 +85,10 @@ export function Spans(props: {
   );
 }
 
-/** A loop's iterations, or a step's tries and waits. A step that simply ran once has none, because its own row says it all. */
+/**
+ * Returns the nested rows for a loop's iterations, or for a step's tries and waits. A step that ran once without waiting has no
+ * nested rows, because they would only repeat its main row.
+ */
 export function toStepSpans(trace: JobTrace | undefined, { name }: JobStep): Span[] {
   if (trace === undefined) return [];
   const isOwn = ({ step }: { readonly step: string | null }) => step === name;
@@ -152,10 +157,10 @@ export function toJobSpan({ id, type, state, times }: JobChild): Span {
 }
 
 /**
- * The children of a step, or without one all other jobs that this job has added; the slowest first.
+ * Loads a step's children, slowest first. If `step` is undefined, loads all the other jobs that this job added instead.
  *
- * @param version changes when there may be new ones
- * @param reach gets the time until which the axis must go, because they can outlast the job
+ * @param version a value that changes whenever jobs may have been added, which triggers a reload
+ * @param reach called with the time that the axis must extend to, because the added jobs can outlive this job
  */
 export function useAddedJobs(
   job: Job,
@@ -181,7 +186,7 @@ export function useAddedJobs(
   return { ...loaded, jobs };
 }
 
-/** Reloads after `inputs` have changed, but at most once per second, because steps and children can end much more often. */
+/** Reloads when `inputs` change. Throttled to once per second, because steps and children can finish much more often. */
 export function useReload(reload: () => void, inputs: readonly unknown[]): void {
   const loadedFor = useRef(inputs);
   useTicks(() => {

@@ -1,4 +1,4 @@
-/** What a saga holds, owes and has undone, with the buttons that let a stuck rollback continue. */
+/** Shows the state of a saga's undos, with buttons to unblock a stuck rollback. */
 import { useState } from 'preact/hooks';
 
 import type { Job, JobUndo } from '../../../../../shared/jobs/schemas.ts';
@@ -15,7 +15,7 @@ import { takeJob } from '../escalation/lease-calls.ts';
 import { askRetry } from './actions.ts';
 import { needsPerson } from './retry.ts';
 
-/** Of a longer list, the newest show without a click, and those that need a person. */
+/** How many of the latest undos are shown by default. Undos that need a person are always shown. */
 const MAX_SHOWN = 10;
 
 const STATES: Readonly<Record<JobUndo['state'], readonly [Look, word: string, meaning: string]>> = {
@@ -77,7 +77,10 @@ function UndoRow({ undo }: { readonly undo: JobUndo }) {
   );
 }
 
-/** The job that holds up a rollback: an undo that is dead, is escalated or relies on a person's answer, or the question about a pivot. */
+/**
+ * Shows the job that is blocking a rollback. This can be a dead or escalated undo, an undo that relies on a person's answer, or a
+ * question about whether a pivot step happened.
+ */
 function Blocker({ id, undo }: { readonly id: string; readonly undo: JobUndo }) {
   const { value: job, reload } = useLoaded('getJob', { id });
   useChanges(({ events }) => {
@@ -121,7 +124,10 @@ function Correction({ job }: { readonly job: Job }) {
 
 type SagaProps = { readonly job: Job; readonly only?: 'correction' | 'payload' | undefined };
 
-/** An undo and the question about a pivot are jobs of their own. Only the payload of their saga says which order they are about. */
+/**
+ * Shows context from the saga that an undo or a pivot question belongs to. These are separate jobs, so the user needs the saga's
+ * payload to tell what they are about, such as which customer order.
+ */
 export function SagaOf({ job, only }: SagaProps) {
   const id = job.undoes?.job_id ?? (job.type === 'leasehold.question' && job.added_by);
   return id ? <Saga key={id + job.state} id={id} job={job} only={only} /> : null;
@@ -141,7 +147,10 @@ function Saga({ id, job, only }: SagaProps & { readonly id: string }) {
   );
 }
 
-/** What an undo without a `find` asks. The rest of its message says how to answer through the API. */
+/**
+ * Returns the question that an undo asks when it has no `find` callback to check whether its step happened. The rest of the
+ * message is dropped, because it only explains how to answer through the API.
+ */
 export function getOutcomeQuestion(job: Job): string | undefined {
   if (job.escalated?.reason !== 'asked_for_human' || !isOutcomeUnknown(job)) return undefined;
   return endedWhy(job.escalated).split(' Record that, ')[0];
@@ -151,7 +160,7 @@ function isOutcomeUnknown({ steps }: Job): boolean {
   return steps.some(({ name, state }) => name === OUTCOME_STEP && state === 'uncertain');
 }
 
-/** Lets an undo that is dead or escalated continue. */
+/** Shows the buttons that unblock a dead or escalated undo. */
 function UndoActions({ job }: { readonly job: Job }) {
   if (getOutcomeQuestion(job)) return <OutcomeButtons job={job} />;
   if (!may('operate')) return null;
@@ -176,7 +185,10 @@ export function OutcomeButtons({ job }: { readonly job: Job }) {
   );
 }
 
-/** Records the outcome and retries the undo. The record is idempotent, so the person can confirm again after an error. */
+/**
+ * Opens a dialog that records whether the step happened and then retries the undo. Recording the outcome is idempotent, so the
+ * user can safely confirm again after an error.
+ */
 function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened: boolean): void {
   const outcome = `“${undoes?.step}” ${happened ? 'happened' : 'did not happen'}`;
   const hint = `What the step would have returned. The undo gets it as undoes.result, so leave it empty only if the undo doesn't read it. ${RESULT.hint}`;
@@ -190,7 +202,8 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
     fields: happened ? [{ ...RESULT, hint }] : [],
     async run(typed) {
       const result = jsonOrText(typed['result']);
-      // Taking the job keeps a colleague from answering too, and needs no right to operate.
+      // Claim the job so that a colleague can't answer at the same time. Holding the lease also removes the need for the
+      // `operate` scope.
       const lease = escalated && may('human') && (await takeJob(me(), { job_id: id }));
       await call('resolveStep', { id, name: OUTCOME_STEP, happened, result });
       if (lease)
@@ -206,7 +219,7 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
   });
 }
 
-/** How far the undos of a job have got, for the top of its page. */
+/** Summarizes the progress of a job's undos for the top of the job's page. */
 export function describeUndos({ undos, state, retry }: Job): string | undefined {
   const blocker = undos.find(needsPerson);
   if (blocker)
@@ -215,7 +228,7 @@ export function describeUndos({ undos, state, retry }: Job): string | undefined 
       : `The undo of “${blocker.step}” is stuck`;
   const owed = undos.filter((undo) => undo.state === 'owed' || undo.state === 'running').length;
   if (owed > 0) return `${plural(owed, 'step is', 'steps are')} being undone`;
-  // After a retry, a step has a row for each time that it ran.
+  // Keep only each step's latest undo, because a retried job has a row for every time the step ran.
   const latest = [...new Map(undos.map((undo) => [undo.step, undo])).values()];
   const count = (wanted: JobUndo['state']) => latest.filter((undo) => undo.state === wanted).length;
   if (count('skipped') > 0) return `${plural(count('skipped'), 'undo was', 'undos were')} skipped`;

@@ -22,10 +22,13 @@ import type { ListState, StillList } from './still-list.ts';
 const EXTRA_ROWS = 8;
 /** The next page is loaded when this many rows are left below the visible ones. */
 const ROWS_AHEAD = 80;
-/** The room for the bars that float above and below the rows. */
+/** The space reserved for the floating toolbars above and below the rows. */
 const BAR_PX = 130;
 
-/** Draws only the visible rows. Arrow keys (or j and k), Page Up, Page Down, Home and End move; Enter opens; Space selects. */
+/**
+ * The job table, which only renders the visible rows. Users navigate with the arrow keys (or j and k), Page Up, Page Down, Home
+ * and End. Enter opens a job, and Space selects it.
+ */
 export function JobTable({ list, state }: { readonly list: StillList; readonly state: ListState }) {
   const { rows, selected } = state;
   const { place } = list;
@@ -179,9 +182,9 @@ function JobCells({ job }: { readonly job: JobSummary }) {
     !waitsInStep(job) &&
     !isQuestion(job.escalated?.reason ?? '');
   const now = clock.value;
-  // Only the largest unit, so that the column does not change every second.
+  // Show only the largest unit, so that the column doesn't change every second.
   const age = span(secondsSince(job.created_at, now)).split(' ', 2).join(' ');
-  // A due job waits for what its queue waits for.
+  // A due job has no wait reason of its own, so use its queue's reason.
   const queue = overview.value?.queues.find(({ name }) => name === job.queue);
   const isShared = job.waiting_for === null && queue?.wait_reason?.cause !== 'no_handler';
   const setback = setbackText(job, now);

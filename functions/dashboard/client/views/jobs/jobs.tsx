@@ -27,7 +27,7 @@ import { MAX_FRESH_JOBS, useStillList, type ListState, type StillList } from './
 export function JobsView({ query }: { readonly query: Filters }) {
   const filter = toFilter(query);
   const path = pathTo('jobs', filter);
-  // Each visit has a list of its own, even with the same filter.
+  // Generate a new key on every navigation, so that the list is recreated even if the filter is the same.
   const visit = useMemo(newUuid, [query]);
   const { state = '', ...tokens } = filter;
   const name = [sentence(state), ...Object.values(tokens)].filter(Boolean).join(', ');
@@ -52,11 +52,11 @@ export function JobsView({ query }: { readonly query: Filters }) {
 function Tabs({ tokens, current }: { readonly tokens: Filters; readonly current: string }) {
   const { queue, ...others } = tokens;
   const all = overview.value?.queues ?? [];
-  // The overview counts whole queues, so its numbers are wrong for any other filter.
+  // Hide the counts when filtering by anything other than queue, because the overview only has per-queue totals.
   const queues =
     Object.keys(others).length > 0 ? [] : all.filter(({ name }) => !queue || name === queue);
   useEffect(() => {
-    // On a phone, the current tab may be out of view.
+    // Scroll the current tab into view, because it may be off screen on a phone.
     const tab = document.querySelector<HTMLElement>('.tabs [aria-current]');
     tab?.parentElement?.scrollTo({ left: tab.offsetLeft - innerWidth / 2 });
   }, [current]);
@@ -115,7 +115,7 @@ function Results({ filter }: { readonly filter: Filters }) {
   );
 }
 
-/** Shows each filter as a token. Enter adds one, and Backspace removes the last. */
+/** The search box, which shows each active filter as a chip. Enter adds a filter, and Backspace removes the last one. */
 function SearchBox({ filter }: { readonly filter: Filters }) {
   const input = useRef<HTMLInputElement>(null);
   const [hints, setHints] = useState(false);
@@ -232,7 +232,7 @@ const ACTIONS: readonly BulkAction[] = [
   },
 ];
 
-/** Offers the actions that apply to at least one selected job. */
+/** The bulk action bar, which offers every action that applies to at least one selected job. */
 function BulkBar({ list, state }: { readonly list: StillList; readonly state: ListState }) {
   const jobs = selectedJobs(state);
   if (jobs.length === 0) return null;
@@ -274,8 +274,9 @@ function selectedJobs({ rows, selected }: ListState): JobSummary[] {
 }
 
 /**
- * Only the jobs that the dialog has counted are changed. If fewer are dead by then, another person is working on them, so
- * nothing happens. Waiting jobs start all the time, so those are only skipped.
+ * Opens a bulk action's dialog. The action only affects the jobs that were counted when the dialog opened. Cancelling dead jobs
+ * is aborted if their number has changed since then, because someone else must be working on them. Pending jobs are expected to
+ * start at any time, so any that no longer qualify are simply skipped.
  */
 function askForSelected(list: StillList, { applies, dialog }: BulkAction): void {
   const all = selectedJobs(list.state.peek());

@@ -1,4 +1,4 @@
-/** The filters of the Jobs page. They have the names of `listJobs`. */
+/** The filters on the Jobs page. Their names match the parameters of `listJobs`. */
 import type { JobSearchPage, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { getState, withoutStep } from '../../../../../shared/jobs/states.ts';
 import { midnight } from '../../parts/format.ts';
@@ -6,7 +6,7 @@ import type { ApiCaller } from '../../problem.ts';
 import { readJobs } from '../../read-jobs.ts';
 import { omitEmpty, type Filters } from '../../router.ts';
 
-/** What people type before a colon, the filter that it sets, and a hint. */
+/** The search prefixes. Each entry has the word that users type before a colon, the filter that it sets, and a hint. */
 export const TOKENS = [
   ['error', 'fingerprint', 'the code or id of an error'],
   ['had', 'past_error', 'like error, but includes caught and retried errors'],
@@ -30,12 +30,12 @@ export function toFilter(query: Filters): Filters {
   return omitEmpty(Object.fromEntries(names.map((name) => [name, query[name]])));
 }
 
-/** Splits a text at spaces, except within quotes. */
+/** Splits a string on whitespace, keeping quoted phrases together. */
 export function toWords(text = ''): string[] {
   return text.match(/(?:"[^"]*"|\S)+/g) ?? [];
 }
 
-/** Adds what a person has typed. `queue:emails` sets a filter; other words go to the search. */
+/** Merges the user's input into the filters. A term like `queue:emails` sets a filter, and other words become search terms. */
 export function withTyped(filter: Filters, text: string, now: number): Filters {
   const next = { ...filter };
   const search = new Set(toWords(filter['search']));
@@ -48,19 +48,22 @@ export function withTyped(filter: Filters, text: string, now: number): Filters {
   return omitEmpty({ ...next, search: [...search].join(' ') });
 }
 
-/** A text that is not a time stays unchanged, so that the API explains the mistake. */
+/** Converts a typed time to an ISO timestamp. Invalid input is passed through, so that the API returns a helpful error. */
 function toInstant(text: string, now: number): string {
   if (text === 'today') return new Date(midnight(now)).toISOString();
   if (text === 'yesterday') return new Date(midnight(now, -1)).toISOString();
   const [, count, unit = ''] = /^(\d{1,4})([mhd])$/.exec(text) ?? [];
   const today = /^\d\d?:\d\d$/.test(text) ? `${new Date(now).toDateString()} ` : '';
-  // JavaScript reads a date without a time as UTC, but the person means their own day.
+  // Append midnight to get local time, because JavaScript parses a date without a time as UTC.
   const time = /^\d{4}-\d\d-\d\d$/.test(text) ? 'T00:00' : '';
   const ms = count ? now - Number(count) * (UNIT_MS[unit] ?? 0) : Date.parse(today + text + time);
   return Number.isNaN(ms) ? text : new Date(ms).toISOString();
 }
 
-/** Tests everything but `search` and `past_error`, for which the server must read payloads or histories. */
+/**
+ * Whether a job matches the filters. Ignores `search` and `past_error`, because they need payloads and histories that only the
+ * server has.
+ */
 export function matches(filter: Filters, job: JobSummary, now: number): boolean {
   const { state, tag, fingerprint, waiting_for, from, until } = filter;
   const created = Date.parse(job.created_at);
@@ -81,16 +84,16 @@ export function matches(filter: Filters, job: JobSummary, now: number): boolean 
 }
 
 export interface FoundJobs {
-  /** Dead jobs first, then the newest. */
+  /** The matching jobs, with dead jobs at the top and otherwise newest first. */
   readonly jobs: readonly JobSummary[];
-  /** Older jobs have not been searched. Null: all jobs have. */
+  /** How far back in time the search has gone, or null if it has covered all jobs. */
   readonly backTo: string | null;
   readonly done: boolean;
 }
 
 const SHOWN_JOBS = 6;
 
-/** Searches from the newest job backwards, and reports all that it has found after each request. */
+/** Searches jobs from newest to oldest, and calls `onFound` with the results so far after each request. */
 export async function findJobs(
   call: ApiCaller,
   search: string,
@@ -113,9 +116,9 @@ export async function findJobs(
     };
     return readJobs(call, { search, state, limit: SHOWN_JOBS }, { signal, onPage });
   };
-  // Ask for dead jobs separately, or newer jobs of the same customer would hide them.
+  // Search for dead jobs separately. Otherwise newer matches, such as the same customer's later jobs, would crowd them out.
   const searches = [read('dead'), read()];
-  // If one search fails, the other must end first, or its next report would replace the error.
+  // Let both searches settle before throwing. Otherwise, a late result from one search would overwrite the other's error.
   await Promise.allSettled(searches);
   await Promise.all(searches);
   report(true);

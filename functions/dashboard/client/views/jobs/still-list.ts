@@ -12,10 +12,13 @@ import { matches } from './search.ts';
 
 const MAX_KEPT_LISTS = 5;
 const CHECK_SECONDS = 5;
-/** A cache of the latest lists, by the key in their entry of the browser's history. */
+/** A cache of recently viewed lists, keyed by the id stored in each browser history entry. */
 const kept = new Map<unknown, StillList>();
 
-/** The list of this entry of the browser's history. Back returns to the same rows, selection and scroll position. */
+/**
+ * Returns the job list for the current browser history entry, so that the Back button restores the same rows, selection and
+ * scroll position.
+ */
 export function useStillList(filter: Filters): StillList {
   const list = useMemo(() => kept.get(history.state) ?? keepNewList(filter), []);
   const top = useMemo(() => list.place.scrollY, [list]);
@@ -49,12 +52,12 @@ function keepNewList(filter: Filters): StillList {
   return list;
 }
 
-// A list of jobs that holds still: rows change in place, and new jobs are only counted until the person asks for them.
+// A job list whose rows never move. Existing rows update in place, and new jobs appear only as a count until the user refreshes.
 
 export const MAX_FRESH_JOBS = MAX_PAGE_SIZE;
 /** "Select all that match" reads at most this many jobs per click. */
 const MAX_SELECTED_JOBS = 10_000;
-/** The pages of a search can be empty. So it reads on until it has enough jobs to fill the window. */
+/** A search can return empty pages, so we keep reading until we have this many jobs, which is enough to fill the window. */
 const ENOUGH_JOBS = 20;
 
 export interface ListState {
@@ -65,7 +68,7 @@ export interface ListState {
   readonly fresh: ReadonlySet<string>;
   readonly selected: ReadonlySet<string>;
   readonly loading: boolean;
-  /** The stream had a gap, so rows after the first page may be out of date. */
+  /** True if rows may be out of date because the stream missed events. Only the first page is refreshed automatically. */
   readonly stale?: boolean;
   readonly error?: unknown;
 }
@@ -87,7 +90,7 @@ function createStillList(filter: Filters) {
 
   const query = { ...filter, include: 'payload_preview', limit: MAX_PAGE_SIZE } as const;
 
-  /** @param searched whether the jobs are known to match the search */
+  /** @param searched whether the jobs are known to pass the filters that only the server can check */
   function apply(
     jobs: readonly JobSummary[],
     searched = !filter['search'] && !filter['past_error'],
@@ -97,7 +100,7 @@ function createStillList(filter: Filters) {
     const changed = new Map(jobs.map((job) => [job.id, job]));
     const rows = was.rows.map((row) => {
       const job = changed.get(row.id);
-      // The stream has no payloads.
+      // Keep the existing payload preview, because the stream doesn't include payloads.
       return job ? { payload_preview: row.payload_preview, ...job } : row;
     });
     for (const { id } of rows) changed.delete(id);
@@ -106,7 +109,7 @@ function createStillList(filter: Filters) {
       const isOnLaterPage = job.id < (was.page.next_cursor ?? '');
       if (isOnLaterPage || !matches(filter, job, clock.peek())) fresh.delete(job.id);
       else if (!searched) mustCheck = true;
-      // An empty list has no rows that could move.
+      // If the list is empty, show new jobs immediately, because there are no rows to shift.
       else if (was.rows.length === 0) rows.push(job);
       else if (fresh.size < MAX_FRESH_JOBS) fresh.add(job.id);
     }
@@ -140,7 +143,7 @@ function createStillList(filter: Filters) {
     const number = (comparisons += 1);
     const ours = request;
     const page = await call('listJobs', query, { signal: ours.signal }).catch(() => undefined);
-    // A later request has newer rows.
+    // Discard this response if a newer request has started in the meantime.
     if (ours !== request || number !== comparisons) return;
     if (page === undefined) return set({ stale: true });
     apply(page.jobs, true);
@@ -149,7 +152,8 @@ function createStillList(filter: Filters) {
 
   function onStreamStart(): void {
     if (!state.peek().page) return void load();
-    // The first page cannot show that a job has left its state, or what happened further down.
+    // Mark the list as stale if refetching the first page isn't enough. That page won't reveal changes to later rows, or jobs
+    // that no longer match the state filter.
     set({ stale: state.peek().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
     void compareWithServer();
   }
@@ -161,11 +165,11 @@ function createStillList(filter: Filters) {
   const select = (ids: Iterable<string>): void => set({ selected: new Set(ids) });
   return {
     state,
-    /** Where the person was, for Back. */
+    /** The scroll position and the focused job, which are restored when the user navigates back. */
     place: { scrollY: 0, jobId: undefined as string | undefined },
     select,
     reload() {
-      // Read far enough to keep the selection.
+      // Load enough rows to include every selected job.
       const { rows, selected, fresh } = state.peek();
       const last = rows.findLastIndex(({ id }) => selected.has(id));
       void load(undefined, Math.max(ENOUGH_JOBS, last + 1 + fresh.size));
@@ -177,7 +181,7 @@ function createStillList(filter: Filters) {
     async selectAll() {
       if (await load(undefined, MAX_SELECTED_JOBS)) select(state.peek().rows.map(({ id }) => id));
     },
-    /** Asks the server for new jobs, but only if the stream has reported one that the search may match. */
+    /** Checks the server for new jobs, but only if the stream has reported a job that might match the search. */
     check() {
       if (mustCheck) void compareWithServer();
     },

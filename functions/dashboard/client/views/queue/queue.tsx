@@ -152,7 +152,10 @@ function Errors(props: { readonly queue: string; readonly groups: readonly Error
 
 const COUNTED_JOBS = 200;
 
-/** The ordering keys or tenants with the most errors. The stats have no keys, so this counts the newest jobs of each group. */
+/**
+ * Shows the ordering keys or tenants with the most errors. Stats aren't broken down by key, so this counts a sample of each error
+ * group's newest jobs.
+ */
 function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
   const read = async (group: ErrorGroup, signal: AbortSignal) => {
     const filter = { ...toJobFilter(group), limit: COUNTED_JOBS };
@@ -192,7 +195,7 @@ function Keys({ queue, groups }: Parameters<typeof Errors>[0]) {
   );
 }
 
-/** How many jobs of a queue wait, and for what. */
+/** Shows how many of a queue's jobs are waiting, broken down by reason. */
 function Waiting({ queue }: { readonly queue: QueueOverview }) {
   const list = (filter: Filters): string => pathTo('jobs', { queue: queue.name, ...filter });
   const due = list({ state: 'queued' });
@@ -257,7 +260,7 @@ const BLOCKERS: Readonly<Record<string, string>> = {
   running: 'a running job',
 };
 
-/** The first ordering keys whose jobs wait for an earlier one. */
+/** Lists the first ten ordering keys that have jobs blocked behind an earlier job. */
 function Blocked({ queue }: { readonly queue: string }) {
   const { value, error, reload } = useLive(
     'listBlockedKeys',
@@ -296,7 +299,7 @@ function Blocked({ queue }: { readonly queue: string }) {
   );
 }
 
-/** The newest running jobs of a queue, with their progress and leases. */
+/** Lists a queue's newest running jobs, with their progress and leases. */
 function Running({ queue }: { readonly queue: QueueDocument }) {
   const now = clock.value;
   const filter = { queue: queue.name, state: 'running' } as const;
@@ -341,7 +344,7 @@ function Running({ queue }: { readonly queue: QueueDocument }) {
   );
 }
 
-/** The charts of a queue, and its job types. Choosing a type narrows the charts to it. */
+/** Shows a queue's charts and a table of its job types. Selecting a type filters the charts to that type. */
 function TypeCharts(props: {
   readonly queue: string;
   readonly range: Range;
@@ -353,7 +356,7 @@ function TypeCharts(props: {
   const pathWith = (query: Query): string =>
     withQuery(queuePath(queue), { range: fit ? undefined : range, type, ...query });
   const failing = getProblems(overview.value, queue).find(({ kind }) => kind === 'failing');
-  // Keep the rows while new numbers load, so that the chosen link keeps the focus.
+  // Keep the old rows while new stats load, so that the link that the user clicked doesn't lose focus.
   const parts = useRef<Stats['parts']>([]);
   if (stats.value)
     parts.current = stats.value.parts.toSorted((left, right) =>

@@ -14,7 +14,7 @@ import {
 import { plural } from '../../parts/format.ts';
 import { Button } from '../../parts/parts.tsx';
 
-/** The settings that people change most often come first. */
+/** The form fields for a queue's settings, with the most frequently changed settings first. */
 export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   concurrency: {
     label: 'Jobs at once',
@@ -101,14 +101,14 @@ export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
   delivery: { label: 'Delivery', options: { handler: 'handler', pull: 'pull' } },
 };
 
-/** The others are behind "More settings". */
+/** How many settings are always visible. The rest are collapsed under "More settings". */
 const COMMON_SETTINGS = 7;
 
 export function Settings(props: { readonly queue: QueueDocument; readonly onSaved: () => void }) {
   const { queue, onSaved } = props;
   const reset = (): void => {
     form.reset();
-    document.getElementById('settings-title')?.focus({ preventScroll: true }); // the buttons disappear
+    document.getElementById('settings-title')?.focus({ preventScroll: true }); // The focused button is about to disappear.
   };
   const form: Form = useForm(SETTINGS, {
     prefix: '',
@@ -122,7 +122,7 @@ export function Settings(props: { readonly queue: QueueDocument; readonly onSave
     },
   });
   const { changes, wrong, submit } = form;
-  // The server names a setting as the API does, and its numbers are in the unit of the API.
+  // Server errors use the API's field names and units, so replace each name with the field's label and state the unit.
   const problem = wrong
     ? `${wrong.spec.label}: ${wrong.problem}`
     : changes.reduce(

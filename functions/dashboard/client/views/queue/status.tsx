@@ -1,4 +1,4 @@
-/** The status of a queue in words, and the button that pauses it. */
+/** A queue's status text and its pause button. */
 import {
   describeProblem,
   PROBLEM_ADVICE,
@@ -17,7 +17,7 @@ import { Button, Link } from '../../parts/parts.tsx';
 import type { Look } from '../../parts/state.tsx';
 import { pathTo } from '../../router.ts';
 
-/** A job that has only just become due says nothing about the workers. */
+/** Don't report a queue as waiting for a worker until a job has been due this long, because a short delay is normal. */
 const FRESH_SECONDS = 5;
 
 export interface Status {
@@ -25,15 +25,15 @@ export interface Status {
   readonly title: string;
   readonly detail?: string;
   readonly isFailing?: boolean;
-  /** The page where a person can act on it. */
+  /** The page where the user can deal with this status. */
   readonly to?: string;
-  /** The label of the button that opens that page. */
+  /** The label for the button that links to `to`. */
   readonly action?: string;
 }
 
 export const NO_PROBLEM = 'No problems found';
 
-/** What a row calls each kind of problem, and its button. */
+/** The title and button label that a queue's row shows for each kind of problem. */
 const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>> = {
   failing: ['Failing', 'Open errors'],
   no_worker: ['No worker', 'Open workers'],
@@ -53,7 +53,7 @@ const WORDS: Readonly<Record<string, readonly [title: string, action?: string]>>
   readonly [string, string?]
 >;
 
-/** The most important fact about a queue, in words. Undefined: all is well. */
+/** Returns the most important thing to report about a queue, or undefined if nothing needs attention. */
 export function getStatus(
   queue: QueueOverview,
   problems: readonly Problem[],
@@ -76,7 +76,8 @@ export function getStatus(
   if (worst !== undefined) {
     const own = groups.filter((group) => group.queue === name);
     const countBad = ({ trend }: ErrorGroup) => trend.reduce((sum, count) => sum + count);
-    // If jobs die, an error that a retry cures is not the reason, however common it is.
+    // If the problem is that jobs are dying, rank fatal errors first. An error that goes away on retry isn't the cause, no matter
+    // how common it is.
     const countFatal = (group: ErrorGroup) => (worst.cause === 'ends' ? group.dead : 0);
     const details: Partial<Record<Problem['kind'], string>> = {
       failing: commonErrors(
@@ -113,7 +114,7 @@ export function getStatus(
   return why === '' ? undefined : { look: 'waiting', title: why };
 }
 
-/** The jobs of a queue that neither run nor can start, such as `['30 retrying', '2 sleeping']`. */
+/** Summarizes a queue's jobs that can't start yet, such as `['30 retrying', '2 sleeping']`. */
 export function describeHeld({ retrying, parked, delayed_by }: QueueOverview): string[] {
   return [
     ...(retrying.count > 0 ? [`${counted(retrying)} retrying`] : []),
@@ -122,7 +123,7 @@ export function describeHeld({ retrying, parked, delayed_by }: QueueOverview): s
   ];
 }
 
-/** A problem as a sentence of a headline, which leads to the page where a person can act. */
+/** Shows a problem as a sentence in the page's headline, with a link to the page where the user can deal with it. */
 export function ProblemLink({ problem }: { readonly problem: Problem }) {
   const now = clock.value;
   return (
@@ -135,10 +136,13 @@ export function ProblemLink({ problem }: { readonly problem: Problem }) {
   );
 }
 
-/** Sets the names apart, because a queue's name can be an ordinary word: "2 jobs are dead in stock". */
+/**
+ * Describes a problem, with queue, type and schedule names styled as code. Otherwise a name could be mistaken for an ordinary
+ * word, as in "2 jobs are dead in stock".
+ */
 function withStyledNames(problem: Problem, nowMs: number) {
   const { queue, type, schedule } = problem;
-  // No text from Postgres contains this character.
+  // NUL is a safe delimiter, because Postgres text can't contain it.
   const mark = (name: string): string => `\0${name}\0`;
   const names = {
     queue: queue && mark(queue),
@@ -156,20 +160,20 @@ function commonErrors(groups: readonly ErrorGroup[]): string {
   return `Failed with ${quoted(getTitle(first))}${others.length === 0 ? '' : ` and ${plural(others.length, 'other error')}`}`;
 }
 
-/** What holds the jobs of a queue back. Empty: nothing waits, or jobs have started lately. */
+/** Explains why a queue's jobs aren't starting. Returns an empty string if no jobs are waiting or if some started recently. */
 export function whyWaiting({ wait_reason: reason }: QueueOverview, nowMs: number): string {
-  // The stream tells of pauses and their ends, sooner than the reason does.
+  // Ignore the `pause` cause, because the event stream reports pauses and resumes before `wait_reason` is updated.
   if (!reason || reason.cause === 'backlog' || reason.cause === 'pause') return '';
   const isFresh =
     reason.cause === 'worker' && secondsSince(reason.since ?? '', nowMs) < FRESH_SECONDS;
   return isFresh ? '' : describeWait(reason, nowMs);
 }
 
-/** Pauses or resumes a queue. It renders nothing for people who may not. */
+/** A button that pauses or resumes a queue. Renders nothing if the user lacks the `operate` scope. */
 export function PauseButton(props: {
   readonly queue: Pick<QueueOverview, 'name' | 'paused'>;
   readonly class: string;
-  /** An icon instead of the word. */
+  /** Whether to show an icon instead of a text label. */
   readonly compact?: boolean;
 }) {
   const { name, paused } = props.queue;
@@ -199,7 +203,10 @@ export function askPause(queue: string): void {
   });
 }
 
-/** The search box asks first, because Enter after "res" may have been meant for `image.resize`. */
+/**
+ * Asks for confirmation before resuming a queue from the command palette, because a user who types "res" and presses Enter may
+ * have been looking for `image.resize`.
+ */
 export function askResume(queue: string): void {
   ask({
     title: `Resume ${queue}?`,

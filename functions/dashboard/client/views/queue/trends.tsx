@@ -1,4 +1,4 @@
-/** The figures of job types: what has changed, and how their steps do. */
+/** Statistics for each job type: how its metrics have changed, and how its steps are performing. */
 import { useMemo, useState } from 'preact/hooks';
 
 import type { Comparison } from '../../../../../shared/api/stats.ts';
@@ -36,7 +36,7 @@ const CHANGES: Record<Change, { words: string; figure: keyof typeof FIGURES }> =
   more: { words: 'is getting more jobs', figure: 'Added per hour' },
 };
 
-/** A line for each large change, the worst first, and on request the figures of all types. */
+/** Lists significant changes in job type metrics, most severe first. The user can expand a table that compares all types. */
 export function Changes({ queue, type }: Scope) {
   const { value, error, reload, isBusy } = useLive(
     'readTypes',
@@ -45,12 +45,14 @@ export function Changes({ queue, type }: Scope) {
   );
   const [isOpen, setOpen] = useState(false);
   const [isWhole, setWhole] = useState(false);
-  // A period that began before the first job has nothing to compare with, and would spread minutes of arrivals over a day.
+  // Skip periods that began before the first job. They have no baseline to compare against, and could average a few minutes of
+  // traffic over a whole day.
   const comparisons = (value?.comparisons ?? []).filter(({ types }) =>
     types.some(({ before }) => before.added_per_hour > 0 || before.success_rate !== null),
   );
   const loadedAt = useMemo(nowMs, [value, error]);
-  // A producer that stops sends no event. Asking ends 5 minutes after the last job, so that an idle database can sleep.
+  // Poll once a minute, because there is no event when a producer stops adding jobs. Polling stops 5 minutes after the last job,
+  // so that an idle database can sleep.
   useTicks(() => {
     const recent = value?.comparisons?.find(({ period }) => period === '5m')?.types ?? [];
     if (
@@ -72,7 +74,8 @@ export function Changes({ queue, type }: Scope) {
       })),
     ),
   );
-  // Several periods may see one change. The first of them, which may name a deploy, shows unless another is clearly worse.
+  // The same change may show up in several periods. Prefer the first period, which may point to a deploy, unless the change is
+  // clearly worse in another period.
   const lines = [
     ...Map.groupBy(all, ({ row, figure }) => `${row.queue} ${row.type} ${figure}`).values(),
   ]
@@ -178,7 +181,7 @@ function ComparisonTable({ comparisons }: { readonly comparisons: readonly Compa
 
 const SHOWN_STEPS = 10;
 
-/** The steps of a type, of a queue or of all queues, those with the most failures first. */
+/** Shows step statistics for one job type, one queue or all queues. Steps with the most failures come first. */
 export function Steps(props: Scope & { readonly range: Range; readonly onlyFailing?: boolean }) {
   const { queue, type, range, onlyFailing } = props;
   const { value, error, reload } = useLive(

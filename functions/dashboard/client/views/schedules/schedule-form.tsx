@@ -28,7 +28,7 @@ import { Problem } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
 
 interface Props {
-  /** Missing for a new schedule. */
+  /** The schedule to edit, or undefined when creating a schedule. */
   readonly schedule?: ScheduleAnswer | undefined;
   readonly changed: () => void;
 }
@@ -108,7 +108,7 @@ export function ScheduleForm({ schedule, changed }: Props) {
   );
 }
 
-/** PUT would replace a schedule with the same name, so look for one first. */
+/** Creates a schedule. Checks that the name is free first, because the PUT request would overwrite an existing schedule. */
 async function create(name: string, request: object): Promise<void> {
   const other = await orOn('not_found', undefined, call('getSchedule', { name }));
   if (other) throw new Problem(`${name} already exists. Choose another name.`);
@@ -167,7 +167,7 @@ function askSwitch({ name, type, paused }: ScheduleAnswer, done: () => void): vo
 }
 
 function askRun(schedule: ScheduleAnswer): void {
-  // A second try after a lost response sends the same id and job, so it adds no second job.
+  // Build the request only once, so that a retry after a lost response has the same job id and can't create a duplicate.
   const id = createIds({ now: () => clock.peek() }).uuidv7();
   const request = { id, ...toJob(schedule, clock.peek()) };
   ask({
@@ -182,7 +182,7 @@ function askRun(schedule: ScheduleAnswer): void {
   });
 }
 
-/** The job that the schedule would add at this time. */
+/** Builds the job that the schedule would enqueue at `atMs`. */
 function toJob(schedule: ScheduleAnswer, atMs: number): ApiInput<'enqueueJob'> {
   const { name, queue, type, payload } = schedule;
   const options = Object.entries(schedule).filter(
@@ -304,9 +304,9 @@ function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone:
   );
 }
 
-// A cron expression in words and as times. The server calculates the times with the same code.
+// Helpers that describe a cron expression and compute its run times. The server uses the same code to compute the times.
 
-/** "30 7 * * 1" → "Every Monday at 07:30". Returns the expression itself if there are no words for it. */
+/** Describes a cron expression: "30 7 * * 1" → "Every Monday at 07:30". Falls back to the expression itself. */
 export function cronWords(cron: string): string {
   try {
     return cronstrue
@@ -318,7 +318,10 @@ export function cronWords(cron: string): string {
   }
 }
 
-/** The runs after a time, in milliseconds; none for an invalid timetable. Runs within `gapMs` after another are left out. */
+/**
+ * Returns the run times after `afterMs` in epoch milliseconds, skipping any within `gapMs` of the previous run. Returns an empty
+ * array if the cron expression or time zone is invalid.
+ */
 export function nextRuns(
   { cron, time_zone }: { readonly cron: string; readonly time_zone: string },
   afterMs: number,

@@ -14,7 +14,7 @@ import { cronWords, EditSchedule, nextRuns, ScheduleForm } from './schedule-form
 
 type Page = ApiResult<'listSchedules'>;
 
-/** The list is sorted by name, so a row stays in its place when its schedule runs. */
+/** The Schedules page. It is sorted by name, so that a row doesn't move when its schedule runs. */
 export function SchedulesView({ query }: { readonly query: Filters }) {
   const { edit } = query;
   const isNew = 'new' in query && edit === undefined && may('operate') && may('enqueue');
@@ -168,10 +168,10 @@ function NextRun({ schedule }: { readonly schedule: ScheduleSummary }) {
 
 const HOUR_MS = 3_600_000;
 const WEEK_MS = 168 * HOUR_MS;
-/** Each row calculates up to 168 times, which keeps the browser busy. */
+/** The week chart is limited to this many rows, because computing up to 168 run times per row is expensive. */
 const MAX_ROWS = 12;
 
-/** One row per schedule, with a mark for each hour in which it runs. */
+/** A chart of the next seven days, with a row for each schedule and a mark for each hour in which it runs. */
 function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] }) {
   const now = Math.floor(clock.peek() / 60_000) * 60_000;
   const days = [1, 2, 3, 4, 5, 6, 7].map((day) => midnight(now, day));
@@ -191,7 +191,7 @@ function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] })
         <li key="" class="days" aria-hidden="true">
           {days.map((day) => (
             <i key={day} style={{ left: `${(100 * (day - now)) / WEEK_MS}%` }}>
-              {/* Close to the edge, the name would stick out. */}
+              {/* Omit the day's name near the right edge, where it would overflow. */}
               {day - now < 0.93 * WEEK_MS && dayText(day).slice(0, 3)}
             </i>
           ))}
