@@ -1,8 +1,8 @@
 /**
- * Builds script and style of the dashboard from functions/dashboard/client into a module that the server imports.
+ * Bundles the dashboard's script and stylesheet from functions/dashboard/client into a module that the server imports.
  *
- * Git ignores that module. The npm scripts, the tests and wrangler build it first. `npm run dashboard` builds only the
- * dashboard.
+ * The module isn't checked in, so the npm scripts, the tests and wrangler all build it first. To build just the dashboard, use
+ * `npm run dashboard`.
  */
 import { createHash } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
@@ -18,10 +18,10 @@ const ENTRIES = [
   { in: `${CLIENT}/main.tsx`, out: 'dashboard' },
   { in: `${CLIENT}/styles/dashboard.css`, out: 'dashboard' },
 ];
-/** The first versions with `light-dark()` and popovers, from spring 2024. */
+/** The oldest browser versions that support both `light-dark()` and popovers (spring 2024). */
 const TARGET = ['chrome123', 'firefox125', 'safari17.5'];
 
-/** Builds the dashboard. Writes the module only if it has changed, so that file watchers stay quiet. */
+/** Builds the dashboard. Writes the module only if it has changed, to avoid triggering file watchers. */
 export async function writeDashboard(): Promise<void> {
   const module = await buildDashboard();
   if (existsSync(DASHBOARD_MODULE) && readFileSync(DASHBOARD_MODULE, 'utf8') === module) return;
@@ -29,7 +29,7 @@ export async function writeDashboard(): Promise<void> {
 }
 
 /**
- * Bundles the script and the style, and returns the text of the module that holds them.
+ * Bundles the script and the stylesheet, and returns the source of a module that embeds them.
  *
  * @throws with esbuild's report if the build fails
  */
@@ -50,7 +50,7 @@ export const DASHBOARD_FILES: Readonly<
 `;
 }
 
-/** The files that the dashboard is built from, relative to the root. */
+/** Lists the dashboard's source files, relative to the repository root. */
 export async function listDashboardInputs(): Promise<string[]> {
   return Object.keys((await bundle()).metafile.inputs);
 }

@@ -1,12 +1,13 @@
 /**
- * Updates the schema of a database, in three phases. It may be cut off anywhere, and the next run goes on from there.
+ * Updates a database's schema in three phases. A migration can be interrupted at any point, and the next run picks up where it
+ * left off.
  *
- * 1. One transaction changes tables and routines: see `migration-sql.ts`.
+ * 1. Tables and routines are updated in a single transaction (functions/platforms/node/migrations/sql.ts).
  * 2. Missing and invalid indexes are built concurrently.
- * 3. Retired functions are dropped, once their running calls have ended.
+ * 3. Functions from earlier releases are dropped once any calls in progress have finished.
  *
- * Several migrators may start at the same time. Each transaction takes an advisory lock, so one works, and the others wait
- * and then find nothing to do. No lock belongs to the session, so the connection may go through a transaction pooler.
+ * Migrations can safely run concurrently. Each transaction takes an advisory lock, so one process does the work while the others
+ * wait and then find nothing to do. There are no session-level locks, so the connection can go through a transaction pooler.
  */
 import { setTimeout as pause } from 'node:timers/promises';
 import pg from 'pg';
@@ -25,40 +26,40 @@ import type { MigrationSqlOptions, Release } from '../functions/platforms/node/m
 
 export { migrationSql } from '../functions/platforms/node/migrations/sql.ts';
 
-/** Those of the user or the database are meant for the app. */
+/** Settings for migrations. They override the role's and database's defaults, which are tuned for the app. */
 const SETTINGS = ['search_path = pg_catalog, pg_temp', 'statement_timeout = 0', 'lock_timeout = 0'];
 const SET_LOCAL = SETTINGS.map((setting) => `set local ${setting};`).join(' ');
-/** How long to wait for running calls of old functions. After that, the next migration drops these functions. */
+/** How long to wait for calls to retired functions to finish. If they don't, the next migration drops those functions. */
 const RETIRED_TIMEOUT_MS = 5000;
-/** Pause while waiting for another session. No transaction is open meanwhile. */
+/** The polling interval while waiting for another session. No transaction stays open between polls. */
 const POLL_MS = 250;
-/** The SQLSTATEs of two migrators that begin with one index at the same moment: a deadlock, it exists, or it is gone. */
+/** SQLSTATEs that occur when two migrations race on the same index: deadlock, already exists, or no longer exists. */
 const INDEX_RACES = ['40P01', '42P07', '42704', '42P01'];
 
 type Log = (line: string) => void;
 
 export interface MigrateOptions extends MigrationSqlOptions {
-  /** A `postgres://` URL, direct or pooled. Its user must own the schema, or be allowed to create it. */
+  /** A direct or pooled `postgres://` URL. The database user must own the schema or have permission to create it. */
   readonly connectionString: string | undefined;
-  /** Receives one line per step. */
+  /** Called with a progress message for each step of the migration. */
   readonly log?: (line: string) => void;
 }
 
 export interface MigrateResult {
-  /** Names of the migrations that this run applied, in order. */
+  /** The names of the migrations that this run applied, in order. */
   readonly applied: readonly string[];
   readonly routines: number;
 }
 
 /**
- * Migrates a database. If it throws, the finished steps stay, and you can run it again. It first checks the version, the encoding
- * and its rights.
+ * Creates or updates Leasehold's tables and functions in your database. Before making changes, it checks the Postgres version,
+ * the database encoding and the user's privileges. If it throws, completed steps are kept, and you can safely run it again.
  *
  * @example await migrate({ connectionString: process.env.DATABASE_URL, log: console.log });
  */
 export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
   const log = (line: string) => options.log?.(inSchema(line, options.schema));
-  // `pg` would connect to a default database instead.
+  // Without a connection string, `pg` would silently connect to a default database.
   if (!options.connectionString)
     throw new Error('migrate needs a connectionString. Is DATABASE_URL set?');
   const release = readRelease();
@@ -70,10 +71,10 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
   const send = client.query.bind(client);
   client.query = ((text: string, values?: unknown[]) =>
     send(inSchema(text, options.schema), values)) as never;
-  // If the connection breaks between two queries, the next query reports it.
+  // Ignore connection errors between queries, because the next query will report the failure.
   client.on('error', () => undefined);
   try {
-    // After a failed login the server may still wait for a password, so the connection is closed then too.
+    // Connect inside `try`, so that a failed login also closes the socket. The server may still be waiting for a password.
     await client.connect();
     await checkDatabase(client, options.schema);
     const steps = await runLocked(client, log, statement);
@@ -99,13 +100,13 @@ export async function migrate(options: MigrateOptions): Promise<MigrateResult> {
   }
 }
 
-/** Runs a query with our settings, which end with it. */
+/** Runs a query with `SETTINGS` applied to that query only. */
 async function read<Row = unknown>(client: pg.Client, text: string): Promise<Row[]> {
   const results = (await client.query(`${SET_LOCAL} ${text}`)) as unknown as { rows: Row[] }[];
   return results.at(-1)?.rows ?? [];
 }
 
-/** Rejects a database that Leasehold cannot live in, before anything changes. */
+/** Throws if Leasehold can't be installed in this database. Runs before any changes are made. */
 async function checkDatabase(client: pg.Client, schema: string | undefined): Promise<void> {
   const rows = await read<DatabaseFacts>(
     client,
@@ -142,7 +143,7 @@ function findProblem(facts: DatabaseFacts): string | undefined {
   return `${user} does not have permission to create the schema "leasehold". As the owner of ${database}, run: create schema leasehold authorization ${user}; or: grant create on database ${database} to ${user};`;
 }
 
-/** The app may connect as another user with other settings, so wrong ones do not fail the migration. */
+/** Warns about unsupported settings. They don't fail the migration, because the app may connect as a different user. */
 async function warnOfSettings(client: pg.Client, log: Log): Promise<void> {
   try {
     await client.query('select leasehold.schema_version()');
@@ -152,7 +153,7 @@ async function warnOfSettings(client: pg.Client, log: Log): Promise<void> {
   }
 }
 
-/** Runs a statement while no other migrator works, and returns the steps that it has reported. */
+/** Runs a statement while holding the migration lock, and returns the notices that it raised. */
 async function runLocked(client: pg.Client, log: Log, statement: string): Promise<string[]> {
   let reportedPid: number | undefined;
   for (;;) {
@@ -176,7 +177,7 @@ async function runLocked(client: pg.Client, log: Log, statement: string): Promis
   }
   const steps: string[] = [];
   client.on('notice', ({ message = '' }) => steps.push(message));
-  // The commit is part of the message. Otherwise a client that hangs now would keep the tables locked.
+  // Send the commit along with the statement. Otherwise the tables would stay locked if this client hung in between.
   await client.query(`${statement} commit`);
   client.removeAllListeners('notice');
   return steps;
@@ -185,7 +186,7 @@ async function runLocked(client: pg.Client, log: Log, statement: string): Promis
 interface LockHolder {
   readonly pid: number;
   readonly application: string;
-  /** Start of its transaction, or of its idle time. */
+  /** When the holder's transaction started or, if it has none, when the session became idle. */
   readonly since: string;
 }
 
@@ -202,10 +203,13 @@ async function lockHolder(client: pg.Client): Promise<LockHolder | undefined> {
   return rows[0];
 }
 
-/** Looks at the catalogue before each statement, because no lock keeps other migrators away outside of a transaction. */
+/**
+ * Builds missing and invalid indexes. Rereads the catalog before each statement, because concurrent builds run outside a
+ * transaction, where the advisory lock can't keep other migrations out.
+ */
 async function buildIndexes(client: pg.Client, log: Log, { indexes }: Release): Promise<void> {
-  // A concurrent build cannot have local settings. A pooler would pass those of the session on to the app; it shows itself by
-  // an invented process id.
+  // Concurrent index builds can't use `set local`, so we need session settings. Skip them behind a pooler, where they would leak
+  // into the app's connections. We can detect a pooler because it reports a made-up backend pid.
   const [session] = await read<{ pid: number }>(client, 'select pg_backend_pid() as pid');
   if ('processID' in client && client.processID === session?.pid)
     await client.query(SETTINGS.map((setting) => `set ${setting};`).join(' '));
@@ -220,7 +224,8 @@ async function buildIndexes(client: pg.Client, log: Log, { indexes }: Release): 
     );
     const statement = nextIndexStatement(indexes, found);
     if (statement === undefined) return;
-    // An index is also invalid while it is being built, and the build of a killed migrator goes on in the server.
+    // Wait for any build in progress, since its index looks invalid until it finishes. The server keeps building even if the
+    // migration that started the build was killed.
     const builder = found.find((one) => one.builder !== null)?.builder;
     if (builder) {
       if (builder !== reportedPid)
@@ -239,13 +244,13 @@ async function buildIndexes(client: pg.Client, log: Log, { indexes }: Release): 
 interface FoundIndex {
   readonly name: string;
   readonly is_valid: boolean;
-  /** A process that builds an index on the same table. */
+  /** The pid of a backend that is building an index on the same table, if any. */
   readonly builder: number | null;
 }
 
 function nextIndexStatement(wanted: Release['indexes'], found: FoundIndex[]): string | undefined {
   const invalid = found.filter((one) => !one.is_valid).map(({ name }) => name);
-  // An interrupted `reindex` leaves such a copy behind.
+  // Drop any `_ccnew` or `_ccold` copy left behind by an interrupted `reindex concurrently`.
   const copy = invalid.find((name) => /^\w+_cc(new|old)\d*$/.test(name));
   if (copy !== undefined) return `drop index concurrently leasehold.${copy}`;
   for (const [name, index] of wanted) {

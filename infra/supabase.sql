@@ -1,5 +1,6 @@
--- Lets the database wake the function that runs your jobs: after an insert, and from pg_cron when something is due.
--- Written by: npx leasehold supabase. It is idempotent, and holds no secret. Store the function's CRON_SECRET once:
+-- Lets the database wake the function that runs your jobs, both after a job is inserted and from pg_cron when work is due.
+-- Written by: npx leasehold supabase. This script is idempotent and contains no secrets.
+-- Store the function's CRON_SECRET in the Vault once:
 --   select vault.create_secret('…', 'leasehold_cron_secret');
 -- To undo it: drop schema {{schema}}_supabase cascade; select cron.unschedule('{{schema}}');
 create extension if not exists pg_cron;
@@ -8,14 +9,14 @@ create extension if not exists pg_net;
 create schema if not exists {{schema}}_supabase;
 revoke all on schema {{schema}}_supabase from public;
 
--- When pg_cron last woke the function.
+-- Records when pg_cron last woke the function.
 create table if not exists {{schema}}_supabase.last_wake (
   only_row boolean primary key default true check (only_row),
   at timestamptz not null
 );
 insert into {{schema}}_supabase.last_wake (at) values ('-infinity') on conflict do nothing;
 
--- pg_net sends the request after the commit, and not at all after a rollback.
+-- Wakes the function with an HTTP request. pg_net sends the request only after the transaction commits.
 create or replace function {{schema}}_supabase.wake() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -34,13 +35,14 @@ begin
 end
 $$;
 
--- A leader polls twice a second, and needs no wake-up.
+-- True if a dispatcher is already running. It polls twice a second, so it doesn't need to be woken.
 create or replace function {{schema}}_supabase.is_awake() returns boolean
 language sql
 set search_path = pg_catalog, pg_temp
 as $$ select exists (select from leasehold.maintenance where kind = 'dispatcher' and at > clock_timestamp()) $$;
 
--- At most one request per transaction. It is only a hint, so its failure must not fail the insert.
+-- Wakes the function after jobs are inserted, at most once per transaction. This is best effort, so an error must not fail the
+-- insert.
 create or replace function {{schema}}_supabase.after_insert() returns trigger
 language plpgsql
 security definer
@@ -64,7 +66,8 @@ create or replace trigger wake_function after insert on leasehold.jobs
 referencing new table as added
 for each statement execute function {{schema}}_supabase.after_insert();
 
--- Wakes the function if it has work. And once an hour in any case, for its maintenance and for the schedules of new code.
+-- Wakes the function if work is due. Also wakes it at least once an hour, so that it can run maintenance and register newly
+-- deployed schedules.
 create or replace function {{schema}}_supabase.wake_if_due() returns boolean
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -82,7 +85,7 @@ begin
   end if;
   perform {{schema}}_supabase.wake();
   update {{schema}}_supabase.last_wake set at = now() where only_row;
-  -- pg_cron keeps a row for each run, for ever.
+  -- Prune our run history once an hour, because pg_cron would otherwise keep a row for every run forever.
   if date_trunc('hour', v_at) < date_trunc('hour', now()) then
     delete from cron.job_run_details
     where jobid = (select jobid from cron.job where jobname = '{{schema}}' and username = current_user)
@@ -93,7 +96,7 @@ end
 $$;
 revoke all on all functions in schema {{schema}}_supabase from public;
 
--- pg_cron knows seconds from version 1.5 on.
+-- Check every 5 seconds on pg_cron 1.5 or later. Older versions don't support seconds, so they check once a minute.
 select cron.schedule(
   '{{schema}}',
   case when string_to_array(split_part(extversion, '-', 1), '.')::int[] >= '{1,5}' then '5 seconds' else '* * * * *' end,

@@ -1,5 +1,5 @@
-# Alert rules for Prometheus, based on GET /metrics (docs/run/alerts.md). The first two pass on
-# the problems that the dashboard names. The others warn before work suffers.
+# Prometheus alert rules, based on GET /metrics (docs/run/alerts.md). The first two rules report the same
+# problems that the dashboard shows. The rest give early warning, before jobs are affected.
 groups:
   - name: leasehold
     rules:

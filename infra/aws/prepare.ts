@@ -1,7 +1,7 @@
 /**
- * `npm run service`: writes `dist/service/`, the folder from which `sam build` builds the service. SAM installs only
- * `dependencies`. The service also needs esbuild, Hono, zod and the optional peers, which our own `package.json` must not
- * give to apps.
+ * `npm run service` runs this script. It writes `dist/service/`, the folder that `sam build` builds the service from. That folder
+ * needs its own `package.json` because SAM installs only `dependencies`. The service also needs esbuild, Hono, zod and the
+ * optional peers, and if our main `package.json` listed those as dependencies, every app would install them.
  */
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,9 +1,9 @@
 # Leasehold on AWS Lambda. `sam build` bundles functions/service/lambda.ts, and `sam deploy` creates the stack.
-# docs/run/standalone-service.md is the guide.
+# See docs/run/standalone-service.md for instructions.
 #
-# Two functions run the same bundle. The API answers requests at a function URL. The worker finds due jobs and runs them. The API
-# starts the worker with asynchronous invocations, and EventBridge Scheduler starts it at due times. Invocations that fail on every
-# try go to the DeadLetters queue.
+# Two functions share the same bundle. The API serves requests at a function URL, and the worker finds due jobs and runs them. The
+# API invokes the worker asynchronously, and EventBridge Scheduler invokes it when jobs become due. Invocations that exhaust their
+# retries go to the DeadLetters queue.
 
 AWSTemplateFormatVersion: '2010-09-09'
 Transform: AWS::Serverless-2016-10-31
@@ -16,7 +16,7 @@ Parameters:
     AllowedPattern: '[a-z][a-z0-9-]{0,39}'
     Description: Name of the functions, log groups, schedules and queue. It must be unique per account and region.
 
-  # Where the secrets are. Set exactly one of the two. This template never contains a secret.
+  # Set exactly one of SecretArn and SsmPath to say where the secrets are stored. The template itself contains no secrets.
   SecretArn:
     Type: String
     Default: ''
@@ -117,7 +117,7 @@ Globals:
     Architectures: [arm64]
     CodeUri: ../../dist/service/ # written by `npm run service`
     MemorySize: !Ref MemoryMegabytes
-    Timeout: !Ref WorkerTimeout # also for the API, because POST /v1/work runs the job there
+    Timeout: !Ref WorkerTimeout # the API needs this timeout too, because POST /v1/work runs jobs in the API function
     Environment:
       Variables:
         LEASEHOLD_SECRETS:
@@ -125,7 +125,7 @@ Globals:
         SECRETS_VERSION: !Ref SecretsVersion
         LEASEHOLD_WORKER_FUNCTION: !Sub '${Name}-worker'
         LEASEHOLD_ACCOUNT_CONCURRENCY: !Ref AccountConcurrency
-        LEASEHOLD_RECURSIVE_LOOP: Allow # the same as RecursiveLoop of the worker
+        LEASEHOLD_RECURSIVE_LOOP: Allow # must match the worker's RecursiveLoop setting
         WAKE_ROLE_ARN: !GetAtt SchedulerRole.Arn
         WEBHOOK_HOSTS: !Ref WebhookHosts
 
@@ -138,7 +138,7 @@ Resources:
       BuildMethod: esbuild
       BuildProperties:
         EntryPoints: [functions/service/lambda.ts]
-        # Not esm, because a CommonJS dependency requires a module of Node. An esm bundle cannot do that.
+        # Use CommonJS, because one dependency calls require() on a Node built-in, which fails in an ESM bundle.
         Format: cjs
         Target: node24
         OutExtension: [.js=.cjs]
@@ -157,10 +157,10 @@ Resources:
     Type: AWS::Lambda::Url
     Properties:
       TargetFunctionArn: !GetAtt ApiFunction.Arn
-      AuthType: NONE # the API checks its own tokens on all routes, except for health and the API description
+      AuthType: NONE # the API authenticates requests itself, except for the health check and the API description
       InvokeMode: RESPONSE_STREAM
 
-  # Since October 2025, a public function URL needs both permissions.
+  # Since October 2025, a public function URL requires both of the following permissions.
   ApiUrlPermission:
     Type: AWS::Lambda::Permission
     Properties:
@@ -210,7 +210,7 @@ Resources:
       BuildMethod: esbuild
       BuildProperties:
         EntryPoints: [functions/service/lambda.ts]
-        # Not esm, because a CommonJS dependency requires a module of Node. An esm bundle cannot do that.
+        # Use CommonJS, because one dependency calls require() on a Node built-in, which fails in an ESM bundle.
         Format: cjs
         Target: node24
         OutExtension: [.js=.cjs]
@@ -228,7 +228,7 @@ Resources:
       LoggingConfig:
         LogGroup: !Ref WorkerLogs
 
-  # Lambda retries a failed invocation after one and after two minutes. If it still fails, it goes to the DeadLetters queue.
+  # Lambda retries a failed invocation twice, waiting one minute and then two. After that, it goes to the DeadLetters queue.
   WorkerRetries:
     Type: AWS::Lambda::EventInvokeConfig
     Properties:
@@ -312,7 +312,8 @@ Resources:
 
   # ---- wake-ups ----------------------------------------------------------------------------------------------------
 
-  # The functions create one-off schedules in this group. Each is named after its time, and deletes itself after it has run.
+  # The functions create one-time schedules in this group. Each schedule is named after its due time, and is deleted once it
+  # fires.
   Schedules:
     Type: AWS::Scheduler::ScheduleGroup
     Properties:
@@ -360,7 +361,8 @@ Resources:
                 Action: sqs:SendMessage
                 Resource: !GetAtt DeadLetters.Arn
 
-  # Wake-ups that could not be delivered, or that failed on every try. No job is lost, because the next dispatcher finds it.
+  # Collects wake-ups that couldn't be delivered or exhausted their retries. No jobs are lost, because the next dispatcher run
+  # finds them.
   DeadLetters:
     Type: AWS::SQS::Queue
     Properties:
@@ -392,7 +394,7 @@ Resources:
       EvaluationPeriods: 1
       ComparisonOperator: GreaterThanThreshold
       Threshold: !Ref OldestDueAlarmSeconds
-      TreatMissingData: notBreaching # nothing is logged while no job is due
+      TreatMissingData: notBreaching # the metric has no data when no jobs are due
       AlarmActions: !If [HasAlarmTopic, [!Ref AlarmTopicArn], !Ref AWS::NoValue]
 
   DeadJobsMetric:

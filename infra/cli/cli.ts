@@ -1,4 +1,4 @@
-/** What every command works with: the `Cli`, the class of commands, paged lists, short ids and misspelt names. */
+/** Shared code for all commands: the `Cli` context, the command class, pagination, short ids and typo detection. */
 import { Command } from 'commander';
 import type { Option } from 'commander';
 
@@ -17,36 +17,36 @@ import { CliError, EXIT, notFound, rejected, usageError } from './errors.ts';
 import { painter, printable, printableJson, table } from './terminal.ts';
 import type { Column, Paint, Terminal } from './terminal.ts';
 
-/** Options of every command. */
+/** Options that every command accepts. */
 export interface GlobalOptions extends ConnectionOptions {
   readonly json?: boolean;
-  /** False after `--no-color`. */
+  /** False if `--no-color` was passed. */
   readonly color?: boolean;
 }
 
-/** What the action of a command works with. */
+/** The context that is passed to a command's action. */
 export interface Cli {
   readonly terminal: Terminal;
   readonly json: boolean;
   readonly paint: Paint;
   readonly connection: () => Connection;
   readonly client: () => CliClient;
-  /** Prints the result: with `--json` as JSON, otherwise the result of `text`. */
+  /** Prints the string that `text` returns. With `--json`, prints `value` as JSON instead. */
   readonly print: (value: unknown, text: () => string) => void;
-  /** Prints rows as a table, or with `--json` the value. `none` is the message if there are no rows. */
+  /** Prints `rows` as a table, or the message `none` if there are no rows. With `--json`, prints `value` instead. */
   readonly rows: <Row>(
     value: unknown,
     columns: readonly Column<Row>[],
     rows: readonly Row[],
     none: string,
   ) => void;
-  /** Prints a line on standard error, but not with `--json`. */
+  /** Prints a line to standard error. Does nothing with `--json`. */
   readonly note: (text: string) => void;
-  /** Sets the exit code of a command that throws no error. */
+  /** Sets the command's exit code without throwing an error. */
   readonly endWith: (code: number) => void;
 }
 
-/** A client that also has the internal calls of the API. */
+/** A client that can also make the API's internal calls. */
 export interface CliClient extends Client {
   readonly api: ApiClient<CallName>;
 }
@@ -85,7 +85,7 @@ export function openCli(
   };
 }
 
-/** Colours are used only on a terminal, and not with NO_COLOR (https://no-color.org), `--no-color` or `--json`. */
+/** True if the stream is a terminal, unless NO_COLOR (https://no-color.org), `--no-color` or `--json` is set. */
 export function usesColour(
   { colours, env }: Terminal,
   options: GlobalOptions,
@@ -97,7 +97,7 @@ export function usesColour(
 /** Adds commands to the program. */
 export type Register = (program: CliCommand) => void;
 
-/** A command whose action gets a `Cli`. Its subcommands are of the same class. */
+/** A Commander command that passes a `Cli` to its action. Its subcommands do the same. */
 export class CliCommand extends Command {
   readonly #open: (options: GlobalOptions) => Cli;
 
@@ -110,7 +110,10 @@ export class CliCommand extends Command {
     return new CliCommand(name, this.#open);
   }
 
-  /** Commander keeps the last value of a repeated option, so `cancel --tag a --tag b` would ignore a condition. */
+  /**
+   * Adds an option, and rejects repeated values unless the option collects them. By default, Commander keeps only the last value,
+   * so `cancel --tag a --tag b` would silently drop a filter.
+   */
   override addOption(option: Option): this {
     let count = 0;
     return super.addOption(option).on(`option:${option.name()}`, () => {
@@ -122,8 +125,9 @@ export class CliCommand extends Command {
   }
 
   /**
-   * Sets the action of the command. It gets the arguments of the command, and then its options. If the first argument is named
-   * `job`, a short id or a key arrives as the whole id. With `takesKey`, a key arrives unchanged, for `parseJob`.
+   * Sets the command's action, which receives the `Cli`, the command's arguments and then its options. If the first argument is
+   * named `job`, a short id or a key is first resolved to the full job id. With `takesKey`, keys are passed through unchanged, so
+   * that the action can call `parseJob` itself.
    */
   runs<Args extends unknown[]>(
     action: (cli: Cli, ...args: Args) => Promise<void>,
@@ -143,7 +147,7 @@ export class CliCommand extends Command {
 
 export const JOB_HELP = `a job id, or a key such as '{"type":"remind","dedup_key":"42"}'`;
 
-/** Reads a key, whose fields the service checks. Returns an id unchanged. */
+/** Parses a job key given as JSON, and leaves validation to the service. A job id is returned unchanged. */
 export function parseJob(text: string): string | Record<string, string> {
   try {
     return text.startsWith('{') ? (JSON.parse(text) as Record<string, string>) : text;
@@ -156,17 +160,17 @@ export interface PageOptions {
   readonly limit?: number;
   readonly cursor?: string;
   readonly all?: boolean;
-  /** Without `all`, stop after this many pages, even if they had too few items. */
+  /** The maximum number of pages to read, even if they hold fewer than `limit` items. Ignored if `all` is set. */
   readonly maxRequests?: number;
 }
 
 interface Page<Item> {
   readonly items: readonly Item[];
-  /** Where the next page starts; null: this was the last page. */
+  /** The cursor for the next page, or null if this is the last page. */
   readonly cursor: string | null;
 }
 
-/** Reads pages until it has as many items as requested. A short page is not always the last one. */
+/** Reads pages until it has the requested number of items. Continues after a short page, because more may follow. */
 export async function readPages<Item>(
   { limit = DEFAULT_PAGE_SIZE, cursor: from, all, maxRequests = Infinity }: PageOptions,
   read: (limit: number, cursor: string | undefined) => Promise<Page<Item>>,
@@ -189,13 +193,14 @@ export async function readPages<Item>(
 
 const SHORT_ID = /^[0-9a-f]{8}$/i;
 const MAX_REQUESTS = 500;
-/** Looking for a second job with the same short id may take about two seconds. */
+/** Limits the search for a second job with the same short id to about two seconds. */
 const MAX_REQUESTS_AFTER_MATCH = 20;
 
 /**
- * Finds the id that ends with the 8 characters that the dashboard shows, newest jobs first. Returns any other text unchanged.
+ * Resolves a short id (the last 8 characters, as shown in the dashboard) to the full job id, searching the newest jobs first. Any
+ * other text is returned unchanged.
  *
- * @throws {CliError} if it finds no such job, or several
+ * @throws {CliError} if no job matches, or if more than one does
  */
 export async function wholeId(cli: Cli, text: string): Promise<string> {
   if (!SHORT_ID.test(text)) return text;
@@ -205,7 +210,7 @@ export async function wholeId(cli: Cli, text: string): Promise<string> {
     const page = await api
       .listJobs({ search, cursor, limit: MAX_PAGE_SIZE })
       .catch(explainRejection);
-    // The search also finds these characters in tags and payloads.
+    // Keep only matches on the id, because the search also matches tags and payloads.
     const ids = page.jobs.map(({ id }) => id).filter((id) => id.endsWith(search));
     return { items: ids, cursor: page.next_cursor };
   };
@@ -224,7 +229,10 @@ export async function wholeId(cli: Cli, text: string): Promise<string> {
   return id;
 }
 
-/** A search needs the scope `read`. With a token for several queues, it also needs the name of one. */
+/**
+ * Rethrows a rejected search with a clearer message. Searching requires the `read` scope, and a token that is restricted to
+ * several queues must also specify which queue to search.
+ */
 function explainRejection(error: unknown): never {
   if (!(error instanceof LeaseholdApiError)) throw error;
   if (error.code !== 'forbidden' && error.code !== 'invalid_request') throw error;
@@ -237,13 +245,13 @@ interface NamedFilter {
 }
 
 /**
- * Checks a filter that matched nothing. Otherwise a typo would look like good news.
+ * Looks for typos in a filter that matched nothing. Otherwise the user might conclude that there are no such jobs.
  *
- * @throws {CliError} for an unknown queue, or an unknown error code that is close to a known one
+ * @throws {CliError} if the queue doesn't exist, or if the error code is unknown but resembles a known code
  */
 export async function rejectTypos(cli: Cli, { queue, error }: NamedFilter): Promise<void> {
   const { api } = cli.client();
-  // A token without the scope "read" cannot check names.
+  // Skip the check if the lookup fails, as it does when the token lacks the "read" scope.
   if (queue !== undefined && (await api.getQueue({ queue }).catch(() => null)) === undefined) {
     const names = (await api.listQueues({ limit: MAX_PAGE_SIZE })).queues.map(({ name }) => name);
     const message = `There is no queue "${queue}".${didYouMean(queue, names)}`;
@@ -262,10 +270,10 @@ export const ERROR_HELP =
   'a fingerprint from "leasehold api list-errors", or a few words from the error message';
 
 /**
- * Returns the fingerprint that `--error` names. A single word is never taken for a part of a message: a script that
- * cancels the code `timeout` must not hit other errors on a day without that code.
+ * Resolves the value of `--error` to a fingerprint. A single word is never matched against error messages. Otherwise, on a day
+ * when no job has the code `timeout`, a script that filters by that code could act on unrelated errors.
  *
- * @throws {CliError} unless the words fit exactly one kind of error
+ * @throws {CliError} unless the words match exactly one kind of error
  */
 export async function findFingerprint(
   cli: Cli,

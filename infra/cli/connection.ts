@@ -1,4 +1,4 @@
-/** Where the command line finds the service, its token, and the variables of a deployment. */
+/** Finds the service URL, the token and the deployment's environment variables for the CLI. */
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { parseEnv } from 'node:util';
@@ -18,19 +18,19 @@ export interface ConnectionOptions {
 
 export interface Connection {
   readonly url: string;
-  /** Undefined: the app is on this machine, and no token was found. Its `access` may still let the request in. */
+  /** Undefined if the app is on this machine and no token was found. The app's `access` option may still allow requests. */
   readonly token: (() => Promise<string>) | undefined;
   /** Whether this is the service that `npm start` runs in this checkout. */
   readonly isLocal: boolean;
-  /** Whether the token is the one of `leasehold dev`, which is no JWT. */
+  /** True if the token comes from `leasehold dev`, in which case it isn't a JWT. */
   readonly isDev?: boolean;
 }
 
 /**
- * Finds the service and a token. They come from the options, or from `LEASEHOLD_URL` and `LEASEHOLD_TOKEN`. In a checkout of
- * Leasehold, the default is the service that `npm start` runs there, and its secret signs a new token.
+ * Reads the service URL and token from the options, or from `LEASEHOLD_URL` and `LEASEHOLD_TOKEN`. In a checkout of the Leasehold
+ * repository, it falls back to the service started by `npm start`, and signs a new token with that service's secret.
  *
- * @throws {CliError} that says what to set
+ * @throws {CliError} if the URL or the token is missing or invalid. The message says what to set
  */
 export function findConnection(terminal: Terminal, options: ConnectionOptions): Connection {
   const { env } = terminal;
@@ -71,13 +71,13 @@ function readToken(
   return token;
 }
 
-/** Looks in this folder and in those above it. */
+/** Looks for the `leasehold dev` token in this folder and its ancestors. */
 function findDevToken(folder: string): string | undefined {
   const parent = dirname(folder);
   return readDevToken(folder) ?? (parent === folder ? undefined : findDevToken(parent));
 }
 
-/** Requires https, so that the token is never sent unencrypted over a network. */
+/** Validates the service URL. Remote hosts require HTTPS, so that the token never crosses a network unencrypted. */
 function checkedUrl(text: string): string {
   const url = URL.parse(text);
   if (url === null || (url.protocol !== 'https:' && url.protocol !== 'http:')) {
@@ -94,7 +94,10 @@ function checkedUrl(text: string): string {
   return url.href.replace(/\/+$/, '');
 }
 
-/** Undefined unless `npm start` is running. After it was killed, its files remain, and this still returns the old service. */
+/**
+ * Returns the URL and secret of the service started by `npm start`, or undefined if it isn't running. The result is stale if that
+ * process was killed, because its files are then left behind.
+ */
 function localService() {
   const url = readJsonFile<{ url?: string }>(join(ROOT, '.leasehold/running.json'))?.url;
   const authSecret = readLocalSecret();
@@ -105,7 +108,7 @@ function localService() {
 export type Settings = Readonly<Record<string, string | undefined>>;
 
 /**
- * Reads the variables of the deployment from the environment and from a file such as `.dev.vars`. The file wins.
+ * Reads the deployment's variables from the environment and from a file such as `.dev.vars`. The file takes precedence.
  *
  * @throws {CliError} if the file cannot be read
  */
@@ -120,7 +123,8 @@ export function readSettings({ env, folder }: Terminal, envFile: string | undefi
 }
 
 /**
- * Finds the secret that signs bearer tokens: `LEASEHOLD_AUTH_SECRET`, or the secret that `npm start` has created in this checkout.
+ * Returns the secret for signing bearer tokens. Uses `LEASEHOLD_AUTH_SECRET`, and falls back to the secret that `npm start`
+ * generated in this checkout.
  *
  * @throws {CliError} if there is no secret or it is too short
  */

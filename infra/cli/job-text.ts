@@ -1,4 +1,4 @@
-/** Jobs as text: the page of one job, the columns of lists and logs, and the words for states. */
+/** Formats jobs as text: the detail view, the columns for job lists and logs, and state labels. */
 import { OUTCOME_TEXTS } from '../../shared/actions/outcomes.ts';
 import { describeAttempts, describeStop, withoutStep } from '../../shared/jobs/states.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
@@ -27,9 +27,9 @@ import {
 import type { Column } from './terminal.ts';
 
 /**
- * Shows everything about a job.
+ * Formats the detail view of a job.
  *
- * @param withPayload whether to show payload, headers and results, which may be private
+ * @param withPayload whether to include the payload, headers and results, which may contain private data
  */
 export function jobText(cli: Cli, job: Job, withPayload = false): string {
   const { terminal, paint } = cli;
@@ -103,7 +103,7 @@ function undosText({ undos }: Job): string {
   return undos.length === 0 ? '' : `\n${table(columns, undos, undefined)}`;
 }
 
-/** The `run_at` of these waits is only a time-out, by default in a year. */
+/** Labels to show instead of a due time. For these waits, `run_at` is just the timeout, which defaults to one year. */
 const DUE_AFTER: Readonly<Record<string, string>> = {
   limit: 'when its limit allows',
   join: 'after its children',
@@ -157,7 +157,10 @@ function whyNotStarting(job: Job, nowMs: number): string | undefined {
   return `${describeWait(job.wait_reason, nowMs, job)}.${advice}`;
 }
 
-/** The last error like a stack trace, if there is more to it than its message. `--json` has the folded frames. */
+/**
+ * Formats the job's last error as a stack trace, or returns an empty string if it has only a message. Frames outside the app are
+ * collapsed, but `--json` includes them.
+ */
 function stackText({ paint }: Cli, job: Job): string {
   if (job.last_error === null) return '';
   const error =
@@ -265,7 +268,7 @@ export function jobColumns({ terminal, paint }: Cli): readonly Column<JobSummary
   ];
 }
 
-/** The message of a stored error, or a question with its choices. If it has none, the whole error as JSON. */
+/** Returns a stored error's message, or a question with its choices. Falls back to JSON if there is no message. */
 function errorText(error: unknown): string | null {
   if (error === null || error === undefined) return null;
   if (typeof error === 'object' && 'message' in error && typeof error.message === 'string') {
@@ -316,7 +319,7 @@ export function logColumns({ attempts, attempt, lease }: Job): readonly Column<L
   ];
 }
 
-/** Writes the fields of a log line as `order=17 step=charge`. */
+/** Formats a log line's fields as `order=17 step=charge`. */
 function fieldsText(fields: LogLine['fields']): string {
   if (!isJsonObject(fields)) return fields === null ? '' : JSON.stringify(fields);
   return Object.entries(fields)
@@ -324,7 +327,7 @@ function fieldsText(fields: LogLine['fields']): string {
     .join(' ');
 }
 
-/** The dashboard's words for a state or an outcome. With `--json`, the values stay as they are. */
+/** Returns the label that the dashboard uses for a state or outcome. `--json` output keeps the raw values. */
 function inWords(value: string): string {
   return value === 'join' ? 'children' : value.replaceAll('_', ' ');
 }

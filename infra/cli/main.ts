@@ -1,10 +1,10 @@
 #!/usr/bin/env node
-/** `npx leasehold <command>`, and in this repository `npm run cli -- <command>`. */
+/** The entry point for `npx leasehold <command>`. In this repository, use `npm run cli -- <command>`. */
 import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
 import { buffer } from 'node:stream/consumers';
 
-// An older Node would stop at the imports of the program, with a syntax error that doesn't name the cause.
+// Check the Node version before importing the program, because older versions would fail with a confusing syntax error.
 if (process.getBuiltinModule === undefined || URL.parse === undefined) {
   process.stderr.write(
     `Leasehold needs Node 20.18, or 22.3 or later. This is ${process.version}. Update Node.\n`,
@@ -14,7 +14,7 @@ if (process.getBuiltinModule === undefined || URL.parse === undefined) {
 const { runCommandLine } = await import('./program.ts');
 
 for (const stream of [process.stdout, process.stderr]) {
-  // The reader closed the pipe, such as `| head`. That is not an error.
+  // EPIPE just means that the reader closed the pipe, as `| head` does, so exit successfully.
   stream.on('error', (error: NodeJS.ErrnoException) => {
     process.exit(error.code === 'EPIPE' ? 0 : 1);
   });
@@ -29,14 +29,14 @@ process.exitCode = await runCommandLine(process.argv.slice(2), {
   colours: { out: stdout.isTTY === true, err: stderr.isTTY === true },
   readStdin: () => buffer(stdin),
   ask: stdin.isTTY === true && stdout.isTTY ? ask : undefined,
-  // npm changes to the folder of the project. INIT_CWD is the folder where it was called.
+  // npm changes to the project root before running a script, and saves the original directory in INIT_CWD.
   folder: env['INIT_CWD'] ?? process.cwd(),
   now: () => Date.now(),
-  // Ctrl-C ends the process, and there is nothing to clean up.
+  // This signal never aborts. Ctrl-C simply kills the process, since there is nothing to clean up.
   signal: new AbortController().signal,
 });
 
-/** Returns an empty answer after Ctrl-C or Ctrl-D, or if the terminal is closed. */
+/** Prompts the user. Returns an empty string on Ctrl-C or Ctrl-D, or if the terminal is closed. */
 async function ask(question: string): Promise<string> {
   const lines = createInterface({ input: stdin, output: stdout });
   const closed = once(lines, 'close').then(() => '');

@@ -1,4 +1,4 @@
-/** Parsers for the values of options, and for arguments that may be a file or standard input. */
+/** Parsers for option values, and for arguments that can be read from a file or standard input. */
 import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { InvalidArgumentError } from 'commander';
@@ -53,7 +53,7 @@ export function seconds(text: string): number {
   return Number(amount) * (SECONDS[unit] ?? 1);
 }
 
-/** Creates a parser for a duration of `min` to `max` whole seconds. */
+/** Creates a parser for a duration that must be a whole number of seconds between `min` and `max`. */
 export function secondsWithin(min: number, max: number): (text: string) => number {
   return (text) => {
     const value = seconds(text);
@@ -64,12 +64,12 @@ export function secondsWithin(min: number, max: number): (text: string) => numbe
   };
 }
 
-/** Collects the values of an option that can be repeated. */
+/** Collects the values of a repeatable option. */
 export function several(text: string, before: readonly string[] | undefined): readonly string[] {
   return [...(before ?? []), text];
 }
 
-/** Collects `name=value` pairs of an option that can be repeated. */
+/** Collects the `name=value` pairs of a repeatable option. */
 export function namedValues(
   text: string,
   before: Readonly<Record<string, string>> | undefined,
@@ -89,13 +89,14 @@ export const TIME_HELP = '2h, 3d, today, yesterday, or 2030-01-31T12:00Z';
 export const SINCE_HELP = `since this time: ${TIME_HELP}`;
 
 /**
- * Converts a duration ago, `today`, `yesterday`, a date or a time to an instant. Days start at local midnight.
+ * Converts user input to an ISO timestamp. Accepts a duration (`2h` means two hours ago), `today`, `yesterday`, a date or a
+ * timestamp. Days start at local midnight.
  *
- * @throws {CliError} for any other text
+ * @throws {CliError} if the text isn't in one of these formats
  */
 export function pastTime(text: string | undefined, nowMs: number): string | undefined {
   if (text === undefined) return undefined;
-  // A `Date` would drop the microseconds of a time that the API has returned.
+  // Pass timestamps copied from the API through unchanged, because a `Date` would drop their microseconds.
   if (/\.\d{4,}Z$/.test(text)) return text;
   let time = new Date(Number.NaN);
   // The unit is required. Otherwise `retry --until 2026` would mean 2,026 seconds ago.
@@ -111,10 +112,10 @@ export function pastTime(text: string | undefined, nowMs: number): string | unde
 }
 
 /**
- * Reads a JSON argument: the text itself, `@file`, or `-` for standard input. It rejects JSON that would not arrive exactly as
- * written, such as duplicate keys and numbers that JavaScript would round.
+ * Reads a JSON argument, which can be inline JSON, `@file`, or `-` for standard input. Rejects JSON that parsing would alter,
+ * such as duplicate keys or numbers that JavaScript would round.
  *
- * @throws {CliError} with the name of the argument and the problem
+ * @throws {CliError} if the input is unreadable or invalid. The message says which argument is wrong and why
  */
 export async function readJsonInput(
   terminal: Terminal,

@@ -1,17 +1,18 @@
 /**
  * The command line: `npx leasehold <command>`.
  *
- * main.ts describes the process as a `Terminal`, and calls `runCommandLine`. Tests call it with a terminal of their own.
- * 1. `createProgram` registers the commands. Only daily work and the set-up are written by hand, in commands/.
- *    `leasehold api <call>` reaches everything else, and derives from the API's `operation()`s (commands/api.ts).
+ * main.ts wraps the process in a `Terminal` and passes it to `runCommandLine`. Tests pass a fake terminal instead.
+ * 1. `createProgram` registers the commands. Only the everyday and setup commands are handwritten (commands/).
+ *    `leasehold api <call>` covers everything else, and is derived from the API's `operation()` definitions (commands/api.ts).
  * 2. Commander parses the arguments (options.ts).
- * 3. The command's action gets a `Cli` (cli.ts): a client for the HTTP API (connection.ts), and functions that print text or JSON.
- * 4. An action throws to fail. `reportError` prints the error and chooses the exit code (errors.ts).
+ * 3. The command's action receives a `Cli` (cli.ts), which has an HTTP API client (connection.ts) and functions for printing text
+ *    or JSON.
+ * 4. If the action throws, `reportError` prints the error and chooses the exit code (errors.ts).
  *
  * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `rename-app` and `doctor` connect to Postgres, and `dev`
- * starts one. These load their code on use, so that the command line starts fast.
+ * starts a Postgres server. Those commands load their code lazily, to keep startup fast.
  *
- * Texts of jobs are untrusted. Print them only through `printable` or a table (terminal.ts), which escape control characters.
+ * Job data is untrusted. Always print it through `printable` or `table` (terminal.ts), which escape control characters.
  */
 import { CommanderError } from 'commander';
 
@@ -55,19 +56,20 @@ Examples
   leasehold retry --error gateway_auth --reason 'Renewed the API key.'
   leasehold api put-queue emails --concurrency 5`;
 
-/** Widest line of the help. Longer lines are hard to read. */
+/** The maximum width of help text, because longer lines are hard to read. */
 const HELP_COLUMNS = 100;
 
-/** Runs one command, and returns its exit code. `args` does not include the name of the program. */
+/** Runs one command and returns its exit code. `args` doesn't include the program name. */
 export async function runCommandLine(args: readonly string[], terminal: Terminal): Promise<number> {
   let code: number = EXIT.done;
-  // What comes after -- belongs to another program.
+  // Ignore the arguments after `--`, because they belong to another program.
   const own = args.includes('--') ? args.slice(0, args.indexOf('--')) : args;
   const json = own.includes('--json');
   const program = createProgram(terminal, json, (ended) => {
     code = ended;
   });
-  // Commander takes the program's options from anywhere in the line, and `version` is also a field of the API.
+  // Don't define `--version` for `leasehold api`. Commander matches global options anywhere on the command line, so it would
+  // shadow the API's `version` field.
   if (!own.includes('api')) {
     program.version(readManifest().version, '--version', 'print the package version');
   }
@@ -87,7 +89,7 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
  * Creates the program with all commands.
  *
  * @param json whether to print errors as JSON
- * @param endWith called with the exit code of a command that throws no error
+ * @param endWith called when a command sets its exit code without throwing an error
  */
 export function createProgram(
   terminal: Terminal,
@@ -105,7 +107,7 @@ export function createProgram(
     .configureHelp({ showGlobalOptions: true })
     .configureOutput({
       writeOut: terminal.out,
-      // With --json, `reportError` prints the error as JSON.
+      // With --json, silence Commander's error output, because `reportError` prints the error as JSON instead.
       writeErr: json ? () => undefined : terminal.err,
       getOutHelpWidth: () => Math.min(terminal.columns ?? HELP_COLUMNS, HELP_COLUMNS),
       getErrHelpWidth: () => HELP_COLUMNS,
@@ -123,7 +125,7 @@ export function createProgram(
   return program;
 }
 
-/** Adds `api`. Its calls load on use, because they bring the whole API with them. */
+/** Adds the `api` command. Its subcommands are loaded lazily, because they import the entire API. */
 function apiCommand(program: CliCommand): void {
   const api = program
     .command('api')
@@ -133,7 +135,8 @@ function apiCommand(program: CliCommand): void {
     if (command !== api) return;
     const { addCalls, listCalls } = await import('./commands/api.ts');
     addCalls(api);
-    // With an action, commander would report a misspelt call as one argument too many, and suggest nothing.
+    // Set an action only if no call was specified. Otherwise Commander would report a misspelled call as an extra argument,
+    // instead of suggesting the right name.
     if (program.args.length === 1) api.runs(async (cli) => listCalls(cli, api));
   });
 }
@@ -161,7 +164,7 @@ interface ErrorReport {
   readonly exitCode: ExitCode;
   readonly code: string;
   readonly message: string;
-  /** Of an unexpected error. */
+  /** The stack trace. Only set for unexpected errors. */
   readonly stack?: string;
   readonly status?: number;
   readonly request_id?: string | undefined;
@@ -188,7 +191,7 @@ function toExitCode({ code }: LeaseholdApiError): ExitCode {
   return code === 'not_found' ? EXIT.notFound : EXIT.failed;
 }
 
-/** The reason why there was no response, such as ` (ECONNREFUSED)`. */
+/** Formats the reason why a request got no response, such as ` (ECONNREFUSED)`. */
 function causeText({ cause }: Error): string {
   const inner = cause instanceof Error && cause.cause instanceof Error ? cause.cause : cause;
   return inner instanceof Error ? ` (${errorCode(inner) ?? inner.message})` : '';

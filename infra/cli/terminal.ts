@@ -1,32 +1,32 @@
-/** Output for a terminal: colours, safe text, tables and times. */
+/** Helpers for terminal output: colors, escaping, tables and times. */
 import { styleText } from 'node:util';
 
-/** What the command line needs from its process. */
+/** The CLI's interface to the process it runs in. */
 export interface Terminal {
-  /** Writes to standard output: only the result. */
+  /** Writes to standard output, which is reserved for the command's result. */
   readonly out: (text: string) => void;
-  /** Writes to standard error: errors and hints for people. */
+  /** Writes to standard error, which is used for errors and hints. */
   readonly err: (text: string) => void;
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** Width of the terminal; undefined if standard output is a file or a pipe. */
+  /** The terminal's width, or undefined if standard output is a file or a pipe. */
   readonly columns: number | undefined;
-  /** Whether each stream is a terminal, and so can show colours. */
+  /** Whether each stream is a terminal and can therefore show colors. */
   readonly colours: { readonly out: boolean; readonly err: boolean };
   readonly readStdin: () => Promise<Uint8Array>;
-  /** Asks the person a question; undefined if this is not a terminal. */
+  /** Prompts the user for an answer. Undefined if the session isn't interactive. */
   readonly ask: ((question: string) => Promise<string>) | undefined;
-  /** Relative file names on the command line start here. */
+  /** The directory that relative paths on the command line are resolved against. */
   readonly folder: string;
-  /** Milliseconds since the Unix epoch. */
+  /** Returns the current time, in milliseconds since the Unix epoch. */
   readonly now: () => number;
-  /** Stops commands that run until they are stopped. */
+  /** Aborting this signal stops long-running commands, such as `dashboard`. */
   readonly signal: AbortSignal;
 }
 
 export type Paint = (text: string, colour: Colour) => string;
 export type Colour = 'red' | 'yellow' | 'green' | 'cyan' | 'gray' | 'bold';
 
-/** Creates a function that colours text. With `colours` false, it returns the text unchanged. */
+/** Creates a function that colors text. If `colours` is false, that function returns the text unchanged. */
 export function painter(colours: boolean): Paint {
   if (!colours) return (text) => text;
   return (text, colour) => styleText(colour, text, { validateStream: false });
@@ -44,25 +44,25 @@ const STATE_COLOURS: Readonly<Record<string, Colour>> = {
   skipped: 'gray',
 };
 
-/** Colours a text by the state of a job or of a finding. With any other state, the text stays plain. */
+/** Colors text according to a job's state or a finding's status. Leaves it unchanged if the state has no color. */
 export function paintState(paint: Paint, state: string, text: string): string {
   const colour = STATE_COLOURS[state];
   return colour === undefined ? text : paint(text, colour);
 }
 
 /**
- * Control characters, and characters that change the direction of text. On a terminal, they could move the cursor, and change
- * or hide other text. Names, notes, errors and payloads come from outside, so they may contain them.
+ * Matches control characters and bidirectional formatting characters. On a terminal, these can move the cursor and alter or hide
+ * other text. They can appear in any untrusted input, such as names, notes, errors and payloads.
  */
 const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu;
-/** The same, without the characters that `JSON.stringify` escapes, and without its line breaks. */
+/** Like `UNPRINTABLE`, but excludes the characters that `JSON.stringify` already escapes and the newlines it adds. */
 const UNPRINTABLE_IN_JSON =
   /[\u007f-\u009f\p{Zl}\p{Zp}\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu;
 
 const SHORT: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
 
 /**
- * Makes text from outside safe for one line of a terminal. It shows special characters by their code.
+ * Makes untrusted text safe to print on a single terminal line, by escaping control characters.
  *
  * @example printable('a\u001b[2Jb') // 'a\\u001b[2Jb'
  */
@@ -71,9 +71,9 @@ export function printable(text: string): string {
 }
 
 /**
- * Writes a value as JSON that is safe for a terminal. It uses the escapes of JSON, so the value stays the same.
+ * Serializes a value as JSON that is safe to print. It uses JSON escapes, so the output parses back to the same value.
  *
- * @param indent 0 for one line; default: 2
+ * @param indent the number of spaces to indent by, or 0 for a single line; defaults to 2
  */
 export function printableJson(value: unknown, indent = 2): string {
   const text = JSON.stringify(value, null, indent) ?? 'null';
@@ -87,9 +87,9 @@ function escaped(character: string): string {
 export interface Column<Row> {
   readonly title: string;
   readonly value: (row: Row) => string | number | null | undefined;
-  /** Colours the finished cell. It must not change the visible width. */
+  /** Colors the cell after it has been padded or truncated. Must not change the visible width. */
   readonly paint?: (cell: string, row: Row) => string;
-  /** Whether the column may be cut if the terminal is too narrow. */
+  /** Whether the column can be truncated if the terminal is too narrow. */
   readonly canShrink?: boolean;
 }
 
@@ -98,16 +98,16 @@ type Fact = string | number | boolean | null | undefined;
 const GAP = '  ';
 const NOTHING = '-';
 const LEAST_CHARS = 8;
-/** Most cells are plain ASCII, and `Intl.Segmenter` is slow. */
+/** Used for a fast path, because most cells are plain ASCII and `Intl.Segmenter` is slow. */
 const ASCII = /^[ -~]*$/;
-/** Characters that are two columns wide on a terminal: East Asian letters and emoji. */
+/** Matches East Asian characters and emoji, which are two columns wide on a terminal. */
 const WIDE =
   /[\p{Emoji_Presentation}\u1100-\u115f\u2e80-\ua4cf\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{20000}-\u{3fffd}]/u;
 
 /**
- * Formats rows as a table with titles.
+ * Formats rows as a table with a header row.
  *
- * @param width width of the terminal, to which columns with `canShrink` are cut; undefined: nothing is cut
+ * @param width the terminal's width. Columns with `canShrink` are truncated to fit, unless the width is undefined
  */
 export function table<Row>(
   columns: readonly Column<Row>[],
@@ -141,7 +141,7 @@ function cellText(value: Fact): string {
   return printable(String(value ?? '')) || NOTHING;
 }
 
-/** Cuts the widest columns first, until the table fits or no column can be cut further. */
+/** Narrows the widest shrinkable columns first, until the table fits or they have all reached the minimum width. */
 function shrink(columns: { width: number; canShrink?: boolean }[], width: number): void {
   const total = columns.reduce((sum, column) => sum + GAP.length + column.width, -GAP.length);
   for (let over = total - width; over > 0; over -= 1) {
@@ -165,7 +165,7 @@ function fit(text: string, width: number): string {
   return `${start}…${' '.repeat(width - 1 - used)}`;
 }
 
-/** Width of a text on a terminal, in columns. */
+/** Returns a string's display width, in terminal columns. */
 function length(text: string): number {
   if (ASCII.test(text)) return text.length;
   let columns = 0;
@@ -185,7 +185,7 @@ const UNITS = [
 ] as const;
 
 /**
- * Writes a duration with its two largest units.
+ * Formats a duration using its two largest units.
  *
  * @example durationText(3_725_000) // '1 h 2 min'
  */
@@ -202,7 +202,7 @@ export function durationText(ms: number): string {
   return parts.join(' ');
 }
 
-/** Writes a time as `in 5 min`, `now` or `5 min ago`. */
+/** Formats a timestamp relative to the current time, such as `in 5 min`, `now` or `5 min ago`. */
 export function relativeText(instant: string, nowMs: number): string {
   const ms = Date.parse(instant) - nowMs;
   if (Number.isNaN(ms)) return instant;

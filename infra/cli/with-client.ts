@@ -5,7 +5,7 @@ import { errorCode } from './errors.ts';
 
 const CONNECT_TIMEOUT_MS = 20_000;
 
-/** Does the work on a connection of its own. An open transaction is rolled back at the end. */
+/** Runs `work` on a new connection and then closes it, which rolls back any transaction that is still open. */
 export async function withClient<Result>(
   url: string,
   work: (client: pg.Client) => Promise<Result>,
@@ -15,7 +15,7 @@ export async function withClient<Result>(
     connectionTimeoutMillis: CONNECT_TIMEOUT_MS,
     fallback_application_name: 'leasehold',
   });
-  // If the connection breaks between two queries, the next query reports it.
+  // Ignore connection errors between queries, because the next query will report the failure.
   client.on('error', () => undefined);
   await client.connect().catch((error: unknown) => {
     const { host, pathname } = new URL(url);

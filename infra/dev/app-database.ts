@@ -1,9 +1,9 @@
 /**
- * Which database an app uses on this machine, for `leasehold dev` and `leasehold init`.
+ * Detects which database an app uses on this machine. Both `leasehold dev` and `leasehold init` rely on this.
  *
- * An app often has several names for one database: `POSTGRES_URL` for queries, `DIRECT_URL` for migrations, a Hyperdrive
- * binding. If `dev` set only `DATABASE_URL`, the app and its jobs would use different databases, and a migration tool could
- * reach the real one. So `dev` chooses one database, and points all of these names at it.
+ * An app often has several settings for the same database, such as `POSTGRES_URL` for queries, `DIRECT_URL` for migrations and a
+ * Hyperdrive binding. If `dev` set only `DATABASE_URL`, the app and its jobs would use different databases, and a migration tool
+ * could end up connecting to production. So `dev` chooses one database and points all of these settings at it.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
@@ -14,27 +14,27 @@ import { isLoopback } from '../../shared/lib/http.ts';
 import { findWorkspace, isWorkspace } from './state-folder.ts';
 
 interface Setting {
-  /** The variable. For a Hyperdrive binding, the one with which wrangler overrides its `localConnectionString`. */
+  /** The variable's name. For a Hyperdrive binding, this is the wrangler variable that overrides `localConnectionString`. */
   readonly name: string;
-  /** Empty if only a sample such as `.env.example` has the name. */
+  /** Empty if the variable appears only in a sample file such as `.env.example`. */
   readonly url: string;
-  /** For people, such as `DIRECT_URL in .env`. */
+  /** A description to use in messages, such as `DIRECT_URL in .env`. */
   readonly label: string;
   readonly binding?: string;
 }
 
 export interface AppDatabase {
-  /** All names of the app's database. The first one decides. */
+  /** All settings that refer to the app's database, in order of precedence. */
   readonly names: readonly Setting[];
-  /** The first name, if it leads to this machine. */
+  /** The first entry in `names`, if it points to a database on this machine. */
   readonly local: Setting | undefined;
-  /** Labels of settings that may lead to another database, and that `dev` leaves alone. */
+  /** Labels of settings that may point to a different database. `dev` doesn't override these. */
   readonly others: readonly string[];
-  /** Whether any setting, even an overridden one, leads to another machine. */
+  /** True if any setting points to a remote host, even if that setting is overridden. */
   readonly hasRemote: boolean;
 }
 
-/** The first file that has a variable wins, as in Next.js. */
+/** Env files in order of precedence. As in Next.js, the first file that sets a variable wins. */
 const FILES = [
   '.dev.vars',
   '.env.development.local',
@@ -54,12 +54,12 @@ const HYPERDRIVE = 'HYPERDRIVE_LOCAL_CONNECTION_STRING';
 const USUAL_NAME =
   /^(?:DIRECT_URL|(?:DIRECT_)?(?:DATABASE|POSTGRES|DB)(?:_PRISMA|_DIRECT)?_UR[LI](?:_NON_POOLING|_UNPOOLED|_NO_SSL|_DIRECT)?)$/;
 const FOR_MIGRATIONS = /DIRECT|NON_POOLING|UNPOOLED/;
-/** Tools empty these databases, so they must never become the app's own. */
+/** Matches variables for shadow and test databases. Tools wipe those, so they must never be confused with the app's database. */
 const DISPOSABLE = /SHADOW|TEST|E2E/;
 export const HOST_NAME = /^(?:\w+_)?(?:DB_|DATABASE_|POSTGRES_|PG_?)HOST$/;
 const POSTGRES = /^postgres(?:ql)?:\/\//;
 
-/** Reads the shell's variables, the app's `.env` files and its wrangler file. It connects to nothing. */
+/** Finds the app's database settings in the environment, `.env` files and wrangler configuration, without connecting. */
 export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppDatabase {
   const all = readSettings(folder, env).filter(({ name }) => !DISPOSABLE.test(name));
   const settings = all
@@ -70,7 +70,8 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
   const usual = candidates.filter(({ name, binding }) =>
     binding ? bindings.length === 1 : USUAL_NAME.test(name),
   );
-  // Under a name of the app's own, it is the database only if there is no second one. The shell may have those of other apps.
+  // If no variable has a conventional name, fall back to custom names, provided that they all point to the same database. Ignore
+  // custom names from the shell, because they may belong to other apps.
   const own = candidates.filter(({ name, label }) => label !== name);
   const known =
     usual.length === 0 && new Set(own.map(({ url }) => identify(url))).size === 1 ? own : usual;
@@ -91,7 +92,8 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
     ),
   ];
   const local = names[0] && isLocal(names[0].url) ? names[0] : undefined;
-  // An app that names its database in parts gets a URL with the same values.
+  // A local host variable such as DB_HOST doesn't count as another database if the app also has a local URL. Apps that use
+  // separate variables are told to add a URL with the same values.
   const isPartOfUrl = ({ name, url }: Setting): boolean =>
     local !== undefined && HOST_NAME.test(name) && isLoopback(url);
   return {
@@ -105,9 +107,10 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
 }
 
 /**
- * Returns the variables that point each name at the database of `dev`.
+ * Returns environment variables that point all of the app's database settings at the database that `dev` chose.
  *
- * @param own the app's own URL, if `url` leads there. Names that lead there too keep their user and their options.
+ * @param own the app's configured URL, if `dev` is using that database. Other URLs for the same database are left unchanged, so
+ * that they keep their user and options.
  */
 export function toVariables(
   { names }: AppDatabase,
@@ -118,7 +121,7 @@ export function toVariables(
   for (const one of names) {
     const value = own && one.url !== own && identify(one.url) === identify(own) ? one.url : url;
     variables[one.name] = value;
-    if (one.binding) variables[`WRANGLER_${HYPERDRIVE}_${one.binding}`] = value; // its name in older versions
+    if (one.binding) variables[`WRANGLER_${HYPERDRIVE}_${one.binding}`] = value; // for older wrangler versions
   }
   return variables;
 }
@@ -147,7 +150,7 @@ function toSettings(
 ): Setting[] {
   return Object.entries(values).flatMap(([name, value = '']) => {
     const url = value.replaceAll(/\$\{?(\w+)\}?/g, (whole, key: string) => scope[key] ?? whole);
-    // A usual name also counts with a proxy's URL, such as prisma://, but not with that of another kind of database.
+    // Accept a proxy URL such as prisma:// if the variable has a conventional name, but reject other database engines.
     const isUsual =
       USUAL_NAME.test(name) && !/^(?:mysql|mongodb|file|libsql|sql|redis|http)/.test(url);
     if (!POSTGRES.test(url) && !isUsual && !HOST_NAME.test(name)) return [];
@@ -170,7 +173,7 @@ interface Bindings {
 function readHyperdrive(folder: string): Setting[] {
   const read = (extension: string): string => readText(join(folder, `wrangler.${extension}`));
   const top = (parse(read('json') || read('jsonc')) ?? {}) as Bindings;
-  // The lines of such a TOML table have the syntax of a .env file.
+  // The body of a TOML `[[hyperdrive]]` table is close enough to .env syntax that `parseEnv` can read it.
   const tables = [...read('toml').matchAll(/^\[\[[\w.-]*hyperdrive\]\]\s([^[]*)/gm)].map(
     ([, lines = '']) => parseEnv(lines.replaceAll(/ += +/g, '=')),
   );
@@ -185,7 +188,7 @@ function readHyperdrive(folder: string): Setting[] {
     .filter(({ url }) => !url.startsWith('mysql'));
 }
 
-/** At the top of a monorepo, the command starts apps that have their own files. */
+/** Lists the packages under a monorepo root, because a command run there starts apps that have their own env files. */
 function listMembers(folder: string): string[] {
   if (!isWorkspace(folder)) return [];
   return readdirSync(folder)
@@ -198,14 +201,14 @@ function isLocal(text: string): boolean {
   return url !== null && isLoopback(url.searchParams.get('host') ?? url.hostname);
 }
 
-/** Equal for two URLs of one database. */
+/** Normalizes a URL, so that different URLs for the same database compare equal. */
 function identify(text: string): string {
   const url = URL.parse(text);
   if (url === null) return text;
   return `${isLocal(text) ? '' : url.hostname.replace('-pooler', '')}:${url.port || 5432}${url.pathname}`;
 }
 
-/** Returns an empty text if the file cannot be read. */
+/** Reads a text file. Returns an empty string if the file can't be read. */
 export function readText(file: string): string {
   try {
     return readFileSync(file, 'utf8');

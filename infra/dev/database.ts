@@ -1,4 +1,4 @@
-/** The database of `npm start` and of `leasehold dev`: a built-in Postgres, or the database in `DATABASE_URL`. */
+/** Provides the database for `npm start` and `leasehold dev`, using either the built-in Postgres or `DATABASE_URL`. */
 import { appendFileSync } from 'node:fs';
 import pg from 'pg';
 
@@ -18,13 +18,13 @@ const DEFAULT_PORT = 5432;
 const NO_TLS = new Set(['disable', 'allow', 'prefer']);
 
 export interface LocalDatabase {
-  /** For every driver, because its port speaks both Postgres and Neon's HTTP protocol. */
+  /** The connection string. It works with any driver, because the port accepts both Postgres and Neon HTTP connections. */
   readonly url: string;
-  /** Text for people, without the password. */
+  /** A description to show to the user. Never includes the password. */
   readonly description: string;
-  /** Folder with the data of the built-in Postgres. */
+  /** The built-in Postgres server's data directory. */
   readonly dataFolder: string | undefined;
-  /** Resolves if the built-in Postgres ends. Never resolves for another database. */
+  /** Resolves when the built-in Postgres exits. Never resolves for an external database. */
   readonly ended: Promise<void>;
 }
 
@@ -32,22 +32,22 @@ export interface OpenOptions {
   readonly state: StateFolder;
   /** The value of `DATABASE_URL`, if it is set. */
   readonly url: string | undefined;
-  /** The setting that has this URL, if the app's files do. */
+  /** The label of the setting that `url` came from, if it was found in the app's files. */
   readonly source?: string | undefined;
-  /** The database in the built-in Postgres. Default: `leasehold`. */
+  /** The name of the database to use in the built-in Postgres. Default: `leasehold`. */
   readonly name?: string | undefined;
   readonly schemas?: readonly string[] | undefined;
-  /** The Postgres programs. Default: those that are installed here. */
+  /** The Postgres binaries to run. Default: the locally installed binaries. */
   readonly programs: PostgresPackage | undefined;
-  /** Stops the database later, also if this function throws. */
+  /** Collects the shutdown callbacks, so that the caller can stop the database even if `openLocalDatabase` throws. */
   readonly running: Shutdown;
   readonly print: (line: string) => void;
 }
 
 /**
- * Starts the built-in Postgres, or uses the one at `url`, and migrates it.
+ * Starts the built-in Postgres, or connects to `url` if it is set, and runs the migrations.
  *
- * @throws with a message that never contains the connection string
+ * @throws if starting or migrating fails. The message never contains the connection string
  */
 export async function openLocalDatabase(options: OpenOptions): Promise<LocalDatabase> {
   const { state, url, source, running, print } = options;
@@ -73,7 +73,7 @@ export async function openLocalDatabase(options: OpenOptions): Promise<LocalData
 
 async function startBuiltIn(options: OpenOptions): Promise<LocalDatabase> {
   const { state, programs, running, name = 'leasehold' } = options;
-  // The log is private, because it contains error messages and names.
+  // Make the log readable only by this user, because it contains error messages and names.
   writePrivateFile(state.postgresLog, '');
   const log = (line: string): void => appendFileSync(state.postgresLog, `${line}\n`);
   const postgres = await startPostgres({ dataDir: state.postgres, programs, log });
@@ -108,11 +108,14 @@ async function createDatabase(
   }
 }
 
-/** Only Neon speaks HTTP itself. Any other database gets a local port that does, if its URL has a password. */
+/**
+ * Uses an existing database. Only Neon accepts SQL over HTTP natively, so other databases get a local proxy that adds support for
+ * it. The proxy is skipped if the URL has no password.
+ */
 async function useExisting(connectionString: string, running: Shutdown): Promise<LocalDatabase> {
   const url = new URL(connectionString);
   const existing = {
-    // Without a name in the URL, Postgres takes that of the user.
+    // If the URL has no database name, Postgres defaults to the username.
     description: `Postgres at ${url.host}/${url.pathname.slice(1) || url.username}`,
     dataFolder: undefined,
     ended: new Promise<void>(() => undefined),
@@ -130,7 +133,7 @@ async function useExisting(connectionString: string, running: Shutdown): Promise
   });
   running.add('SQL endpoint', endpoint.close);
   url.host = `127.0.0.1:${endpoint.port}`;
-  // The app's own errors will name this port.
+  // Mention the proxy's port, because the user will see that port in the app's error messages.
   const description = `${existing.description}, through a proxy on port ${endpoint.port}`;
   return { ...existing, description, url: url.href };
 }

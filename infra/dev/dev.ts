@@ -1,13 +1,14 @@
 /**
- * `leasehold dev -- <command>`: runs the dev server of an app with a database on this machine.
+ * `leasehold dev -- <command>` runs an app's dev server with a local database.
  *
- * `runWithDatabase` is the launcher. `npm start` uses it too (start.ts).
- * 1. It locks the folder `.leasehold/`, and cleans up after a run that was killed (state-folder.ts). A second
- *    `leasehold dev` in the same app or monorepo uses the database of the first.
- * 2. It starts the built-in Postgres (postgres.ts), or uses the app's own (app-database.ts), and migrates it (database.ts).
+ * The launcher is `runWithDatabase`, which `npm start` also uses (start.ts).
+ * 1. It locks the `.leasehold/` folder, and cleans up if the previous run was killed (state-folder.ts). A second `leasehold dev`
+ *    in the same app or monorepo shares the first one's database.
+ * 2. It starts the built-in Postgres (postgres.ts) or uses the app's database (app-database.ts), and runs the migrations
+ *    (database.ts).
  * 3. It opens one port that speaks both Postgres and Neon's HTTP protocol (sql-endpoint/), so every driver can use the same URL.
- * 4. It runs the command with that URL, and passes signals on to it.
- * 5. When the command or the database ends, it stops the other one.
+ * 4. It runs the command with that URL, and forwards signals to it.
+ * 5. When either the command or the database exits, it stops the other.
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -37,30 +38,30 @@ import { checkVariables, printLink, watchDueWork } from './watch-due-work.ts';
 interface DevOptions {
   /** The program and its arguments. */
   readonly command: readonly string[];
-  /** The folder of the app. */
+  /** The app's root folder. */
   readonly folder: string;
   readonly env: NodeJS.ProcessEnv;
   readonly print: (line: string) => void;
-  /** Whether the command gets an empty database, which is deleted afterwards. */
+  /** Whether to run the command against an empty database that is deleted afterward. */
   readonly isFresh?: boolean;
-  /** Whether to use the built-in Postgres although the app names a database. */
+  /** Whether to use the built-in Postgres even if the app has a database configured. */
   readonly isBuiltIn?: boolean;
   /** The schemas to migrate and watch. Default: `leasehold`. */
   readonly schemas?: readonly string[] | undefined;
-  /** For messages: the setting of the app from which `DATABASE_URL` was taken. */
+  /** The app setting that `DATABASE_URL` was taken from. Used only in messages. */
   readonly source?: string | undefined;
-  /** Where `.leasehold/` is. Default: in the folder of the app. */
+  /** The folder that contains `.leasehold/`. Default: the app's root folder. */
   readonly stateIn?: string;
-  /** Whether several runs may use that folder, and so one database. */
+  /** Whether concurrent runs can share `.leasehold/`, and therefore the database. */
   readonly isShared?: boolean;
-  /** The database in the built-in Postgres. Default: `leasehold`. */
+  /** The name of the database to use in the built-in Postgres. Default: `leasehold`. */
   readonly databaseName?: string;
 }
 
 /**
- * Runs the dev server of an app, and prints a link that signs the developer in to the dashboard.
+ * Runs an app's dev server, and prints a sign-in link for the dashboard.
  *
- * @returns the exit code of the command
+ * @returns the command's exit code
  */
 export async function dev(options: DevOptions): Promise<number> {
   const { command, folder, env, print } = options;
@@ -100,12 +101,12 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
       );
     if (database.dataFolder !== undefined && !isFresh)
       print(`your data is stored in ${database.dataFolder}`);
-    // The token is stored, so that the browser stays signed in after a restart.
+    // Reuse the stored token, so that the browser stays signed in after a restart.
     const stored = readDevToken(stateIn);
     const token = stored ?? randomBytes(32).toString('base64url');
     if (stored === undefined)
       writePrivateFile(state.authorization, `authorization: Bearer ${token}\n`);
-    // The token never leaves this machine.
+    // Use LEASEHOLD_URL only if it is a loopback address, so that the token is never sent to another machine.
     const path = guessPath(options);
     const given = URL.parse(env['LEASEHOLD_URL'] ?? '');
     const url =
@@ -123,7 +124,7 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
         LEASEHOLD_DEV: '1',
         LEASEHOLD_DEV_TOKEN: token,
         LEASEHOLD_URL: env['LEASEHOLD_URL'] || url,
-        // By default, Turborepo gives a task only the variables that turbo.json lists.
+        // Use Turborepo's loose mode, because by default it filters out variables that aren't listed in turbo.json.
         TURBO_ENV_MODE: env['TURBO_ENV_MODE'] ?? 'loose',
       },
       whileRunning: async (_, ended) => {
@@ -131,14 +132,15 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
         const watches = (options.schemas ?? [undefined]).map((schema) =>
           watchDueWork({ ...app, schema }, ended),
         );
-        // A fresh run often has no server, and would find the developer's own one, which has another token.
+        // Skip the token check with --fresh. Those runs often start no server, so the check would reach the developer's regular
+        // dev server, which has a different token.
         await Promise.all([...watches, !isFresh && checkVariables(app, ended)]);
       },
     };
   });
 }
 
-/** It has a folder of its own. So tests can run beside the dev server, and never touch its data. */
+/** Runs the command with a temporary state folder, so that tests can run alongside the dev server without touching its data. */
 async function runOnFreshDatabase(options: DevOptions, own: AppDatabase): Promise<number> {
   const stateIn = mkdtempSync(join(tmpdir(), 'leasehold-fresh-'));
   chmodSync(stateIn, 0o755); // Postgres may run as another user
@@ -152,7 +154,10 @@ async function runOnFreshDatabase(options: DevOptions, own: AppDatabase): Promis
 const SINGLE_PAGE_ADVICE =
   'your single-page app hides the dashboard. Add to "assets" in your wrangler file: "run_worker_first": ["/leasehold", "/leasehold/*"], plus your own API paths';
 
-/** With this setting, Cloudflare gives a browser the app's page for every path, and never asks the Worker. */
+/**
+ * True if the wrangler configuration makes the dashboard unreachable. In single-page application mode, Cloudflare serves the
+ * app's page to browsers without calling the Worker, unless `run_worker_first` covers the path.
+ */
 function hidesDashboard(folder: string): boolean {
   return ['jsonc', 'json', 'toml'].some((extension) => {
     const text = readText(join(folder, `wrangler.${extension}`));
@@ -163,7 +168,7 @@ function hidesDashboard(folder: string): boolean {
   });
 }
 
-/** What the launcher has started before the command. */
+/** The resources that `runWithDatabase` sets up before it starts the command. */
 export interface Local {
   readonly state: StateFolder;
   readonly lock: RunLock;
@@ -172,19 +177,19 @@ export interface Local {
 
 /** How to run the command. */
 export interface Launch {
-  /** For the command, in addition to `DATABASE_URL`. */
+  /** Environment variables to pass to the command, in addition to `DATABASE_URL`. */
   readonly variables: Readonly<Record<string, string>>;
-  /** The descriptor of a file for the command's output. Default: the command uses the terminal. */
+  /** A file descriptor to redirect the command's output to. By default, output goes to the terminal. */
   readonly output?: number;
-  /** `ended` aborts when the command ends. If this function throws earlier, the launcher stops the command. */
+  /** Runs alongside the command. `ended` aborts when the command exits. If this callback throws, the command is stopped. */
   readonly whileRunning?: (pid: number, ended: AbortSignal) => Promise<void>;
 }
 
 /**
- * Starts a database, runs the command with its address, and stops the database when the command ends.
+ * Starts a database, runs the command with `DATABASE_URL` pointing to it, and stops the database when the command exits.
  *
- * @param prepare is called when the database is migrated
- * @returns the exit code of the command
+ * @param prepare called after the database has been migrated
+ * @returns the command's exit code
  */
 export async function runWithDatabase(
   options: DevOptions,
@@ -194,7 +199,7 @@ export async function runWithDatabase(
   const running = createShutdown((part, error) =>
     print(`${part} did not stop cleanly: ${String(error)}`),
   );
-  // Until the command runs, a signal ends the program at once.
+  // If a signal arrives before the command has started, clean up and exit immediately.
   const quit = (signal: NodeJS.Signals): void =>
     void running.run().finally(() => process.exit(128 + constants.signals[signal]));
   for (const signal of SIGNALS) process.once(signal, quit);
@@ -243,7 +248,10 @@ export async function runWithDatabase(
   }
 }
 
-/** The dev server chooses its port later. So look at the command, at the npm script that it names, and at the app's main file. */
+/**
+ * Guesses the dev server's port, which we need before the server has started. Looks at the command, the npm script that it runs,
+ * and the app's configuration and main files.
+ */
 export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): string {
   const read = (path: string): string => readText(join(folder, path));
   const text = expandScripts({ command, folder });
@@ -260,7 +268,7 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
     if (fallback !== undefined) return env['PORT'] || fallback;
     return PORT_IN_CONFIG.exec(config)?.[1] ?? (config.includes('nitro/vite') ? '3000' : tool[1]);
   }
-  // Next.js chooses its port before it reads .env.
+  // Ignore .env for Next.js, because it chooses its port before loading that file.
   if (/\bnext\b/.test(text)) return env['PORT'] || '3000';
   const files = ['.env.local', '.env', ...(text.match(SOURCE_PATH) ?? MAIN_FILES)];
   const code = files
@@ -279,7 +287,10 @@ export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): 
   );
 }
 
-/** Looks for the option `path` in the usual files. Undefined: the code computes it, so only the app can print its link. */
+/**
+ * Guesses where Leasehold is mounted, by looking for the `path` option in the usual files. Returns undefined if the path is
+ * computed at runtime, in which case the app has to print its own dashboard link.
+ */
 function guessPath(options: Pick<DevOptions, 'command' | 'folder'>): string | undefined {
   const files = [
     ...(expandScripts(options).match(SOURCE_PATH) ?? []),
@@ -298,14 +309,14 @@ const JOBS_FILES = ['.', 'src', 'lib', 'src/lib', 'src/lib/server', 'server/util
   (folder) => [`${folder}/jobs.ts`, `${folder}/jobs.js`],
 );
 
-/** Whether the command tells the dev server of Next.js, Nuxt or wrangler to serve HTTPS. */
+/** True if the command enables HTTPS in the Next.js, Nuxt or wrangler dev server. */
 export function usesHttps(options: Pick<DevOptions, 'command' | 'folder'>): boolean {
   return / --(?:(?:experimental-)?https|local-protocol[ =]https)(?: |$)/.test(
     expandScripts(options),
   );
 }
 
-/** Returns the command, followed by the npm scripts that it names. */
+/** Returns the command as a string, followed by the text of any npm scripts that it runs. */
 function expandScripts({ command, folder }: Pick<DevOptions, 'command' | 'folder'>): string {
   const { scripts = {} } = JSON.parse(readText(join(folder, 'package.json')) || '{}') as {
     readonly scripts?: Readonly<Record<string, string>>;
@@ -314,10 +325,13 @@ function expandScripts({ command, folder }: Pick<DevOptions, 'command' | 'folder
   return [...command, ...(runsScript ? command.map((word) => scripts[word]) : [])].join(' ');
 }
 
-/** Follows `listen(SHOP_PORT)` in one of these files to the value or default of that constant, also in a file that it imports. */
+/**
+ * Finds a call such as `listen(SHOP_PORT)` in `files`, and returns the constant's value or default. The constant can be defined
+ * in the same file or in an imported file.
+ */
 function findPortConstant(folder: string, files: readonly string[]): string | undefined {
   const read = (path: string): string => readText(join(folder, path));
-  // A script "dev" often only starts others, such as "dev:server".
+  // Also search the files run by scripts such as "dev:server", because "dev" often just starts those scripts.
   const started =
     read('package.json')
       .match(/"dev:.*/g)
@@ -338,7 +352,10 @@ function findPortConstant(folder: string, files: readonly string[]): string | un
   return undefined;
 }
 
-/** Finds a setting such as `SHOP_PORT=4000`, if only one can be the app's. A port with a host beside it is usually a service's. */
+/**
+ * Returns the port from a setting such as `SHOP_PORT=4000`, if there is exactly one candidate. A `_PORT` setting with a matching
+ * `_HOST` is skipped, because it usually belongs to another service.
+ */
 function findNamedPort(settings: string): string | undefined {
   const ports = [...settings.matchAll(/^(\w+)_PORT=['"]?(\d+)/gm)].filter(
     ([, name = '']) =>
@@ -359,9 +376,9 @@ const SETTINGS_FILES = [
   'config/index',
   'lib/env',
 ].flatMap((name) => [`src/${name}.ts`, `src/${name}.js`]);
-/** `PORT: z.coerce.number().default(4000)`, `env.PORT || '4000'` or `config.get('PORT', 4000)`. */
+/** Matches `PORT: z.coerce.number().default(4000)`, `env.PORT || '4000'` or `config.get('PORT', 4000)`. */
 const PORT_DEFAULT = /\bPORT\b(?:['"],|[^,\n]*?(?:default[(:]|\?\?|\|\|)) ?['"]?(\d{2,5})\b/;
-/** `toNumber(env.SERVER_PORT, 4000)` or `parseInt(env.PORT, 10) || 4000`. */
+/** Matches `toNumber(env.SERVER_PORT, 4000)` or `parseInt(env.PORT, 10) || 4000`. */
 const PORT_PARSED = /\benv\.(?:(?:APP|API|SERVER|HTTP)_)?PORT\b(?:, 10)?[ ,)?|'"]+(\d{4,5})\b/;
 
 const SOURCE_PATH = /[^\s"']+\.[cm]?[jt]sx?\b/g;
@@ -369,7 +386,7 @@ const MAIN_FILES = ['server', 'index', 'main'].flatMap((name) => [
   `src/${name}.ts`,
   `src/${name}.js`,
 ]);
-/** `PORT=4000`, `PORT ?? 4000`, `listen(4000)` or `serve({ port: 4000 })`, but not the `port` in the options of a database. */
+/** Matches `PORT=4000`, `PORT ?? 4000`, `listen(4000)` or `serve({ port: 4000 })`, but not a database's `port` option. */
 const PORT_IN_CODE =
   /(?:\bport['"\]) ]*(?:\?\?|\|\||=)|\.listen\(|(?:listen\(|serve\(|export default )\{[^{}]*\bport:) ?['"]?(\d{2,5})\b/i;
 
@@ -387,10 +404,11 @@ const PORTS = {
 const PRELOAD = /(?<=^|\s)(?:--require[=\s]|-r\s)\s*("(?:\\.|[^"\\])*"|\S+)/g;
 
 /**
- * Lets each Node process load the file that passes the variables to a Worker.
+ * Returns NODE_OPTIONS that make every Node process preload wrangler-variables.cjs, which passes our variables to a Worker.
  *
- * Next.js rewrites NODE_OPTIONS for its server. It joins two `--require` into one path unless both have `=`, and then it keeps only
- * the last. So the last one also loads those of the app, such as a debugger's.
+ * Next.js rewrites NODE_OPTIONS for its server, and mishandles multiple `--require` flags. It joins them into one path, or keeps
+ * only the last if they use the `--require=` form. So we use that form, and make the last flag's file also load the app's
+ * existing preloads, such as a debugger.
  */
 export function nodeOptions(env: NodeJS.ProcessEnv): string {
   const given = env['NODE_OPTIONS'] ?? '';
@@ -403,7 +421,7 @@ export function nodeOptions(env: NodeJS.ProcessEnv): string {
   return `${given.replaceAll(PRELOAD, '--require=$1')} --require=${quoted}`.trim();
 }
 
-/** Returns a temporary file that loads these modules. One that is loaded already does not run again. */
+/** Writes a temporary file that requires the given modules, and returns its path. Cached modules don't run twice. */
 function joinPreloads(names: readonly string[]): string {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-'));
   process.once('exit', () => rmSync(folder, { recursive: true, force: true }));
@@ -413,15 +431,15 @@ function joinPreloads(names: readonly string[]): string {
   return file;
 }
 
-/** Signals that ask a program to end. */
+/** The signals that ask a process to terminate. */
 export const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 const PARENT_CHECK_MS = 500;
 
 /**
- * Runs a program in the same terminal, and passes signals on to it.
+ * Runs a program in the current terminal, and forwards signals to it.
  *
- * @param stop ends the program early
- * @returns its exit code; if a signal ended it, 128 and the number of the signal, as in a shell
+ * @param stop terminates the program when aborted
+ * @returns the program's exit code, or 128 plus the signal number if a signal killed it (the shell convention)
  */
 async function runCommand(
   { command, folder, env, output, whileRunning }: DevOptions & Omit<Launch, 'variables'>,
@@ -434,12 +452,13 @@ async function runCommand(
     stdio: output === undefined ? 'inherit' : ['ignore', output, output],
     shell: process.platform === 'win32',
   });
-  // A package manager may end and leave the program that it has started. So that one gets the signal too.
+  // Signal the whole process tree, because a package manager may exit and leave its child running.
   const kill = (signal: NodeJS.Signals): void => {
     if (child.pid !== undefined) signalTree(child.pid, signal);
   };
   const passOn = (signal: NodeJS.Signals): void => {
-    // For Ctrl-C, the terminal itself sends a signal to all of them. Many stop without cleaning up if they get a second one.
+    // Don't forward Ctrl-C, because the terminal already sends SIGINT to the whole process group. Many programs skip their
+    // cleanup when they get a second SIGINT.
     if (signal !== 'SIGINT' || !process.stdin.isTTY) kill(signal);
   };
   const end = (): void => kill('SIGTERM');
@@ -473,7 +492,10 @@ async function runCommand(
   }
 }
 
-/** npm may send a signal only to its shell. The shell ends, and this process gets no signal, but another parent. */
+/**
+ * Calls `whenGone` if the parent process exits. npm may signal only the shell that it spawned, so a change of parent is the only
+ * sign that we should stop.
+ */
 function watchParent(whenGone: () => void): NodeJS.Timeout | undefined {
   if (process.env['npm_lifecycle_event'] === undefined) return undefined;
   const parent = process.ppid;

@@ -8,10 +8,10 @@ interface Lock {
 }
 
 /**
- * Runs `npm ci` in a folder with packages of its own, unless the versions of its lock file are installed. Install scripts do
- * not run.
+ * Runs `npm ci` in a folder that has its own dependencies, unless the installed versions already match its lockfile. Skips
+ * install scripts.
  *
- * @param folder relative to the top of the repository
+ * @param folder a path relative to the repository root
  */
 export function installPackages(folder: string, print: (line: string) => void): void {
   const cwd = join(ROOT, folder);
@@ -22,7 +22,7 @@ export function installPackages(folder: string, print: (line: string) => void): 
   );
   if (!isMissing) return;
   print(`Installing packages: npm ci in ${folder}`);
-  // npm passes its settings on to scripts, so `npm pack --dry-run` would otherwise install nothing.
+  // Pass `--no-dry-run`, because scripts inherit npm's settings. Otherwise nothing is installed under `npm pack --dry-run`.
   const done = spawnSync(
     'npm',
     ['ci', '--include=dev', '--no-dry-run', '--ignore-scripts', '--no-audit', '--no-fund'],

@@ -1,4 +1,4 @@
-/** Starts a local NATS server for tests and for the example. It uses the program `nats-server`, such as the Debian package. */
+/** Starts a local NATS server for the tests and the example. Requires the `nats-server` binary, which Debian packages. */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -11,26 +11,26 @@ export const NO_NATS_SERVER =
   'nats-server is not installed. On Debian: apt-get install nats-server';
 
 export interface NatsServer {
-  /** For `connect` over TCP: `127.0.0.1:<port>`. */
+  /** The TCP address to pass to `connect`, in the form `127.0.0.1:<port>`. */
   readonly address: string;
-  /** For a connection over a WebSocket: `ws://127.0.0.1:<port>`. */
+  /** The URL for WebSocket connections, in the form `ws://127.0.0.1:<port>`. */
   readonly webSocketUrl: string;
   /** Stops the server cleanly. */
   stop(): Promise<void>;
   /** Kills the server with SIGKILL. */
   kill(): Promise<void>;
-  /** Starts the stopped server again, with the same ports and streams. */
+  /** Restarts a stopped server with the same ports and streams. */
   restart(): Promise<void>;
 }
 
 export interface NatsServerOptions {
-  /** Folder for the streams and the configuration. It is created if it is missing. */
+  /** The folder that stores the streams and the configuration file. Created if it doesn't exist. */
   readonly folder: string;
   /** Additional lines for the configuration file. */
   readonly configuration?: readonly string[];
 }
 
-/** Path of the program `nats-server`, or undefined if it is not installed. */
+/** Returns the path of the `nats-server` binary, or undefined if it isn't installed. */
 export function natsServerBinary(): string | undefined {
   const folders = [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin', '/usr/local/bin'];
   return folders
@@ -40,9 +40,9 @@ export function natsServerBinary(): string | undefined {
 }
 
 /**
- * Starts a NATS server with JetStream on free ports of 127.0.0.1. It ends together with this process.
+ * Starts a NATS server with JetStream, listening on free ports on 127.0.0.1. The server is killed when this process exits.
  *
- * @throws if `nats-server` is not installed, or with the server's output if it does not start
+ * @throws if `nats-server` isn't installed or fails to start. A startup error includes the server's output
  */
 export async function startNatsServer({
   folder,

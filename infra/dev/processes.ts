@@ -10,7 +10,7 @@ import { createServer } from 'node:net';
 import { waitAtMost } from '../../shared/lib/async.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 
-/** The command line of a running process, with spaces between its words, or `''` if there is no such process. */
+/** Returns a process's command line as a space-separated string, or `''` if the process doesn't exist. */
 export function commandLine(pid: number): string {
   if (existsSync('/proc/self/cmdline')) {
     try {
@@ -22,7 +22,7 @@ export function commandLine(pid: number): string {
   return ps(['-o', 'command=', '-p', String(pid)]).trim();
 }
 
-/** Sends a signal to a process, and first to those that it has started, directly or through others. */
+/** Sends a signal to all of a process's descendants, and then to the process itself. */
 export function signalTree(ancestor: number, signal: NodeJS.Signals): void {
   const all = listProcesses();
   const found = [ancestor];
@@ -33,12 +33,12 @@ export function signalTree(ancestor: number, signal: NodeJS.Signals): void {
     try {
       process.kill(pid, signal);
     } catch {
-      // It has ended.
+      // The process has already exited.
     }
   }
 }
 
-/** The id and the parent's id of every process. */
+/** Lists the pid and parent pid of every process. */
 export function listProcesses(): [pid: number, parent: number][] {
   if (existsSync('/proc/self/stat')) {
     return readdirSync('/proc')
@@ -55,7 +55,7 @@ export function listProcesses(): [pid: number, parent: number][] {
 function readParent(pid: string): number {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
-    // The name in parentheses may contain spaces. The state and the parent's id come after it.
+    // Skip past the parenthesized process name, which may contain spaces. The next fields are the state and the parent pid.
     return Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[1]);
   } catch {
     return 0;
@@ -66,16 +66,17 @@ function ps(args: readonly string[]): string {
   return spawnSync('ps', args, { encoding: 'utf8' }).stdout ?? '';
 }
 
-/** Below the ports that operating systems give to outgoing connections, one of which could take ours before its server listens. */
+/** Stay below the ephemeral port range. Otherwise an outgoing connection could take our port before the server listens. */
 const PORTS = { from: 12_000, to: 32_768, tries: 100 };
 
 /**
- * Finds a free TCP port on 127.0.0.1. No other call gets it while this process lives, not even in another process.
+ * Finds a free TCP port on 127.0.0.1, and reserves it until this process exits. No other call to `freePort` will return the same
+ * port, even in another process.
  *
- * The server may listen only seconds later, or restart. So we hold the UDP port with the same number as a lock, which leaves the
- * TCP port free, and which the system releases however this process ends.
+ * The reservation matters because the server may take seconds to start listening, or may restart. As a lock, we bind the UDP port
+ * with the same number. That leaves the TCP port free, and the operating system releases the lock even if we crash.
  *
- * @param wanted check only this port, and reject if it is taken
+ * @param wanted a specific port to reserve. If it is taken, the promise rejects
  */
 export async function freePort(wanted = 0): Promise<number> {
   for (let tries = 1; ; tries += 1) {
@@ -96,12 +97,12 @@ export async function freePort(wanted = 0): Promise<number> {
 
 const LOG_TAIL_CHARS = 4000;
 
-/** Resolves when a server has written `ready` to standard error. If it exits first, rejects with the end of that output. */
+/** Resolves once a server prints the text `ready` to stderr. If the server exits first, rejects with the tail of its output. */
 export function untilReady(name: string, child: ChildProcess, ready: string): Promise<void> {
   return new Promise((resolve, reject) => {
     let tail = '';
     child.once('error', reject);
-    // At 'exit', the reason may still be in the pipe.
+    // Wait for 'close' rather than 'exit', because the error message may still be in the pipe when 'exit' fires.
     child.once('close', (code, signal) => {
       reject(new Error(`${name} did not start (${signal ?? code}):\n${tail}`));
     });
@@ -114,15 +115,15 @@ export function untilReady(name: string, child: ChildProcess, ready: string): Pr
 
 type Stop = () => Promise<void> | void;
 
-/** Graceful shutdown: stops everything that was started, in reverse order, after Ctrl-C, a signal or an error. */
+/** Stops everything that was started, in reverse order. Used to shut down gracefully after Ctrl-C, a signal or an error. */
 export interface Shutdown {
-  /** Registers how to stop something that was started. */
+  /** Registers a callback that stops a resource. */
   add(name: string, stop: Stop): void;
-  /** Stops everything. A second call waits for the first. */
+  /** Runs all the stop callbacks. Later calls just wait for the first call to finish. */
   run(): Promise<void>;
 }
 
-/** After this time, continue with the next one. */
+/** How long to wait for each stop callback before moving on to the next. */
 const STOP_TIMEOUT_MS = 10_000;
 
 export function createShutdown(onFailure: (name: string, error: unknown) => void): Shutdown {

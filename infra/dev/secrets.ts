@@ -4,17 +4,17 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { signJwt } from '../../shared/lib/jwt.ts';
 
 interface LocalSecrets {
-  /** Signs bearer tokens (HS256). */
+  /** The secret for signing bearer tokens (HS256). */
   readonly authSecret: string;
-  /** Signs the requests of the job `http.request` (Standard Webhooks). */
+  /** The Standard Webhooks secret that `http.request` jobs sign their requests with. */
   readonly webhookSecret: string;
-  /** Is part of the link that signs the developer in. */
+  /** The token in the dashboard's sign-in link. */
   readonly devToken: string;
 }
 
 const SECRET_BYTES = 32;
 
-/** Reads the secrets of this checkout and creates missing ones. They are stored, so that tokens stay valid after a restart. */
+/** Reads this checkout's secrets, generating any that are missing. They are saved so that tokens survive a restart. */
 export function localSecrets(file: string): LocalSecrets {
   const stored = existsSync(file)
     ? (JSON.parse(readFileSync(file, 'utf8')) as Partial<LocalSecrets>)
@@ -35,14 +35,14 @@ export function signingKey(): string {
 }
 
 export interface TokenClaims {
-  /** Name of the user or worker in the event log. */
+  /** The name that identifies the user or worker in the event log. */
   readonly subject: string;
-  /** See `shared/lib/names.ts`. */
+  /** The token's scopes. See `shared/lib/names.ts` for the valid names. */
   readonly scopes: readonly string[];
   readonly days: number;
-  /** The allowed queues; undefined: all. */
+  /** The queues that the token can access. If undefined, it can access all queues. */
   readonly queues?: readonly string[] | undefined;
-  /** The names or ids of the allowed apps; undefined: all that have the secret. */
+  /** The names or ids of the apps that accept the token. If undefined, every app with the same secret accepts it. */
   readonly apps?: readonly string[] | undefined;
 }
 

@@ -1,6 +1,6 @@
 /**
- * `npm start`: runs the shop of docs/examples/tea-shop/ on this machine, or the service without it. It is `wrangler dev`
- * under the launcher of `leasehold dev`, with secrets.
+ * `npm start` runs the demo shop in docs/examples/tea-shop/ locally, or just the service with `--empty`. It generates secrets and
+ * runs `wrangler dev` through the same launcher as `leasehold dev`.
  */
 import { cpSync, openSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,7 +20,7 @@ import { localSecrets, localToken } from './secrets.ts';
 import { openStateFolder, ROOT, writePrivateFile } from './state-folder.ts';
 import type { StateFolder } from './state-folder.ts';
 
-/** Used if it is free. Otherwise another port is chosen. */
+/** The preferred port. If it is taken, a free port is used instead. */
 const DEFAULT_PORT = 8787;
 const START_POLL_MS = 200;
 const CRON_MS = 60_000;
@@ -41,13 +41,13 @@ Environment
 
 Data and secrets are in .leasehold/. To start again from scratch, delete that folder.`;
 
-/** What `npm start` runs. */
+/** An app that `npm start` can run: either the demo shop or the standalone service. */
 interface App {
   readonly databaseName: string;
-  /** Where Leasehold is mounted, and where its dashboard is. */
+  /** The URL path where Leasehold is mounted. `dashboard` is the dashboard's path. */
   readonly path: string;
   readonly dashboard: string;
-  /** For the `curl` command. */
+  /** Returns the job to enqueue in the example `curl` command. */
   firstJob(origin: string): object;
 }
 
@@ -120,14 +120,14 @@ async function choosePort(option: string | undefined): Promise<number> {
 
 async function start(port: number, app: App): Promise<void> {
   const { env } = process;
-  // The Worker would reject it later, with less to read.
+  // Validate the URL now. The Worker would also reject an invalid URL, but with a less helpful message.
   if (env['DATABASE_URL']) parseConnectionString(env['DATABASE_URL']);
   const state = openStateFolder();
   const { workerVariables, workerStorage, workerLog } = state;
   const command = [
     join(ROOT, 'node_modules/.bin/wrangler'),
     'dev',
-    '--env=', // the settings at the top of wrangler.toml
+    '--env=', // use the top-level settings in wrangler.toml
     '--ip=127.0.0.1',
     `--port=${port}`,
     `--env-file=${workerVariables}`,
@@ -152,16 +152,16 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
   const settings = Object.entries({
     LEASEHOLD_AUTH_SECRET: secrets.authSecret,
     WEBHOOK_SECRETS: secrets.webhookSecret,
-    // Allow only receivers on this machine.
+    // Only allow webhooks to be sent to this machine.
     WEBHOOK_HOSTS: THIS_MACHINE,
   });
   const lines = settings.map(([name, value]) => `${name}='${value}'\n`);
   writePrivateFile(state.workerVariables, lines.join(''));
   writePrivateFile(state.workerLog, '');
-  // The timer of the last run may belong to another database.
+  // Delete the previous run's timer, because it may belong to a different database.
   rmSync(state.workerStorage, { recursive: true, force: true });
   return {
-    // Wrangler stays offline, and keeps its own settings and logs in this checkout.
+    // The last three variables keep wrangler offline, and make it store its settings and logs inside this checkout.
     variables: {
       LEASEHOLD_DEV: '1',
       LEASEHOLD_DEV_TOKEN: secrets.devToken,
@@ -177,7 +177,7 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
       writePrivateFile(state.authorization, `authorization: Bearer ${token}\n`);
       await waitForWorker(url, token, signal);
       lock.note({ url, server: { pid, command: commandLine(pid) } });
-      // `wrangler dev` does not run cron triggers by itself.
+      // Trigger the cron handler ourselves, because `wrangler dev` doesn't run cron triggers.
       const runCron = () => fetch(`${origin}/cdn-cgi/handler/scheduled`).catch(() => undefined);
       setInterval(() => void runCron(), CRON_MS).unref();
       const workflow = app === SHOP ? await openShop(url, token) : undefined;
@@ -198,7 +198,10 @@ async function waitForWorker(url: string, token: string, signal: AbortSignal): P
   }
 }
 
-/** Returns the id of the workflow to look at first. The unique keys keep a restart from opening the shop again. */
+/**
+ * Enqueues the demo's initial jobs, and returns the id of the workflow that the banner links to. Unique keys prevent duplicates
+ * after a restart.
+ */
 async function openShop(url: string, token: string): Promise<string> {
   const client = createClient({ url, token });
   const order = { customer: 'robinson', crates: 6 };
@@ -210,7 +213,10 @@ async function openShop(url: string, token: string): Promise<string> {
   return id;
 }
 
-/** The page of the chat is built into the state folder, so that the example stays clean. */
+/**
+ * Builds the chat page and returns the shop's wrangler arguments. The output goes in the state folder, to keep build files out of
+ * the example.
+ */
 function prepareShop({ path }: StateFolder): string[] {
   const example = join(ROOT, 'docs/examples/support-agent');
   const assets = join(path, 'shop');
@@ -232,7 +238,7 @@ function prepareShop({ path }: StateFolder): string[] {
   ];
 }
 
-/** The text that `npm start` prints when everything is ready. The `curl` command can be pasted into a shell. */
+/** Returns the message that `npm start` prints when it is ready, including a `curl` command to copy and paste. */
 function banner(
   app: App,
   origin: string,
@@ -240,9 +246,9 @@ function banner(
   { state, database }: Local,
   workflow: string | undefined,
 ): string {
-  // curl reads the token from a file, so that it does not appear in the shell history or the list of processes.
+  // Have curl read the token from a file, to keep it out of the shell history and the process list.
   const authorization = `-H @${quoted(state.authorization)}`;
-  // The link works only with a database on this machine.
+  // The sign-in link only works if the database is on this machine.
   const signIn = isLoopback(new URL(database.url).hostname)
     ? `Open the dashboard (this link signs you in):\n\n  ${origin}${app.dashboard}/sign-in?token=${devToken}`
     : `Open ${origin}${app.dashboard}, and sign in with the token in ${state.authorization}`;

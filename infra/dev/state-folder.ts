@@ -1,4 +1,4 @@
-/** The folder `.leasehold/`, with the files of a local run and the lock that allows only one. */
+/** Manages the `.leasehold/` folder, which holds a local run's files and the lock that prevents concurrent runs. */
 import {
   existsSync,
   linkSync,
@@ -14,12 +14,12 @@ import { fileURLToPath } from 'node:url';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import { commandLine, signalTree } from './processes.ts';
 
-/** The top of this repository, or of the installed package. */
+/** The root folder of this repository, or of the installed package. */
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
 type Versions = Readonly<Record<string, string>>;
 
-/** Reads a `package.json`, by default that of Leasehold. */
+/** Reads the `package.json` in `folder`, which defaults to Leasehold's root. */
 export function readManifest(folder = ROOT): {
   readonly version: string;
   readonly dependencies: Versions;
@@ -29,7 +29,7 @@ export function readManifest(folder = ROOT): {
   return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as never;
 }
 
-/** Returns the top of the monorepo that the app is in, or else the app's own folder. */
+/** Returns the root of the app's monorepo, or the app's folder if it isn't in a monorepo. */
 export function findWorkspace(app: string): string {
   for (let folder = app; ; folder = dirname(folder)) {
     if (isWorkspace(folder) && listsMember(folder, app)) return folder;
@@ -37,7 +37,10 @@ export function findWorkspace(app: string): string {
   }
 }
 
-/** A project may just lie below another one's workspace. The first folder of its path is enough to tell. */
+/**
+ * True if the workspace's patterns cover the app, since a project can sit inside a workspace's folder without being a member.
+ * Comparing the first path segment is good enough.
+ */
 function listsMember(top: string, app: string): boolean {
   const file = ['pnpm-workspace.yaml', 'package.json'].find((name) => existsSync(join(top, name)));
   const text = readFileSync(join(top, file ?? ''), 'utf8');
@@ -46,33 +49,36 @@ function listsMember(top: string, app: string): boolean {
   return patterns.includes(first) || /[\s"'](?:\.\/)?[\w-]*\*/.test(patterns);
 }
 
-/** Returns whether this folder is the top of a monorepo. */
+/** True if this folder is the root of a monorepo. */
 export function isWorkspace(folder: string): boolean {
   if (existsSync(join(folder, 'pnpm-workspace.yaml'))) return true;
   const manifest = join(folder, 'package.json');
   return existsSync(manifest) && /"workspaces"\s*:\s*[[{]/.test(readFileSync(manifest, 'utf8'));
 }
 
-/** The files and folders of `npm start` in this repository, or of `leasehold dev` in an app. */
+/** The paths used by `npm start` in this repository, or by `leasehold dev` in an app. */
 export type StateFolder = ReturnType<typeof openStateFolder>;
 
-/** Creates `.leasehold/`, which git ignores. Other users can open it, because one may run Postgres. Secrets are private. */
+/**
+ * Creates `.leasehold/` and makes Git ignore it. The folder is world-readable, because Postgres may run as another user. Files
+ * that contain secrets are readable only by their owner.
+ */
 export function openStateFolder(root = ROOT) {
   const path = join(root, '.leasehold');
   mkdirSync(path, { recursive: true, mode: 0o755 });
   writeFileSync(join(path, '.gitignore'), '*\n');
   return {
     path,
-    /** Ids of the running processes. With them, the next run can clean up after a run that was killed. */
+    /** The lock file. It records this run's process ids, so that the next run can clean up if this one is killed. */
     lock: join(path, 'running.json'),
     secrets: join(path, 'secrets.json'),
-    /** The bearer token of this run as a header line, for `curl -H @file`. Mode 600. */
+    /** This run's bearer token, formatted as an HTTP header for `curl -H @file`. Mode 600. */
     authorization: join(path, 'authorization'),
-    /** The connection settings for `psql`, with the password, so that it is not on a command line. Mode 600. */
+    /** Connection settings for `psql`, which keep the password off the command line. Mode 600. */
     databaseService: join(path, 'pg_service.conf'),
     postgres: join(path, 'postgres'),
     postgresLog: join(path, 'postgres.log'),
-    /** The settings and secrets of the service, for wrangler. Mode 600. */
+    /** The env file that passes the service's settings and secrets to wrangler. Mode 600. */
     workerVariables: join(path, 'worker.env'),
     /** Where wrangler stores the service's timer. */
     workerStorage: join(path, 'worker'),
@@ -80,15 +86,15 @@ export function openStateFolder(root = ROOT) {
   };
 }
 
-/** Returns the token that `leasehold dev` has created for the app in this folder, if there is one. */
+/** Returns the token that `leasehold dev` created for the app in this folder, if any. */
 export function readDevToken(root: string): string | undefined {
   const file = join(root, '.leasehold', 'authorization');
   if (!existsSync(file)) return undefined;
-  // `npm start` writes a JWT to the same file.
+  // Match only the dev token's format, because `npm start` writes a JWT to the same file.
   return /^authorization: Bearer ([\w-]{43})$/m.exec(readFileSync(file, 'utf8'))?.[1];
 }
 
-/** Writes a file with mode 600. It deletes an old file first, because that would keep its mode. */
+/** Writes a file with mode 600. Deletes any existing file first, because overwriting it would keep its old mode. */
 export function writePrivateFile(file: string, text: string): void {
   rmSync(file, { force: true });
   writeFileSync(file, text, { mode: 0o600 });
@@ -96,25 +102,25 @@ export function writePrivateFile(file: string, text: string): void {
 
 interface KnownProcess {
   readonly pid: number;
-  /** Its command line. Another process may have the same id later. */
+  /** The process's command line, which lets us detect that its pid has been reused. */
   readonly command: string;
 }
 
 interface Holder extends KnownProcess {
-  /** Address of the API of `npm start`, as soon as that is running. */
+  /** The API's URL. Set by `npm start` once the API is running. */
   readonly url?: string;
-  /** The wrangler of `npm start`, which continues if the run is killed. */
+  /** The wrangler process spawned by `npm start`. It keeps running if `npm start` is killed. */
   readonly server?: KnownProcess;
-  /** The database of `leasehold dev`, as soon as that is migrated. */
+  /** The database's URL. Set by `leasehold dev` once the migrations have run. */
   readonly databaseUrl?: string;
 }
 
-/** Allows only one run per folder. The lock file contains the process id, to recognise a run that was killed. */
+/** A lock that allows only one run per folder. The lock file contains the holder's pid, so that stale locks can be detected. */
 export interface RunLock {
-  /** Stores more about this run in the lock file. */
+  /** Adds details about this run to the lock file. */
   note(facts: Pick<Holder, 'url' | 'server' | 'databaseUrl'>): void;
   release(): void;
-  /** The run that has the lock, if this one has only joined it. */
+  /** The run that holds the lock. Only set if the current run joined that run instead of taking the lock. */
   readonly first?: {
     readonly pid: number;
     readonly databaseUrl: string;
@@ -126,13 +132,13 @@ const HOLDER_CHECK_MS = 250;
 
 class LockedError extends Error {}
 
-/** Takes the lock, or waits until the `leasehold dev` that has it offers its database. */
+/** Takes the lock. If another `leasehold dev` holds it, waits for that run's database to be ready and shares it instead. */
 export async function joinOrLock(file: string, print: (line: string) => void): Promise<RunLock> {
   for (; ; await webTimer.sleep(HOLDER_CHECK_MS)) {
     try {
       return takeRunLock(file, print);
     } catch (error) {
-      // `npm start` shares nothing.
+      // Fail if the holder is `npm start` (which sets `url`), because it doesn't share its database.
       if (!(error instanceof LockedError) || readJsonFile<Holder>(file)?.url !== undefined)
         throw error;
     }
@@ -148,11 +154,11 @@ export async function joinOrLock(file: string, print: (line: string) => void): P
 }
 
 /**
- * Takes the lock. If an earlier run was killed, its server is ended here. Its Postgres is stopped later, by
- * `stopLeftoverPostgres`.
+ * Takes the lock. If the previous run was killed, this also kills the wrangler process that it left behind. Its Postgres server
+ * is stopped later, by `stopLeftoverPostgres`.
  *
- * @param print receives a line if the server of an earlier run was ended
- * @throws if another run has the lock
+ * @param print called with a message if a leftover wrangler process was killed
+ * @throws if another run holds the lock
  */
 export function takeRunLock(file: string, print: (line: string) => void): RunLock {
   for (;;) {
@@ -201,7 +207,10 @@ function create(file: string, holder: Holder): boolean {
   }
 }
 
-/** The apps of a monorepo start together. None may see half a file, and take it for that of a killed run. */
+/**
+ * Writes the lock file atomically. Apps in a monorepo start at the same time, and an app that read a partially written file would
+ * mistake it for a stale lock.
+ */
 function write(file: string, holder: Holder, publish: (draft: string, file: string) => void): void {
   const draft = `${file}.${process.pid}`;
   writePrivateFile(draft, JSON.stringify(holder));
@@ -212,7 +221,7 @@ function write(file: string, holder: Holder, publish: (draft: string, file: stri
   }
 }
 
-/** Returns `undefined` if the file is missing or incomplete. */
+/** Reads and parses a JSON file. Returns `undefined` if the file is missing or invalid. */
 export function readJsonFile<Shape>(file: string): Shape | undefined {
   try {
     return JSON.parse(readFileSync(file, 'utf8')) as Shape;

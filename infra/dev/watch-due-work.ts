@@ -1,7 +1,7 @@
 /**
- * Notices due work that nobody takes under `leasehold dev`. A dev server may load the app only for a request, and it may have
- * no scheduler. So this calls `POST /v1/wake`. If that doesn't help, it tells the developer. `checkVariables` notices an
- * app that has not got the variables of `dev`.
+ * Watches for due jobs that no worker is claiming during `leasehold dev`. This happens because a dev server may load the app only
+ * when a request arrives, and may have no scheduler. The watcher calls `POST /v1/wake`, and prints advice if that doesn't help.
+ * `checkVariables` detects when the app didn't receive the environment variables that `dev` set.
  */
 import http from 'node:http';
 import https from 'node:https';
@@ -16,19 +16,25 @@ import { webTimer } from '../../shared/lib/web-ports.ts';
 interface WatchOptions {
   readonly databaseUrl: string;
   readonly schema?: string | undefined;
-  /** Of Leasehold in the app, on this machine. */
+  /** The local URL where the app serves Leasehold. */
   readonly url: string;
   readonly token: string;
   readonly print: (line: string) => void;
 }
 
 const PAUSE_MS = 1500;
-/** A first request may have to wait for the compiler. */
+/** The timeout for a wake request. It is long because the dev server may have to compile the app first. */
 const WAKE_MS = 30_000;
-/** After so many calls for one queue, the developer gets advice. A server that is still starting gives no response. */
+/**
+ * How many wake requests to send for a queue before printing advice. The limit is higher for requests that get no response,
+ * because the server may still be starting.
+ */
 const MAX_CALLS = { responded: 4, silent: 20 };
 
-/** A worker polls every 2 s. Pauses, limits, busy workers and workers that pull are reasons to wait. */
+/**
+ * Finds queues with work that has been due for more than 2 s, which is a worker's polling interval. Ignores jobs that are waiting
+ * for a good reason: the queue is paused, is at a limit, has busy workers, or is served by pull workers.
+ */
 const WAITING = `
   with queues as (select * from leasehold.due_queues($1, 1))
   select queue, exists (select from queues where workers > 0) as is_busy from (
@@ -38,14 +44,14 @@ const WAITING = `
     select queue from leasehold.schedules where paused_at is null and next_slot_at < now() - interval '2 s'
   ) waiting limit $1`;
 
-/** Runs until `ended` aborts. Never rejects. */
+/** Polls for unclaimed work and wakes the app, until `ended` aborts. Never rejects. */
 export async function watchDueWork(options: WatchOptions, ended: AbortSignal): Promise<void> {
   const pool = new pg.Pool({ connectionString: options.databaseUrl, max: 1 });
   pool.on('error', () => undefined);
   const waitingSql = inSchema(WAITING, options.schema);
   const calls = new Map<string, typeof MAX_CALLS>();
   for (; !ended.aborted; await pause(webTimer, PAUSE_MS, ended)) {
-    // The app may just be resetting its database.
+    // Ignore query errors, because the app may be in the middle of resetting its database.
     const { rows } = await pool
       .query<{ queue: string; is_busy: boolean }>(waitingSql, [MAX_WAKE_QUEUES])
       .catch(() => ({ rows: [] }));
@@ -67,7 +73,7 @@ export async function watchDueWork(options: WatchOptions, ended: AbortSignal): P
   await pool.end();
 }
 
-/** Returns the status, or undefined without a response. */
+/** Sends a wake request. Returns the HTTP status, or undefined if there was no response. */
 async function wake(
   options: WatchOptions,
   queues: readonly string[],
@@ -78,7 +84,10 @@ async function wake(
   return (await callApp(app, '/v1/wake', signal, { queues, next_due_at: new Date(0) }))?.status;
 }
 
-/** Only the apps know which path has which schema. So this asks the one at `url` for the others, and falls back on it. */
+/**
+ * Finds the app that uses `options.schema`. We don't know which path serves which schema, so we ask the app at `url` for the
+ * other apps' paths and check each one. Falls back to `url` if none matches.
+ */
 async function findApp(options: WatchOptions, signal: AbortSignal): Promise<WatchOptions> {
   type Session = { schema?: string; other_apps?: { path: string }[] };
   const ask = async (app: WatchOptions) =>
@@ -94,8 +103,8 @@ async function findApp(options: WatchOptions, signal: AbortSignal): Promise<Watc
 }
 
 /**
- * Sends a GET, or a POST if there is a body. Returns undefined without a response. A dev server on this machine signs its own
- * certificate, which `fetch` would reject.
+ * Sends a GET, or a POST if there is a body. Returns undefined if there is no response. Uses Node's HTTP client, because `fetch`
+ * would reject a local dev server's self-signed certificate.
  */
 function callApp(
   { url, token }: WatchOptions,
@@ -127,8 +136,8 @@ function advise(queue: string, url: string, status: number | undefined): string 
 }
 
 /**
- * Tries the token as soon as the app responds. Asking the app finds each tool that filters variables, also one that does it
- * inside of its process. Never rejects.
+ * Checks that the app received our environment variables, by trying the dev token as soon as the app responds. Asking the app
+ * directly detects any tool that filters variables, even if it does so in-process. Never rejects.
  */
 export async function checkVariables(options: WatchOptions, ended: AbortSignal): Promise<void> {
   const { url, print } = options;
@@ -137,13 +146,13 @@ export async function checkVariables(options: WatchOptions, ended: AbortSignal):
     if (body === undefined) continue;
     if (/"code":"(?:unauthenticated|config_invalid)"/.test(body))
       print(`the app at ${url} rejected the dashboard sign-in link. ${FILTERED}`);
-    // Vite and others clear the terminal when they start, and the first link with it.
+    // Print the link again, because Vite and other dev servers clear the terminal when they start.
     else if (body.includes('"scopes"')) printLink(options);
     return;
   }
 }
 
-/** Prints the link that signs the developer in. */
+/** Prints the dashboard's sign-in link. */
 export function printLink({ url, token, print }: Omit<WatchOptions, 'databaseUrl'>): void {
   print(`the dashboard: ${url}/sign-in?token=${token}`);
 }

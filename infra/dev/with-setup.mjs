@@ -1,6 +1,5 @@
-// Installs the packages if necessary, builds the dashboard, and runs a script with the project's own version of Node.
-// This file is plain JavaScript without imports from npm, because it runs before anything is installed. It works with any
-// Node from version 20.
+// Installs dependencies if necessary, builds the dashboard, and runs a script with the project's pinned version of Node. This
+// file runs before anything is installed, so it is plain JavaScript and imports no npm packages. It works on Node 20 and later.
 //
 //   node infra/dev/with-setup.mjs <script> [arguments]
 
@@ -17,7 +16,7 @@ const BUILD_DASHBOARD = 'infra/build-dashboard.ts';
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))));
 const modules = join(root, 'node_modules');
-// Not the file in `.bin`. Windows would need a shell for that, which splits a path at its spaces.
+// Use the real binary rather than the `.bin` shim. On Windows the shim needs a shell, which would split paths at spaces.
 const node = join(modules, 'node/bin', process.platform === 'win32' ? 'node.exe' : 'node');
 
 const [script, ...args] = process.argv.slice(2);
@@ -27,11 +26,14 @@ if (Number(process.versions.node.split('.')[0]) < OLDEST_NODE) {
 }
 const reason = whyInstall();
 if (reason !== undefined) install(reason);
-// The command line does not need the dashboard, and should start fast.
+// Skip the dashboard build for the CLI, which doesn't need it and should start quickly.
 if (script !== BUILD_DASHBOARD && !script.startsWith('infra/cli/')) buildDashboard();
 run(join(root, script), args);
 
-/** Compares the installed packages with the lock file. File times are not reliable after a copy, a clone or a checkout. */
+/**
+ * Returns the reason why an install is needed, or undefined if it isn't. Compares installed versions with the lockfile, because
+ * file timestamps are unreliable after a copy, clone or checkout.
+ */
 function whyInstall() {
   const installedFile = join(modules, '.package-lock.json');
   if (!existsSync(installedFile)) return 'node_modules is missing';
@@ -41,7 +43,7 @@ function whyInstall() {
   for (const [path, entry] of Object.entries(wanted)) {
     if (path === '') continue;
     const present = installed[path];
-    if (present === undefined && entry.optional) continue; // for another platform
+    if (present === undefined && entry.optional) continue; // a package for another platform
     if (present?.version !== entry.version) return `${path} differs from package-lock.json`;
   }
   return undefined;
@@ -91,7 +93,7 @@ function run(file, rest) {
     env: { ...process.env, PATH: `${join(modules, '.bin')}${delimiter}${process.env.PATH ?? ''}` },
   });
   for (const signal of FORWARDED) process.on(signal, () => void child.kill(signal));
-  // npm sends a signal only to its shell. The shell ends, and we don't get the signal. So watch the parent process.
+  // Stop the script if our parent exits. npm signals only the shell that it spawned, so the signal never reaches us.
   const parent = process.ppid;
   if (process.env.npm_lifecycle_event !== undefined) {
     setInterval(() => {

@@ -1,10 +1,10 @@
-// `leasehold dev` loads this file into every Node process of the app, through NODE_OPTIONS. A Worker does not see the
-// environment, and wrangler passes on only some of it. So this file gives wrangler our variables, however it is started.
+// `leasehold dev` preloads this file into each of the app's Node processes through NODE_OPTIONS. A Worker can't read the process
+// environment, and wrangler forwards only part of it. So this file injects our variables, no matter how wrangler is started.
 const Module = require('node:module');
 
 const { argv, env } = process;
 const WRANGLER = /wrangler-dist[\\/]cli\.js$/;
-// `dev` has set each name that the app has for its database. Wrangler reads those of Hyperdrive itself.
+// Find every variable that `dev` pointed at the database. Skip the Hyperdrive variables, which wrangler reads itself.
 const databases = Object.keys(env).filter(
   (name) => env[name] === env.DATABASE_URL && !name.includes('_HYPERDRIVE_'),
 );
@@ -12,14 +12,15 @@ const ours = [...databases, 'LEASEHOLD_DEV', 'LEASEHOLD_DEV_TOKEN', 'LEASEHOLD_U
   .filter((name) => env[name])
   .map((name) => [name, env[name]]);
 
-// `wrangler dev` gets them as arguments. They are added inside the process, where the list of processes does not show them.
-// In `wrangler deploy --env dev`, the word is the value of an option.
+// Pass the variables to `wrangler dev` as arguments. Adding them in-process keeps them out of the process list. Ignore the word
+// "dev" if it is an option's value, as in `wrangler deploy --env dev`.
 const isDev = argv.some((word, at) => word === 'dev' && !argv[at - 1]?.startsWith('-'));
 if (WRANGLER.test(argv[1] ?? '') && isDev) {
   for (const [name, value] of ours) argv.push('--var', `${name}:${value}`);
 }
 
-// Cloudflare's Vite plugin and the adapters of frameworks use wrangler as a library. Both functions only serve local runs.
+// Cloudflare's Vite plugin and framework adapters use wrangler as a library, so patch the two functions that they call. Both are
+// used only for local runs.
 const { load } = Module.prototype;
 Module.prototype.load = function (file) {
   load.call(this, file);

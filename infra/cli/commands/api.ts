@@ -1,11 +1,12 @@
 /**
- * `leasehold api <call>`: each call of the HTTP API as a command. Nothing here names a call, so a new `operation()` needs no edit.
+ * `leasehold api <call>` exposes every HTTP API call as a command. The commands are derived from the API's definitions, so adding
+ * an `operation()` requires no change here.
  *
- * - The name of the call is the command: `putQueue` becomes `put-queue`.
- * - The parts of its path are the arguments: `put-queue <queue>`.
- * - Each field of its query or body is an option: `max_attempts` becomes `--max-attempts`. `--body` takes all fields as JSON.
+ * - The call's name becomes the command name: `putQueue` becomes `put-queue`.
+ * - Path parameters become arguments: `put-queue <queue>`.
+ * - Query and body fields become options: `max_attempts` becomes `--max-attempts`. `--body` accepts all fields as JSON.
  *
- * The command converts texts to the types of the fields, and rejects unknown and missing fields. The service checks the values.
+ * The command converts each string to its field's type, and reports unknown or missing fields. The service validates the values.
  */
 import { InvalidArgumentError, Option } from 'commander';
 import type { Command } from 'commander';
@@ -41,14 +42,14 @@ const JSON_HELP = 'JSON, @file, or - for standard input';
 
 const CALLS = OPERATIONS.map((call) => ({ call, fields: readFields(call) }));
 
-/** Adds one subcommand for each call, under the headings of the OpenAPI document. */
+/** Adds a subcommand for each API call, grouped by OpenAPI tag. */
 export function addCalls(api: CliCommand): void {
   api.usage('<call> [arguments] [options]').addHelpText('after', HELP);
   api.configureHelp({ showGlobalOptions: true, subcommandTerm: callTerm });
   for (const { call, fields } of CALLS) addCall(api.commandsGroup(`${call.tag}:`), call, fields);
 }
 
-/** Prints the calls: as the help of `api`, or with `--json` as a list. */
+/** Lists the API calls by printing the help for `leasehold api`, or a JSON list with `--json`. */
 export function listCalls(cli: Cli, api: CliCommand): void {
   const calls = OPERATIONS.map(({ id, route, summary }) => ({ name: dashed(id), route, summary }));
   cli.print({ calls }, () => `${api.helpInformation()}${HELP}\n`);
@@ -58,7 +59,7 @@ function addCall(api: CliCommand, call: DescribedCall, fields: readonly Field[])
   const command = api.command(dashed(call.id)).summary(call.summary);
   command.description(`${call.summary}. ${call.description}`);
   const params = Object.keys(call.params ?? {});
-  // An argument named `job` also takes a short id.
+  // Name a job id argument `job`, so that `runs` also accepts a short id for it.
   for (const name of params) {
     const isJob = name === 'id' && /^\/v1\/(jobs|dead-jobs|leases)\//.test(call.path);
     command.argument(`<${isJob ? 'job' : dashed(name)}>`);
@@ -84,7 +85,7 @@ function dashed(name: string): string {
   return name.replaceAll(/_|(?=[A-Z])/g, '-').toLowerCase();
 }
 
-/** Such as `put-queue <queue>`. */
+/** Formats a command's name and arguments, such as `put-queue <queue>`. */
 function callTerm(command: Command): string {
   const args = command.registeredArguments.map((argument) => `<${argument.name()}>`);
   return [command.name(), ...args].join(' ');
@@ -100,7 +101,7 @@ function helpText({ route, access, example }: DescribedCall, command: CliCommand
 
 type Schema = z.core.JSONSchema.JSONSchema;
 
-/** A field of the query or the body. */
+/** A query parameter or a field of the request body. */
 interface Field {
   readonly name: string;
   readonly option: Option;
@@ -109,7 +110,7 @@ interface Field {
   readonly isNullable: boolean;
 }
 
-/** How a value is written: `texts` is a repeated option, and `time` may also be `2h` or `yesterday`. */
+/** How a value is entered on the command line. `texts` is a repeatable option. `time` also accepts `2h` or `yesterday`. */
 type Kind = 'text' | 'texts' | 'number' | 'boolean' | 'time' | 'json' | 'job';
 
 function readFields({ query, body }: DescribedCall): Field[] {
@@ -137,7 +138,7 @@ function readFields({ query, body }: DescribedCall): Field[] {
   });
 }
 
-/** The alternatives of a schema, each with one type. */
+/** Splits a union schema into its alternatives, each of which has a single type. */
 function toForms(schema: Schema | boolean | undefined): Schema[] {
   if (typeof schema !== 'object') return [];
   const { anyOf, ...shared } = schema;
@@ -148,13 +149,13 @@ function toForms(schema: Schema | boolean | undefined): Schema[] {
 function toKind({ type, format, items }: Schema, isQuery: boolean): Kind {
   if (type === 'integer' || type === 'number') return 'number';
   if (type === 'boolean') return 'boolean';
-  // A query asks about the past. In a body, `--run-at 2h` must not mean two hours ago.
+  // Relative times point to the past, so only queries accept them. In a body, `--run-at 2h` would mean two hours ago.
   if (type === 'string') return format === 'date-time' && isQuery ? 'time' : 'text';
   const takesTexts = !Array.isArray(items) && toForms(items).some((one) => one.type === 'string');
   return takesTexts ? 'texts' : 'json';
 }
 
-/** What the help says about the value of a field. */
+/** Returns the help text that describes which values a field accepts. */
 function describe(name: string, kind: Kind, form: Schema): string | undefined {
   if (kind === 'boolean') return `set to true; for false, use --no-${dashed(name)}`;
   if (kind === 'texts') return 'repeatable';
@@ -176,9 +177,9 @@ function checkNumber(text: string, isNullable: boolean): string {
 }
 
 /**
- * Joins `--body` and the options to the fields of a call.
+ * Merges `--body` and the individual options into the call's input.
  *
- * @throws {CliError} for an unknown or a missing field
+ * @throws {CliError} if a field is unknown, or a required field is missing
  */
 async function readInput(
   terminal: Terminal,
@@ -218,7 +219,7 @@ async function toValue(
   return kind === 'number' ? Number(value) : value;
 }
 
-/** The service cannot check these: with an empty part or `..`, the request would go to another path. */
+/** Validates path parameters. The service can't, because an empty value or `..` would send the request to another route. */
 function checkPath({ params = {} }: DescribedCall, path: Readonly<Record<string, unknown>>): void {
   for (const [name, schema] of Object.entries(params)) {
     const problem = schema.safeParse(path[name]).error?.issues[0];
@@ -233,7 +234,7 @@ async function sendJson(cli: Cli, call: DescribedCall, input: object): Promise<v
     signal,
   });
   const response = (value ?? {}) as JsonObject;
-  // A script has to notice that its job was not changed.
+  // Exit with a nonzero code if the job wasn't changed, so that scripts can detect it.
   const { outcome } = response;
   if ('results' in response && typeof outcome === 'string' && outcome in OUTCOME_TEXTS)
     cli.endWith(outcome === 'not_found' ? EXIT.notFound : EXIT.failed);
@@ -244,7 +245,7 @@ async function sendJson(cli: Cli, call: DescribedCall, input: object): Promise<v
   });
 }
 
-/** Sends a GET whose response is not JSON. It prints a text as it is, and each message of a stream as one line of JSON. */
+/** Sends a GET whose response isn't JSON. Prints plain text as is, and an event stream as one JSON line per message. */
 async function sendRaw(cli: Cli, call: DescribedCall, input: object): Promise<void> {
   const { signal, out } = cli.terminal;
   const { url, authorization } = connect(cli.connection());
@@ -279,8 +280,8 @@ function failConnection(cause: unknown): never {
 }
 
 /**
- * Sorts the fields of a value like those of `model`, with any others last. Postgres sorts fields by their length, but a schema
- * begins with the important ones, such as the name.
+ * Puts the fields of `value` in the same order as in `model`, with any extra fields last. Postgres orders JSON keys by length,
+ * whereas our schemas list the most important fields, such as the name, first.
  */
 function sortLike(model: JsonValue | undefined, value: JsonValue): JsonValue {
   if (Array.isArray(model) && Array.isArray(value)) {
@@ -293,10 +294,13 @@ function sortLike(model: JsonValue | undefined, value: JsonValue): JsonValue {
   );
 }
 
-/** The width for tables if the output is no terminal. */
+/** The table width to use when the output isn't a terminal. */
 const DEFAULT_COLUMNS = 160;
 
-/** Writes any response for people: each list of objects under its name, and then the other fields, one per line. */
+/**
+ * Formats a response as readable text. Lists of objects come first, each under its name, followed by the remaining fields, one
+ * per line.
+ */
 function responseText(response: JsonObject, width = DEFAULT_COLUMNS): string {
   const lists: string[] = [];
   const rest: Record<string, JsonValue> = {};
@@ -308,7 +312,7 @@ function responseText(response: JsonObject, width = DEFAULT_COLUMNS): string {
   return [...lists, facts(flatten(rest))].filter(Boolean).join('\n');
 }
 
-/** A table if it fits, and otherwise one paragraph for each item. Both leave out fields without a value. */
+/** Formats items as a table, or as one paragraph per item if the table would be too wide. Omits empty fields. */
 function listText(items: readonly JsonObject[], width: number): string {
   const rows = items.map((item) => new Map(flatten(item).filter(([, text]) => text !== '')));
   const titles = new Set(rows.flatMap((row) => [...row.keys()]));
@@ -322,7 +326,7 @@ function listText(items: readonly JsonObject[], width: number): string {
 }
 
 /**
- * Lists the fields of an object with their values as text. The keys of a payload are untrusted, so names are escaped.
+ * Flattens an object into pairs of field name and text. The names are escaped, because payload keys are untrusted input.
  *
  * @example flatten({ dead: { count: 2 }, tags: ['a', 'b'] }) // [['dead.count', '2'], ['tags', 'a, b']]
  */

@@ -1,4 +1,4 @@
-/** The command `enqueue`. The options of the job derive from the API's schemas, so a new job option needs no edit here. */
+/** The `enqueue` command. Its job options are derived from the API's schemas, so a new option requires no change here. */
 import { Option } from 'commander';
 import * as z from 'zod';
 
@@ -39,10 +39,10 @@ safely. The id must be a UUID version 7 that was created today.`;
 
 const SCHEMAS = createOptionSchemas(z.array, fields).request;
 
-/** The options of a job, with the field names of the API. */
+/** A job's options, keyed by their API field names. */
 type JobFields = { [Name in keyof typeof SCHEMAS]?: z.input<(typeof SCHEMAS)[Name]> };
 
-/** The name of each value and a description, for the help. A field without an entry gets a general text. */
+/** Each option's value placeholder and description for `--help`. Unlisted fields get a generic description. */
 const HELP: Readonly<Record<string, readonly [value: string, description: string]>> = {
   priority: ['class', 'which jobs start first'],
   max_attempts: ['n', "maximum attempts; overrides the queue's setting"],
@@ -110,17 +110,17 @@ async function enqueue(
   else await printWhenEnded(cli, stored.id, options.wait);
 }
 
-/** Picks the options of a job from the values of the command. */
+/** Extracts the job's options from the parsed command-line options. */
 function toJobFields(options: object): JobFields {
   const values = new Map<string, unknown>(Object.entries(options));
   const entries = OPTIONS.map(([name, option]) => [name, values.get(option.attributeName())]);
   return Object.fromEntries(entries.filter(([, value]) => value != null)) as JobFields;
 }
 
-/** Warns on standard error if the app does not define a job type. A token that may not read gets no warning. */
+/** Warns on standard error if the app doesn't define the job type. Does nothing if the token lacks read access. */
 async function warnOfUnknownType(cli: Cli, type: string): Promise<void> {
   if (cli.json) return;
-  // The job is stored by now, so the command must not fail.
+  // Ignore errors here. The job has already been stored, so the command must not fail.
   const { api } = cli.client();
   const known = await api.listJobTypes({}).catch(() => undefined);
   const warning = getTypeWarning(type, known?.types ?? []);
@@ -137,10 +137,10 @@ function storedText({ terminal }: Cli, job: ApiResult<'enqueueJob'>): string {
 }
 
 /**
- * Creates the option for a field. The service checks what the option cannot check.
+ * Creates the command-line option for an API field. Any validation that the option can't do is left to the service.
  *
- * `max_attempts` becomes `--max-attempts`. `retry_for_seconds` becomes `--retry-for`, and takes a duration. A list or an
- * object becomes a singular that can be repeated: `--tag`, `--header`.
+ * `max_attempts` becomes `--max-attempts`. `retry_for_seconds` becomes `--retry-for`, and takes a duration. A list or an object
+ * becomes a repeatable option with a singular name, such as `--tag` or `--header`.
  */
 function createOption(name: string, schema: z.ZodType): Option {
   const rules = z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' });

@@ -32,10 +32,10 @@ interface ListOptions extends PageOptions {
   readonly until?: string;
 }
 
-/** The longest `--wait`, in seconds. */
+/** The maximum value of `--wait`, in seconds. */
 export const MAX_WAIT = 24 * 60 * 60;
 const MAX_LIMIT = 100_000;
-/** A search for a rare word would otherwise read all jobs. */
+/** Limits the number of requests per search. Otherwise, searching for a rare word would scan every job. */
 const MAX_SEARCH_REQUESTS = 5;
 
 const LIST_EXAMPLES = `
@@ -139,7 +139,7 @@ Example
     .runs(cancel, { takesKey: true });
 };
 
-/** Reads `--state queued,scheduled`. The option may also be repeated. */
+/** Parses a comma-separated list such as `--state queued,scheduled`. The option can also be repeated. */
 function addStates(text: string, earlier: JobState[] = []): JobState[] {
   const states = text.split(',') as JobState[];
   if (states.every((state) => JOB_STATES.includes(state))) return [...earlier, ...states];
@@ -225,7 +225,7 @@ async function listJobs(cli: Cli, words: readonly string[], options: ListOptions
   cli.note(`${start} use --all, or --cursor ${cursor}`);
 }
 
-/** Long-polls until a job has ended or the time is up. Then prints the job, and sets the exit code by its state. */
+/** Long-polls until the job ends or the wait times out. Then prints the job and sets the exit code based on its state. */
 export async function printWhenEnded(
   cli: Cli,
   id: string,
@@ -240,7 +240,7 @@ export async function printWhenEnded(
     const wait = Math.min(left, MAX_WAIT_SECONDS);
     const job = await client.api.getJob({ id, wait }, { signal });
     if (job === undefined) throw notFound(`job ${id}`);
-    // A job that needs a person may take days, so don't wait for it.
+    // Treat an escalated job as ended, because a person may take days to decide on it.
     const hasEnded = !isPending(job.state) && job.state !== 'running';
     if (!hasEnded && now() < until) continue;
     if (job.state !== 'succeeded') cli.endWith(hasEnded ? EXIT.failed : EXIT.timeUp);

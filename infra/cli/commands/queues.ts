@@ -1,4 +1,4 @@
-/** The commands for queues: `status`, `pause` and `resume`. */
+/** The queue commands: `status`, `pause` and `resume`. */
 import type { CappedCount } from '../../../shared/lib/fields.ts';
 import { describeDelays, describeWait } from '../../../shared/health/wait-reason.ts';
 import type { QueueOverview, SwitchedQueue } from '../../../shared/queues/schemas.ts';

@@ -1,4 +1,4 @@
-/** The commands `retry` and `rerun`. */
+/** The `retry` and `rerun` commands. */
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import { resolveMatching, toDryRun } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
@@ -98,9 +98,9 @@ interface RetryOptions {
 }
 
 /**
- * Retries dead jobs: those with the given ids, or those that match a filter.
+ * Retries dead jobs, selected either by id or by a filter.
  *
- * @throws {CliError} if it is unclear which jobs are meant, or how many
+ * @throws {CliError} if the selection is ambiguous, or the number of jobs isn't confirmed
  */
 async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): Promise<void> {
   const { queue, type, tag, expect, dryRun, yes } = options;
@@ -167,7 +167,7 @@ async function rerun(cli: Cli, id: string, options: { readonly reason?: string }
   cli.print(added, () => `Added job ${added.id}, which replaces ${id}.\n`);
 }
 
-/** An ordinary retry replays the branch that the handler has taken. These two options can change it. */
+/** Warns about `--anyway` and `--from-step`. Unlike a normal retry, they can send the handler down a different branch. */
 function warn(cli: Cli, { anyway, fromStep }: RetryOptions): void {
   if (anyway === true)
     cli.note(
@@ -179,7 +179,7 @@ function warn(cli: Cli, { anyway, fromStep }: RetryOptions): void {
     );
 }
 
-/** The number of matching jobs, confirmed by the person or by `--yes`. */
+/** Returns the number of matching jobs, after asking the user to confirm it. `--yes` skips the prompt. */
 async function agreedCount(
   cli: Cli,
   yes: boolean | undefined,
@@ -223,7 +223,7 @@ function reportDryRun(cli: Cli, seen: DryRun): void {
   });
 }
 
-/** The errors of the matching jobs, so that the person sees whether the filter takes too much. */
+/** Summarizes the matching jobs' errors, so that the user can tell whether the filter is too broad. */
 function errorsText({ count, errors }: DryRun): string {
   const lines = errors.map(
     ({ count: jobs, message, fingerprint }) => `${jobs} × ${message || fingerprint}`,
@@ -233,7 +233,7 @@ function errorsText({ count, errors }: DryRun): string {
   return lines.map((line) => `  ${printable(line)}\n`).join('');
 }
 
-/** If some of the jobs could not be changed, the exit code says so, because a script has to notice it. */
+/** Prints the result. Sets a nonzero exit code if any job couldn't be retried, so that scripts can detect it. */
 function report(cli: Cli, result: ActionResponse): void {
   const others = result.results.filter(({ outcome }) => outcome !== 'retried');
   cli.print(result, () => {

@@ -1,4 +1,4 @@
-/** The commands that set an app up and check it, from `init` to `doctor`. */
+/** The commands for setting up and checking an app, such as `init`, `migrate` and `doctor`. */
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -96,7 +96,8 @@ Examples
         const { env, err } = cli.terminal;
         const { dev } = await import('../../dev/dev.ts');
         const print = (line: string): void => err(`· ${line}\n`);
-        // Not `terminal.folder`: `npm run` calls scripts in the top folder of the app, wherever the person is.
+        // Use `process.cwd()` rather than `terminal.folder`, because `npm run` runs scripts in the app's root folder, no matter
+        // which subfolder the user typed the command in.
         cli.endWith(
           await dev({
             command,
@@ -187,9 +188,9 @@ Examples
         const { applied } = await migrate({ connectionString, schema, log, lockTimeoutSeconds });
         cli.print({ applied }, () => 'The Leasehold tables are up to date.\n');
       } catch (error) {
-        // An error of the driver can contain the connection string.
+        // Redact the driver's error, because it can contain the connection string.
         const failure = new DatabaseFailure(error, { redact: createRedactor(connectionString) });
-        // The remedy for a missing privilege is that of an app, not of a migration.
+        // Skip the standard advice for a missing privilege (42501), because it applies to apps and not to migrations.
         const remedy = failure.sqlState === '42501' ? undefined : getRemedy(failure);
         const text = remedy === undefined ? failure.message : `${failure.message}. ${remedy}`;
         throw rejected('migration_failed', `The migration failed: ${text}`);
@@ -211,12 +212,12 @@ Example
   leasehold supabase https://abc.supabase.co/functions/v1/leasehold > supabase/migrations/20270101000001_wake.sql`,
     )
     .runs(async (cli, url: string, { schema = 'leasehold' }: DatabaseOptions) => {
-      // The address becomes a literal in SQL, so it may only have plain characters.
+      // The URL is inserted into a SQL string literal, so allow only characters that need no escaping.
       if (!/^https?:\/\/[\w.-]+(?::\d+)?(?:\/[\w.~-]+)+\/?$/.test(url))
         throw usageError(
           'Pass the URL of the function, such as https://abc.supabase.co/functions/v1/leasehold.',
         );
-      // The request has the secret. Plain http is only for the names of a local Supabase.
+      // Each request carries the secret, so allow unencrypted HTTP only for the hostnames of a local Supabase.
       if (/^http:\/\/(?!(?:127\.0\.0\.1|localhost|host\.docker\.internal|kong)[:/])/.test(url))
         throw usageError(
           'The URL must begin with https://, because each request carries your CRON_SECRET.',
@@ -368,7 +369,7 @@ interface AdoptOptions extends DatabaseOptions {
   readonly force?: boolean;
 }
 
-/** A row of `leasehold.adopt`. */
+/** A row returned by `leasehold.adopt`. */
 interface Adoption {
   readonly outcome: 'adopted' | 'more' | 'unchanged' | 'in_use';
   readonly previous: string | null;
@@ -422,7 +423,7 @@ async function renameApp(
 }
 
 const MIGRATE = 'This database has no Leasehold tables, or old ones. Run: npx leasehold migrate';
-/** By SQLSTATE. */
+/** Advice to show for database errors, keyed by SQLSTATE. */
 const REMEDIES: Readonly<Record<string, string>> = {
   '3F000': MIGRATE,
   '42883': MIGRATE,
@@ -430,7 +431,7 @@ const REMEDIES: Readonly<Record<string, string>> = {
 };
 
 interface TokenOptions {
-  /** Each entry is one scope, or several with spaces or commas between them. */
+  /** Each entry holds one or more scopes, separated by spaces or commas. */
   readonly scope?: readonly string[];
   readonly actor?: string;
   readonly queue?: readonly string[];

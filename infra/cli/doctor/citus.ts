@@ -24,7 +24,7 @@ const PROBLEMS = {
   ],
 } as const;
 
-/** Checks this node of a Citus cluster. Any other database gets no finding. */
+/** Checks this node of a Citus cluster. Returns no findings if the database doesn't use Citus. */
 export async function checkCitus(query: Query): Promise<Finding[]> {
   const check = 'database.citus';
   if ((await query(`select from pg_extension where extname = 'citus'`)).length === 0) return [];

@@ -8,33 +8,33 @@ import { ROOT } from '../../dev/state-folder.ts';
 
 const CONNECT_TIMEOUT_MS = 20_000;
 const STATEMENT_TIMEOUT_MS = 30_000;
-/** A check soon stops waiting for a lock, because other sessions would have to wait behind it. */
+/** Keep lock waits short, because other sessions can queue up behind a check that is waiting for a lock. */
 const LOCK_TIMEOUT_MS = 2000;
 
 export type Query = <Row extends pg.QueryResultRow>(
   text: string,
   values?: readonly unknown[],
-  /** Settings of Postgres for this query only. */
+  /** Postgres settings that apply only to this query. */
   settings?: Readonly<Record<string, string>>,
 ) => Promise<Row[]>;
 
-/** The SQLSTATE with which a query has failed. */
+/** Returns the SQLSTATE of a failed query. */
 export function getSqlState(error: unknown): string | undefined {
   return error instanceof DatabaseFailure ? error.sqlState : undefined;
 }
 
-/** The database session for the checks. */
+/** The database session that the checks run in. */
 export interface DoctorDatabase {
-  /** User, host and database; no password. */
+  /** The user, host and database name, for display. Never includes the password. */
   readonly description: string;
   readonly query: Query;
   readonly close: () => Promise<void>;
 }
 
 /**
- * Opens a session. It takes every URL that `pg` takes, also one without a password.
+ * Opens a database session. Accepts any URL that `pg` accepts, including URLs without a password.
  *
- * @throws {DatabaseFailure} if the connection fails. Queries throw it too
+ * @throws {DatabaseFailure} if the connection fails. Failed queries throw the same error type
  */
 export async function openDatabase(connectionString: string): Promise<DoctorDatabase> {
   const redact = createRedactor(connectionString);
@@ -51,16 +51,18 @@ export async function openDatabase(connectionString: string): Promise<DoctorData
       connectionTimeoutMillis: CONNECT_TIMEOUT_MS,
       application_name: 'leasehold doctor',
     });
-    // If the connection breaks between two queries, the next query reports it.
+    // Ignore connection errors between queries, because the next query will report the failure.
     opened.on('error', () => undefined);
     await opened.connect().catch((error: unknown) => {
-      // After a failed login, the server may still wait for a password, which would keep this process alive.
+      // Close the socket after a failed login. The server may still be waiting for a password, and the open connection would keep
+      // this process alive.
       void opened.end();
       throw error;
     });
     return opened;
   });
-  // Behind a pooler, a setting of the session would stay for the app. So each query has a transaction with local settings.
+  // Run each query in its own transaction, with transaction-local settings. Behind a pooler, session-level settings would leak
+  // into the app's connections.
   const query: Query = (text, values = [], settings = {}) =>
     safely(async () => {
       await client.query('begin');
@@ -80,7 +82,7 @@ export async function openDatabase(connectionString: string): Promise<DoctorData
   };
 }
 
-/** Reads the connection from the file that `npm start` writes for `psql`. */
+/** Builds a connection string from the service file that `npm start` writes for `psql`. */
 export function localDatabaseUrl(): string | undefined {
   const file = join(ROOT, '.leasehold', 'pg_service.conf');
   if (!existsSync(file)) return undefined;

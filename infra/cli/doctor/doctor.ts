@@ -1,4 +1,4 @@
-/** `leasehold doctor`: checks the settings here, then the service (service.ts) and its database (schema.ts, tables.ts). */
+/** `leasehold doctor` checks the configuration (this file), the service (service.ts) and the database (schema.ts, tables.ts). */
 import { DatabaseFailure, getRemedy } from '../../../shared/database/errors.ts';
 import { inSchema } from '../../../shared/database/in-schema.ts';
 import { parseConfig } from '../../../shared/lib/config.ts';
@@ -17,10 +17,10 @@ import { checkDatabaseClock, checkHealth, checkService, checkWork } from './serv
 import { checkPlans, checkRetention, checkSpace, checkVacuum } from './tables.ts';
 
 /**
- * Runs all checks for which it has the settings. If a check itself fails, that is a finding too, so that the other checks still
- * run.
+ * Runs every check whose required settings are available. If a check throws, the error is reported as a finding and the remaining
+ * checks still run.
  *
- * @param envFile file with the variables of the deployment
+ * @param envFile a file containing the deployment's environment variables
  */
 export async function runChecks(
   cli: Cli,
@@ -37,9 +37,9 @@ export async function runChecks(
       : await guarded('service', checkService(connection, terminal.now));
   const url = settings['DATABASE_URL'] || (isLocal ? localDatabaseUrl() : undefined);
   const database = await databaseFindings(url, settings, terminal.now, schema);
-  // The service and the database both know the last tick. Report it only once.
+  // Both the service checks and the database checks report the last tick, so drop the duplicate.
   const hasTick = service.some(({ check }) => check === 'service.tick');
-  // Both know the problems too. The database sees all queues, whatever the token allows.
+  // Health problems are duplicated too. Keep the database's findings, because the token may not cover every queue.
   const hasHealth = database.some(({ check }) => check === 'database.health');
   return [
     ...checkConfig(settings),
@@ -96,7 +96,7 @@ async function checkDatabase(query: Query, settings: Settings, now: () => number
     findings.push(...(await guarded(name, check(query))));
   await run('database.clock', () => checkDatabaseClock(query, now));
   await run('database.schema', checkSchema);
-  // The other checks need a valid schema.
+  // The remaining checks need a valid schema.
   if (findings.find(({ check }) => check === 'database.schema')?.status !== 'ok') return findings;
   await run('database.environment', () => checkEnvironment(query, settings));
   await run('database.replication', checkReplication);
@@ -130,9 +130,9 @@ function connectionOrReason(cli: Cli): Connection | string {
   }
 }
 
-/** Checks the variables that Leasehold itself reads. The app checks the options in its code when it starts. */
+/** Checks the environment variables that Leasehold reads. Options set in code are validated when the app starts. */
 function checkConfig(settings: Settings): Finding[] {
-  // Without the secret, these are not the variables of a deployment.
+  // If the secret is missing, assume that we weren't given the deployment's environment.
   if (!settings['LEASEHOLD_AUTH_SECRET']) {
     return [
       skipped(
@@ -153,7 +153,7 @@ function checkConfig(settings: Settings): Finding[] {
   }
 }
 
-/** Checks to which environment the database belongs, and whether an app of another one uses it. */
+/** Checks which environment owns the database, and whether an app from a different environment is using it. */
 async function checkEnvironment(query: Query, settings: Settings): Promise<Finding> {
   const check = 'database.environment';
   const canRead = await query(
@@ -168,7 +168,7 @@ async function checkEnvironment(query: Query, settings: Settings): Promise<Findi
   if (!row?.name) {
     return ok(check, 'the database has no environment yet, so copies of it cannot be detected');
   }
-  // NODE_ENV is left out, because it describes the shell of the doctor and not the app.
+  // Ignore NODE_ENV, because here it describes the shell that runs `doctor` rather than the app.
   const stated =
     settings['LEASEHOLD_ENVIRONMENT'] || settings['VERCEL_TARGET_ENV'] || settings['VERCEL_ENV'];
   const other = stated && stated !== row.name ? stated : row.rejected;

@@ -1,11 +1,11 @@
 /** The result of one check. */
 export interface Finding {
-  /** Name of the check, such as `service.reachable`. These names are public, because scripts depend on them. */
+  /** The check's name, such as `service.reachable`. These names are public API, because scripts depend on them. */
   readonly check: string;
-  /** `skipped`: the check did not run, and `found` says why. */
+  /** If the status is `skipped`, the check didn't run, and `found` says why. */
   readonly status: 'ok' | 'warn' | 'fail' | 'skipped';
   readonly found: string;
-  /** What to do; undefined if there is nothing to do. */
+  /** The suggested fix, or undefined if no action is needed. */
   readonly todo?: string;
 }
 

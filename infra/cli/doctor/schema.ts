@@ -1,4 +1,4 @@
-/** Checks the schema and its roles, and whether the database is replicated or restored. */
+/** Checks the schema and its roles, and looks for problems caused by replication or by a restore. */
 import { getRemedy, READ_ONLY, WRONG_SETTING } from '../../../shared/database/errors.ts';
 import type { Routines } from '../../../shared/database/routines.ts';
 import {
@@ -24,7 +24,7 @@ const MIN_TIMEOUT_MS = 5000;
 
 type Installed = Routines['schema_version']['row'];
 
-/** Checks whether the schema of the database fits this code. */
+/** Checks whether the database schema is compatible with this version of the code. */
 export async function checkSchema(query: Query): Promise<Finding[]> {
   const [server] = await query<{
     number: number;
@@ -67,7 +67,7 @@ export async function checkSchema(query: Query): Promise<Finding[]> {
       fail('database.schema', 'the schema does not match any Leasehold release', START_AGAIN),
     ];
   const release = readRelease();
-  // A newer release may have removed routines and indexes that this code knows.
+  // If the schema is newer than this code, don't require our routines and indexes, because some may have been removed.
   const isNewer = found.version > release.version;
   return [
     server.number < OLDEST_POSTGRES * 10_000
@@ -86,7 +86,7 @@ export async function checkSchema(query: Query): Promise<Finding[]> {
   ];
 }
 
-/** The settings that `leasehold.schema_version` does not reject, because they may be temporary or deliberate. */
+/** Reports risky settings that `leasehold.schema_version` tolerates because they may be temporary or deliberate. */
 async function settingsFinding(query: Query): Promise<Finding> {
   const check = 'database.settings';
   const [row] = await query<{ is_read_only: boolean; lossy: string | null }>(
@@ -101,9 +101,12 @@ async function settingsFinding(query: Query): Promise<Finding> {
   return ok(check, `DateStyle, isolation level and encoding are correct${lossy}`);
 }
 
-/** What docs/run/database-requirements.md advises. The defaults of Postgres work, so they get a remark, and no warning. */
+/**
+ * Checks the recommendations in docs/run/database-requirements.md. The Postgres defaults are acceptable, so they produce a note
+ * rather than a warning.
+ */
 async function operationFindings(query: Query): Promise<Finding[]> {
-  // `reset_val`, because the doctor sets its own time-outs.
+  // Read `reset_val` rather than the current value, because `doctor` overrides the timeouts for its own queries.
   const rows = await query<{ name: string; value: string }>(
     `select name, reset_val as value from pg_settings
      union all select 'in_use', sum(numbackends)::text from pg_stat_database
@@ -183,7 +186,7 @@ async function routineFinding(query: Query, found: Installed, release?: Release)
     : warn(check, 'SQL functions were changed, either manually or by a Postgres upgrade', MIGRATE);
 }
 
-/** An index may be missing after a manual repair, or invalid because building it concurrently was interrupted. */
+/** Checks for indexes that are missing (after a manual repair, say) or invalid (after an interrupted concurrent build). */
 async function indexFinding(query: Query, wanted: readonly string[]): Promise<Finding> {
   const check = 'database.indexes';
   const rows = await query<{ name: string; valid: boolean }>(
@@ -202,7 +205,7 @@ async function indexFinding(query: Query, wanted: readonly string[]): Promise<Fi
   return ok(check, `all ${rows.length} indexes are valid`);
 }
 
-/** Triggers protect the event log: each of its tables must reject update, delete and truncate. */
+/** Checks that each event log table has enabled triggers that reject update, delete and truncate. */
 async function logFinding(query: Query): Promise<Finding> {
   const check = 'database.event_log';
   const rows = await query<{ name: string }>(
@@ -226,7 +229,7 @@ async function logFinding(query: Query): Promise<Finding> {
 
 const RESTORE_RIGHTS = 'Run "npx leasehold migrate". It restores the privileges of each role.';
 
-/** The same as `leasehold.role_holders` and `leasehold.role_grants`, which only the owner may call. */
+/** Duplicates `leasehold.role_holders` and `leasehold.role_grants`, because only the owner may call those functions. */
 const ROLE_GRANTS = `holders as (
     select t.attname::text as role, t.attnum, a.grantee from pg_attribute t, aclexplode(t.attacl) a
     where t.attrelid = 'leasehold.roles'::regclass and a.privilege_type = 'REFERENCES'
@@ -241,14 +244,14 @@ function grantService(user: string): string {
   return `As the owner, run: select leasehold.grant_role('service', '${user.replaceAll("'", "''")}');`;
 }
 
-/** Lists who has which rights in this database, and checks that the tables are closed. */
+/** Lists each user's privileges in this database, and checks that only the owner can access the tables directly. */
 export async function checkRoles(query: Query): Promise<Finding[]> {
   return [await rolesFinding(query), await closedFinding(query), await ownFinding(query)];
 }
 
 async function rolesFinding(query: Query): Promise<Finding> {
   const check = 'database.roles';
-  // Members of a group count too, and so do the roles of Postgres that open every table.
+  // Include roles inherited through a group, and the predefined Postgres roles that give access to every table.
   const rows = await query<{ name: string; rights: string; is_incomplete: boolean }>(
     `with ${ROLE_GRANTS}, rights (role, rank, grantee) as (
        select 'owner', 0, nspowner from pg_namespace where nspname = 'leasehold'
@@ -274,7 +277,7 @@ async function rolesFinding(query: Query): Promise<Finding> {
   return ok(check, rows.map(({ name, rights }) => `${name} (${rights})`).join(', '));
 }
 
-/** Checks that only the owner can use the tables, and that each right to a function comes from a role. */
+/** Checks that only the owner can access the tables, and that every function privilege comes from a Leasehold role. */
 async function closedFinding(query: Query): Promise<Finding> {
   const check = 'database.closed';
   const open = await query<{ who: string; what: string[]; is_mistake: boolean }>(
@@ -296,7 +299,7 @@ async function closedFinding(query: Query): Promise<Finding> {
      order by 1`,
   );
   if (open.length === 0) {
-    // No warning: it is the default of Postgres, and harmless on a server with one user.
+    // If any user can connect, add a note but don't warn. That is the Postgres default, and is harmless with only one user.
     const [shared] = await query<{ name: string }>(
       `select quote_ident(current_database()) as name where has_database_privilege('public', current_database(), 'connect')`,
     );
@@ -309,7 +312,7 @@ async function closedFinding(query: Query): Promise<Finding> {
     ({ who, what }) =>
       `${who} (${what.slice(0, 3).join(', ')}${what.length > 3 ? ` and ${what.length - 3} more` : ''})`,
   );
-  // Somebody may have granted a right to their own role on purpose.
+  // Fail for grants to PUBLIC or from default privileges. Other grants may be deliberate, so only warn about them.
   return (open.some(({ is_mistake }) => is_mistake) ? fail : warn)(
     check,
     `unexpected privileges: ${rights.join(', ')}`,
@@ -345,7 +348,10 @@ async function ownFinding(query: Query): Promise<Finding> {
   return ok(check, `${name} is ${as}`);
 }
 
-/** Postgres rejects updates and deletes in a published table that has no replica identity, such as a primary key. */
+/**
+ * Checks that every table has a replica identity, such as a primary key. Without one, Postgres rejects updates and deletes once
+ * the table is in a publication.
+ */
 export async function checkReplication(query: Query): Promise<Finding> {
   const check = 'database.replication';
   const tables = await query<{ name: string; is_published: boolean }>(
@@ -367,7 +373,10 @@ export async function checkReplication(query: Query): Promise<Finding> {
   );
 }
 
-/** Checks that new events come after the stored ones. Otherwise readers with a cursor skip them. */
+/**
+ * Checks that new events will sort after existing events, which a restore can break. If they don't, readers that use a cursor
+ * will skip them.
+ */
 export async function checkRestore(query: Query): Promise<Finding[]> {
   const check = 'database.restore';
   const canRead = await query(
@@ -380,7 +389,8 @@ export async function checkRestore(query: Query): Promise<Finding[]> {
        (select max(xact_id) from leasehold.outbox_events),
        (select xact_id from leasehold.maintenance where kind = 'cursor' and name = 'stats'))`,
   );
-  // No index has the highest number. The newest rows have it, or else the oldest row is above a sequence that began again.
+  // Find sequences that are behind their tables. No index gives us the highest stored value, so sample the newest rows, which
+  // normally contain it. Also check the oldest row, which reveals a sequence that was restarted.
   const behind = await query<{ name: string; stored: string }>(
     `select name, max(stored)::text as stored
      from (

@@ -1,4 +1,4 @@
-/** Checks whether the service responds, whether jobs and schedules run, and whether the clocks agree. */
+/** Checks that the service responds, that jobs and schedules are running, and that the clocks agree. */
 import type { Routines } from '../../../shared/database/routines.ts';
 import { SERVICE_API } from '../../../shared/api/dispatch.ts';
 import { decodeJwt } from '../../../shared/lib/jwt.ts';
@@ -20,10 +20,10 @@ const CLOCK = 'service.clock';
 const TIMEOUT_MS = 15_000;
 /** Warn if the token expires sooner than this. */
 const SOON_MS = 3 * 24 * 60 * 60 * 1000;
-/** HTTP dates have whole seconds. */
+/** HTTP dates are only accurate to the second. */
 const DATE_ERROR_MS = 1000;
 
-/** Checks whether the service responds, accepts the token, and fits its database. */
+/** Checks that the service responds, accepts the token, and is compatible with its database. */
 export async function checkService(
   { url, token, isDev }: Connection,
   now: () => number,
@@ -74,7 +74,7 @@ function tokenFinding(token: string, nowMs: number): Finding {
     );
   }
   const text = `${who}, valid for ${durationText(leftMs)}`;
-  // Some callers create a short token for each call. So warn only about tokens that are older.
+  // Don't warn about recently issued tokens, because some callers create a short-lived token for each call.
   return leftMs < SOON_MS && typeof iat === 'number' && nowMs - iat * 1000 > SOON_MS
     ? warn(TOKEN, text, 'Create a new one soon: leasehold token --help')
     : ok(TOKEN, text);
@@ -83,7 +83,7 @@ function tokenFinding(token: string, nowMs: number): Finding {
 function dateFinding(response: Response, sentMs: number, tookMs: number): Finding {
   const date = Date.parse(response.headers.get('date') ?? '');
   if (Number.isNaN(date)) return skipped(CLOCK, 'the response has no Date header');
-  // HTTP dates are rounded down to whole seconds, so on average they are half a second behind.
+  // Add half a second, which is the average error from rounding HTTP dates down to whole seconds.
   return clockFinding(
     CLOCK,
     'the service',
@@ -148,7 +148,7 @@ function tryFetch(url: string, headers: Record<string, string>): Promise<Respons
 
 const MAX_JOBS = 20;
 
-/** Compares the clock of the database with the clock of this machine. */
+/** Compares the database's clock with this machine's clock. */
 export async function checkDatabaseClock(query: Query, now: () => number): Promise<Finding> {
   const before = now();
   const [row] = await query<{ ms: string }>(
@@ -160,14 +160,14 @@ export async function checkDatabaseClock(query: Query, now: () => number): Promi
   return clockFinding('database.clock', 'the database', ahead, (after - before) / 2);
 }
 
-/** Checks for ticks that stopped, and for rows on which Postgres fails. */
+/** Checks that ticks are still running, and lists jobs that were quarantined because their rows cause Postgres errors. */
 export async function checkWork(query: Query): Promise<Finding[]> {
   const [tick] = await query<{ at: Date | null; now: Date }>(
     `select leasehold.last_maintenance('tick') as at, clock_timestamp() as now`,
   );
   const nowMs = tick?.now.getTime() ?? 0;
   const broken = await query<Routines['quarantined_jobs']['row']>(
-    // Jobs that no worker knows have no SQLSTATE. `checkHealth` names them.
+    // Select only errors with a SQLSTATE. That excludes jobs with an unknown type, which `checkHealth` reports.
     'select job_id, error_code, message, retry_at from leasehold.quarantined_jobs(1000) where length(error_code) = 5 limit $1',
     [MAX_JOBS],
   );
@@ -185,7 +185,7 @@ export async function checkWork(query: Query): Promise<Finding[]> {
   ];
 }
 
-/** Reports the problems that the dashboard names. */
+/** Reports the same health problems that the dashboard shows. */
 export async function checkHealth(query: Query): Promise<Finding[]> {
   const rows = await query<{ problems: Problems }>('select leasehold.problems()');
   return rows.flatMap(({ problems }) => toFindings('database.health', problems));
@@ -198,10 +198,10 @@ function toFindings(check: string, { at, problems }: Problems): Finding[] {
   );
 }
 
-/** Twice the default pause between two ticks. */
+/** Warn if the last tick is older than this, which is twice the default interval between ticks. */
 const LATE_MS = 2 * 60 * 60 * 1000;
 
-/** Checks whether ticks still run. If they stop, no other check notices it. */
+/** Checks that ticks are still running. No other check would notice if they stopped. */
 function checkTick(check: string, lastAt: string | null, nowMs: number): Finding {
   if (lastAt === null) {
     return warn(
@@ -227,11 +227,11 @@ const REMEDY =
   'If it is off by a day, job ids are rejected.';
 
 /**
- * Compares another clock with the clock of this machine.
+ * Compares a remote clock with this machine's clock.
  *
- * @param whose name of the other machine, such as "the database"
- * @param aheadMs how far the other clock is ahead; negative if it is behind
- * @param errorMs measuring error of `aheadMs`
+ * @param whose what to call the remote machine, such as "the database"
+ * @param aheadMs how far ahead the remote clock is; negative if it is behind
+ * @param errorMs the margin of error in `aheadMs`
  */
 function clockFinding(check: string, whose: string, aheadMs: number, errorMs: number): Finding {
   const off = Math.max(0, Math.abs(aheadMs) - errorMs);

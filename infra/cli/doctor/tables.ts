@@ -1,4 +1,4 @@
-/** Checks the health of the tables: query plans, vacuum, retention and space. */
+/** Checks table health: query plans, vacuum, retention and disk usage. */
 import { durationText } from '../terminal.ts';
 import { getSqlState } from './database.ts';
 import type { Query } from './database.ts';
@@ -14,10 +14,13 @@ interface PlanNode {
 const CHECK = 'database.plans';
 const FORBIDDEN = '42501';
 const NO_PARAMETER = '42P02';
-/** Autovacuum analyzes `job_state` after this many changes, and Postgres then plans again. */
+/**
+ * Below this size, `job_state` counts as small. Autovacuum analyzes the table after this many changes, which makes Postgres
+ * replan its queries.
+ */
 const SMALL_TABLE_ROWS = 5000;
 
-/** Samples of the reads that become slow in long queues without an index. Each comes with its index. */
+/** Sample queries, each with the index it should use. Without that index, the query is slow on long queues. */
 const SAMPLES: readonly (readonly [what: string, index: string, statement: string])[] = [
   [
     'a sample claim query',
@@ -33,10 +36,13 @@ const SAMPLES: readonly (readonly [what: string, index: string, statement: strin
   ],
 ];
 
-/** Settings of `leasehold.claim`. Without them, a claim may read whole tables. */
+/** Planner settings that `leasehold.claim` must have. Without them, a claim may scan entire tables. */
 const PINNED = ['plan_cache_mode', 'enable_seqscan', 'enable_bitmapscan'];
 
-/** Explains sample queries with the settings of `leasehold.claim`. To see the claim's own plans, we would have to claim a job. */
+/**
+ * Runs EXPLAIN on sample queries, using the same planner settings as `leasehold.claim`. We use samples because we couldn't see
+ * the function's real plans without claiming a job.
+ */
 export async function checkPlans(query: Query): Promise<Finding> {
   const rows = await query<{ name: string; value: string }>(
     `select name, value from pg_proc, pg_options_to_table(proconfig) o (name, value)
@@ -52,7 +58,7 @@ export async function checkPlans(query: Query): Promise<Finding> {
     );
   }
   try {
-    // In a small table, sorting a few rows is rightly the cheapest plan. So ask only whether the index could be used.
+    // On a small table, sorting really is the cheapest plan, so disable sorts and only check that the index is usable.
     const small = await query(
       `select from pg_class where oid = 'leasehold.job_state'::regclass and reltuples < $1`,
       [SMALL_TABLE_ROWS],
@@ -108,12 +114,12 @@ function nodes(plan: PlanNode | undefined): readonly PlanNode[] {
   return plan === undefined ? [] : [plan, ...(plan.Plans ?? []).flatMap((inner) => nodes(inner))];
 }
 
-/** Limits above which the checks warn. */
+/** Warning thresholds for the vacuum checks. */
 const BOUNDS = { deadRows: 100_000, snapshotSeconds: 10 * 60 };
-/** At about 2 billion, Postgres accepts no more writes. */
+/** Warn at this transaction id age. At about 2 billion, Postgres stops accepting writes to prevent wraparound. */
 const OLD_TRANSACTION_IDS = 1_000_000_000;
 
-/** Checks whether vacuum removes dead rows, and what prevents it. */
+/** Checks that vacuum is removing dead rows, and looks for anything that is blocking it. */
 export async function checkVacuum(query: Query, bounds = BOUNDS): Promise<Finding[]> {
   return [
     await deadRows(query, bounds.deadRows),
@@ -180,7 +186,7 @@ interface Holder {
   readonly seconds: number | null;
 }
 
-/** Vacuum cannot remove rows that an open snapshot may still need. Claims stay fast, but the tables grow. */
+/** Finds old snapshots, which keep vacuum from removing dead rows. They bloat the tables, although claims stay fast. */
 async function oldSnapshots(query: Query, snapshotSeconds: number): Promise<Finding> {
   const check = 'database.old_snapshots';
   const rows = await query<Holder & Record<string, unknown>>(
@@ -230,7 +236,7 @@ async function oldIds(query: Query): Promise<Finding> {
   return warn(check, found, 'Check database.old_snapshots first. Then run: vacuum (freeze);');
 }
 
-/** Twice the longest pause between two sweeps through the old jobs. */
+/** Warn if expired data has waited longer than this, which is twice the maximum interval between retention sweeps. */
 const LATE_MS = 2 * 24 * 60 * 60 * 1000;
 const SHOWN_TABLES = 3;
 
@@ -252,7 +258,7 @@ export async function checkRetention(query: Query): Promise<Finding> {
   );
 }
 
-/** Says how much disk the tables take, with their indexes. Only the owner knows how much is too much, so it never warns. */
+/** Reports the disk space used by tables and indexes. Never warns, because only the user knows how much is too much. */
 export async function checkSpace(query: Query): Promise<Finding> {
   const tables = await query<{ name: string; size: string; total: string; database: string }>(
     `select relname::text as name, pg_size_pretty(bytes) as size, pg_size_pretty(sum(bytes) over ()) as total,

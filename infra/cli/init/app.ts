@@ -1,4 +1,4 @@
-/** What `init` finds out about an app: its packages, its package manager, its database and its way to import. */
+/** Inspects an app for `init`, to detect its packages, package manager, database and import style. */
 import { existsSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 
@@ -15,13 +15,13 @@ const LOCK_FILES = {
 const NOT_THE_APP =
   /(?:^|[/._])(?:tests?|testing|test-\w+|fixtures|spec|e2e|examples?|scripts|mocks?)[/._]/;
 const USES_POSTGRES = ['pg', 'postgres', '@prisma/client', 'kysely', 'drizzle-orm'];
-/** The oldest version of each optional peer with which its sub-path works. */
+/** Each optional peer dependency, its minimum version, and the Leasehold entry point that requires it. */
 const PEERS = [
   ['ai', '7.0.187', 'leasehold/ai'],
   ['@vercel/queue', '0.11.0', 'leasehold/vercel-queues'],
 ] as const;
 
-/** The package of a formatter, its name, its program, and the arguments with which it rewrites files. */
+/** Each formatter's package, display name, executable, and arguments for formatting files in place. */
 const FORMATTERS = [
   // `check` also sorts the imports.
   ['@biomejs/biome', 'Biome', 'biome', ['check', '--write', '--linter-enabled=false']],
@@ -31,12 +31,15 @@ const FORMATTERS = [
 
 export interface Formatter {
   readonly name: string;
-  /** The path of a script for Node. */
+  /** The path of the formatter's script, which is run with Node. */
   readonly program: string;
   readonly args: readonly string[];
 }
 
-/** Many apps check their format in CI, which new files in our style would fail. In a monorepo, the top often has the tool. */
+/**
+ * Finds the app's formatter, so that the files we create don't fail a formatting check in the app's CI. Also looks in the
+ * workspace root, where monorepos often install it.
+ */
 export function findFormatter({ folder }: Draft): Formatter | undefined {
   for (const one of [folder, findWorkspace(folder)]) {
     const manifest = readJsonFile<Manifest>(join(one, 'package.json')) ?? {};
@@ -64,17 +67,20 @@ export function findManager({ folder }: Draft): string {
   return 'npm';
 }
 
-/** With Yarn's Plug'n'Play there is no node_modules, so `npx` would not find the installed package. */
+/** Returns `npx`, or `yarn` under Yarn Plug'n'Play, which has no node_modules for `npx` to find the package in. */
 export function findRunner({ folder }: Draft): string {
   return existsSync(join(findWorkspace(folder), '.pnp.cjs')) ? 'yarn' : 'npx';
 }
 
-/** Returns the range that the app asks for. Packages that only others have brought along don't count. */
+/** Returns the app's version range for a direct dependency. Transitive dependencies are ignored. */
 export function getRange({ manifest }: Pick<Draft, 'manifest'>, name: string): string | undefined {
   return manifest.dependencies?.[name] ?? manifest.devDependencies?.[name];
 }
 
-/** Compares the installed version, or else the lowest of the app's range. False if neither is known. */
+/**
+ * True if the package's version is older than `than`. Uses the installed version, or else the lowest version in the app's range.
+ * False if neither is known.
+ */
 export function isOlder(draft: Draft, name: string, than: string): boolean {
   const installed = JSON.parse(
     readInstalled(draft.folder, `${name}/package.json`) || '{}',
@@ -83,13 +89,16 @@ export function isOlder(draft: Draft, name: string, than: string): boolean {
   return version !== undefined && version.localeCompare(than, 'en', { numeric: true }) < 0;
 }
 
-/** Reads a file of a package where Node would find it. Empty if there is none. */
+/** Reads a package's file from the nearest node_modules that has it. Returns an empty string if it isn't found. */
 export function readInstalled(folder: string, path: string): string {
   const text = readText(join(folder, 'node_modules', path));
   return text || folder === dirname(folder) ? text : readInstalled(dirname(folder), path);
 }
 
-/** Returns the extension in most relative imports of the app's TypeScript: `js`, `ts` or none. Undefined: it has no such import. */
+/**
+ * Returns the most common extension in the app's relative TypeScript imports: `js`, `ts`, or an empty string for none. Returns
+ * undefined if the app has no relative imports.
+ */
 export function findImportStyle(sources: readonly SourceFile[]): string | undefined {
   const used = sources
     .filter(({ path }) => /\.[cm]?tsx?$/.test(path) && !path.includes('generated'))
@@ -101,17 +110,20 @@ export function findImportStyle(sources: readonly SourceFile[]): string | undefi
   return [...new Set(used)].toSorted((a, b) => count(b) - count(a))[0];
 }
 
-/** Drops what an import may leave out of a path: the extension, and `/index`. */
+/** Strips the parts of a path that an import can omit: the extension and `/index`. */
 export function toModule(path: string): string {
   return path.replace(/(?:\/index)?(?:\.(?:[cm]?[jt]sx?|svelte|vue|astro))?$/, '');
 }
 
-/** Returns the sources without tests, examples and scripts. */
+/** Returns the app's source files, excluding tests, examples and scripts. */
 export function listAppSources({ sources }: Draft): SourceFile[] {
   return sources.filter(({ path }) => !NOT_THE_APP.test(path));
 }
 
-/** Returns the path to print for a page of docs/. It prefers the app's link to the package, because pnpm's real path is very long. */
+/**
+ * Returns the path to display for a page in docs/. Prefers the path through the app's node_modules/leasehold, because with pnpm
+ * the resolved path is very long.
+ */
 export function findPage(folder: string, page: string): string {
   const linked = [folder, findWorkspace(folder)]
     .map((one) => join(one, 'node_modules/leasehold/docs', page))
@@ -119,7 +131,7 @@ export function findPage(folder: string, page: string): string {
   return linked ? relative(folder, linked) : join(ROOT, 'docs', page);
 }
 
-/** What the person should know before the first start. */
+/** Returns notes that the user should read before starting the app for the first time. */
 export function listPrerequisites(draft: Draft): string[] {
   const notes = PEERS.filter(
     ([name, oldest]) => getRange(draft, name) && isOlder(draft, name, oldest),
@@ -139,7 +151,8 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `Could not tell which of these is your database: ${others.join(', ')}. Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
     );
-  // Many servers load only .env, so they would miss the URL when started without "leasehold dev".
+  // If the app has other database variables in .env, suggest that file. Many servers don't load .env.local, so they would miss
+  // the URL when started without "leasehold dev".
   const file =
     names.length === 0 && others.some((one) => one.endsWith(' .env')) ? '.env' : '.env.local';
   if (local)
@@ -150,7 +163,7 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `"leasehold dev" gives your app a new, empty database, without your tables or extensions such as vector. To use your own local one, set ${names[0]?.name ?? 'DATABASE_URL'} in ${file}.`,
     );
-  // We can't know where a migration tool takes its URL from, so we never name a command.
+  // Don't suggest a migration command, because we can't tell which database the app's migration tool would connect to.
   if (hasRemote)
     notes.push(
       'Your settings point to a remote database. If a script lets its config files override environment variables, it will still connect to that database under "leasehold dev".',

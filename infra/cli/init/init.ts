@@ -1,4 +1,4 @@
-/** `leasehold init`: shows the plan (plan.ts), asks, writes the files, and says what to type next. */
+/** `leasehold init` shows the plan (plan.ts), asks for confirmation, writes the files, and prints the next steps. */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -25,7 +25,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
     const title = cli.paint(`${action}: ${path}`, action === 'create' ? 'green' : 'yellow');
     return `${title}\n${summary.replaceAll(/^(?=.)/gm, '    ')}`;
   });
-  // Among the other notes, people overlook those that ask for an edit.
+  // List manual edits (the multiline notes) under their own heading, because they are easy to miss among other notes.
   const edits = notes.filter((note) => note.includes('\n'));
   shown.push(...notes.filter((note) => !edits.includes(note)));
   if (edits.length > 0) shown.push('', cli.paint('Manual steps:', 'yellow'), ...edits);
@@ -33,7 +33,7 @@ export async function init(cli: Cli, { yes }: { readonly yes?: boolean }): Promi
   if (!yes) {
     if (ask === undefined)
       throw usageError('Nothing has changed. To apply these changes, add --yes.');
-    // Ctrl-C gives an empty answer too, so that can't mean yes.
+    // An empty answer must mean no, because Ctrl-C also produces an empty answer.
     if (!/^y(?:es)?$/i.test((await ask('Apply these changes? [y/N] ')).trim()))
       throw rejected('declined', 'Nothing has changed.');
     if (JSON.stringify(planInit(folder)) !== JSON.stringify(plan))

@@ -1,12 +1,13 @@
 /**
- * What `leasehold init` would change in an app. Nothing here writes.
+ * Plans the changes that `leasehold init` will make to an app. This module never writes files.
  *
- * 1. `detectStack` chooses a recipe, and `findRecipe` reads its files from the page (recipes.ts).
- * 2. The files are fitted to the app: its folders, imports, server (server.ts), packages and database (app.ts), and names that
- *    it has taken. What can't be read from its files becomes a note, as do its other queues and services (services.ts).
- * 3. A Worker's configuration gets more entries.
+ * 1. `detectStack` chooses a recipe, which is a section of the docs, and `findRecipe` extracts its files (recipes.ts).
+ * 2. Those files are adapted to the app's folders, imports, server (server.ts), packages and database (app.ts), and renamed if
+ *    their names are taken. The user gets a note about anything we can't determine from the app's files, and about any other
+ *    queues and services that the app uses (services.ts).
+ * 3. For a Cloudflare Worker, the required settings are added to the wrangler configuration.
  *
- * docs/internals/package.md says what `init` may touch.
+ * See docs/internals/package.md for what `init` is allowed to change.
  */
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
 import { basename, dirname, isAbsolute, join, posix, relative, resolve } from 'node:path';
@@ -36,39 +37,39 @@ import { fitServer } from './server.ts';
 import { listPoolNotes, listServiceNotes, listWorkerNotes } from './services.ts';
 
 export interface Change {
-  /** `by hand`: the app has this file already, so the person adds the text to it. */
+  /** `by hand` means that the file already exists, so the user has to merge `text` into it. */
   readonly action: 'create' | 'edit' | 'by hand';
   readonly path: string;
   readonly text: string;
-  /** Of an edit: a line for each setting that it changes. */
+  /** For an edit, a summary with one line per changed setting. */
   readonly summary?: string;
 }
 
 export interface Plan {
   readonly stack: string;
   readonly changes: readonly Change[];
-  /** The app's own, which formats the files that are created. */
+  /** The app's formatter, which `init` runs on the files it creates. */
   readonly formatter: Formatter | undefined;
-  /** Lets the app's ESLint fit the code to its rules, such as the order of imports. */
+  /** The command that applies the app's ESLint rules, such as import order, to the new code. */
   readonly lintCommand: string | undefined;
-  /** Starts the app in development. */
+  /** The command that starts the app in development. */
   readonly command: string;
-  /** The path of the route that adds the first job. */
+  /** The path of the example route, which enqueues the first job. */
   readonly route: string;
-  /** A note with more than one line asks for an edit, and shows its code. */
+  /** Notes for the user. A multiline note describes a manual edit and includes the code to add. */
   readonly notes: readonly string[];
 }
 
 const CREATES_JOBS = /\bleasehold\(\{/;
-/** Commands that compile TypeScript, and resolve an import without an extension. */
+/** Matches dev commands that compile TypeScript and can resolve extensionless imports. */
 const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
-/** Older versions lack the entry point that the recipe uses. */
+/** Minimum framework versions. Older versions lack the entry point that our recipe uses. */
 const OLDEST = { '@tanstack/react-start': '1.132', '@solidjs/start': '2', next: '13.4' };
 
 /**
- * Plans the set-up, or returns the file in which the app has done it already.
+ * Plans the setup. If Leasehold is already set up, returns the path of the file that calls `leasehold()` instead.
  *
- * @throws {CliError} `no_recipe`, which names the page to read
+ * @throws {CliError} `no_recipe` if automatic setup isn't possible. The message points to the manual instructions
  */
 export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   if (!existsSync(join(folder, 'package.json')))
@@ -154,17 +155,20 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
       ...listResolverNotes(draft),
       ...listServiceNotes(draft),
       ...listWorkerNotes(draft),
-      ...(isWorker ? [] : listPoolNotes(draft)), // a Worker keeps no connection between requests
+      ...(isWorker ? [] : listPoolNotes(draft)), // Workers don't keep connections between requests
       `Anyone can call ${fullRoute}. Remove this example before you deploy.`,
     ],
   };
 }
 
-/** An older compiler fails on our declarations as soon as a file imports them, and with it the app's build, tests and `dev`. */
+/**
+ * Checks that the app's TypeScript is recent enough. An older compiler fails on our type declarations as soon as a file imports
+ * them, which would break the app's build, tests and `dev` script.
+ */
 function checkTypeScript(draft: Draft): void {
   const config = readText(join(draft.folder, 'tsconfig.json'));
   if (config === '') return;
-  // The smallest update, because a compiler from 5.7 on rejects the app's own use of Buffer beside an old @types/node.
+  // Suggest the smallest upgrade, because TypeScript 5.7 and later reject the app's use of Buffer if @types/node is old.
   if (isOlder(draft, 'typescript', '5.4'))
     throw rejected(
       'no_recipe',
@@ -176,10 +180,10 @@ function checkTypeScript(draft: Draft): void {
     );
 }
 
-/** The app's own script may load variables, generate code or choose a port. */
+/** Uses the app's dev script if it has one, because that script may load variables, generate code or choose a port. */
 function fitCommand(draft: Draft): void {
   const { scripts = {} } = draft.manifest;
-  // These emulate the host, so a script without them would run no job.
+  // If the recipe uses a host emulator (netlify or wrangler), the script must too. Otherwise no jobs would run.
   const emulator = /-- (netlify|wrangler) /.exec(draft.command)?.[1] ?? '';
   const names = ['dev', 'start:dev', ...(isWatchScript(scripts['start']) ? ['start'] : [])];
   const script = names.find((name) => scripts[name]?.includes(emulator));
@@ -190,7 +194,10 @@ function fitCommand(draft: Draft): void {
     );
 }
 
-/** An app that moves from another queue often has a jobs.ts, or a folder jobs/ that the new file would hide. */
+/**
+ * Renames our jobs file if the name is taken. An app that is migrating from another queue often has a jobs.ts already, or a jobs/
+ * folder that the new file would shadow.
+ */
 function fitNames(draft: Draft): void {
   const taken = new Set(draft.sources.map(({ path }) => toModule(path)));
   if (
@@ -201,9 +208,9 @@ function fitNames(draft: Draft): void {
     replace(draft, /(?<=^|\/)jobs(?=[.'])/g, 'jobs-leasehold');
 }
 
-/** The first job uses what the app has, so that nothing must be installed or updated. */
+/** Adapts the example job to the app's validation library, so that the user doesn't have to install or upgrade one. */
 function fitSchema(draft: Draft): void {
-  // These versions were the first with Standard Schema.
+  // zod 3.24 and valibot 1 are the first versions that support Standard Schema.
   if (getRange(draft, 'zod') && !isOlder(draft, 'zod', '3.24')) {
     if (isOlder(draft, 'zod', '4')) replace(draft, /z\.email\(\)/g, 'z.string().email()');
   } else if (getRange(draft, 'valibot') && !isOlder(draft, 'valibot', '1')) {
@@ -229,12 +236,12 @@ function hasTypedJobs({ files }: Draft): boolean {
   return files.some(({ path, text }) => CREATES_JOBS.test(text) && path.endsWith('ts'));
 }
 
-/** The jobs reach the database in the same way as the app, also when it is deployed. */
+/** Configures Leasehold to use the same database variable or binding as the app, so that it also works when deployed. */
 function fitDatabase(draft: Draft, isWorker: boolean): void {
   const { names } = findAppDatabase(draft.folder, {});
   const binding = names.find((one) => one.binding)?.binding;
   const variables = names.filter((one) => !one.binding).map(({ name }) => name);
-  // The type of a Worker's bindings is generated, and may not have this one.
+  // Cast `env` in a Worker, because its type is generated and may not include this binding.
   const pick = (name: string, type: string): string =>
     isWorker && hasTypedJobs(draft)
       ? `(env as unknown as { ${name}: ${type} }).${name}`
@@ -252,7 +259,7 @@ function fitDatabase(draft: Draft, isWorker: boolean): void {
     choose(pick(variables[0], 'string'));
 }
 
-/** The recipes in JavaScript have no annotations, so they would fail the type check of an app that includes such files. */
+/** Adds `@ts-nocheck` to new JavaScript files if the app uses `checkJs`, because the recipes have no type annotations. */
 function fitCheckJs(draft: Draft): void {
   const configs = ['tsconfig.json', 'jsconfig.json'].map((name) =>
     readText(join(draft.folder, name)),
@@ -265,8 +272,9 @@ function fitCheckJs(draft: Draft): void {
 }
 
 /**
- * typescript-eslint forbids comments that turn off the type check, and code without types, so the examples would fail the app's
- * lint. Other apps get no exemption, because ESLint rejects the name of a rule that it doesn't have.
+ * Adds eslint-disable comments if the app uses typescript-eslint, which would reject the examples' untyped code and their
+ * comments that suppress type checking. Other apps are left alone, because ESLint reports an error when a comment refers to an
+ * unknown rule.
  */
 function fitLinter(draft: Draft): void {
   if (
@@ -284,7 +292,7 @@ function fitLinter(draft: Draft): void {
   }));
 }
 
-/** Only an app that has the rule gets the exemption, because ESLint reports one that is not needed. */
+/** Disables `no-console` in the example, but only if the app enables that rule, because ESLint flags unused directives. */
 function fitConsoleRule(draft: Draft): void {
   const forbids = readdirSync(draft.folder)
     .filter((name) => /^(?:\.eslintrc|eslint\.config\.)/.test(name))
@@ -301,7 +309,7 @@ function fitConsoleRule(draft: Draft): void {
   }));
 }
 
-/** The default resolver of eslint-plugin-import ignores the `exports` of a package. */
+/** Returns a workaround for eslint-plugin-import, whose default resolver ignores a package's `exports` field. */
 function listResolverNotes(draft: Draft): string[] {
   if (
     !getRange(draft, 'eslint-plugin-import') ||
@@ -314,7 +322,7 @@ function listResolverNotes(draft: Draft): string[] {
   ];
 }
 
-/** The person runs it, because it must come after the lines that they add by hand. */
+/** Returns the lint command for the user to run. We can't run it ourselves, because their manual edits must come first. */
 function getLintCommand(draft: Draft, changes: readonly Change[]): string | undefined {
   if (!getRange(draft, 'eslint')) return undefined;
   const paths = changes
@@ -323,7 +331,10 @@ function getLintCommand(draft: Draft, changes: readonly Change[]): string | unde
   return `${findRunner(draft)} eslint --fix ${paths.join(' ')}`;
 }
 
-/** If the app's type for NODE_ENV lacks 'test', the comparison would not compile, and its tests may say 'testing'. */
+/**
+ * Loosens the NODE_ENV check if the app declares its own `ProcessEnv` type. A comparison with 'test' wouldn't compile if that
+ * type lacks the value, and the app's tests may use 'testing' instead.
+ */
 function fitNodeEnv(draft: Draft): void {
   if (draft.sources.some(({ text }) => /\binterface ProcessEnv\b/.test(text)))
     replace(
@@ -343,7 +354,7 @@ function fitSvelteKit(draft: Draft, route: string): void {
   const own = hooks ? read(draft.folder, hooks) : '';
   if (/\bhandle\b/.test(own)) {
     replace(draft, /^export const handle\b[^;]*;\n/gm, '');
-    // A test that imports the hooks gives them only the parts of an event that they have used so far.
+    // Use optional chaining if a test imports the hooks, because the test's mock event may not have a `url`.
     const isTested = draft.sources.some(({ text }) => /\/hooks\.server(?:\.[jt]s)?['"]/.test(text));
     const pathname = `event.url${isTested ? '?' : ''}.pathname`;
     draft.notes.push(
@@ -360,7 +371,7 @@ If a "handle" redirects or requires a login, add this line at the top of it to l
     draft.notes.push(
       `Once deployed, sleeps, retries and crons need a cron on Vercel: see ${findPage(draft.folder, draft.page)}`,
     );
-  // A function has nothing to start.
+  // Serverless recipes have no `init` hook, because there is no worker to start, so the rest doesn't apply.
   if (!draft.files.some(({ text }) => text.includes('function init('))) return;
   if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
   if (isOlder(draft, '@sveltejs/kit', '2.10.1'))
@@ -379,7 +390,8 @@ If a "handle" redirects or requires a login, add this line at the top of it to l
 
 function fitAstro(draft: Draft, route: string): void {
   if (isOlder(draft, 'astro', '5')) {
-    // It has no `isPrerendered`, so the build would run jobs. serve.js requests this path.
+    // Before version 5, Astro has no `isPrerendered`. To keep the build from running jobs, start the worker only in development
+    // or on a request to /leasehold, which serve.js sends.
     replace(
       draft,
       /!isPrerendered/g,
@@ -389,7 +401,7 @@ function fitAstro(draft: Draft, route: string): void {
     if (!/\boutput:\s*['"](?:server|hybrid)/.test(readConfig(draft, 'astro')))
       draft.notes.push("Before Astro 5, the new routes need output: 'hybrid' in astro.config.");
   }
-  // A new src/middleware.js would hide src/middleware/index.ts, and with it the app's login.
+  // Extend existing middleware. A new src/middleware.js would shadow src/middleware/index.ts and bypass the app's login.
   const own = draft.sources.find(({ path }) => /^src\/middleware(?:\/index)?\.\w+$/.test(path));
   if (own === undefined) return;
   move(draft, (path) => (path === 'src/middleware.js' ? own.path : path));
@@ -408,14 +420,15 @@ function fitReactRouter(draft: Draft): void {
   const config = readConfig(draft, 'react-router');
   const app = /\bappDirectory:\s*['"]([\w./-]+)['"]/.exec(config)?.[1] ?? 'app';
   const routes = findFile(draft.folder, posix.join(app, 'routes.js'));
-  // It finds the new files by their names. A second entry would be a duplicate route id.
+  // `flatRoutes()` discovers the new routes by filename. Listing them as well would create duplicate route ids.
   if (routes && /\bflatRoutes\(/.test(read(draft.folder, routes))) {
     draft.files = draft.files.filter(({ path }) => path !== 'app/routes.js');
     replace(draft, /routes\/leasehold\.js/g, 'routes/leasehold.$.js');
     draft.notes.push(`flatRoutes() in ${routes} must cover the two new routes.`);
   }
   move(draft, (path) => posix.normalize(path.replace(/^app\//, `${app}/`)));
-  // The types that it generates import each route, so one in JavaScript would fail the app's type check.
+  // Write the routes in TypeScript. React Router's generated types import every route, so a JavaScript route would fail the app's
+  // type check.
   if (hasTypedJobs(draft)) {
     replace(draft, /(?<=routes\/[\w.$]+)\.js\b|\.js$/g, '.ts');
     const style = findImportStyle(draft.sources);
@@ -429,11 +442,11 @@ function fitReactRouter(draft: Draft): void {
     );
 }
 
-/** Nuxt 3 looks for server/ in `srcDir`, and Nuxt 4 at the top. */
+/** Moves the files to Nuxt's server/ folder, which is under `srcDir` in Nuxt 3 and in the project root in Nuxt 4. */
 function fitNuxt(draft: Draft): void {
   const config = readConfig(draft, 'nuxt');
   const getFolder = (key: string): string | undefined => {
-    // The options of modules, which lie deeper, have such keys too.
+    // Match only top-level keys, because nested module options can use the same names.
     const match = new RegExp(
       `(?:^(?: {0,2}|\\t)|Config\\(\\{\\s*)${key}\\b(?::\\s*['"]([\\w./-]+)['"])?`,
       'm',
@@ -447,10 +460,10 @@ function fitNuxt(draft: Draft): void {
   move(draft, (path) => posix.join(server, posix.relative('server', path)));
 }
 
-/** Nitro loads plugins and routes only from a `serverDir`, and `routesDir` is relative to that. */
+/** Moves the files to `serverDir`, the only place Nitro loads plugins and routes from. `routesDir` is relative to it. */
 function fitNitro(draft: Draft): void {
   const vite = readConfig(draft, 'vite');
-  // Plugins before it may have options with the same names.
+  // Start reading at the Nitro plugin, because earlier Vite plugins may have options with the same names.
   const config = `${/\bnitro[(:][^]*/.exec(vite)?.[0] ?? ''}\n${readConfig(draft, 'nitro')}`;
   const getFolder = (key: string): string | undefined =>
     new RegExp(`\\b${key}:\\s*['"]([\\w./-]+)['"]`).exec(config)?.[1];
@@ -466,7 +479,7 @@ function fitNitro(draft: Draft): void {
   );
 }
 
-/** Jest does not find `jobs.ts` under the name `jobs.js`. */
+/** Adapts the NestJS recipe. Imports follow the app's style, because Jest can't resolve `jobs.js` to `jobs.ts`. */
 function fitNest(draft: Draft): void {
   const style = findImportStyle(draft.sources) ?? (draft.manifest.type === 'module' ? 'js' : '');
   replace(draft, /\.js(?=';)/g, style && `.${style}`);
@@ -485,7 +498,10 @@ function fitNest(draft: Draft): void {
     draft.notes.push(toGuardNote(draft, style && `.${style}`));
 }
 
-/** NestJS has no decorator for a public route, so each app defines its own. */
+/**
+ * Returns a note on exempting the example route from a global guard. NestJS has no built-in decorator for public routes, so we
+ * look for one that the app defines.
+ */
 function toGuardNote(draft: Draft, extension: string): string {
   const decorator =
     /^export (?:const|function) ((?:Is)?Public(?:Route)?|(?:Skip|No)(?:Jwt)?(?:Auth|Guards?)|(?:Allow)?Anonymous)\b/m;
@@ -503,7 +519,7 @@ function toGuardNote(draft: Draft, extension: string): string {
   return 'Your global guard also applies to the example route. If the guard requires a login, mark that route as public.';
 }
 
-/** Returns what NestJS puts before each route. Empty if there is no such prefix, or it is not a literal. */
+/** Returns the NestJS global route prefix, or an empty string if there is none or it isn't a string literal. */
 function findNestPrefix(draft: Draft): string {
   const call = /^[^/*\n]*\.setGlobalPrefix\(\s*['"`]([\w./-]+)['"`]\s*[,)]/m;
   return (
@@ -513,7 +529,7 @@ function findNestPrefix(draft: Draft): string {
   );
 }
 
-/** A link, or the `main` of a Worker, can lead out of the project or into an installed package. */
+/** Throws if the path is outside the project or inside node_modules, which a symlink or a Worker's `main` can cause. */
 function checkInside(draft: Draft, path: string): void {
   const { folder } = draft;
   let existing = join(folder, path);
@@ -523,20 +539,20 @@ function checkInside(draft: Draft, path: string): void {
     throw noRecipe(draft, `${path} would be outside this project.`);
 }
 
-/** The app's own code will import the jobs. Without `allowJs`, they would have no types there. */
+/** Renames jobs.js to jobs.ts. Otherwise the jobs would be untyped where the app imports them, unless it sets `allowJs`. */
 function fitTypeScript(draft: Draft): void {
   replace(draft, /\/jobs\.js'/g, "/jobs'");
   replace(draft, /\/jobs\.js$/g, '/jobs.ts');
 }
 
-/** With Cloudflare's types or ts-reset, the body is `unknown`. */
+/** Adds a cast to `request.json()`, which returns `unknown` if the app uses Cloudflare's types or ts-reset. */
 function typeRequestBody(draft: Draft): void {
   replace(draft, /= await request\.json\(\)/g, '= (await request.json()) as { email: string }');
 }
 
 function fitNext(draft: Draft, route: string): void {
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
-  // Next.js ignores src/ once the top folder has app/.
+  // Use src/ only if the project root has no app/ or pages/, because otherwise Next.js ignores it.
   if (!has('app') && !has('pages') && (has('src/app') || has('src/pages')))
     move(draft, (path) => path.replace(/^(?:app|lib)\//, 'src/$&'));
   if (isOlder(draft, 'next', '15.1')) {
@@ -550,7 +566,7 @@ function fitNext(draft: Draft, route: string): void {
       'leasehold/next needs Next.js 15.1, so these files use leasehold/serverless. On your own server, run a separate worker.',
     );
   }
-  // Yarn installs the newest pg for us, even if that of the app would do.
+  // Yarn installs the latest pg for Leasehold even if the app's version is compatible, so there may be two copies.
   if (readInstalled(draft.folder, 'leasehold/node_modules/pg/package.json'))
     draft.notes.push(
       `Leasehold installed a second copy of pg, so Turbopack may warn that pg "can't be external". Jobs will still run. To keep one copy, update your pg, or dedupe it with ${findManager(draft)}.`,
@@ -566,7 +582,7 @@ function fitNext(draft: Draft, route: string): void {
         `On your own server, call jobs.start() in your ${path}: see "Self-hosting" in ${findPage(draft.folder, draft.page)}`,
       );
   }
-  // Under `leasehold dev`, all of this works without it, so nobody would notice before production.
+  // These features need no setup under `leasehold dev`, so without this note the user would only find out in production.
   if (draft.stack === 'Next.js')
     draft.notes.push(
       `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${findPage(draft.folder, draft.page)}`,
@@ -591,7 +607,7 @@ interface Wrangler {
   readonly exports?: Readonly<Record<string, { readonly type?: string }>>;
   readonly vars?: Readonly<Record<string, unknown>>;
   readonly previews?: Pick<Wrangler, 'vars'>;
-  /** An environment inherits each setting but `vars`, unless it has its own. Nothing is merged. */
+  /** Each environment inherits all top-level settings except `vars`. Overrides replace a setting rather than merge with it. */
   readonly env?: Readonly<Record<string, Wrangler>>;
   readonly assets?: {
     readonly not_found_handling?: string;
@@ -599,16 +615,16 @@ interface Wrangler {
   };
 }
 
-/** Flags that Leasehold needs, and the compatibility date from which each is the default. */
+/** The compatibility flags that Leasehold needs, each with the date from which it is enabled by default. */
 const FLAGS = { nodejs_compat: '2026-08-04', enable_ctx_exports: '2025-11-17' };
 
-/** The runtime of an older one lacks `exports`, by which a Worker reaches its timer. */
+/** Older wrangler versions ship a runtime without `exports`, which a Worker needs in order to call its timer. */
 const OLDEST_WRANGLER = '4.54';
 
 const TIMER_EXPORT = { type: 'durable-object', storage: 'sqlite' };
 const ENVIRONMENT = 'LEASEHOLD_ENVIRONMENT';
 
-/** Returns the edit of the Worker's configuration, which keeps its comments. */
+/** Adapts the recipe to a Worker, and returns the edit to its wrangler configuration. Existing comments are preserved. */
 function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   const { folder, notes } = draft;
   const path = ['wrangler.json', 'wrangler.jsonc'].find((name) => existsSync(join(folder, name)));
@@ -651,7 +667,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   const { main } = parse(block) as Wrangler;
   if (main !== undefined) {
     const wrapper = main === base?.main ? wrapMain(draft, main, own.main) : main;
-    // The app may wrap the generated Worker already.
+    // Import the app's current `main` file, because it may already be a wrapper around the generated Worker.
     if (own.main) replace(draft, /\.open-next\/worker\.js/g, posix.normalize(own.main));
     set(['main'], wrapper);
     summary += `main: "${wrapper}", which imports "${own.main}"\n`;
@@ -665,12 +681,12 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
 
   for (const name of [undefined, ...Object.keys(own.env ?? {})]) {
     const at = name === undefined ? [] : ['env', name];
-    // Read again, because an environment inherits the edits of the top level.
+    // Parse the text again, because environments inherit the edits that we just made at the top level.
     const top = parse(text) as Wrangler;
     const stage = name === undefined ? top : (top.env?.[name] ?? {});
     const all = { ...top, ...stage };
 
-    // Wrangler rejects `migrations` beside a Durable Object in `exports`.
+    // Wrangler rejects `migrations` if `exports` declares a Durable Object, so use whichever style the app already uses.
     if (!Object.values(all.exports ?? {}).some(({ type }) => type === TIMER_EXPORT.type))
       append([...at, 'migrations'], base?.migrations ?? [], all.migrations);
     else if (!all.exports?.['LeaseholdTimer']) {
@@ -685,7 +701,8 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
     if (missing.length > 0)
       append([...at, 'compatibility_flags'], [...flags, ...missing], stage.compatibility_flags);
 
-    // A Worker can't ask what it is deployed as. Without a name, it would run production's jobs in a copy of its database.
+    // Set the environment name explicitly, because a Worker can't detect which environment it is deployed to. Otherwise a preview
+    // that uses a copy of the production database would run production's jobs.
     if (hasPreviews && !all.previews?.vars?.[ENVIRONMENT])
       add([...at, 'previews', 'vars', ENVIRONMENT], 'preview');
     if (name !== undefined && !/prod|live/i.test(name) && !stage.vars?.[ENVIRONMENT])
@@ -714,7 +731,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
 
-/** Puts the files beside the app's main file, and returns the path of the one that wraps it. */
+/** Moves the recipe's files next to the app's main file, and returns the path of the new wrapper around that file. */
 function wrapMain(draft: Draft, wrapper: string, main: string | undefined): string {
   const { folder } = draft;
   const code = main !== undefined && existsSync(join(folder, main)) ? read(folder, main) : '';
@@ -731,7 +748,7 @@ function wrapMain(draft: Draft, wrapper: string, main: string | undefined): stri
 function toChange(draft: Draft, { path, text }: SourceFile): Change {
   const taken = findFile(draft.folder, path);
   if (taken === undefined) return { action: 'create', path, text };
-  // All other files would import the wrong one.
+  // Give up if the jobs file's name is taken, because all the other new files would import the wrong module.
   if (CREATES_JOBS.test(text))
     throw noRecipe(
       draft,
@@ -740,14 +757,14 @@ function toChange(draft: Draft, { path, text }: SourceFile): Change {
   return { action: 'by hand', path: taken, text };
 }
 
-/** Replaces a name everywhere: in paths, in code and in the command. */
+/** Replaces a pattern throughout the draft: in file paths, file contents and the dev command. */
 function replace(draft: Draft, pattern: RegExp, name: string): void {
   const apply = (text: string): string => text.replaceAll(pattern, () => name);
   draft.files = draft.files.map(({ path, text }) => ({ path: apply(path), text: apply(text) }));
   draft.command = apply(draft.command);
 }
 
-/** Moves files, and keeps the imports between them right. */
+/** Moves the draft's files, and updates their relative imports to match. */
 function move(draft: Draft, toPath: (path: string) => string): void {
   draft.files = draft.files.map(({ path, text }) => ({
     path: toPath(path),
@@ -758,7 +775,7 @@ function move(draft: Draft, toPath: (path: string) => string): void {
   }));
 }
 
-/** Also finds the file under another extension, because a new `hooks.js` would hide the app's `hooks.ts`. */
+/** Finds an existing file even if its extension differs, because a new `hooks.js` would shadow the app's `hooks.ts`. */
 function findFile(folder: string, path: string): string | undefined {
   if (existsSync(join(folder, path))) return path;
   return ['.js', '.ts', '.mjs', '.mts', '.jsx', '.tsx']
@@ -775,7 +792,7 @@ function listSources(folder: string, inner = ''): string[] {
     try {
       return listSources(folder, path);
     } catch {
-      return []; // a folder of another user, such as the volume of a container
+      return []; // skip unreadable folders, such as a container volume owned by another user
     }
   });
 }

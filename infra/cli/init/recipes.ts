@@ -1,4 +1,4 @@
-/** Which recipe fits an app, and what is in it. The pages in docs/ are the only source, for `init` and for the tests. */
+/** Chooses the setup recipe for an app and reads its files. Both `init` and the tests take recipes directly from docs/. */
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -7,16 +7,19 @@ import { isWorkspace, ROOT } from '../../dev/state-folder.ts';
 type Host = 'cloudflare' | 'netlify' | 'vercel' | 'aws' | 'server';
 
 export interface Stack {
-  /** A dependency or a file that shows the framework. Without it, the host is enough. */
+  /** A dependency or file whose presence identifies the framework. If omitted, only the host has to match. */
   readonly sign?: string;
   readonly hosts: readonly Host[];
-  /** Relative to docs/. */
+  /** The page that contains the recipe, relative to docs/. */
   readonly page: string;
-  /** The sections that add files to the top of the page. The last one names the stack, and has its command. */
+  /**
+   * The sections whose files are used in addition to the files in the page's introduction. The last section provides the stack's
+   * name and its dev command.
+   */
   readonly headings: readonly string[];
-  /** Where `src/jobs.js` must be instead, so that the framework compiles it. */
+  /** The path to use instead of `src/jobs.js`, so that the framework compiles the file. */
   readonly jobsFile?: string;
-  /** Why this recipe was chosen, if the app's files fit another one too. */
+  /** Tells the user why this recipe was chosen, if the app also matches another recipe. */
   readonly note?: string;
 }
 
@@ -32,7 +35,10 @@ const on = (host: Host, sign: string, ...headings: string[]): Stack => ({
   headings,
 });
 
-/** These decide how an app is built. On a host without a row, no other recipe fits them. */
+/**
+ * Frameworks that control the app's build. If a framework has no entry for the app's host, we don't fall back to a generic
+ * recipe, because it wouldn't work.
+ */
 const FULL_STACKS: readonly Stack[] = [
   { sign: 'next', hosts: ['server', 'vercel', 'netlify'], page: 'start-nextjs.md', headings: [] },
   on('cloudflare', 'next', 'Next.js on Cloudflare'),
@@ -48,7 +54,7 @@ const FULL_STACKS: readonly Stack[] = [
   { ...on('server', '@adonisjs/core', 'AdonisJS'), jobsFile: 'start/jobs.ts' },
 ];
 
-/** The first row that fits counts. */
+/** All supported stacks. The first match wins. */
 export const STACKS: readonly Stack[] = [
   ...FULL_STACKS,
   on('cloudflare', '@cloudflare/vite-plugin', WORKERS, VITE_PLUGIN),
@@ -58,14 +64,14 @@ export const STACKS: readonly Stack[] = [
   on('server', 'fastify', 'Fastify'),
   { ...on('server', 'nitro', 'Nitro'), jobsFile: 'server/jobs.js' },
   on('server', '@types/bun', 'Bun'),
-  on('server', '@hono/node-server', 'Node'), // Bun may be only its package manager
+  on('server', '@hono/node-server', 'Node'), // checked before bun.lock, since Bun may be just the package manager
   on('server', 'bun.lock', 'Bun'),
   on('server', 'bun.lockb', 'Bun'),
   on('server', 'deno.json', 'Deno'),
   on('server', 'deno.jsonc', 'Deno'),
 ];
 
-/** Dependencies and files that show a host, and the page for an app there that has no recipe. */
+/** Each host, the docs page to suggest if no recipe matches, and the dependencies and files that identify the host. */
 const HOSTS: readonly (readonly [host: Host, page: string, signs: readonly string[]])[] = [
   [
     'cloudflare',
@@ -91,7 +97,7 @@ const HOSTS: readonly (readonly [host: Host, page: string, signs: readonly strin
   ],
 ];
 
-/** The parts of an app's `package.json` that matter here. */
+/** The fields of an app's `package.json` that `init` reads. */
 export interface Manifest {
   readonly name?: string;
   readonly type?: string;
@@ -106,15 +112,15 @@ export interface Manifest {
 const IMAGE_OR_VERCEL =
   'Because you have a Dockerfile, this setup assumes a long-running server. On Vercel, its jobs would stop between requests, so if you deploy there, follow docs/run/deploy-serverless.md in the package.';
 
-/** Returns the stack of an app, or else only the page to read. */
+/** Detects the app's stack. If no recipe matches, returns just the docs page for manual setup. */
 export function detectStack(folder: string, manifest: Manifest): Stack | { readonly page: string } {
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.devDependencies });
-  // A folder named `next` is no sign of Next.js.
+  // Only look on disk for names with a dot or slash, so that a folder named `next` isn't mistaken for Next.js.
   const has = (sign: string): boolean =>
     packages.includes(sign) || (/[./]/.test(sign) && existsSync(join(folder, sign)));
   const fits = ({ sign }: Stack): boolean => sign === undefined || has(sign);
   const rows = FULL_STACKS.some(fits) ? FULL_STACKS : STACKS;
-  // A server that ships as an image often has Vercel only for its docs.
+  // Ignore Vercel if a plain server has a Dockerfile, because those projects often use Vercel only for their docs.
   const isImage = rows === STACKS && has('./Dockerfile');
   const hosts = HOSTS.filter(([, , signs]) => signs.some(has));
   const [host, page] =
@@ -126,7 +132,10 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
   return host === 'server' && hosts.length > 0 ? { ...stack, note: IMAGE_OR_VERCEL } : stack;
 }
 
-/** An app may be the top of a workspace too, for its SDK or for pnpm's settings. Then it has its own sources. */
+/**
+ * True if the folder is a workspace root with no source code of its own. An app can also be a workspace root, for example because
+ * it includes an SDK package or has pnpm settings.
+ */
 export function isOnlyWorkspace(folder: string): boolean {
   const isSource = (name: string): boolean =>
     existsSync(join(folder, name)) && !existsSync(join(folder, name, 'package.json'));
@@ -138,7 +147,7 @@ export interface SourceFile {
   readonly text: string;
 }
 
-/** A recipe while it is fitted to the app in `folder`. */
+/** A working copy of a recipe, which is being adapted to the app in `folder`. */
 export interface Draft {
   readonly folder: string;
   readonly page: string;
@@ -151,17 +160,17 @@ export interface Draft {
 }
 
 export interface Recipe {
-  /** Each block of code whose first line is `// path`, by that path. */
+  /** The code blocks that start with a `// path` comment, keyed by that path. */
   readonly files: Readonly<Record<string, string>>;
-  /** The lines of its shell blocks, without comments. */
+  /** The commands in the section's shell blocks, with comments removed. */
   readonly commands: readonly string[];
 }
 
 /**
- * Reads a section of a page. Returns undefined if the page has no such section.
+ * Reads a recipe from a section of a docs page. Returns undefined if the section doesn't exist.
  *
- * @param page relative to docs/
- * @param heading default: the part before the first section
+ * @param page the page's path, relative to docs/
+ * @param heading the section's heading; if omitted, the text before the first section is used
  */
 export function findRecipe(page: string, heading?: string): Recipe | undefined {
   const sections = readFileSync(join(ROOT, 'docs', page), 'utf8').split(/^## /m);
@@ -178,7 +187,7 @@ export function findRecipe(page: string, heading?: string): Recipe | undefined {
   return { files, commands };
 }
 
-/** The blocks of `wrangler.jsonc` that every Worker needs, and that a single-page app needs. */
+/** Returns two `wrangler.jsonc` snippets: the settings for every Worker, and the extra settings for single-page apps. */
 export function readWranglerBlocks(): string[] {
   return [WORKERS, VITE_PLUGIN].map(
     (heading) => findRecipe(FRAMEWORKS, heading)?.files['wrangler.jsonc'] ?? '',

@@ -1,8 +1,9 @@
 /**
- * Fits the recipe of a plain server (Node, Bun, Deno, Express, Fastify, Hono) to an app.
+ * Adapts the recipe for a plain server (Node, Bun, Deno, Express, Fastify, Hono) to an app.
  *
- * Such an app has no fixed layout, so its own server decides: the jobs go beside that file, in its language and its kind of
- * modules, and its own script starts it. If we find no server that we know, the app gets the recipe's, as a file of its own.
+ * These apps have no standard layout, so we start by finding the file that creates the server. The jobs file goes next to it,
+ * using the same language and module format, and the app is started with its existing script. If we don't recognize any server,
+ * we add the recipe's example server as a new file.
  */
 import { existsSync } from 'node:fs';
 import { join, posix } from 'node:path';
@@ -13,30 +14,30 @@ import { findImportStyle, findManager, isOlder, listAppSources, toModule } from 
 import { findRecipe } from './recipes.ts';
 import type { Draft, SourceFile } from './recipes.ts';
 
-/** The start of a statement such as `const app = express()`, with the variable and the framework. */
+/** Matches a statement such as `const app = express()`, and captures the variable name and the framework. */
 const CREATES_APP =
   /(?:const|let|var) (\w+)(?::[^=\n]+)? = (?:await |new |require\(['"])?(?:OpenAPI)?(express|[Ff]astify|Hono)(?:['"]\))?[<(].*/g;
-/** The first line of a server's own `fetch` handler, with the name of the request. */
+/** Matches the first line of a handwritten `fetch` handler, and captures the name of its request parameter. */
 const HANDLES_FETCH =
   /\b(?:fetch(?:: (?:async )?)?|Deno\.serve\((?:async )?)\((\w+)[^()\n]*\)(?::[^={\n]+)?(?: =>)? \{$/m;
 const SERVES = /^export default \{|\bserve(?:<.*>)?\(/m;
-/** A health check, an admin API and a queue's dashboard are servers too, but on another port or path. */
+/** Matches names of auxiliary servers (health checks, admin APIs, queue dashboards), which use another port or path. */
 const SIDE_SERVER = /worker|bull|health|metrics|admin/i;
 const RUNS_SOURCES = /\b(?:tsx|ts-node|nodemon)\b/;
-/** A script that is only the compiler, such as `tsc --watch`, starts no server. */
+/** Matches a script that runs the compiler without starting a server, such as `tsc --watch`. */
 const ONLY_COMPILES = /^(?:(?:rimraf|rm) [^&]*&& *)?(?:npx )?tsc(?: [^&|;]*)?$/;
 const HANDLES_SIGTERM =
   /['"](?:SIGTERM|close-with-grace|@godaddy\/terminus|[\w-]*graceful-shutdown)['"]/;
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]+)['"]/g;
 const TYPE_IMPORTS = /^import type [^'"]*['"].*/gm;
-/** Test runners that don't set NODE_ENV, each with a condition that is false under it. */
+/** Test runners that don't set NODE_ENV. Each is paired with an expression that is false while its tests are running. */
 const OUTSIDE_TESTS = [
   [/\b(?:mocha|jasmine)\b/, "!('describe' in globalThis)"],
   [/ --test(?![\w-])/, "!process.env['NODE_TEST_CONTEXT']"],
 ] as const;
 
-/** Files by the path under which they are imported, from the top of the app. */
+/** Source files, each paired with its import path relative to the app's root. */
 type Modules = readonly (readonly [name: string, file: SourceFile])[];
 
 export function fitServer(draft: Draft): void {
@@ -57,7 +58,7 @@ export function fitServer(draft: Draft): void {
 
   if (own && script) {
     draft.command = `npx leasehold dev -- ${findManager(draft)} run ${script}`;
-    // A package that only exports its server often keeps the file that starts it among its examples.
+    // If a package only exports its server, the file that starts the server is often in examples/.
     const example = sources.find((one) => /^examples?\//.test(one.path) && LISTENS.test(one.text));
     if (example && !listener)
       draft.notes.push(
@@ -73,13 +74,13 @@ export function fitServer(draft: Draft): void {
   const place = own && findStartPlace(entry ?? own);
   const start = entry ? '' : `${place ? `\n// ${place}\n` : ''}${toStartLine(draft)}\n`;
   if (own) server = toFetchLines(draft, own) ?? toAddedLines(draft, own, start) ?? server;
-  // The printed URLs take their port from .env, which the recipe's server may not load.
+  // Hardcode the port that we print in URLs. It may come from .env, which the example server might not load.
   else server = server.replace('3000', guessPort({ command: [], folder: draft.folder, env: {} }));
   if (!own && hasServer)
     draft.notes.push(
       `${path} is a standalone server. To use your own server instead, route /leasehold to jobs.handler(req, res) or jobs.fetch(request), and call jobs.start().`,
     );
-  // Express 4 ignores a rejected handler, so one invalid request would end the process.
+  // Pass errors to `next`. Express 4 doesn't catch rejected promises, so one invalid request would crash the process.
   if (draft.stack === 'Express' && isOlder(draft, 'express', '5'))
     server = server.replace(
       /async \(req, res\) => \{\n {2}await (.*);\n {2}(.*);/,
@@ -93,7 +94,7 @@ export function fitServer(draft: Draft): void {
       )
     : extension;
   server = server.replace('./jobs.js', `./jobs${imported}`);
-  // CommonJS has no top-level await, and the app may create its server in a function that is not async.
+  // Avoid `await`, because CommonJS has no top-level await, and the app may create its server in a synchronous function.
   if (own || isTyped) server = server.replaceAll(/^await /gm, 'void ');
   if (isTyped) server = addTypes(server);
   else if (own && isCommonJs(own)) {
@@ -115,7 +116,10 @@ ${toStartLine(draft)}
   draft.files.push({ path: entry.path, text: isCommonJs(entry) ? toCommonJs(text) : text });
 }
 
-/** `start` comes last, because it often runs a build, which lacks the new lines. If `dev` only compiles, it surely does. */
+/**
+ * Picks the npm script that starts the server in development. `start` is the last resort, because it often runs compiled output
+ * that won't include the new code. If `dev` only compiles, that is certainly the case, so `start` is ruled out.
+ */
 function findScript(scripts: Readonly<Record<string, string>>): string | undefined {
   const runningSources = Object.entries(scripts)
     .filter(([name, text]) => /^(?:dev|start|serve|watch)\b/.test(name) && RUNS_SOURCES.test(text))
@@ -128,8 +132,9 @@ function findScript(scripts: Readonly<Record<string, string>>): string | undefin
 }
 
 /**
- * Returns the file that imports the app and opens its port, if the app's own file doesn't. The worker starts there, because scripts
- * import the app too, as to list its routes, and would never end.
+ * Returns the entry point that imports the app and starts listening, or undefined if the app's file listens itself. The worker
+ * should start in the entry point, because scripts also import the app (to list its routes, for example), and a running worker
+ * would keep them from exiting.
  */
 function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFile | undefined {
   const serves = (text: string): boolean => LISTENS.test(text) || SERVES.test(text);
@@ -141,7 +146,10 @@ function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFi
   );
 }
 
-/** A file that opens its port inside of a block may also run without, as for a command that must end. Undefined: any place will do. */
+/**
+ * Describes where to start the worker, or returns undefined if it can go anywhere. If the server starts listening inside a block,
+ * the worker belongs in the same block, because the file may also run as a one-off command that needs to exit.
+ */
 function findStartPlace({ text }: SourceFile): string | undefined {
   const lines = text.split('\n');
   const index = lines.findIndex((line) => LISTENS.test(line) && !/^\s*[/*]/.test(line));
@@ -154,7 +162,10 @@ function toModules(sources: readonly SourceFile[]): Modules {
   return sources.map((file) => [`/${toModule(file.path)}`, file]);
 }
 
-/** An alias, such as `@/` or `#`, may stand for any folder, so there only the rest of the path counts. */
+/**
+ * Lists the modules that a file imports. An alias such as `@/` or `#` can point to any folder, so aliased imports are matched by
+ * the rest of their path.
+ */
 function listImported({ path, text }: SourceFile, modules: Modules): SourceFile[] {
   return [...text.replaceAll(TYPE_IMPORTS, '').matchAll(IMPORTS)].flatMap(([, from = '']) => {
     if (!/[./#]/.test(from)) return [];
@@ -174,9 +185,9 @@ function isCommonJs({ text }: SourceFile): boolean {
 }
 
 /**
- * Sub-routers are created like the app itself, and so are the servers of tools, as one that writes an OpenAPI document. So the file
- * that the script starts comes first, then those that it loads, and among them usual names near the top. Side servers come last,
- * because the script may start them too.
+ * Sorts source files by how likely they are to contain the main server. A text search isn't enough, because subrouters and tools
+ * such as OpenAPI generators create an app in the same way. The file that the script runs comes first, followed by the files it
+ * imports. Shallow paths and conventional names are preferred. Auxiliary servers come last, even if the script starts them too.
  */
 function rankSources(sources: readonly SourceFile[], script: string): SourceFile[] {
   const modules = toModules(sources);
@@ -194,7 +205,10 @@ function rankSources(sources: readonly SourceFile[], script: string): SourceFile
   );
 }
 
-/** The app's tests load its server too. There, a worker would fail without a database, or keep the process alive. */
+/**
+ * Returns the code that starts the worker, guarded so that it doesn't run in tests. Tests also load the server, and there a
+ * worker would either fail for lack of a database or keep the process alive.
+ */
 function toStartLine(draft: Draft): string {
   const scripts = Object.values(draft.manifest.scripts ?? {}).join(' ');
   const conditions = [
@@ -202,7 +216,7 @@ function toStartLine(draft: Draft): string {
     ...OUTSIDE_TESTS.filter(([runner]) => runner.test(scripts)).map(([, condition]) => condition),
   ];
   const start = `if (${conditions.join(' && ')}) void jobs.start()`;
-  // With two handlers, the first to exit would cut the other one short.
+  // Don't add a second SIGTERM handler, because whichever one exits first would interrupt the other.
   return listAppSources(draft).some(({ text }) => HANDLES_SIGTERM.test(text))
     ? `${start};\n// Call this first in your shutdown handler, so that running steps finish: await (await jobs.start()).stop();`
     : `${start}.then((running) => {\n  process.on('SIGTERM', () => void running.stop().then(() => process.exit())); // lets running steps finish\n});`;
@@ -215,7 +229,10 @@ function findFetch(text: string): RegExpExecArray | null {
   return start < 0 ? null : pattern.exec(text);
 }
 
-/** A server's own `fetch` sees every request, while a framework in the same file may get only some paths. */
+/**
+ * Returns the lines to add to a handwritten `fetch` handler, if there is one. We prefer that handler because it sees every
+ * request, whereas a framework in the same file may only receive some paths.
+ */
 function toFetchLines(draft: Draft, file: SourceFile): string | undefined {
   const { text } = file;
   const match = findFetch(text);
@@ -237,7 +254,10 @@ ${toStartLine(draft)}
 `;
 }
 
-/** Returns the lines of the framework's recipe that the app lacks, with their places. Undefined: it has no such framework. */
+/**
+ * Returns the lines to add to an Express, Fastify or Hono app, with comments that say where they go. Returns undefined if the
+ * file uses none of these frameworks.
+ */
 function toAddedLines(draft: Draft, { text }: SourceFile, start: string): string | undefined {
   const matches = [...text.matchAll(CREATES_APP)];
   const match =
@@ -257,7 +277,7 @@ ${imports}
 ${lines.replaceAll(/^app\b/gm, name)}${start}`;
 }
 
-/** Tools disagree on how a TypeScript file is imported, so do as the app does. */
+/** Chooses the extension for importing a TypeScript file. Tools differ on this, so it follows the app's convention. */
 function findImportExtension(
   extension: string,
   style: string | undefined,

@@ -1,9 +1,9 @@
-/** The notes of `init` about the queues, pools and hosted services that the app uses. */
+/** Notes that `init` prints about the app's existing queues, connection pools and hosted services. */
 import { findAppDatabase } from '../../dev/app-database.ts';
 import { findManager, findPage, findRunner, getRange, listAppSources } from './app.ts';
 import type { Draft } from './recipes.ts';
 
-/** The package of a queue or a workflow service, and the name of its guide. */
+/** Maps the packages of other queues and workflow services to the names of our migration guides. */
 const GUIDES = {
   bullmq: 'bullmq',
   'pg-boss': 'pg-boss',
@@ -26,7 +26,7 @@ export function listServiceNotes(draft: Draft): string[] {
     notes.push(
       `Your app calls revalidatePath or revalidateTag. They need a request, so a job must call them through a route: see "Revalidate pages from a job" in ${findPage(draft.folder, 'start-nextjs.md')}`,
     );
-  // By default, this driver sends its queries over HTTPS, and ignores the port of the URL.
+  // Neon's HTTP driver needs extra setup locally, because by default it uses HTTPS and ignores the URL's port.
   const neonFiles = find(/\bneon\(|\bdrizzle\b.*['"]drizzle-orm\/neon-http['"]/);
   if (neonFiles.length > 0 && find(/\bfetchEndpoint\b/).length === 0)
     notes.push(
@@ -34,7 +34,7 @@ export function listServiceNotes(draft: Draft): string[] {
     import { neonConfig } from '@neondatabase/serverless';
     if (process.env['LEASEHOLD_DEV']) neonConfig.fetchEndpoint = (host, port) => \`http://\${host}:\${port}/sql\`;`,
     );
-  // drizzle-kit takes the first driver that it can import, and tries pg first. So our install changes its driver.
+  // drizzle-kit prefers pg whenever it can import it, so installing Leasehold changes which driver it uses.
   if (getRange(draft, 'drizzle-kit') && !getRange(draft, 'pg'))
     notes.push(
       `Leasehold installs pg, and drizzle-kit will use it instead of your driver. With sslmode=require, pg also checks the server's certificate. If your provider uses its own CA, as Supabase and RDS do, run drizzle-kit and your jobs with NODE_EXTRA_CA_CERTS=<CA certificate file>.`,
@@ -49,7 +49,7 @@ export function listServiceNotes(draft: Draft): string[] {
   return notes;
 }
 
-/** For an app that has a queue with workers: where its jobs should run in the end. */
+/** If the app already has a BullMQ or pg-boss worker process, returns a note on how to run our jobs in that process. */
 export function listWorkerNotes(draft: Draft): string[] {
   if (!['bullmq', 'pg-boss'].some((name) => getRange(draft, name))) return [];
   const scripts = Object.keys(draft.manifest.scripts ?? {}).filter((name) =>
@@ -62,7 +62,7 @@ export function listWorkerNotes(draft: Draft): string[] {
   ];
 }
 
-/** A pool of `pg` emits an error when it loses an idle connection. Without a listener, Node ends the process. */
+/** Warns about `pg` pools with no error listener. Losing an idle connection emits an error, which would crash Node. */
 export function listPoolNotes(draft: Draft): string[] {
   const paths = listAppSources(draft)
     .filter(

@@ -1,15 +1,15 @@
 /**
- * A Neon-compatible `/sql` endpoint for an ordinary Postgres, for development and tests. The official driver
- * (`@neondatabase/serverless`) can use it like Neon's own proxy, with the same errors and status codes. Other drivers
- * can use the same port, because it also speaks the Postgres protocol.
+ * Puts a Neon-compatible `/sql` endpoint in front of a regular Postgres server, for development and tests. To the official driver
+ * (`@neondatabase/serverless`), it looks like Neon's proxy, with the same errors and status codes. Other drivers can use the same
+ * port, because it also speaks the Postgres wire protocol.
  *
- * It differs from the proxy on purpose:
- * - It uses plain http, only on this machine, and sends no CORS headers, so that web pages cannot use it.
- * - It accepts any host in the connection string, including IP addresses, because there is only one Postgres.
- * - It accepts only passwords. It rejects requests with an `Authorization` header (the driver's `authToken`).
- * - It has only the output that the driver asks for: rows as arrays of raw text.
- * - It opens at most `poolSize` connections per user and database. The proxy opens more and closes them again.
- * - It resets the session before it sends the response. The proxy does that before the next use of the connection.
+ * It deliberately differs from Neon's proxy in these ways:
+ * - It uses plain HTTP and listens only on localhost. It sends no CORS headers, so that web pages can't use it.
+ * - It accepts any host in the connection string, including an IP address, because there is only one upstream server.
+ * - It supports only password authentication, and rejects requests with an `Authorization` header (the driver's `authToken`).
+ * - It supports only the output format that the driver requests, where each row is an array of raw text values.
+ * - It opens at most `poolSize` connections per user and database. Neon opens extra connections and closes them afterward.
+ * - It resets the session before sending the response. Neon waits until the connection is about to be reused.
  */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -25,43 +25,43 @@ import type { Credentials } from './request.ts';
 import { ClientGoneError, runPayload } from './statements.ts';
 
 export interface SqlEndpointOptions {
-  /** Default: a free port. */
+  /** The port to listen on. Default: a free port. */
   readonly port?: number;
-  /** The Postgres to connect to, or a PgBouncer in transaction mode. */
+  /** The Postgres server to connect to. This can also be a PgBouncer in transaction mode. */
   readonly upstream: { readonly host: string; readonly port: number };
-  /** Connections per user and database. The proxy has no such limit, but a Postgres on a laptop needs one. Default: 20. */
+  /** Maximum connections per user and database. Neon's proxy has no limit, but Postgres on a laptop needs one. Default: 20. */
   readonly poolSize?: number;
-  /** How long a request waits for a connection before the response is 500. Default: 10 s. */
+  /** How long a request waits for a connection before failing with status 500. Default: 10 s. */
   readonly connectionWaitMs?: number;
-  /** Wraps each valid request. Tests use it to count requests, and to make them fail. */
+  /** Middleware that wraps each valid request. Tests use it to count requests and inject failures. */
   readonly intercept?: Intercept;
 }
 
-/** Returns the body of the response, usually that of `run()`. Returns `undefined` if it has ended the response itself. */
+/** Returns the response body, usually the result of `run()`, or `undefined` if the interceptor ended the response itself. */
 type Intercept = (
   request: {
     readonly statements: readonly string[];
     readonly response: ServerResponse;
-    /** Aborts when the client has disconnected. */
+    /** Aborts when the client disconnects. */
     readonly gone: AbortSignal;
   },
   run: () => Promise<string>,
 ) => Promise<string | undefined>;
 
 export interface SqlEndpoint {
-  /** Such as `http://127.0.0.1:4444/sql`. */
+  /** The endpoint's URL, such as `http://127.0.0.1:4444/sql`. */
   readonly url: string;
   readonly port: number;
-  /** Rejects new requests, cancels the running ones, and closes all connections. */
+  /** Stops accepting requests, cancels any that are in flight, and closes all connections. */
   close(): Promise<void>;
 }
 
 const IDLE_CONNECTION_MS = 10_000;
-/** Clients close idle sockets earlier than this. So the server never closes one just as a client uses it. */
+/** Longer than clients' idle timeouts, so that the server never closes a socket just as a client is reusing it. */
 const KEEP_ALIVE_MS = 75_000;
 
 /**
- * Starts the endpoint. Each request has the user, password and database in its `Neon-Connection-String` header.
+ * Starts the endpoint. Each request must specify the user, password and database in its `Neon-Connection-String` header.
  *
  * @example
  * const endpoint = await startSqlEndpoint({ upstream: { host: '127.0.0.1', port: 5432 } });
@@ -93,7 +93,7 @@ interface Context {
   readonly pools: Pools;
 }
 
-/** Handles one request. It never rejects. */
+/** Handles one request. The returned promise never rejects. */
 async function serve(
   request: IncomingMessage,
   response: ServerResponse,
@@ -138,10 +138,10 @@ async function servePost(
 }
 
 /**
- * Opens one port for HTTP and for Postgres. The first byte tells which: a Postgres client begins with the length of its
- * message, and so with a zero. An HTTP client begins with a letter.
+ * Listens for both HTTP and Postgres connections on one port, and tells them apart by their first byte. A Postgres client starts
+ * with a message length, whose first byte is zero. An HTTP client starts with a letter.
  *
- * @param http gets the HTTP connections; it must not listen itself
+ * @param http the server to hand HTTP connections to. It must not be listening on a port itself
  */
 async function listenForBoth(http: HttpServer, { upstream, port = 0 }: SqlEndpointOptions) {
   const sockets = new Set<Socket>();
@@ -170,7 +170,7 @@ async function listenForBoth(http: HttpServer, { upstream, port = 0 }: SqlEndpoi
 
 function proxyToPostgres(socket: Socket, upstream: SqlEndpointOptions['upstream']): void {
   const postgres = connect({ ...upstream, noDelay: true });
-  // When one side ends or breaks, so does the other.
+  // Close both sockets when either one closes or fails.
   pipeline(socket, postgres, socket, () => {
     socket.destroy();
     postgres.destroy();
@@ -180,13 +180,13 @@ function proxyToPostgres(socket: Socket, upstream: SqlEndpointOptions['upstream'
 interface Pools {
   /** Returns a connection with a clean session, or throws an `EndpointError`. */
   acquire(credentials: Credentials): Promise<pg.PoolClient>;
-  /** Closes all connections. It waits for those in use. */
+  /** Closes all connections, waiting for any that are in use to be released. */
   end(): Promise<void>;
 }
 
 /**
- * Keeps one pool of connections per user, password and database, and removes it when its last connection closes. The password
- * is part of the key, so that a caller with a wrong password cannot get the connection of another caller.
+ * Keeps a connection pool for each combination of user, password and database, and removes a pool when its last connection
+ * closes. The key includes the password, so that a caller with the wrong password can't reuse someone else's connection.
  */
 function createPools(options: SqlEndpointOptions): Pools {
   const { upstream, poolSize = 20, connectionWaitMs = 10_000 } = options;
@@ -204,7 +204,8 @@ function createPools(options: SqlEndpointOptions): Pools {
       idleTimeoutMillis: IDLE_CONNECTION_MS,
       connectionTimeoutMillis: connectionWaitMs,
     });
-    // The server has closed a connection. The pool drops it if it was idle. If it was in use, its statement fails.
+    // Ignore errors from connections that the server closes. The pool discards an idle connection, and an active connection
+    // reports the error through its statement.
     pool.on('error', () => undefined);
     pool.on('connect', (client) => client.on('error', () => undefined));
     pool.on('remove', () => forgetIfEmpty(key, pool));

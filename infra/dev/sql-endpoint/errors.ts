@@ -2,17 +2,17 @@ import pg from 'pg';
 
 import { errorMessage } from '../../cli/errors.ts';
 
-/** An error with the status and the JSON body of its response. */
+/** An error that carries the HTTP status and JSON body to respond with. */
 export class EndpointError extends Error {
   override readonly name = 'EndpointError';
   readonly status: number;
   readonly body: object;
 
-  /** @param cause the error of Postgres, if there is one */
+  /** @param cause the underlying Postgres error, if any */
   constructor(status: number, message: string, cause: Partial<pg.DatabaseError> = {}) {
     super(message);
     this.status = status;
-    // Neon's proxy always sends all fields, in this order.
+    // Match Neon's proxy, which always sends all of these fields in this order.
     this.body = {
       message,
       code: cause.code ?? '',
@@ -35,15 +35,15 @@ export class EndpointError extends Error {
   }
 }
 
-/** The error for a failed statement. Its status is always 400. If the connection broke, the error has no code. */
+/** Converts a statement failure to an error with status 400. If the connection was lost, the error has no code. */
 export function statementError(error: unknown): EndpointError {
   if (error instanceof pg.DatabaseError) return new EndpointError(400, error.message, error);
   return new EndpointError(400, `error communicating with the server: ${errorMessage(error)}`);
 }
 
 /**
- * The error for a connection that could not be opened. A wrong password has no SQLSTATE, because Neon's proxy checks passwords
- * itself. A missing database has one. All other errors have the status 500.
+ * Converts a connection failure to the error that Neon would return. A wrong password gets status 400 and no SQLSTATE, because
+ * Neon's proxy checks passwords itself. A missing database gets status 400 with a SQLSTATE. Everything else gets status 500.
  */
 export function connectError(error: unknown, user: string): EndpointError {
   if (!(error instanceof pg.DatabaseError)) {

@@ -4,7 +4,7 @@ import * as z from 'zod';
 
 import { EndpointError } from './errors.ts';
 
-/** Size of a request body. Above it, as with Neon's proxy, the response is 413. */
+/** The maximum size of a request body. Larger requests fail with status 413, as they do on Neon. */
 const MAX_REQUEST_BYTES = 10 * 1024 * 1024;
 
 const STATEMENT = z.object({ query: z.string(), params: z.array(z.unknown()).nullish() });
@@ -20,7 +20,7 @@ const ISOLATION_LEVELS = new Map<unknown, string>([
   ['Serializable', 'serializable'],
 ]);
 
-/** Returns the statement that begins the transaction of a batch. Only the exact value `true` turns an option on. */
+/** Builds a batch's `begin` statement from the request headers. A boolean header must be exactly `true` to take effect. */
 export function readBegin(headers: IncomingHttpHeaders): string {
   const level = headers['neon-batch-isolation-level'];
   if (level !== undefined && !ISOLATION_LEVELS.has(level)) {
@@ -36,8 +36,8 @@ export function readBegin(headers: IncomingHttpHeaders): string {
 }
 
 /**
- * Reads and parses the body. It ignores the content type, because the driver sends none. A body that is too large is still read
- * to its end, so that the client gets a response instead of a broken connection.
+ * Reads and parses the request body. Ignores the content type, because the driver doesn't send one. An oversized body is still
+ * read in full, so that the client gets an error response instead of a broken connection.
  */
 export async function readPayload(request: IncomingMessage): Promise<Payload> {
   const chunks: Buffer[] = [];
@@ -69,9 +69,9 @@ export interface Credentials {
 /**
  * Reads the `Neon-Connection-String` header.
  *
- * Neon finds the database by the host name in the header, and rejects IP addresses. This endpoint has only one Postgres, so it
- * accepts any host and uses only user, password and database. It ignores `?options=` and `?sslmode=`, because a transaction
- * pooler would reject them. Error messages never contain the header, because it has a password.
+ * Neon routes by the hostname in this header, and rejects IP addresses. We have only one upstream server, so we accept any host
+ * and use only the user, password and database. `?options=` and `?sslmode=` are ignored, because a transaction pooler would
+ * reject them. Error messages never include the header, because it contains a password.
  */
 export function readCredentials(header: string | string[] | undefined): Credentials {
   if (typeof header !== 'string')

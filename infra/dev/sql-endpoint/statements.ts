@@ -1,4 +1,4 @@
-/** Runs the statements of a request, and writes their rows as JSON in the same way as Neon's proxy. */
+/** Runs a request's statements, and serializes the results in the same JSON format as Neon's proxy. */
 import pg from 'pg';
 
 import { cancelStatement } from '../../../functions/platforms/node/pg.ts';
@@ -7,30 +7,30 @@ import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { EndpointError, statementError } from './errors.ts';
 import type { Payload, Statement } from './request.ts';
 
-/** Size of the rows in a response, as JSON text. Above it, as with Neon's proxy, the response is 507. */
+/** The maximum size of a response's rows as JSON. Larger results fail with status 507, as they do on Neon. */
 const MAX_RESPONSE_BYTES = 10 * 1024 * 1024;
-/** How long a cancelled statement may take to stop. Then its connection is closed. */
+/** How long to wait for a cancelled statement to stop before closing its connection. */
 const CANCEL_GRACE_MS = 1_000;
 
 interface Run {
-  /** The statement that begins the transaction of a batch. */
+  /** The `begin` statement to use if the request is a batch. */
   readonly begin: string;
   readonly client: pg.PoolClient;
-  /** Aborts when the HTTP client has disconnected. */
+  /** Aborts when the HTTP client disconnects. */
   readonly gone: AbortSignal;
 }
 
 interface RunContext extends Run {
-  /** How many more bytes of rows the response can have. The statements of a batch share them. */
+  /** The remaining byte budget for the response's rows. All statements in a batch share this budget. */
   bytesLeft: number;
 }
 
-/** Thrown when the client has disconnected. No response is sent, and the session is not used again. */
+/** Thrown when the client disconnects. No response is sent, and the database connection is discarded. */
 export class ClientGoneError extends Error {}
 
 /**
- * Runs the statements of a request and returns the response body. When the promise settles, the session is reset and back in
- * its pool. The proxy resets it later. Doing it at once makes sure that no session state ever survives.
+ * Runs a request's statements and returns the response body. By the time the promise settles, the session has been reset and
+ * returned to the pool. Neon's proxy resets sessions later, but resetting immediately ensures that no state outlives a request.
  */
 export async function runPayload(payload: Payload, run: Run): Promise<string> {
   const context: RunContext = { ...run, bytesLeft: MAX_RESPONSE_BYTES };
@@ -40,7 +40,7 @@ export async function runPayload(payload: Payload, run: Run): Promise<string> {
       ? runBatch(payload.queries, context)
       : runStatement(payload, context));
   } catch (error) {
-    // Don't reuse the connection after a cancel request, because that may arrive late and cancel the next statement.
+    // Don't reuse the connection after sending a cancel request, which could arrive late and cancel the next statement.
     reusable = !(error instanceof ClientGoneError);
     throw error;
   } finally {
@@ -50,8 +50,8 @@ export async function runPayload(payload: Payload, run: Run): Promise<string> {
 }
 
 /**
- * Runs a batch in one transaction. It rolls back at the first error, or if the client leaves before the commit. If the client
- * leaves during the commit, everything may still be committed.
+ * Runs a batch in one transaction. Rolls back on the first error, or if the client disconnects before the commit. If the client
+ * disconnects during the commit, the transaction may still commit.
  */
 async function runBatch(statements: readonly Statement[], context: RunContext): Promise<string> {
   const { client } = context;
@@ -61,7 +61,7 @@ async function runBatch(statements: readonly Statement[], context: RunContext): 
     for (const statement of statements) results.push(await runStatement(statement, context));
     if (context.gone.aborted) throw new ClientGoneError();
   } catch (error) {
-    // If the client has left, we close the connection, which rolls back the transaction.
+    // If the client disconnected, skip the explicit rollback, because closing the connection rolls back anyway.
     if (!(error instanceof ClientGoneError)) await client.query('rollback').catch(() => undefined);
     throw error;
   }
@@ -78,10 +78,11 @@ async function command(client: pg.PoolClient, text: string): Promise<void> {
 }
 
 /**
- * Runs one statement and returns its result as JSON text. It uses the extended protocol, with text parameters without types.
- * Postgres rejects a text with two statements (42601).
+ * Runs one statement and returns its result as JSON. Uses the extended query protocol with untyped text parameters, so Postgres
+ * rejects a query that contains multiple statements (42601).
  *
- * If the rows are too large, the response is 507. By then a single statement has already committed, as with Neon.
+ * If the result is too large, the request fails with status 507. As on Neon, a statement outside a batch has already committed by
+ * then.
  */
 async function runStatement(statement: Statement, context: RunContext): Promise<string> {
   const { client, gone } = context;
@@ -121,7 +122,7 @@ async function runStatement(statement: Statement, context: RunContext): Promise<
 
 const AS_TEXT: pg.CustomTypesConfig = { getTypeParser: () => (text: unknown) => text };
 
-/** Waits for the statement. If the client disconnects first, cancels it and gives it a short time to stop. */
+/** Waits for the statement's result. If the client disconnects first, cancels the statement and waits briefly for it to stop. */
 async function untilDoneOrGone<Result>(
   done: Promise<Result>,
   { client, gone }: Run,
@@ -140,15 +141,15 @@ async function untilDoneOrGone<Result>(
 }
 
 /**
- * Resets a session, so that no transaction, cursor, setting, role, listener, session lock, temporary table or sequence state
- * survives. Neon's proxy does the same, apart from the role.
+ * SQL that resets a session. It clears transactions, cursors, settings, the role, listeners, session locks, temporary tables and
+ * sequence state. Neon's proxy does the same, except that it doesn't reset the role.
  *
- * It is one simple query, so that a transaction pooler sends all of it to the same server connection. That may be another one
- * than the request used, but session state is never reliable behind such a pooler. `discard all` cannot run in such a query,
- * and would drop the pooler's prepared statements.
+ * The statements are sent as one simple query, so that a transaction pooler routes them all to the same server connection. That
+ * may not be the connection that the request used, but session state is unreliable behind a transaction pooler anyway. We avoid
+ * `discard all`, because it can't run in a multi-statement query and would drop the pooler's prepared statements.
  */
 export const RESET_SESSION = [
-  // Begin first, because a rollback without a transaction would write a warning to the server's log for each request.
+  // Start with `begin`, because a rollback outside a transaction would log a server warning on every request.
   'begin',
   'rollback',
   'close all',

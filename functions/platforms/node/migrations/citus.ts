@@ -31,7 +31,7 @@ export const JOIN_CLUSTER = `if to_regclass('pg_catalog.pg_dist_node') is not nu
       perform create_distributed_table('leasehold_citus.two_phase', 'id', shard_count => 1);
       set local citus.enable_ddl_propagation = off;
     end if;
-    -- A trigger on that table would run with our rights.
+    -- Check that the owner of two_phase is trusted, because a trigger on that table would run with our privileges.
     if exists (
       select from pg_class c join pg_namespace n on n.oid = c.relnamespace join pg_roles o on o.oid in (c.relowner, n.nspowner)
       where c.oid = 'leasehold_citus.two_phase'::regclass and not pg_has_role(o.oid, current_user, 'member')
@@ -39,7 +39,7 @@ export const JOIN_CLUSTER = `if to_regclass('pg_catalog.pg_dist_node') is not nu
       raise exception 'Another user owns leasehold_citus.two_phase. Nothing was changed. Make a superuser the owner of that table and its schema.';
     end if;
   else
-    -- This may be the dump of a node, which lacks that table.
+    -- Drop any triggers restored from a dump of a Citus node, because the two_phase table that they need is missing here.
     for v_table in select tgrelid from pg_trigger where tgfoid = to_regproc('leasehold.force_two_phase') loop
       execute format('drop trigger force_two_phase on %s', v_table);
     end loop;

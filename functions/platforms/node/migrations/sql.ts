@@ -115,7 +115,7 @@ const CHECK_OTHERS = `for v_text in
       case when v_is_new then 'choose another name with --schema' else 'move that object to another schema' end;
   end loop;`;
 
-const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock comes first: there they wait without holding another table.
+const LOCK_TABLES = `-- Lock queues first. Claims and enqueues also start there, so they wait without holding other locks.
     v_tables := array(
       select c.oid from pg_class c
       where c.relnamespace = 'leasehold'::regnamespace and c.relkind in ('r', 'v') and c.relname <> 'migrations' and (
@@ -123,8 +123,8 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
           select i.indrelid from pg_index i join pg_class n on n.oid = i.indexrelid where n.relname = any (v_names)))
       order by c.relname <> 'queues', c.relname <> 'job_state', c.oid);
     v_deadlock_ms := (select setting from pg_settings where name = 'deadlock_timeout');
-    -- Postgres cancels an autovacuum only for a lock that has waited for deadlock_timeout. This mode may wait that long, because
-    -- reads and writes do not queue up behind it.
+    -- Take a weaker lock first, to stop any autovacuum. Postgres cancels an autovacuum only after a lock request has waited for
+    -- deadlock_timeout. Waiting that long is safe in this lock mode, because it does not block reads or writes.
     perform set_config('lock_timeout', (v_deadlock_ms + 60000)::text, true);
     foreach v_table in array v_tables loop
       begin
@@ -134,7 +134,8 @@ const LOCK_TABLES = `-- Claims and enqueues begin with the queues, so that lock 
           'A vacuum or other maintenance is holding a lock on %s. Nothing was changed. Migrate again when it has finished.', v_table);
       end;
     end loop;
-    -- Calls do queue up behind an exclusive lock. So each try is short, and ends before Postgres would fail one as a deadlock.
+    -- Waiting for an exclusive lock blocks the queries behind it. So keep each attempt short, and give up before deadlock
+    -- detection could abort one of those queries.
     for v_try in 1 .. 30 loop
       begin
         v_until := clock_timestamp() + coalesce(v_lock_ms, least(50 + 15 * v_try, v_deadlock_ms / 2)) * interval '1 ms';
@@ -192,8 +193,8 @@ export function buildStatement(
         loop
           execute v_text;
         end loop;`;
-  const statement = `-- The schema of Leasehold, up to ${migrations.at(-1)?.name}. Written by: npx leasehold migrate --print
--- One statement installs it, or updates it from any earlier release. After each update of the package, print a new file.
+  const statement = `-- The Leasehold schema, up to ${migrations.at(-1)?.name}. Written by: npx leasehold migrate --print
+-- This statement installs the schema or updates it from any earlier release. Print a new file after each package update.
 do $leasehold$
 declare
   v_path constant pg_catalog.text := pg_catalog.current_setting('search_path');
@@ -234,7 +235,7 @@ begin
   end if;
   ${CHECK_OTHERS}
   if v_is_new then
-    -- "if not exists" would demand the right to create schemas even so.
+    -- Avoid "if not exists", which requires the privilege to create schemas even if the schema already exists.
     if to_regnamespace('leasehold') is null then
       create schema leasehold;
     end if;
@@ -242,9 +243,9 @@ begin
       version int primary key,
       name text not null,
       hash text not null,
-      -- Code for a lower version must not run. A migration that breaks such code raises it.
+      -- The oldest schema version whose code can still run. A migration that breaks older code increases this value.
       oldest_code int not null default 1,
-      -- The routines that were written at this version: as the release has them, and as Postgres has stored them.
+      -- Hashes of the routines installed at this version: one of their source, and one of their stored form in the catalog.
       routines_hash text,
       catalog_hash text,
       run_on timestamptz not null default now()
@@ -293,7 +294,7 @@ ${migrations
   )
   .join('\n')}
   if v_version < ${version} then
-    -- A dump without data has no row of leasehold.migrations, but it has this view.
+    -- Also record the applied migrations in a view, because a schema-only dump omits the rows of leasehold.migrations.
     execute (
       select 'create or replace view leasehold.applied_migrations (version, name, hash, oldest_code) as values '
         || string_agg(format('(%s, %L, %L, %s)', version, name, hash, oldest_code), ', ' order by version)
@@ -303,13 +304,13 @@ ${migrations
   if not exists (
     select from leasehold.migrations where version = ${version} and routines_hash = '${hash}' and catalog_hash = ${CATALOG_HASH}
   ) then
-    -- The functions call each other, so Postgres must check their bodies only when they run.
+    -- Skip validating function bodies, because a function may call another that has not been created yet.
     perform set_config('check_function_bodies', 'off', true);
-    -- In a schema that was renamed, the old routines still call those of the old name, which may be another app's by now.
+    -- Skip clear_grants if the schema was renamed. It would call into the old schema name, which another app may now be using.
     if exists (select from ${CURRENT} and p.proname = 'clear_grants' and p.prosrc like '% leasehold.role_grants%') then
       perform leasehold.clear_grants();
     end if;
-    -- What is left was granted by hand, and passes to the new signature of its function.
+    -- Any remaining grants were made manually. Save them, so that they can be restored if a function signature changes.
     v_grants := (
       select jsonb_agg(jsonb_build_object('name', p.proname, 'grantee', a.grantee))
       from (select p.proname, p.proacl, p.proowner from ${CURRENT}) p, aclexplode(p.proacl) a where a.grantee not in (0, p.proowner));
@@ -320,7 +321,7 @@ ${[...routines].map(([name, text]) => `('${name}', ${quote(text)})`).join(',\n')
       begin
         execute r.definition;
       exception when invalid_function_definition or ambiguous_function then
-        -- Its signature has changed. The old function is renamed instead of dropped, so that its running calls can finish.
+        -- The function signature changed. Rename the old function instead of dropping it, so that calls in progress can finish.
         ${retire('p.proname = r.name')}
         execute r.definition;
       end;
@@ -359,7 +360,7 @@ ${[...indexes].map(([name, one]) => `('${name}', '${one.table}', ${quote(one.cre
   perform leasehold.apply_grants();
   perform leasehold.record_generation();
 end;
--- The transaction may go on with migrations of the app.
+-- Restore the original settings, because the app may run its own migrations later in this transaction.
 perform set_config(key, value, true) from jsonb_each_text(v_citus);
 perform set_config('check_function_bodies', v_checks, true), set_config('lock_timeout', v_timeout, true),
   set_config('search_path', v_path, true);
