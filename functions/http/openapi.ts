@@ -18,11 +18,11 @@ import { IDEMPOTENCY_KEY_RULE } from './idempotency.ts';
 
 const ABOUT = `Leasehold is a Postgres job queue for serverless functions. Ids and 64-bit numbers are strings. Times are ISO 8601 in UTC.
 
-Requests with unknown fields are rejected. Responses may gain new fields, and lists marked \`x-extensible-enum\` may gain new words, \
+Requests with unknown fields are rejected. Responses may gain new fields, and lists marked \`x-extensible-enum\` may gain new values, \
 so your client must accept unknown ones.
 
 Errors are problem documents (RFC 9457) with a stable \`code\`. Every response has an \`X-Request-Id\`. Send an \`Idempotency-Key\` \
-with each POST. If you get no response, you can then repeat the request, and it is carried out only once.`;
+with each POST. If you get no response, you can then repeat the request, and it is executed only once.`;
 
 /** Returns the OpenAPI 3.1 document. It is built from the same schemas that the routes use to parse requests. */
 export function openapiDocument(): JsonObject {
@@ -77,7 +77,7 @@ const HEADERS: JsonObject = {
   },
   IdempotencyReplayed: {
     description:
-      'This is the response to an earlier request with the same key. The request was not carried out again.',
+      'This is the response to an earlier request with the same key. The request was not executed again.',
     schema: { type: 'string', const: 'true' },
   },
   Location: {
@@ -102,7 +102,7 @@ const SECURITY_SCHEMES: JsonObject = {
     scheme: 'bearer',
     bearerFormat: 'JWT',
     description:
-      'A JWT with the `aud` `leasehold`, and with `sub`, `exp` and `scope`. The scopes are `enqueue`, `work`, `operate`, `read`, `human`, `signal`, `delete` and `outbox`. `operate` includes `read`. The claim `queues` lists the queues of the token, or is `all`. With `enqueue` or `work`, it is required. Responses mask signal URLs and watch tokens, unless the token has `read` and `signal` for all queues, or claims the job as a worker.',
+      'A JWT with the `aud` `leasehold`, and with `sub`, `exp` and `scope`. The scopes are `enqueue`, `work`, `operate`, `read`, `human`, `signal`, `delete` and `outbox`. `operate` includes `read`. The claim `queues` lists the queues that the token may use, or is `all`. With `enqueue` or `work`, it is required. Responses mask signal URLs and watch tokens, unless the token has `read` and `signal` for all queues, or claims the job as a worker.',
   },
 };
 
@@ -273,73 +273,75 @@ function mapValues<From, To>(all: Record<string, From>, map: (value: From, key: 
 
 /** Field descriptions, keyed by field name. A given name means the same thing throughout the API. */
 export const FIELD_NOTES: Readonly<Record<string, string> & Record<JobOptionName, string>> = {
-  payload: 'The data of the job, event or signal.',
+  payload: 'The data for the job, event or signal.',
   priority:
-    'Jobs with a higher priority usually start first. Each step counts like five minutes of waiting, so old jobs with a low priority also start. Default: `normal`.',
+    'Jobs with a higher priority usually start first. Each level is worth five minutes of waiting, so old jobs with a low priority still get to run. Default: `normal`.',
   delay_seconds: 'The job is due after this many seconds.',
   run_at: 'The job does not start before this time.',
   max_attempts: "How many attempts the job gets. Default: the queue's setting.",
   max_errors:
-    "A smaller number of attempts for failures with the class `unknown`. Default: the queue's setting. Queues have none by default.",
+    "A lower limit on attempts for failures with the class `unknown`. Default: the queue's setting. Queues have none by default.",
   max_crashes:
     "The job stops when this many of its leases have expired. Default: the queue's setting. Queues have none by default.",
   retry_for_seconds: 'No retry starts later than this many seconds after the first due time.',
   escalate_after:
     "After this many failed attempts the job needs a person, if its queue has `on_exhausted: escalate`. Default: the queue's setting.",
-  max_snoozes: 'How often a job can be snoozed.',
+  max_snoozes: 'How many times a job can be snoozed.',
   snoozes:
-    'How often the job was snoozed since it was added or last retried by a person. Null when it neither waits nor runs.',
+    'How many times the job was snoozed since it was added or last retried by a person. Null unless the job is waiting or running.',
   schema_version:
-    'The version of the payload, for handlers that support several versions. Default: the newest of the definition of the job, or 1.',
+    "The version of the payload, for handlers that support several versions. Default: the newest version in the job's definition, or 1.",
   ordering_key: 'Jobs with the same key run one after another.',
   dedup_key: 'Only one job with this key can wait or run in a queue at a time.',
   on_duplicate:
-    'What to do when a job with the same dedup key waits or runs: `return` that job (default), or `replace` it. A running job continues, and the new one starts after it.',
+    'What to do when a job with the same dedup key is waiting or running: `return` that job (default), or `replace` it. A running job continues, and the new one starts after it.',
   unique_key:
-    'Adds the job only once per queue, type and key, for as long as its history is kept. A repeat gets the first job, even with another payload.',
+    'Adds the job only once per queue, type and key, for as long as its history is kept. A duplicate request returns the first job, even with a different payload.',
   debounce_key:
-    'A later job with the same type and key replaces this one while it waits. Needs `debounce_seconds`, and excludes `dedup_key`.',
+    'A later job with the same type and key replaces this one while it is waiting. Needs `debounce_seconds`, and cannot ' +
+    'be combined with `dedup_key`.',
   debounce_seconds:
-    'With `debounce_key`: the job is due when no other has come for this many seconds.',
+    'The job becomes due once no job with the same `debounce_key` has been added for this many seconds.',
   max_wait_seconds:
-    'With `debounce_key`: the last job is due no later than this many seconds after the first was added. At least `debounce_seconds`.',
+    'Limits debouncing, so that the last job is due at most this many seconds after the first was added. Must be at ' +
+    'least `debounce_seconds`.',
   expires_in_seconds:
     'No attempt starts later than this many seconds after the first due time. The job is cancelled instead, with the reason `expired`.',
-  tags: 'Words to find the job by.',
+  tags: 'Labels for finding the job.',
   payload_types:
-    'Which values of the payload a JavaScript handler gets as another type than JSON has, such as `{"at": "Date"}`. Null or left out for plain JSON.',
-  headers: 'Short texts beside the payload, such as the trace context.',
+    'Marks the payload values that a JavaScript handler receives as non-JSON types, such as `{"at": "Date"}`. Null or left out for plain JSON.',
+  headers: 'Short strings stored alongside the payload, such as the trace context.',
   claim_id:
-    'Identifies this call. If you get no response, repeat the call with the same id: you get the same jobs.',
+    'Identifies this call. If you get no response, repeat the call with the same id to get the same jobs.',
   lease_seconds:
     "How many seconds you hold the job before you must renew. Default: the queue's setting.",
   seconds_per_job:
     'How long one job takes. You get only as many jobs as you can finish within the lease.',
   recovered:
-    'In a job: whether a lease of it has expired before. In a claim: which such jobs you can take. Send `none` while your process has one on its last attempt, and `not_last` while it has others. Default: `any`.',
-  wait: 'How many seconds the call may wait: for a job to take, or for the job to end.',
-  fencing_token: 'Proves that you hold the job. It grows each time the job is taken.',
-  step: 'In a heartbeat: a counter that you increase when the work makes progress. Elsewhere: the name of a step.',
+    "On a job, whether one of its leases has ever expired. In a claim, which recovered jobs you accept. Send `none` while your process is running a recovered job's last attempt, and `not_last` while it is running other recovered jobs. Default: `any`.",
+  wait: 'How many seconds the call may wait for a job to claim, or for the job to end.',
+  fencing_token: 'Proves that you hold the job. It increases each time the job is claimed.',
+  step: 'In a heartbeat, a counter that you increase when the work makes progress. Elsewhere, the name of a step.',
   from_step:
-    'This step and all later ones run again, so their effects may happen twice. It needs a token for all queues. Default: only failed steps that the handler has not built on.',
+    'This step and all later ones run again, so their effects may happen twice. It needs a token for all queues. Default: only failed steps whose errors the handler has not acted on.',
   anyway:
-    'Also runs the step again whose error has ended the job (if that is unknown: the step that failed last), even if the handler has built on that error. Later steps stay done, so a refunded order may ship.',
-  progress: 'The progress in words for people, such as `40 of 100 rows`.',
+    'Also reruns the step whose error ended the job (or, if that is unknown, the last step to fail), even if the handler acted on the error. Later steps are not rerun, so a refunded order may ship.',
+  progress: 'Human-readable progress, such as `40 of 100 rows`.',
   result: 'The result of the work.',
-  result_types: 'As `payload_types`, for the result.',
+  result_types: 'Like `payload_types`, for the result.',
   result_problem: 'Why there is no result.',
-  class: 'Whether a retry can help: `transient` yes, `permanent` no.',
+  class: 'A retry may fix a `transient` failure, but not a `permanent` one.',
   retry_after_seconds:
-    'How long to wait before the retry, for example because another service asked for it. It counts up to an hour, or up to a longer `backoff_max_ms` of the queue.',
+    "How long to wait before the retry, for example because another service asked for it. Capped at an hour or the queue's `backoff_max_ms`, whichever is longer.",
   reason: 'The reason. It is kept in the event log.',
-  note: 'A message from a person to the next one who works on this.',
+  note: "A person's message for whoever works on the job next.",
   expected_count: 'The number of dead jobs that the dry run counted.',
   dry_run: 'Only count the jobs, and change nothing.',
   oldest_due_at: 'When the job that has waited longest became due.',
   next_due_at: 'When the first delayed job is due.',
   leases_close_to_expiry:
     'Running jobs with less than a third of their lease left. Their workers have missed heartbeats.',
-  left_out: 'How many more there are that this response leaves out.',
+  left_out: 'The number of entries omitted from this response.',
   actor: 'Who did it, for example the subject of a token.',
   next_cursor: 'Send it as `cursor` to get the next page. Null on the last page.',
   cursor: 'A position in the list. Send the `next_cursor` of the previous page to continue there.',

@@ -31,10 +31,10 @@ export const PROMPTS: readonly Prompt[] = [
   {
     name: 'work_on_queue',
     title: 'Work on a queue',
-    description: 'Take jobs of one queue, one after another, until none is due.',
+    description: "Work through a queue's jobs one at a time, until none is due.",
     arguments: [
       { name: 'queue', description: 'Name of the queue.', required: true },
-      { name: 'how', description: 'What else to consider for these jobs.' },
+      { name: 'how', description: 'Additional instructions for these jobs.' },
     ],
   },
 ];

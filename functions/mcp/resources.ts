@@ -41,7 +41,7 @@ export const RESOURCE_TEMPLATES: readonly ResourceTemplateType[] = [
     uriTemplate: 'leasehold://jobs/{job_id}/history',
     name: 'job-history',
     title: 'History of one job',
-    description: 'The first events in the log of the job: what happened, when, and who did it.',
+    description: "The first events in the job's history: what happened, when, and who did it.",
     mimeType: JSON_TYPE,
   },
 ];

@@ -109,10 +109,12 @@ export function requestOfJob(
 }
 
 const jobFields = z.strictObject({
-  job_id: jobId.optional().describe('`id` of the job. Or name the job by one of its keys.'),
+  job_id: jobId
+    .optional()
+    .describe("The job's `id`. Alternatively, identify the job by one of its keys."),
   ...pick(jobKey, {
-    queue: 'The queue of the job, for a key.',
-    type: 'The type of the job, for a key.',
+    queue: "The job's queue, when looking it up by key.",
+    type: "The job's type, when looking it up by key.",
     dedup_key: 'Needs `queue` or `type`.',
     debounce_key: 'Needs `type`.',
     unique_key: 'Needs `type`.',

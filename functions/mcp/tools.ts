@@ -43,9 +43,9 @@ const enqueue = tool({
   name: 'enqueue',
   title: 'Add a job',
   description:
-    'Adds a job to a queue. An agent, a person or code can take it. Returns the stored job with its `id`. ' +
-    'If a live job already has the same `dedup_key`, no job is added: you get that job, with `outcome: "duplicate"`. ' +
-    'Send an `idempotency_key` if you may have to repeat the call. With the same key, it adds no second job.',
+    'Adds a job to a queue. An agent, a person or code can claim it. Returns the stored job with its `id`. If an active ' +
+    'job already has the same `dedup_key`, no job is added: you get that job, with `outcome: "duplicate"`. Send an ' +
+    '`idempotency_key` if you may have to repeat the call. Repeating it with the same key does not add a second job.',
   scope: 'enqueue',
   hints: CHANGES,
   input: z.strictObject({
@@ -55,9 +55,9 @@ const enqueue = tool({
       type: 'The kind of job, such as `page.translate`.',
       payload:
         'The task, as any JSON. It must contain everything that the worker needs. Refer to large data instead of including it.',
-      run_at: 'Start the job no earlier than this time. Not together with `delay_seconds`.',
+      run_at: 'Start the job no earlier than this time. Cannot be combined with `delay_seconds`.',
     }),
-    idempotency_key: requestKey.describe('A text that you choose, a new one for each job.'),
+    idempotency_key: requestKey.describe('A unique string that you choose for each job.'),
   }),
   output: JOB_API.enqueueJob.responses[200].body,
   request: ({ idempotency_key: idempotencyKey, ...body }) => ({
@@ -98,8 +98,9 @@ const listProblems = tool({
   name: 'list_problems',
   title: 'List problems',
   description:
-    'Says where work does not get done, the worst first: failing job types, missing workers, missed schedules, dead jobs and more. ' +
-    'Start here when you are asked whether all is well. Returns `{problems}`, each with `kind`, `queue` and a `message` that says what to do.',
+    'Lists current problems, worst first: failing job types, missing workers, missed schedules, dead jobs and more. ' +
+    'Start here when you are asked whether all is well. Returns `{problems}`, each with `kind`, `queue` and a `message` ' +
+    'that says what to do.',
   scope: 'read',
   hints: READ_ONLY,
   input: z.strictObject({}),
@@ -119,16 +120,16 @@ const listJobs = tool({
   name: 'list_jobs',
   title: 'List jobs',
   description:
-    'Lists jobs without payloads, newest first: which ones wait, which ones run and who has them (`lease.owner`, `lease.progress`), ' +
-    'and how others ended. Listing does not take a job: to work on one, call `claim`. ' +
-    'Returns `{jobs, next_cursor}`. Even a short page can have a `next_cursor`; only null means the end.',
+    'Lists jobs without payloads, newest first: which ones are waiting, which are running and who holds them ' +
+    '(`lease.owner`, `lease.progress`), and how others ended. Listing does not claim a job: to work on one, call ' +
+    '`claim`. Returns `{jobs, next_cursor}`. Even a short page can have a `next_cursor`; only null means the end.',
   scope: 'read',
   hints: READ_ONLY,
   input: z.strictObject({
     ...pick(JOB_API.listJobs.query, {
-      queue: 'Only jobs of this queue. Required if your token is limited to several queues.',
+      queue: 'Only jobs in this queue. Required if your token is limited to several queues.',
       state:
-        'Only jobs in this state. `scheduled`: not due yet. `queued`: due. `waiting`: in a sleep or a wait of its handler. `retrying`: in a backoff.',
+        'Only jobs in this state. `scheduled`: not due yet. `queued`: due. `waiting`: its handler is sleeping or waiting. `retrying`: waiting to retry.',
       type: 'Only jobs of this type.',
       tag: 'Only jobs with this tag.',
       search:
@@ -153,7 +154,7 @@ const listErrors = tool({
   hints: READ_ONLY,
   input: z.strictObject(
     pick(STATS_API.listErrors.query, {
-      queue: 'Only errors of this queue.',
+      queue: 'Only errors in this queue.',
       type: 'Only errors of this job type.',
     }),
   ),
@@ -164,9 +165,9 @@ export const getJob = tool({
   name: 'get_job',
   title: 'Look at one job',
   description:
-    'Returns everything about one job: payload, state, who has it, progress, its steps, waits and undos, the last attempts with their errors, and its result. ' +
-    'Several waits can be open at once. ' +
-    'This does not take the job: only the worker with the lease may work on it.',
+    'Returns everything about one job: payload, state, who holds it, progress, its steps, waits and undos, the last ' +
+    'attempts with their errors, and its result. Several waits can be open at once. This does not claim the job: only ' +
+    'the worker with the lease may work on it.',
   scope: 'read',
   hints: READ_ONLY,
   input: jobInput({}),
@@ -176,7 +177,7 @@ export const getJob = tool({
 
 const getJobHistory = tool({
   name: 'get_job_history',
-  title: 'Read the history of a job',
+  title: "Read a job's history",
   description:
     'Returns the events of one job, oldest first: what happened, when, who did it (`actor`) and under which fencing token. Events are ' +
     'claims, progress, failures, escalations and notes. Returns `{events, next_after}`; `next_after` is null on the last page.',
@@ -192,7 +193,7 @@ const getJobHistory = tool({
 
 const getJobLogs = tool({
   name: 'get_job_logs',
-  title: 'Read the logs of a job',
+  title: "Read a job's logs",
   description:
     'Returns the lines that the handler of one job has logged, oldest first, each with its step and the fencing token of its attempt. ' +
     'While `more` is true, call again with `position` as `after`.',
@@ -205,10 +206,12 @@ const getJobLogs = tool({
   request: (input) => requestOfJob('getJobLogs', input),
 });
 
-const reason = ACTION_API.rerunJob.body.shape.reason.describe('Why, for people who read the log.');
+const reason = ACTION_API.rerunJob.body.shape.reason.describe(
+  'The reason, which is recorded in the event log.',
+);
 
 const fromStep = LEASE_API.sendBackLease.body.shape.from_step.describe(
-  'This step and all later ones run again, so a charge or a mail may happen twice. Ask the person first.',
+  'This step and all later ones run again, so a charge or an email may happen twice. Ask the person first.',
 );
 
 const anyway = LEASE_API.sendBackLease.body.shape.anyway.describe(
@@ -225,13 +228,13 @@ const signal = tool({
   name: 'signal',
   title: 'Send a signal to a job',
   description:
-    'Tells a job that something has happened. The outcome is `woken` ' +
-    '(it waited for this signal), `buffered` (a running job or a later wait will find it), `ended` (the signal came too late) or `not_found`.',
+    'Tells a job that something has happened. The outcome is `woken` (the job was waiting for this signal), `buffered` ' +
+    '(a running job or a later wait will find it), `ended` (the signal came too late) or `not_found`.',
   scope: 'signal',
   hints: CHANGES,
   input: jobInput({
     ...pick(ACTION_API.signalJob.body, {
-      name: 'The name that the job waits for.',
+      name: 'The signal name that the job waits for.',
       payload: 'Data for the job, as any JSON.',
       signal_id:
         'A new UUID that you create. If you lose the response, repeat the call with the same one.',
@@ -245,15 +248,16 @@ const resolveStep = tool({
   name: 'resolve_step',
   title: 'Say whether a step has happened',
   description:
-    'Records the outcome of a step that `get_job` shows as uncertain. Never guess: ask the person, or look in the other system. ' +
-    'Then continue the job with `send_back` or `retry`. For a person, take the job with `claim_as_person` first.',
+    'Records the outcome of a step that `get_job` shows as uncertain. Never guess: ask the person, or look in the other ' +
+    'system. Then continue the job with `send_back` or `retry`. When acting for a person, claim the job with ' +
+    '`claim_as_person` first.',
   scope: ['operate', 'human'],
   hints: IDEMPOTENT,
   input: jobInput({
     ...pick(STEP_API.resolveStep.body, {
       name: 'The name of the step.',
-      happened: 'False: the next attempt runs the step.',
-      result: 'The result of a step that has happened.',
+      happened: 'If false, the next attempt runs the step.',
+      result: "The step's result, if it happened.",
     }),
   }),
   output: STEP_API.resolveStep.responses[200].body,
@@ -265,9 +269,10 @@ const retry = tool({
   name: 'retry',
   title: 'Retry a dead or escalated job',
   description:
-    'Gives the job all its attempts again. `retry` in `get_job` says which steps run again. The outcome `error_handled` means that ' +
-    'the handler has built on the error, as with a refund, and nothing has changed: use `rerun`. `undo_pending`: wait, or retry the undo that ' +
-    '`get_job` shows as stuck. `not_undone`: it would repeat an effect that stands, so leave out `from_step`, or ask the person.',
+    'Retries the job with its attempts reset. `retry` in `get_job` says which steps run again. The outcome ' +
+    '`error_handled` means that the handler already acted on the error, for example with a refund, so the job was not ' +
+    'retried. Use `rerun`. After `undo_pending`, wait, or retry the undo that `get_job` shows as stuck. `not_undone` ' +
+    'means that the retry would repeat an effect that was not undone, so leave out `from_step`, or ask the person.',
   scope: 'operate',
   hints: CHANGES,
   input: jobInput({
@@ -275,7 +280,7 @@ const retry = tool({
     from_step: fromStep,
     anyway,
     idempotency_key: requestKey.describe(
-      'A new text that you choose. If you lose the response, repeat the call with the same one.',
+      'A unique string that you choose. If you lose the response, repeat the call with the same one.',
     ),
   }),
   output: actionOutput,
@@ -289,8 +294,9 @@ const rerun = tool({
   name: 'rerun',
   title: 'Run a job again as a new job',
   description:
-    'Replaces a dead or escalated job by a new one with the same payload and keys. All steps run again, with new idempotency keys, ' +
-    'so use it only if the old job has undone its work. With the outcome `added`, `id` is the new job. Other outcomes are those of `retry`.',
+    'Replaces a dead or escalated job with a new one with the same payload and keys. All steps run again, with new ' +
+    'idempotency keys, so use it only if the old job has undone its work. With the outcome `added`, `id` is the new job. ' +
+    'Other outcomes are the same as for `retry`.',
   scope: 'operate',
   hints: { ...IDEMPOTENT, destructiveHint: true },
   input: jobInput({ reason }),
@@ -302,15 +308,16 @@ const cancel = tool({
   name: 'cancel',
   title: 'Cancel a job',
   description:
-    'Ends a job and its descendants for good. A running job stops at its next write or heartbeat. For a person, take the job with ' +
-    '`claim_as_person` first. It starts the undos of a saga, such as refunds. `get_job` says how many.',
+    'Ends a job and its descendants permanently. A running job stops at its next write or heartbeat. When acting for a ' +
+    'person, claim the job with `claim_as_person` first. Cancelling a saga starts its undos, such as refunds. `get_job` ' +
+    'says how many.',
   scope: ['operate', 'human'],
   hints: { ...IDEMPOTENT, destructiveHint: true },
   input: jobInput({
     reason,
     ...pick(ACTION_API.cancelJobs.body, {
-      state: 'Pass `dead` to give up a dead job.',
-      skip_undos: 'Undoes nothing, so charges and bookings stay. Ask the person first.',
+      state: 'Pass `dead` to cancel a dead job.',
+      skip_undos: 'Skips the undos, so charges and bookings remain in place. Ask the person first.',
     }),
   }),
   output: actionOutput,
@@ -318,19 +325,19 @@ const cancel = tool({
 });
 
 const FOR_A_PERSON =
-  'Use it only for a person, with their token. Decide nothing yourself: do what the person told you.';
+  "Use it only on a person's behalf, with their token. Decide nothing yourself: do what the person told you.";
 
 const listEscalations = tool({
   name: 'list_escalations',
-  title: 'List jobs that wait for a person',
+  title: 'List jobs that need a person',
   description:
-    'Lists the jobs that wait for a person, longest waiting first. `escalated.reason` and `escalated.error` say why. With the reason ' +
-    "`question` or `asked_for_human`, the error's message is the question. `lease.owner` names the person who has the job. Returns " +
-    '`{jobs, next_cursor}`.',
+    'Lists the jobs that need a person, longest waiting first. `escalated.reason` and `escalated.error` say why. With ' +
+    "the reason `question` or `asked_for_human`, the error's message is the question. `lease.owner` names the person who " +
+    'holds the job. Returns `{jobs, next_cursor}`.',
   scope: 'read',
   hints: READ_ONLY,
   input: z.strictObject({
-    queue: queueName.optional().describe('Only jobs of this queue.'),
+    queue: queueName.optional().describe('Only jobs in this queue.'),
     limit: limit.describe('Maximum number of jobs.'),
     cursor,
   }),
@@ -339,18 +346,18 @@ const listEscalations = tool({
 
 const claimAsPerson = tool({
   name: 'claim_as_person',
-  title: 'Take a job that waits for a person',
+  title: 'Claim a job that needs a person',
   description:
-    'Takes a job that waits for a person: the longest waiting one, or the one with this `job_id`. Until you end it, no one else can ' +
-    'decide about it. Returns `{job, claim_id}`. If no job is free, `job` is null. `get_job` says why it waits. ' +
-    'A job of the type `leasehold.question` has the question and its choices in `job.payload`: pass the answer to `complete` as `result`. ' +
-    `End other jobs with \`complete\`, \`send_back\`, \`cancel\` or \`release\`. ${FOR_A_PERSON}`,
+    'Claims a job that needs a person: the longest waiting one, or the one with this `job_id`. Until you end it, no one ' +
+    'else can act on it. Returns `{job, claim_id}`. If no job is free, `job` is null. `get_job` says why it is waiting. ' +
+    'A job of the type `leasehold.question` has the question and its choices in `job.payload`: pass the answer to ' +
+    `\`complete\` as \`result\`. End other jobs with \`complete\`, \`send_back\`, \`cancel\` or \`release\`. ${FOR_A_PERSON}`,
   scope: 'human',
   hints: CHANGES,
   input: z.strictObject({
-    queue: queueName.optional().describe('Only jobs of this queue.'),
+    queue: queueName.optional().describe('Only jobs in this queue.'),
     ...pick(CLAIM_API.claimFromQueues.body, {
-      job_id: 'Take exactly this job.',
+      job_id: 'Claim this specific job.',
       lease_seconds: 'How long you keep the job, in seconds. Default: 900.',
       claim_id:
         'A new UUID that you create. If you lose the response, repeat the call with the same one.',
@@ -358,15 +365,15 @@ const claimAsPerson = tool({
   }),
   request: ({ queue, ...others }) =>
     toCallRequest('claimFromQueues', { ...others, as_person: true, queues: queue && [queue] }),
-  ...oneJob('No job waits for a person, or other people have taken them all.'),
+  ...oneJob('No job needs a person, or other people have claimed them all.'),
 });
 
 const sendBack = tool({
   name: 'send_back',
   title: 'Send a job back with a note',
   description:
-    'Sends a job that waited for a person back to its queue, with new attempts. The next worker gets the note with the job. ' +
-    `Use it to answer the question of an agent. Take the job with \`claim_as_person\` first. ${FOR_A_PERSON}`,
+    'Sends an escalated job back to its queue, with new attempts. The next worker gets the note with the job. Use it to ' +
+    `answer an agent's question. Claim the job with \`claim_as_person\` first. ${FOR_A_PERSON}`,
   scope: 'human',
   hints: IDEMPOTENT,
   input: z.strictObject({

@@ -54,15 +54,15 @@ const leaseSeconds = claimFields.lease_seconds.describe(
 
 const claim = tool({
   name: 'claim',
-  title: 'Take the next job',
+  title: 'Claim the next job',
   description:
-    'Takes the next due job under a lease. Until the lease ends, no other agent or person gets the job. ' +
-    'Returns `{job, claim_id}`. If nothing is due, `job` is null. That is normal: claim again with `wait_seconds`. ' +
-    'Keep `job.id` and `job.fencing_token`, because every later call about the job needs both. `job.payload` is the task, ' +
-    '`job.attempt` counts the attempts, and `job.note` is a message from the person who sent the job back. ' +
-    'While you work, call `heartbeat` with your progress, well before `job.lease_expires_at`. A third of `job.lease_seconds` is ' +
-    'a good interval. Then end the job with exactly one of `complete`, `fail`, `release`, `snooze` or `ask_a_human`. ' +
-    'Do not claim another job before that.',
+    'Claims the next due job under a lease. Until the lease ends, no other agent or person gets the job. Returns `{job, ' +
+    'claim_id}`. If nothing is due, `job` is null. That is normal: claim again with `wait_seconds`. Keep `job.id` and ' +
+    '`job.fencing_token`, because every later call about the job needs both. `job.payload` is the task, `job.attempt` ' +
+    'counts the attempts, and `job.note` is a message from the person who sent the job back. While you work, call ' +
+    '`heartbeat` with your progress, well before `job.lease_expires_at`. A third of `job.lease_seconds` is a good ' +
+    'interval. Then end the job with exactly one of `complete`, `fail`, `release`, `snooze` or `ask_a_human`. Do not ' +
+    'claim another job before that.',
   scope: 'work',
   hints: CHANGES,
   input: z.strictObject({
@@ -72,7 +72,7 @@ const claim = tool({
       .max(MAX_CLAIM_QUEUES)
       .optional()
       .describe(
-        `Take a job from one of these queues, 1 to ${MAX_CLAIM_QUEUES}. Optional if your token is limited to a few queues.`,
+        `Claim a job from one of these queues, 1 to ${MAX_CLAIM_QUEUES}. Optional if your token is limited to a few queues.`,
       ),
     wait_seconds: integer(0, MAX_WAIT_SECONDS)
       .optional()
@@ -122,22 +122,22 @@ const heartbeat = tool({
   name: 'heartbeat',
   title: 'Report progress and keep the lease',
   description:
-    'Renews the lease of your job, and shows people your progress. Call it whenever you have made progress, and well before the ' +
-    'lease ends. The lease is only renewed if `progress` has changed or `step` has grown since the last call. So a worker without ' +
-    'progress loses the job. Returns `outcome: "held"` with the new `lease_expires_at`. ' +
-    `If \`cancel_requested\` is true, someone has cancelled the job: stop now and \`release\` it. ${LOST}`,
+    "Renews your job's lease, and shows people your progress. Call it whenever you have made progress, and well before " +
+    'the lease ends. The lease is only renewed if `progress` has changed or `step` has increased since the last call, so ' +
+    'a worker that makes no progress loses the job. Returns `outcome: "held"` with the new `lease_expires_at`. If ' +
+    `\`cancel_requested\` is true, someone has cancelled the job: stop now and \`release\` it. ${LOST}`,
   scope: ['work', 'human'],
   hints: CHANGES,
   input: z.strictObject({
     ...leaseFields,
     progress: heartbeatLease.body.shape.progress
       .unwrap()
-      .describe(
-        'What is done so far, in a few words for people, such as `3 of 7 pages translated`.',
-      ),
+      .describe('A short, human-readable progress report, such as `3 of 7 pages translated`.'),
     step: heartbeatLease.body.shape.step
       .default(0)
-      .describe('A number that grows with each call. Only needed if `progress` may stay the same.'),
+      .describe(
+        'A number that increases with each call. Only needed if `progress` may stay the same.',
+      ),
     lease_seconds: leaseSeconds,
   }),
   output: leaseOutput(heartbeatLease.responses[200].body, ['held']),
@@ -160,8 +160,8 @@ const complete = tool({
   input: z.strictObject({
     ...leaseFields,
     ...pick(completeLease.body, {
-      result: `The result for the people who asked, as any JSON, at most ${MAX_RESULT_BYTES} bytes. For a question: the person's answer.`,
-      result_problem: 'Instead of `result`: why you cannot send it.',
+      result: `The job's result, as any JSON, at most ${MAX_RESULT_BYTES} bytes. For a question, pass the person's answer.`,
+      result_problem: 'Why you cannot send a result. Use it instead of `result`.',
     }),
   }),
   output: leaseOutput(completeLease.responses[200].body, ['succeeded', 'cancelled']),
@@ -172,10 +172,10 @@ const fail = tool({
   name: 'fail',
   title: 'Report failure',
   description:
-    'Ends your attempt as failed. The job is retried later, by any worker. After its last attempt, it goes to people or is dead. ' +
-    'Say exactly what went wrong in `message`, because the next worker and people read it. The outcome is `retrying` (retried at ' +
-    '`run_at`), `escalated` (people have the job now), `dead` (no more retries) or `cancelled`. ' +
-    `If only a person can help, use \`ask_a_human\`. If you just do not want the job, use \`release\`. ${LOST}`,
+    'Ends your attempt as failed. The job is retried later, by any worker. After its last attempt, it is escalated to a ' +
+    'person or becomes dead. Say exactly what went wrong in `message`, because the next worker and people read it. The ' +
+    'outcome is `retrying` (retried at `run_at`), `escalated` (the job now needs a person), `dead` (no more retries) or ' +
+    `\`cancelled\`. If only a person can help, use \`ask_a_human\`. If you just do not want the job, use \`release\`. ${LOST}`,
   scope: 'work',
   hints: IDEMPOTENT,
   input: z.strictObject({
@@ -190,7 +190,7 @@ const fail = tool({
       class:
         '`transient`: it may work later (a time-out, an overload). `permanent`: a retry cannot help. `unknown`: you cannot tell.',
       retry_after_seconds:
-        'Retry no earlier than after this many seconds, for example because another service said so.',
+        'Wait at least this many seconds before retrying, for example because another service asked for it.',
     }),
   }),
   output: leaseOutput(failLease.responses[200].body, [
@@ -211,13 +211,14 @@ const release = tool({
   name: 'release',
   title: 'Give the job back',
   description:
-    'Returns the job at once, so that any worker can take it. It uses up no attempt. Use it for a job that is not for you, or when ' +
-    `you have to stop. After 1,000 releases, the job goes to people. For failures, use \`fail\`. ${LOST}`,
+    'Returns the job immediately, so that any worker can claim it. It does not count as an attempt. Use it for a job ' +
+    'that is not for you, or when you have to stop. After 1,000 releases, the job is escalated to a person. For ' +
+    `failures, use \`fail\`. ${LOST}`,
   scope: ['work', 'human'],
   hints: IDEMPOTENT,
   input: z.strictObject({
     ...leaseFields,
-    ...pick(releaseLease.body, { reason: 'Why you return it, for people.' }),
+    ...pick(releaseLease.body, { reason: 'Why you are releasing the job.' }),
   }),
   output: leaseOutput(releaseLease.responses[200].body, [
     'queued',
@@ -232,8 +233,9 @@ const snooze = tool({
   name: 'snooze',
   title: 'Not now',
   description:
-    'Returns the job for later: after `delay_seconds`, any worker can take it. It uses up no attempt. Use it for a job that must ' +
-    'wait for something else. The number of snoozes per job is limited. If you reach the limit, use `fail` or `ask_a_human`. ' +
+    'Returns the job for later: after `delay_seconds`, any worker can claim it. It does not count as an attempt. Use it ' +
+    'for a job that must wait for something else. The number of snoozes per job is limited. If you reach the limit, use ' +
+    '`fail` or `ask_a_human`. ' +
     LOST,
   scope: 'work',
   hints: IDEMPOTENT,
@@ -241,7 +243,7 @@ const snooze = tool({
     ...leaseFields,
     ...pick(snoozeLease.body, {
       delay_seconds: 'The job is due again after this many seconds.',
-      reason: 'What the job waits for, for people.',
+      reason: 'What the job is waiting for, in plain language.',
     }),
   }),
   output: leaseOutput(snoozeLease.responses[200].body, ['scheduled', 'escalated', 'cancelled']),
@@ -252,11 +254,11 @@ const askAHuman = tool({
   name: 'ask_a_human',
   title: 'Ask a person',
   description:
-    'Ends your attempt and gives the job to people, with your question. Use it for what only a person can decide, allow or know. ' +
-    'For failures that may pass, use `fail`. The job is no longer yours. A person completes it, cancels it, or sends it back with ' +
-    'a note; the next worker finds that answer in `job.note`. Do not wait for it: claim the next job. ' +
-    'The outcome is `escalated`, or `cancelled` if the job was cancelled before. The outcome `lease_lost` means that the job ' +
-    'was no longer yours.',
+    'Ends your attempt and escalates the job to a person, with your question. Use it for what only a person can decide, ' +
+    'allow or know. For temporary failures, use `fail`. The job is no longer yours. A person completes it, cancels it, ' +
+    'or sends it back with a note; the next worker finds that answer in `job.note`. Do not wait for it: claim the next ' +
+    'job. The outcome is `escalated`, or `cancelled` if the job was already cancelled. The outcome `lease_lost` means ' +
+    'that the job was no longer yours.',
   scope: 'work',
   hints: IDEMPOTENT,
   input: z.strictObject({

@@ -69,10 +69,14 @@ export const listRequest = z.strictObject({
   search: keyText(MAX_SEARCH_CHARS).optional(),
   fingerprint: reportedTextFilter(MAX_FINGERPRINT_CHARS).optional(),
   include: oneOf(['payload_preview']).optional(),
-  waiting_for: oneOf(DELAYS).optional().describe('selects among scheduled and waiting jobs'),
+  waiting_for: oneOf(DELAYS)
+    .optional()
+    .describe('filters scheduled and waiting jobs by what they are waiting for'),
   past_error: reportedTextFilter(MAX_FINGERPRINT_CHARS)
     .optional()
-    .describe('is a fingerprint in the history, also of a caught error; or `expired`'),
+    .describe(
+      "is the fingerprint of any error in the job's history, even a caught one, or `expired`",
+    ),
   from: instant.optional(),
   until: instant.optional(),
   limit: pageSize,

@@ -111,13 +111,15 @@ const cancelRequest = named(
   selection
     .extend({
       reason: reportedText(MAX_REASON_CHARS).optional(),
-      state: oneOf(['dead']).optional().meta({ description: 'gives up dead jobs, and no others' }),
+      state: oneOf(['dead'])
+        .optional()
+        .meta({ description: 'makes the call cancel only dead jobs' }),
       skip_undos: flag.meta({
         description:
-          'starts no more undos, so the effects of the steps stay. It needs a `reason`, and the scope `operate` for all queues',
+          "skips the remaining undos, leaving the steps' effects in place. It needs a `reason`, and the scope `operate` for all queues",
       }),
       unless_started: flag.meta({
-        description: 'spares a job that is running, or has recorded a step or a wait',
+        description: 'skips a job that is running, or has recorded a step or a wait',
       }),
     })
     .superRefine((request, context) =>
@@ -233,7 +235,7 @@ const signalRequest = named(
 );
 
 const jobOutcome = z.object({
-  id: uuidText.nullable().meta({ description: 'is null for a key that no job has' }),
+  id: uuidText.nullable().meta({ description: 'is null if no job has the key' }),
   outcome: openEnum([
     'not_found',
     'cancelled',
@@ -260,10 +262,12 @@ const jobOutcome = z.object({
     'buffered',
     'ended',
   ]),
-  clash: uuidText.optional().meta({ description: 'is the live job that has taken the dedup key' }),
+  clash: uuidText
+    .optional()
+    .meta({ description: 'is the active job that now holds the dedup key' }),
   undos: count.optional().meta({
     description:
-      'is how many undos the cancel of a saga starts, also in its descendants. At the top, it is the total',
+      'counts the undos started by cancelling a saga and its descendants. The top-level field is the total',
   }),
   pivot: z.string().optional().meta({
     description:
@@ -293,8 +297,8 @@ const actionResult = named(
     next_cursor: z
       .string()
       .optional()
-      .meta({ description: 'is there while a filter may have more matches' }),
-    preview: preview.optional().meta({ description: 'is there after a dry run' }),
+      .meta({ description: 'is present if the filter may have more matches' }),
+    preview: preview.optional().meta({ description: 'is present only for a dry run' }),
   }),
 );
 
@@ -302,11 +306,11 @@ export type ActionResponse = z.infer<typeof actionResult>;
 export type DryRun = z.infer<typeof preview> & { count: number };
 
 const FILTER_RULES =
-  'Name a `job`, up to 1,000 `jobs`, or a `filter` with the fields of `listJobs`. Its `state` may be an array. A `dry_run` counts the matches of a filter. If their number is not the `expected_count`, the call fails with `count_mismatch` and changes nothing. While the response has a `next_cursor`, send the same request again with it as `cursor`, and with a new `Idempotency-Key`.';
+  "Specify a `job`, up to 1,000 `jobs`, or a `filter` with the fields of `listJobs`. The filter's `state` may be an array. A `dry_run` counts the filter's matches. If the count differs from `expected_count`, the call fails with `count_mismatch` and changes nothing. While the response has a `next_cursor`, repeat the request with that value as `cursor` and a new `Idempotency-Key`.";
 const selecting = { queueCheck: 'handler', errors: ['count_mismatch', 'not_found'] } as const;
 const responses = (outcome: string) => ({
   200: {
-    description: 'What the call has done. An unknown job has the outcome `not_found`.',
+    description: 'The outcomes. An unknown job has the outcome `not_found`.',
     body: actionResult,
     example: { id: JOB_ID, outcome, count: 1, results: [{ id: JOB_ID, outcome }] },
   },
@@ -318,7 +322,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/cancel',
       ...selecting,
       summary: 'Cancel jobs',
-      description: `Cancels each job and all its descendants. After the response, none of them starts. A job that waits ends at once (\`cancelled\`). A running one hears of it at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, that one is cancelled. A token needs only the job's queue, and not those of its descendants. The scope \`human\` allows only the id of one \`job\` that you have claimed. Dead jobs are \`already_ended\`, unless the call or its filter has the \`state\` \`dead\`. Then it needs a \`reason\`, and a filter needs \`expected_count\`. A filter takes \`onDead\` and \`onCancel\` jobs only if \`type\` names them, and never an undo or the question about a pivot. ${FILTER_RULES}`,
+      description: `Cancels each job and all its descendants. After the response, none of them starts. A waiting job ends immediately (\`cancelled\`). A running job is notified at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, the newer job is cancelled. A token needs access only to the job's own queue. The scope \`human\` allows only the id of one \`job\` that you have claimed. Dead jobs are \`already_ended\`, unless the call or its filter has the \`state\` \`dead\`. In that case the call needs a \`reason\`, and a filter needs \`expected_count\`. A filter matches \`onDead\` and \`onCancel\` jobs only if \`type\` specifies them, and never an undo or the question about a pivot. ${FILTER_RULES}`,
       access: ['operate', 'human'],
       body: cancelRequest,
       example: { job: JOB_ID, reason: 'ordered twice' },
@@ -345,7 +349,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/retry',
       ...selecting,
       summary: 'Retry dead or escalated jobs',
-      description: `Each job gets all its attempts again (\`retried\`). A failed step runs again only if the handler has called nothing since its error. If it has built on the error that ended the job, as with a refund, the outcome is \`error_handled\` and nothing changes: call \`rerunJob\`, or repeat with \`anyway\`. A saga is refused while its undos are not over (\`undo_pending\`), or if it would repeat a pivot or a step whose undo has not run (\`not_undone\`). A question, or a job that a person holds, is \`not_dead\`. A job also stays dead if a live one has its dedup key (\`dedup_key_taken\`), or if it is one of several and lacks \`from_step\` (\`no_such_step\`). The call needs a \`reason\`. A filter needs \`expected_count\`, and takes escalated jobs only if it names that state. ${FILTER_RULES}`,
+      description: `Resets each job's attempts (\`retried\`). A failed step runs again only if the handler has called nothing since its error. If the handler acted on the error that ended the job, for example by issuing a refund, the outcome is \`error_handled\` and nothing changes: call \`rerunJob\`, or repeat with \`anyway\`. A saga is rejected until its undos finish (\`undo_pending\`), or if it would repeat a pivot or a step whose undo has not run (\`not_undone\`). A question, or a job that a person holds, is \`not_dead\`. A job also stays dead if an active job has its dedup key (\`dedup_key_taken\`), or if it is one of several and lacks \`from_step\` (\`no_such_step\`). The call needs a \`reason\`. A filter needs \`expected_count\`, and matches escalated jobs only if it specifies that state. ${FILTER_RULES}`,
       access: 'operate',
       body: retryRequest,
       example: { job: JOB_ID, reason: 'bank is back' },
@@ -365,8 +369,8 @@ export const ACTION_API = {
     {
       route: 'POST /v1/jobs/delete',
       ...selecting,
-      summary: 'Delete ended jobs',
-      description: `Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their descendants and their \`onDead\` and \`onCancel\` jobs (\`deleted\`). Descendants that stay follow the other results: also those that another parent has too (\`shared\`). Their unique keys become free. One event per queue records who did it, and the \`reason\`. A job stays if it has \`not_ended\`, if an unfinished job depends on it (\`in_use\`), if an undo that is held or owed needs it (\`undo_pending\`), or if it is \`internal\`. A filter with more than a \`tag\` needs \`expected_count\`. Counting needs the scope \`read\`. ${FILTER_RULES}`,
+      summary: 'Delete finished jobs',
+      description: `Erases jobs that have succeeded, were cancelled or are dead, with their payload, steps, output and history, and with their descendants and their \`onDead\` and \`onCancel\` jobs (\`deleted\`). Descendants that are kept are listed after the other results, including any with a second parent (\`shared\`). The deleted jobs' unique keys can be reused. One event per queue records who did it, and the \`reason\`. A job is kept if it has \`not_ended\`, if an unfinished job depends on it (\`in_use\`), if a \`held\` or \`owed\` undo needs it (\`undo_pending\`), or if it is \`internal\`. A filter with more than a \`tag\` needs \`expected_count\`. Counting needs the scope \`read\`. ${FILTER_RULES}`,
       access: 'delete',
       body: deleteRequest,
       example: { filter: { tag: 'user:42' }, reason: 'erasure request 17' },
@@ -394,7 +398,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/rerun',
       summary: 'Run a dead or escalated job again as a new job',
       description:
-        'With the outcome `added`, `id` is the new job. The other outcomes are those of a retry. The new job starts from the first step, with its own id and so its own idempotency keys. It has the type, payload, headers, tags and options of the old job, and takes over its dedup, unique and ordering keys. The old job ends as cancelled, with `replaced_by` and without `onCancel`. A repeat with the old id returns the same new job.',
+        'With the outcome `added`, `id` is the new job. The other outcomes are the same as for a retry. The new job starts from the first step, with its own id and so its own idempotency keys. It has the type, payload, headers, tags and options of the old job, and takes over its dedup, unique and ordering keys. The old job ends as cancelled, with `replaced_by` and without `onCancel`. Repeating the call with the old id returns the same new job.',
       access: 'operate',
       queueCheck: 'handler',
       body: rerunRequest,
@@ -410,7 +414,7 @@ export const ACTION_API = {
   rescheduleJob: operation(
     {
       route: 'POST /v1/jobs/reschedule',
-      summary: 'Change the time or the priority of a job',
+      summary: "Change a job's due time or priority",
       description:
         'The outcome is `rescheduled`, or `not_pending` if the job is running or has ended.',
       access: 'operate',
@@ -430,7 +434,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/signal',
       summary: 'Send a signal to a job',
       description:
-        '`woken`: the job waited for the signal. `buffered`: a later wait will find it. `ended` and `not_found`: nothing was stored. Choose a new `signal_id` for each signal. If you get no response, repeat the call with the same id: the job gets the signal only once.',
+        'The outcome is `woken` if the job was waiting for the signal, or `buffered` if it was stored for a later wait. With `ended` or `not_found`, nothing was stored. Choose a new `signal_id` for each signal. If you get no response, repeat the call with the same id: the job gets the signal only once.',
       access: 'signal',
       queueCheck: 'handler',
       body: signalRequest,

@@ -151,10 +151,10 @@ export const SERVICE_API = {
       access: 'public',
       queueCheck: 'none',
       database: false,
-      summary: 'Check that the service runs',
+      summary: 'Check that the service is running',
       description: 'Does not use the database, so a monitor does not keep it awake.',
       responses: {
-        200: { description: 'The service runs.', body: health, example: { status: 'ok' } },
+        200: { description: 'The service is running.', body: health, example: { status: 'ok' } },
       },
     },
     () => ({ body: { status: 'ok' } }),
@@ -164,7 +164,7 @@ export const SERVICE_API = {
       route: 'GET /v1/ready',
       summary: 'Check that the service is ready',
       description:
-        'Checks that the database responds and that its schema fits the code. With `check=work`, it also fails while writes fail, an alert is undelivered after 2 minutes, or any queue has a critical problem: use that for a monitor, not for a load balancer. The response names only queues that the token may use. Each call wakes a sleeping database.',
+        'Checks that the database responds and that its schema matches the code. With `check=work`, it also fails while writes are failing, an alert is undelivered after 2 minutes, or any queue has a critical problem. Use this mode for a monitor, not for a load balancer. The response mentions only queues that the token may use. Each call wakes a sleeping database.',
       access: 'read',
       queueCheck: 'none',
       database: false, // the handler checks the schema itself
@@ -197,13 +197,13 @@ export const SERVICE_API = {
       route: 'GET /v1/me',
       internal: true,
       summary: 'See what your token allows',
-      description: 'Its name in the event log, its scopes and queues, and when it expires.',
+      description: "Returns the token's scopes, queues and expiry, and its name in the event log.",
       access: 'any_token',
       queueCheck: 'none',
       database: false,
       responses: {
         200: {
-          description: 'What the service knows about you.',
+          description: "The caller's identity and permissions.",
           body: caller,
           example: {
             actor: 'ada',
@@ -227,9 +227,9 @@ export const SERVICE_API = {
     {
       route: 'POST /v1/work',
       internal: true,
-      summary: 'Run a job of a queue now',
+      summary: 'Run a job from a queue now',
       description:
-        'Takes a due job, runs it, and then responds. A deployment can be configured to run several jobs per call. A Node process that runs jobs only wakes its worker, and says `woken`. With `relay`, the call publishes events of the outbox instead. You rarely need this call: after a job was added, the service starts it by itself. A repeated request does no harm.',
+        'Claims a due job, runs it, and then responds. A deployment can be configured to run several jobs per call. A Node process that runs jobs only wakes its worker, and returns `woken`. With `relay`, the call publishes outbox events instead. You rarely need this call, because the service starts new jobs automatically. The request is safe to repeat.',
       access: 'work',
       queueCheck: 'handler',
       body: workRequest,
@@ -280,7 +280,7 @@ export const SERVICE_API = {
       route: 'POST /v1/wake',
       summary: 'Wake the service after adding jobs by SQL',
       description:
-        'Call this after the commit. A call without a body is always enough: the service then looks for all due work in the database. To start jobs faster, name their queues in `queues`. To save the query, set `next_due_at` to the time when the first delayed job is due, or to null when no job is delayed. Set `events` to true when there are events to publish. If the call is lost, the jobs start later.',
+        'Call this after the commit. A call without a body is always enough: the service then looks for all due work in the database. To start jobs faster, list their queues in `queues`. To avoid that query, set `next_due_at` to the time when the first delayed job is due, or to null when no job is delayed. Set `events` to true when there are events to publish. If the call is lost, the jobs start later.',
       access: ['enqueue', 'wake'],
       queueCheck: 'handler',
       database: false,

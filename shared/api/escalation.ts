@@ -66,7 +66,7 @@ export const DEAD_JOB_API = {
     {
       route: 'GET /v1/dead-jobs',
       summary: 'List dead jobs',
-      description: 'The oldest first, each with its owner and note.',
+      description: 'Lists dead jobs with their owners and notes, oldest first.',
       access: 'read',
       queueCheck: 'handler',
       query: listQuery,
@@ -86,15 +86,14 @@ export const DEAD_JOB_API = {
   noteDeadJob: operation(
     {
       route: 'PATCH /v1/dead-jobs/:id',
-      summary: 'Set the owner and the note of a dead job',
-      description:
-        'Also works for a job that needs a person. Fields that you leave out keep their value.',
+      summary: "Set a dead job's owner and note",
+      description: 'Also works for a job that needs a person. Omitted fields are unchanged.',
       access: 'operate',
       queueCheck: 'job',
       params,
       body: noteDeadJobRequest,
       example: { owner: 'ada', note: 'Asked the bank, ticket 4711.' },
-      responses: { 200: { description: 'The job as it is now.', body: job } },
+      responses: { 200: { description: 'The updated job.', body: job } },
       errors: ['not_found'],
     },
     async ({ id, owner = null, note = null }, call) => {
@@ -113,7 +112,7 @@ export const ESCALATION_API = {
       route: 'GET /v1/escalations',
       summary: 'List jobs that need a person',
       description:
-        'The job that has waited longest comes first. Questions are included. To take a job, claim it with `as_person`.',
+        'The job that has waited longest comes first. Questions are included. To work on a job, claim it with `as_person`.',
       access: 'read',
       queueCheck: 'handler',
       query: listQuery,

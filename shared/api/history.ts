@@ -178,8 +178,8 @@ export const LOG_API = {
   getJobHistory: operation(
     {
       route: 'GET /v1/jobs/:id/events',
-      summary: 'Read the history of a job',
-      description: 'The events of the job, oldest first.',
+      summary: "Read a job's history",
+      description: "Returns the job's events, oldest first.",
       access: 'read',
       queueCheck: 'job',
       params: { id: jobId },
@@ -207,7 +207,7 @@ export const LOG_API = {
       route: 'GET /v1/events',
       summary: 'Read the event log',
       description:
-        'The events of all jobs and queues, oldest first. Continue with `next_cursor`: immediately while `more` is true, even after a short or empty page, and later otherwise. You never miss an event, because the log ends before the oldest transaction that is still running. With `order=newest` the newest events come first, also those after that transaction; their `cursor` is null. Then `next_cursor` leads to older events until it is null. `since` leaves out older events, and may leave out those of a transaction that began before that time.',
+        'Returns the events of all jobs and queues, oldest first. Continue with `next_cursor`: immediately while `more` is true, even after a short or empty page, and later otherwise. You never miss an event, because the log ends before the oldest transaction that is still running. With `order=newest` the newest events come first, including those after that transaction; their `cursor` is null. In that order, `next_cursor` leads to older events until it is null. `since` leaves out older events, and may leave out those of a transaction that began before that time.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
@@ -243,9 +243,9 @@ export const LOG_API = {
     {
       route: 'GET /v1/dashboard',
       internal: true,
-      summary: 'See the dashboard at a past moment',
+      summary: 'See the dashboard as of a past time',
       description:
-        'The jobs as they were at that moment, newest first. They are reconstructed from the event log. A page can be short or empty although more pages follow: continue until `next_before` is null. Only the first page has the counts and the queues.',
+        'Returns the jobs as they were at that moment, newest first. They are reconstructed from the event log. A page can be short or empty even if more pages follow, so continue until `next_before` is null. Only the first page has the counts and the queues.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
@@ -267,7 +267,7 @@ export const LOG_API = {
       route: 'GET /v1/events/stream',
       summary: 'Follow the event log live',
       description:
-        'A stream of server-sent events with four messages. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream ends: connect again with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null comes again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
+        'A stream of server-sent events with four message types. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream is ending, so reconnect with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null is sent again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
       access: 'read',
       queueCheck: 'handler',
       // Skip the schema check. On some platforms, one shared object reads the log for all viewers, so resuming a stream needs no
@@ -306,7 +306,7 @@ export const CHANGE_API = {
       internal: true,
       summary: 'See what people changed',
       description:
-        'Pauses, settings, schedules, limits and actions on jobs, newest first. A retry or cancel of many jobs is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue, and changes of limits for 7 days. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
+        'Lists pauses, actions on jobs, and changes to settings, schedules and limits, newest first. A bulk retry or cancel is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue, and changes to limits for 7 days. A page can be short or empty even if more pages follow, so continue until `next_cursor` is null.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({

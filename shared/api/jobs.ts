@@ -88,7 +88,7 @@ export const enqueueRequest = named(
         }),
         nonce: z.int32(stating('must be a 32-bit integer')).optional().meta({
           description:
-            'is a random number; a repeat with the same `id` and `nonce` has the outcome `created` again',
+            'is a random number; a repeated request with the same `id` and `nonce` has the outcome `created` again',
         }),
         delay_seconds: seconds(0, MAX_DELAY_SECONDS).optional(),
         run_at: instant.optional(),
@@ -203,7 +203,7 @@ export const JOB_API = {
       route: 'POST /v1/jobs',
       summary: 'Add a job',
       description:
-        'Choose the `id` yourself. If you get no response, send the same request again: the job is added only once. Without a `queue`, the job gets the queue of its definition; a type without a definition has a queue of its own name. If a job with the same `dedup_key` is waiting or running in the queue, you get that job back (see `on_duplicate`). With a `unique_key`, you also get back a job that has ended. A key that differs from that of the definition is rejected.',
+        "Choose the `id` yourself. If you get no response, send the same request again: the job is added only once. Without a `queue`, the job gets the queue of its definition; a type without a definition uses a queue named after the type. If a job with the same `dedup_key` is waiting or running in the queue, you get that job back (see `on_duplicate`). With a `unique_key`, you also get back a job that has ended. A key that differs from the definition's key is rejected.",
       access: 'enqueue',
       queueCheck: 'handler',
       body: enqueueRequest,
@@ -217,7 +217,7 @@ export const JOB_API = {
         },
         200: {
           description:
-            'No job was added. `exists`: this job had been added before. `duplicate`: you get another job, which has the same unique key or dedup key.',
+            'No job was added. The outcome is `exists` if this job was added earlier, or `duplicate` if another job has the same unique or dedup key. The existing job is returned.',
           body: enqueuedJob,
           example: { ...ENQUEUED, outcome: 'exists' },
           location: true,
@@ -243,19 +243,19 @@ export const JOB_API = {
     {
       route: 'POST /v1/jobs/batch',
       summary: 'Add many jobs',
-      description: 'Adds all jobs or none. Problems name the field as `jobs[i].field`.',
+      description: 'Adds all jobs or none. Errors refer to fields as `jobs[i].field`.',
       access: 'enqueue',
       queueCheck: 'handler',
       body: enqueueBatchRequest,
       example: { jobs: [ENQUEUE] },
       responses: {
         201: {
-          description: 'At least one job was added. The response has the order of the request.',
+          description: 'At least one job was added. Results are in request order.',
           body: enqueuedJobs,
           example: { jobs: [ENQUEUED] },
         },
         200: {
-          description: 'No job was added: all of them exist already.',
+          description: 'No job was added, because all of them already exist.',
           body: enqueuedJobs,
           example: { jobs: [{ ...ENQUEUED, outcome: 'exists' }] },
         },
@@ -280,7 +280,7 @@ export const JOB_API = {
       route: 'GET /v1/jobs',
       summary: 'Find jobs',
       description:
-        'Newest first, without payloads and results. A page can be short or empty although more pages follow: continue until `next_cursor` is null. `state` may list several states, with commas between them. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a trace id, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is that of `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB.',
+        'Lists jobs, newest first, without payloads and results. A page can be short or empty even if more pages follow, so continue until `next_cursor` is null. `state` may list several states, separated by commas. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a trace id, a whole value in the payload (`cus_4711`), or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is matched against `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB.',
       access: 'read',
       queueCheck: 'handler',
       query: listRequest.extend({ limit: pageLimit, state: statesInQuery.optional() }),
@@ -304,9 +304,9 @@ export const JOB_API = {
     {
       route: 'GET /v1/job-types',
       internal: true,
-      summary: 'List the job types of the app',
+      summary: "List the app's job types",
       description:
-        'The types that the code of this deployment defines, sorted by name. Other types can be added too, but only a worker elsewhere can run them. A token that is limited to certain queues sees only their types.',
+        "Lists the types defined in this deployment's code, sorted by name. Other types can be added too, but only a worker elsewhere can run them. A token that is limited to certain queues sees only their types.",
       access: 'read',
       queueCheck: 'handler',
       responses: { 200: { description: 'The types, each with its queue.', body: jobTypes } },
@@ -326,7 +326,7 @@ export const JOB_API = {
       route: 'GET /v1/jobs/find',
       summary: 'Find a job by a key',
       description:
-        'Returns the id for the calls that have one in their path. Give `queue` and `dedup_key`, or `type` and one key. A job has its dedup or debounce key only while it waits or runs, and its unique key until it is deleted.',
+        "Returns the job's id, for use in other calls. Specify `queue` and `dedup_key`, or `type` and one key. A job holds its dedup or debounce key only while it is waiting or running, and its unique key until it is deleted.",
       access: 'read',
       queueCheck: 'handler',
       query: jobKey.safeExtend({
@@ -354,7 +354,7 @@ export const JOB_API = {
       route: 'GET /v1/jobs/:id',
       summary: 'Read a job',
       description:
-        'Everything about one job. With `wait`, the response comes when the job has ended or needs a person, and at the latest after that many seconds.',
+        "Returns a job's full details. With `wait`, the call waits up to that many seconds for the job to end or to need a person.",
       access: 'read',
       queueCheck: 'handler',
       params,
@@ -382,13 +382,13 @@ export const JOB_API = {
       internal: true,
       summary: 'Run retrying jobs now',
       description:
-        'Ends the backoff of up to 1,000 retrying jobs, and of their steps. Delays, sleeps and snoozes stay as they are. While the response says `more`, repeat the call with its `failed_before`: jobs that have failed since then are left alone. A dry run counts up to 100,000 jobs. Pass its `failed_before` to run only those.',
+        'Ends the backoff of up to 1,000 retrying jobs, and of their steps. Delays, sleeps and snoozes are unaffected. While `more` is true, repeat the call with the returned `failed_before`, so that jobs that have failed since then are left alone. A dry run counts up to 100,000 jobs. Pass its `failed_before` to run only the counted jobs.',
       access: 'operate',
       queueCheck: 'handler',
       body: runRetriesRequest,
       example: { queue: 'emails' },
       responses: {
-        200: { description: 'What this call has done, or would do.', body: retriesRun },
+        200: { description: 'What the call did, or would do in a dry run.', body: retriesRun },
       },
       errors: ['not_found'],
     },

@@ -23,7 +23,7 @@ export const LIMIT_API = {
       route: 'GET /v1/limits',
       summary: 'List limits',
       description:
-        'The limits that apps have declared, sorted by name, each with its ten busiest keys.',
+        'Lists the limits that apps have declared, sorted by name, each with its ten busiest keys.',
       access: 'read',
       queueCheck: 'all',
       responses: { 200: { description: 'All limits.', body: limitList } },
@@ -36,9 +36,9 @@ export const LIMIT_API = {
     {
       route: 'GET /v1/limits/:name',
       ...ofOne,
-      summary: 'Read a key of a limit',
+      summary: "Read a limit's key",
       description:
-        'Its values, its use and its wait list. Leave `key` out for a limit that is used without one.',
+        "Returns the key's settings, usage and wait list. Omit `key` if the limit has no keys.",
       access: 'read',
       query: z.strictObject({ key: limitKey.optional() }),
       responses: { 200: { description: 'The key.', body: limitDocument } },
@@ -49,13 +49,13 @@ export const LIMIT_API = {
     {
       route: 'PUT /v1/limits/:name',
       ...ofOne,
-      summary: 'Set or reset the values of a key',
+      summary: "Override or reset a key's settings",
       description:
-        'They also apply to jobs that wait already. A rate or a concurrency that you leave out is as the code declares it, so `key` alone resets the key. That also clears its debt.',
+        "The new settings also apply to jobs that are already waiting. An omitted rate or concurrency reverts to the value in the code, so sending only `key` resets the key. A reset also clears the key's debt.",
       access: 'operate',
       body: limitRequest,
       example: { key: 'acme', concurrency: 10 },
-      responses: { 200: { description: 'The key as it is now.', body: limitDocument } },
+      responses: { 200: { description: 'The updated key.', body: limitDocument } },
     },
     async ({ name, key, ...values }, call) => ({
       body: await setLimit(call, { name, key }, values),
@@ -65,7 +65,7 @@ export const LIMIT_API = {
     {
       route: 'GET /v1/limits/:name/keys',
       ...ofOne,
-      summary: 'List the keys that have their own values',
+      summary: 'List the keys that have overrides',
       description: 'Sorted by key.',
       access: 'read',
       query: z.strictObject({ limit: pageLimit, cursor: limitCursor }),

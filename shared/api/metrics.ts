@@ -20,7 +20,7 @@ export const METRICS_API = {
       route: 'GET /metrics',
       summary: 'Read all metrics, for Prometheus',
       description:
-        'Queries the database only if something has changed since the last query, or once an hour on some platforms. So monitoring does not keep the database awake. With `fresh=1` the call always queries. Ages are calculated for the moment of the call.',
+        'Queries the database only if something has changed since the last query, or once an hour on some platforms, so that monitoring does not keep the database awake. With `fresh=1` the call always queries. Ages are calculated as of the call.',
       access: 'read',
       queueCheck: 'all',
       database: false,
@@ -49,15 +49,15 @@ const queue = ['queue'] as const;
 /** All metrics that `GET /metrics` returns, keyed by name. */
 export const MEASURES = {
   leasehold_problem_age_seconds: {
-    help: 'Age of each problem that the dashboard names, such as failing. The relay has no queue.',
+    help: 'Age of each problem shown on the dashboard, such as failing. Relay problems have no queue.',
     labels: ['queue', 'kind', 'severity'],
   },
   leasehold_oldest_due_age_seconds: {
-    help: 'Time since the oldest job that could be claimed now came due.',
+    help: 'Time since the oldest claimable job became due.',
     labels: queue,
   },
   leasehold_oldest_expired_lease_age_seconds: {
-    help: 'Time since the oldest expired lease ended without another worker taking the job.',
+    help: 'Time since the oldest lease expired, among jobs that have not been reclaimed.',
     labels: queue,
   },
   leasehold_oldest_dead_age_seconds: {
@@ -74,7 +74,7 @@ export const MEASURES = {
   },
   leasehold_jobs_counted_up_to: { help: 'Highest exact count of leasehold_jobs.', labels: [] },
   leasehold_jobs_parked: {
-    help: 'Queued jobs behind an earlier job of their key.',
+    help: 'Queued jobs waiting behind an earlier job with the same key.',
     labels: ['queue'],
   },
   leasehold_leases_expired: { help: 'Queued jobs whose lease has expired.', labels: ['queue'] },
@@ -88,19 +88,19 @@ export const MEASURES = {
     labels: queue,
   },
   leasehold_transitions_per_second: {
-    help: 'State changes of jobs per second by type, averaged over the window.',
+    help: 'Job state changes per second by type, averaged over the window.',
     labels: ['queue', 'type'],
   },
   leasehold_claim_latency_seconds: {
-    help: 'Time from free to start to claimed, without waits for keys and limits, over the window.',
+    help: 'Time until a ready job is claimed, excluding waits for keys and limits, over the window.',
     labels: ['queue', 'quantile'],
   },
   leasehold_run_seconds: {
-    help: 'Time from claimed to completed, over the window.',
+    help: 'Time from claim to completion, over the window.',
     labels: ['queue', 'quantile'],
   },
   leasehold_completion_latency_seconds: {
-    help: 'Time from added to completed, over the window.',
+    help: 'Time from enqueue to completion, over the window.',
     labels: ['queue', 'quantile'],
   },
   leasehold_retries: {
@@ -108,7 +108,7 @@ export const MEASURES = {
     labels: ['queue', 'code', 'attempt'],
   },
   leasehold_lost_reports: {
-    help: 'Reports and heartbeats in the window that arrived after the end of their lease.',
+    help: 'Reports and heartbeats in the window that arrived after their lease ended.',
     labels: ['queue', 'kind'],
   },
   leasehold_claim_query_seconds: {
@@ -120,21 +120,21 @@ export const MEASURES = {
     labels: [],
   },
   leasehold_queues_left_out: {
-    help: 'Queues missing here, because only a thousand are reported.',
+    help: 'Queues omitted because at most 1,000 are reported.',
     labels: [],
   },
-  leasehold_lock_waits: { help: 'Waiting lock requests of the database server.', labels: [] },
-  leasehold_connections: { help: 'Open connections of the database server.', labels: [] },
+  leasehold_lock_waits: { help: 'Lock requests waiting on the database server.', labels: [] },
+  leasehold_connections: { help: 'Open connections to the database server.', labels: [] },
   leasehold_connections_limit: {
-    help: 'Maximum number of connections of the database server.',
+    help: 'Maximum number of connections to the database server.',
     labels: [],
   },
   leasehold_state_rows: {
-    help: 'Estimated rows of the table that claims read. Dead rows wait for vacuum.',
+    help: 'Estimated rows in the table that claims read. Dead rows are awaiting vacuum.',
     labels: ['kind'],
   },
   leasehold_outbox_oldest_unpublished_age_seconds: {
-    help: 'How long the oldest unpublished event of the outbox has waited.',
+    help: 'How long the oldest unpublished outbox event has waited.',
     labels: [],
   },
   leasehold_outbox_oldest_quarantined_age_seconds: {
@@ -142,7 +142,7 @@ export const MEASURES = {
     labels: [],
   },
   leasehold_last_tick_timestamp_seconds: {
-    help: 'Time of the last successful scheduled tick, recorded every five minutes at most.',
+    help: 'Time of the last successful scheduled tick, recorded at most once every five minutes.',
     labels: [],
   },
   leasehold_read_timestamp_seconds: {

@@ -268,7 +268,7 @@ export const OUTBOX_API = {
       route: 'POST /v1/outbox/events',
       summary: 'Append an event',
       description:
-        'Use this call when your data is in another database. If it is in the same database, append the event in the transaction of your data instead (docs/guides/outbox.md). Repeating the call with the same id and content changes nothing. If `version` is not the next one, the call is rejected and the error has `expected_version`. If a job of the app names the event in `on` or `cancelOn`, it must fit its definition.',
+        "Use this call when your data is in another database. If it is in the same database, append the event in the transaction that writes your data instead (docs/guides/outbox.md). Repeating the call with the same id and content changes nothing. If `version` is not the next one, the call is rejected and the error has `expected_version`. If one of the app's jobs lists the event in `on` or `cancelOn`, the event must match its definition.",
       access: 'outbox',
       queueCheck: 'none',
       body: appendEventRequest,
@@ -280,7 +280,7 @@ export const OUTBOX_API = {
       },
       responses: {
         201: { description: 'The event was appended.', body: appendedEvent, location: true },
-        200: { description: 'The event exists already.', body: appendedEvent, location: true },
+        200: { description: 'The event already exists.', body: appendedEvent, location: true },
       },
       errors: ['event_id_conflict', 'version_conflict'],
     },
@@ -314,7 +314,7 @@ export const OUTBOX_API = {
       ...reading,
       summary: 'List events',
       description:
-        'With the state `pending`, `held` or `quarantined` the oldest events come first, otherwise the newest. A page can be short or empty although more pages follow: continue until `next_cursor` is null.',
+        'With the state `pending`, `held` or `quarantined` the oldest events come first, otherwise the newest. A page can be short or empty even if more pages follow, so continue until `next_cursor` is null.',
       query: z
         .strictObject({
           state: oneOf(OUTBOX_STATES).optional(),
@@ -343,7 +343,8 @@ export const OUTBOX_API = {
       ...reading,
       summary: 'Read an event',
       description:
-        'With its payload and its log. The log has the failed attempts to publish it, and when it was quarantined, replayed or skipped.',
+        'Returns the event with its payload and log. The log shows the failed attempts to publish it, and when it was ' +
+        'quarantined, replayed or skipped.',
       params: { id: jobId },
       responses: { 200: { description: 'The event.', body: event } },
       errors: ['not_found'],
@@ -359,9 +360,9 @@ export const OUTBOX_API = {
   replayEvents: operation(
     {
       route: 'POST /v1/outbox/replay',
-      summary: 'Retry chosen quarantined events',
+      summary: 'Retry selected quarantined events',
       description:
-        'The events keep their ids and get all their attempts again. After them, the later events of their aggregates are published.',
+        "The events keep their ids, and their attempts are reset. Once they are published, their aggregates' later events follow.",
       access: 'operate',
       queueCheck: 'all',
       body: chosenEventsRequest,
@@ -373,9 +374,9 @@ export const OUTBOX_API = {
   skipEvents: operation(
     {
       route: 'POST /v1/outbox/skip',
-      summary: 'Skip chosen quarantined events',
+      summary: 'Skip selected quarantined events',
       description:
-        'These events are never published. The later events of their aggregates are, so consumers see a gap in the versions.',
+        'These events are never published. Later events in the same aggregates are still published, so consumers see a gap in the versions.',
       access: 'operate',
       queueCheck: 'all',
       body: chosenEventsRequest,
@@ -390,7 +391,7 @@ export const OUTBOX_API = {
       ...reading,
       summary: 'Read events after a cursor',
       description:
-        'All events after the cursor, published or not. Call again later with `next_cursor`. You never miss an event, because the feed ends before the oldest transaction that is still running; a long transaction therefore delays the events after it. Within an aggregate, use the versions for the order.',
+        'Returns all events after the cursor, published or not. Call again later with `next_cursor`. You never miss an event, because the feed ends before the oldest transaction that is still running; a long transaction therefore delays the events after it. Within an aggregate, order events by version.',
       query: z.strictObject({ limit: pageLimit, cursor: pageCursor(/^[0-9]{1,19}_[0-9]{1,18}$/) }),
       responses: { 200: { description: 'A page of events. It may be empty.', body: eventFeed } },
     },
@@ -407,7 +408,7 @@ export const OUTBOX_API = {
       ...reading,
       summary: 'Read the events of an aggregate',
       description:
-        'The events after a version, in order. A consumer calls this when it has missed an event. An event with the state `skipped` has no effect: pass over it.',
+        'Returns the events after a version, in order. A consumer calls this when it has missed an event. An event with the state `skipped` has no effect, so ignore it.',
       params: { aggregate_type: aggregateType, aggregate_id: aggregateId },
       query: z.strictObject({
         after_version: integerText(0, 999_999_999_999_999).default(0),
@@ -428,7 +429,7 @@ export const OUTBOX_API = {
     {
       route: 'GET /v1/outbox/metrics',
       ...reading,
-      summary: 'Read the metrics of outbox and inbox',
+      summary: 'Read outbox and inbox metrics',
       description: 'Counts stop at 10,000. Each call wakes a sleeping database.',
       responses: { 200: { description: 'The metrics.', body: outboxMetrics } },
     },

@@ -109,8 +109,9 @@ export const OUTPUT_API = {
     {
       route: 'GET /v1/jobs/:id/logs',
       ...ofJob,
-      summary: 'Read the logs of a job',
-      description: 'What its handler has written with `ctx.log`, oldest first, and its progress.',
+      summary: "Read a job's logs",
+      description:
+        "Returns the job's progress and the lines its handler wrote with `ctx.log`, oldest first.",
       access: 'read',
       query: z.strictObject({ after: integerText(0, MAX_NUMBER).optional() }),
       responses: { 200: { description: 'Up to 1,000 lines.', body: jobLogs } },
@@ -128,7 +129,7 @@ export const OUTPUT_API = {
       route: 'GET /v1/watch',
       summary: 'Watch one job',
       description:
-        'Send the `token` of `jobs.watchToken` as the bearer token; no other token opens this call. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; one without a value marks that something was dropped. With `reset`, forget all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, also without any event, wait for its `retry`, and call again with `Last-Event-ID`. With `buffered=true`, a response ends after its first event, for a proxy that does not stream.',
+        'Send the `token` from `jobs.watchToken` as the bearer token; no other token is accepted. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; a chunk without a value means that data was dropped. With `reset`, discard all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, even with no events, wait for its `retry` interval, and call again with `Last-Event-ID`. With `buffered=true`, a response ends after its first event, for a proxy that does not stream.',
       access: 'public',
       queueCheck: 'none',
       database: false,
@@ -162,9 +163,9 @@ export const OUTPUT_API = {
     {
       route: 'POST /v1/leases/:id/output',
       ...ofJob,
-      summary: 'Add logs, progress or pieces of streams',
+      summary: 'Add logs, progress or stream chunks',
       description:
-        'Number the chunks of an attempt with `seq`, from 1. A repeat changes nothing. A `log` has its level as `name`, and `{message, fields}` as `value`. A `stream` has any `name` and `value`; readers join the strings of each stream. `progress` has `{fraction, text, data}`. A job keeps 1 MiB of logs and 4 MiB of streams, and drops the rest. The streams start over with the next attempt. This call does not renew the lease.',
+        'Number the chunks of an attempt with `seq`, from 1. Duplicate chunks are ignored. A `log` has its level as `name`, and `{message, fields}` as `value`. A `stream` has any `name` and `value`; readers join the strings of each stream. `progress` has `{fraction, text, data}`. A job keeps 1 MiB of logs and 4 MiB of streams, and drops the rest. The streams start over with the next attempt. This call does not renew the lease.',
       access: 'work',
       isUnderLease: true,
       body: outputRequest,

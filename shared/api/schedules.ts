@@ -47,7 +47,7 @@ const schedulePage = named(
 );
 
 const params = { name: scheduleName };
-const responses = { 200: { description: 'The schedule as it is now.', body: schedule } };
+const responses = { 200: { description: 'The updated schedule.', body: schedule } };
 const changing = {
   access: 'operate',
   queueCheck: 'handler',
@@ -73,7 +73,7 @@ export const SCHEDULE_API = {
     {
       route: 'GET /v1/schedules/:name',
       summary: 'Read a schedule',
-      description: 'Its settings and the next times at which it adds a job.',
+      description: "Returns the schedule's settings and its next run times.",
       access: 'read',
       queueCheck: 'handler',
       params,
@@ -89,7 +89,7 @@ export const SCHEDULE_API = {
       route: 'PUT /v1/schedules/:name',
       summary: 'Create or replace a schedule',
       description:
-        'Send the whole schedule: fields that you leave out get their default. Check `next_slots` in the response: these are the next times. A schedule adds jobs, so this also needs the scope `enqueue`.',
+        'Send the whole schedule: fields that you leave out get their default. Check `next_slots` in the response for the next run times. A schedule adds jobs, so this also needs the scope `enqueue`.',
       access: 'operate',
       queueCheck: 'handler',
       params,
@@ -112,7 +112,7 @@ export const SCHEDULE_API = {
       ...changing,
       summary: 'Change a schedule',
       description:
-        'Fields that you leave out keep their value; null restores the default. Check `next_slots` in the response: these are the next times. To change `type`, `payload`, `queue`, `headers` or a key, you also need the scope `enqueue`.',
+        'Omitted fields are unchanged; null restores the default. Check `next_slots` in the response for the next run times. To change `type`, `payload`, `queue`, `headers` or a key, you also need the scope `enqueue`.',
       body: editScheduleRequest,
       example: { cron: '0 8 * * 1-5' },
     },
@@ -140,7 +140,7 @@ export const SCHEDULE_API = {
       route: 'DELETE /v1/schedules/:name',
       ...changing,
       summary: 'Delete a schedule',
-      description: 'Jobs that it has added stay.',
+      description: 'Jobs that the schedule already added are kept.',
       responses: { 204: { description: 'The schedule is deleted.' } },
     },
     async ({ name }, call) => {
@@ -155,7 +155,7 @@ export const SCHEDULE_API = {
       ...changing,
       summary: 'Pause a schedule',
       description:
-        'The schedule adds no jobs until you resume it. Times during the pause are skipped.',
+        'The schedule adds no jobs until you resume it. Runs that fall within the pause are skipped.',
     },
     async ({ name }, call) => ({
       body: withNextSlots(call, await setSchedulePaused(call, { name, paused: true })),
@@ -167,7 +167,7 @@ export const SCHEDULE_API = {
       ...changing,
       summary: 'Resume a schedule',
       description:
-        'If a time had come before the pause and was not handled yet, its job is added now. A schedule that failed is retried immediately.',
+        'If a run was due before the pause and is still outstanding, its job is added now. A schedule that failed is retried immediately.',
     },
     async ({ name }, call) => ({
       body: withNextSlots(call, await setSchedulePaused(call, { name, paused: false })),

@@ -42,7 +42,7 @@ const period = z.object({
   step_seconds: count,
   complete_until: instantText.nullable().meta({
     description:
-      'is null when everything is counted; otherwise numbers after this time are too low, and the next call counts more',
+      'is null if everything has been counted; otherwise numbers after this time are too low, and the next call continues counting',
   }),
 });
 
@@ -77,11 +77,12 @@ const stats = named(
     ),
     total: totals,
     done_before: count.nullable().meta({
-      description: 'counts the jobs that succeeded one range earlier; null if there were none',
+      description:
+        'counts the jobs that succeeded in the preceding period of the same length; null if there were none',
     }),
     backlog: z.object({ count, oldest_at: instantText.nullable(), series: z.array(count) }).meta({
       description:
-        'counts the due jobs that do not run, and the jobs and steps that wait for a limit: now, and the most that was seen in each step. It covers all types, and stops at 10,000 per queue',
+        "counts the due jobs that are not running, and the jobs and steps that are waiting for a limit, both now and at each interval's peak. It covers all types, and stops at 10,000 per queue",
     }),
     /** A breakdown by queue, or by job type if the request specifies a queue. Sorted with the busiest first. */
     parts: z.array(
@@ -101,15 +102,17 @@ const errorGroup = z.object({
   type: z.string(),
   fingerprint: z.string().meta({
     description:
-      'is the code of the error (in a step, with `@` and 8 hex digits), or 12 hex digits if it has none of its own; pass it to other calls to select these jobs. A code alone selects it in all steps',
+      "is the error's code (in a step, with `@` and 8 hex digits), or 12 hex digits if the error has no code; pass it to other calls to select these jobs. A code alone matches in all steps",
   }),
   /** True if the error occurred in the last 24 hours, but not in the 13 days before that. */
   is_new: z.boolean(),
   /** Jobs that are currently dead, regardless of when they died. */
   dead: count,
-  settled: count.describe('counts the dead jobs that need nobody: sagas that gave up on purpose'),
+  settled: count.describe(
+    'counts the dead jobs that need no attention, because they are sagas that gave up on purpose',
+  ),
   retrying: count.meta({
-    description: 'counts the jobs that wait in a backoff after this error now',
+    description: 'counts the jobs that are currently waiting to retry after this error',
   }),
   has_recovered: z.boolean().meta({
     description:
@@ -131,7 +134,7 @@ const errorGroup = z.object({
     message: z.string(),
     step: z.string().nullable().meta({
       description:
-        'is the step that threw it, with `*` for ids; null outside of steps, or if the job was deleted',
+        'is the step that threw the error, with `*` in place of ids; null outside of steps, or if the job was deleted',
     }),
   }),
   /** The sum of `dead`, `retried`, `expired` and `caught` in each time bucket. */
@@ -187,7 +190,7 @@ const comparison = z.object({
       after: figures,
       changes: z
         .array(oneOf(CHANGES))
-        .meta({ description: 'names the differences that are large, and rest on enough jobs' }),
+        .meta({ description: 'lists the differences that are large and based on enough jobs' }),
     }),
   ),
 });
@@ -198,8 +201,10 @@ const stepTotals = z.object({
   name: z
     .string()
     .nullable()
-    .meta({ description: 'has `*` for ids; null if the jobs that it is read from were deleted' }),
-  runs: count.meta({ description: 'counts the tries that have returned or thrown' }),
+    .meta({
+      description: 'has `*` in place of ids; null if the jobs that ran the step were deleted',
+    }),
+  runs: count.meta({ description: 'counts the step attempts that returned or threw' }),
   failures: count,
   /** The run time percentiles include only successful runs of the step. */
   run_p50_ms: milliseconds,
@@ -227,11 +232,11 @@ export const STATS_API = {
       internal: true,
       summary: 'Read throughput, waiting time and run time',
       description:
-        'Covers 1 hour, 24 hours (the default) or 7 days. With `steps=fit`, an hour whose first job ran less than 15 minutes ago may come as a shorter range in steps of seconds. Times are within 10% or 1 ms of the exact value, and leave out the work of people. `parts` lists the 200 busiest queues, or types if you name a queue. Their `failed` adds up `retried`, `dead`, `expired` and `caught`, and their `lost` only `dead` and `expired`. If a queue has more than 100 types in one step, the rest count as `(other)`.',
+        'Covers 1 hour, 24 hours (the default) or 7 days. With `steps=fit`, the 1-hour range may shrink, and use intervals of seconds, if its first job ran less than 15 minutes ago. Times are within 10% or 1 ms of the exact value, and exclude work done by people. `parts` lists the 200 busiest queues, or types if you specify a queue. Their `failed` is the sum of `retried`, `dead`, `expired` and `caught`, and their `lost` is the sum of `dead` and `expired`. If a queue has more than 100 types in one interval, the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({ ...filter, steps: oneOf(['fixed', 'fit']).optional() }),
-      responses: { 200: { description: 'The numbers per step, and in total.', body: stats } },
+      responses: { 200: { description: 'The statistics per interval and in total.', body: stats } },
       errors: ['not_found'],
     },
     async ({ range = '24h', queue, type, steps }, call) => {
@@ -251,7 +256,7 @@ export const STATS_API = {
       internal: true,
       summary: 'List errors by queue, type and kind',
       description:
-        'Errors are of one kind if they have the same step and code. Without a code, the name, the function of the app that threw it and the message count, but not the ids, amounts and file names in it. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught errors of steps in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one step, the retries of the rest count as `(other)`.',
+        'Errors are grouped by step and code. Errors without a code are grouped by name, the app function that threw them, and message, ignoring ids, amounts and file names. Counts the jobs that are dead or retrying now (up to 100,000 each), and the automatic retries, expiries and caught step errors in the range (24 hours by default). Expiries have the fingerprint `expired`. Each database lists up to 200 groups with retrying jobs, 200 others with dead jobs, and 200 with neither. Those with the most dead jobs come first. If a queue has more than 100 groups in one interval, the retries of the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
@@ -272,9 +277,9 @@ export const STATS_API = {
     {
       route: 'GET /v1/types',
       internal: true,
-      summary: 'Read what has changed per job type, or the figures of its steps',
+      summary: 'Read trends or step statistics per job type',
       description:
-        'The view `changes` (the default) returns `comparisons`, each for up to 200 types, the worst change first: the last 5 minutes and the last hour against the 2 hours before, the last 24 hours against the day before, and the time since the newest version of the last 7 days against the time before it. The view `steps` returns up to 200 `steps` of the range (24 hours by default), those with the most failures first. If a queue has more than 100 kinds of steps at a time, the rest count as `(other)`.',
+        'The view `changes` (the default) returns `comparisons`, each for up to 200 types, the worst change first: the last 5 minutes and the last hour against the 2 hours before, the last 24 hours against the day before, and the time since the latest deployment (within 7 days) against the time before it. The view `steps` returns up to 200 `steps` for the range (24 hours by default), those with the most failures first. If a queue has more than 100 kinds of steps at a time, the rest count as `(other)`.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({ ...filter, view: oneOf(['changes', 'steps']).optional() }),
@@ -294,9 +299,9 @@ export const STATS_API = {
     {
       route: 'GET /v1/workers',
       internal: true,
-      summary: 'List the workers and versions that ran jobs lately',
+      summary: 'List the workers and versions that ran jobs recently',
       description:
-        'Lists up to 200 workers of the last 24 hours, the last seen first, and up to 200 versions of the last 90 days, the newest first. Workers send no sign of life, so one that has had no job is not listed. The `first_at` of a version marks its deployment.',
+        "Lists up to 200 workers from the last 24 hours and up to 200 versions from the last 90 days, most recent first. Idle workers send no heartbeats, so a worker appears only once it has run a job. A version's `first_at` marks its deployment.",
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({ queue: filter.queue }),

@@ -94,7 +94,7 @@ export const STEP_API = {
       ...ofJob,
       summary: 'Read where a job has spent its time',
       description:
-        'The tries of its steps, its waits for limits and its slowest iterations, from its newest 20,000 events.',
+        "Returns the job's step attempts, waits for limits and slowest iterations, based on its latest 20,000 events.",
       access: 'read',
       responses: { 200: { description: 'The periods.', body: jobTrace } },
     },
@@ -109,14 +109,14 @@ export const STEP_API = {
       ...ofJob,
       summary: 'List the children of a step',
       description:
-        'Without `step`, the other jobs that this one has added. Jobs in queues that your token may not use are left out.',
+        'Without `step`, lists the other jobs that this job added. Jobs in queues that your token may not use are left out.',
       access: 'read',
       query: z.strictObject({
         step: stepName.optional(),
         state: oneOf(CHILD_STATES).optional(),
         order: oneOf(['slowest']).optional(),
       }),
-      responses: { 200: { description: 'The first 1,000.', body: jobChildren } },
+      responses: { 200: { description: 'The first 1,000 children.', body: jobChildren } },
     },
     async ({ id: job_id, ...query }, call) => {
       const all = (await callSql(call.sql, 'list_children', { job_id, ...query })) as JobChild[];
@@ -127,9 +127,9 @@ export const STEP_API = {
     {
       route: 'POST /v1/jobs/:id/resolve-step',
       ...ofJob,
-      summary: 'Say whether an uncertain step has happened',
+      summary: 'Record whether an uncertain step happened',
       description:
-        'An attempt started this step and did not report the end. If it has not happened, the next attempt runs it. If the step has an undo, you can correct your answer until that has succeeded. Once the undo has a job, do so on its step `/outcome`. The scope `human` allows only a job that you have claimed.',
+        "A step is uncertain if an attempt started it but never reported its outcome. If the step did not happen, the next attempt runs it. If the step has an undo, you can correct your answer until the undo has succeeded. Once the undo has a job, make the correction on that job's step `/outcome`. The scope `human` allows only a job that you have claimed.",
       access: ['operate', 'human'],
       body: resolveStepRequest,
       example: { name: 'charge', happened: true, result: { charge: 'ch_1' } },

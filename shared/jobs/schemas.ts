@@ -75,7 +75,10 @@ const awaitedLimit = named(
   z.object({
     name: z.string(),
     key: z.string(),
-    step: z.string().nullable().describe('is null if the job itself waits'),
+    step: z
+      .string()
+      .nullable()
+      .describe('is null if the job itself is waiting, rather than a step'),
     since: instantText,
   }),
 ).optional();
@@ -123,13 +126,15 @@ const summaryFields = {
     .nullable(),
   lost_worker: z.object({ owner: z.string(), last_report_at: instantText }).nullable().meta({
     description:
-      'is the worker whose lease has expired, until a claim or the dispatcher has noticed it',
+      'is the worker whose lease expired. It is set until a claim or the dispatcher detects the expiry',
   }),
   dead_children: count.meta({
-    description: 'is how many dead children the job waits for. Retry or cancel them',
+    description: 'is how many dead children the job is waiting for. Retry or cancel them',
   }),
   finished_at: instantText.nullable(),
-  duration_ms: count.nullable().describe('is the time from its first start to its end or death'),
+  duration_ms: count
+    .nullable()
+    .describe("is the time from the job's first start until it ended or died"),
   finished_by: z.string().nullable(),
   /** Why the job was cancelled, or null. */
   reason: z.string().nullable(),
@@ -145,7 +150,7 @@ const summaryFields = {
       settled: z
         .boolean()
         .describe(
-          'is true for a saga that gave up on purpose and is fully undone. It needs nobody unless it blocks its ordering key',
+          'is true for a saga that gave up on purpose and is fully undone. It needs no attention unless it blocks its ordering key',
         ),
     })
     .nullable(),
@@ -182,7 +187,7 @@ const jobAttempt = named(
     ended_at: instantText,
     run_ms: count.meta({
       description:
-        'is how long the handler ran, without the time in which the job waited for others of its batch',
+        'is how long the handler ran, excluding time spent waiting for other jobs in the batch',
     }),
     version: z.string().nullable().meta({ description: 'is the version of the app that ran it' }),
     outcome: openEnum(ATTEMPT_OUTCOMES),
@@ -216,7 +221,7 @@ const jobStep = named(
     /** The limit that the step is waiting for, if its state is `waiting`. */
     limit: awaitedLimit,
     caught: z.boolean().meta({
-      description: 'is true for a failed step after whose error the handler has gone on',
+      description: 'is true if the step failed and the handler continued anyway',
     }),
     fencing_token: bigIntText,
     started_at: instantText,
@@ -249,7 +254,7 @@ const jobStep = named(
 const jobUndo = named(
   'JobUndo',
   z.object({
-    job_id: uuidText.meta({ description: 'is the job that has the step' }),
+    job_id: uuidText.meta({ description: 'is the job that the step belongs to' }),
     step: z.string(),
     is_pivot: z.boolean(),
     type: z.string().nullable().meta({ description: 'is the type of the undo; null for a pivot' }),
@@ -269,17 +274,19 @@ const jobUndo = named(
       ])
       .meta({
         description:
-          'is `held` until the undo is `owed`, or `dropped` by a pivot. `stuck`: its job is dead or needs a person. `not_needed`: the step had not happened. `skipped`: a person has cancelled it, so the effect may stand. A pivot is `open` or `passed`, or a person is `asked`',
+          'is `held` until the undo is `owed`, or `dropped` by a pivot. It is `stuck` if its job is dead or needs a person, `not_needed` if the step never happened, and `skipped` if a person cancelled it, so the effect may remain. A pivot is `open`, `passed`, or `asked` while a person decides',
       }),
     is_answered: z
       .boolean()
       .describe(
-        'is true if a person gave the outcome of the step, which can be corrected until it is undone',
+        "is true if a person supplied the step's outcome, which can be corrected until the step is undone",
       ),
     undo_job_id: uuidText
       .nullable()
-      .meta({ description: 'is the job of the undo, or the question about a pivot' }),
-    run_at: instantText.nullable().meta({ description: 'is when that job is due, while it waits' }),
+      .meta({ description: 'is the job that runs the undo, or the question about a pivot' }),
+    run_at: instantText
+      .nullable()
+      .meta({ description: 'is when the undo job is due, if it is waiting' }),
   }),
 );
 
@@ -288,29 +295,31 @@ const retryPreview = named(
   'RetryPreview',
   z.object({
     refused: z.enum(['error_handled', 'undo_pending', 'not_undone']).nullable().meta({
-      description: 'is the outcome with which a plain retry is refused, if it is',
+      description: 'is the reason, if any, why a retry without options would be rejected',
     }),
-    undone: z.array(z.string()).meta({ description: 'has the steps whose undos have succeeded' }),
+    undone: z.array(z.string()).meta({ description: 'lists the steps whose undos have succeeded' }),
     children: z
       .array(z.uuid())
-      .meta({ description: 'has the dead children of calls that are retried with it' }),
+      .meta({ description: 'lists the dead child jobs that would be retried along with this job' }),
     undone_by: z.enum(['handler', 'parent']).nullable().meta({
-      description: 'says who may have undone the work of the job, or gone on without it',
+      description: "identifies what may have undone the job's work or continued without it",
     }),
     failed_step: z
       .string()
       .nullable()
-      .meta({ description: 'is the step whose stored error has ended the job, if that is known' }),
+      .meta({ description: 'is the step whose stored error ended the job, if known' }),
     on_dead: z.boolean().meta({
       description:
-        'is true if `onDead` was started for this death. Whatever it has undone stays undone',
+        'is true if `onDead` was started when the job last died. A retry does not restore anything it undid',
     }),
     runs_again: z
       .array(z.string())
-      .meta({ description: 'has the recorded steps that a plain retry runs again' }),
+      .meta({
+        description: 'lists the recorded steps that a retry without options would run again',
+      }),
     kept_errors: z
       .array(z.string())
-      .meta({ description: 'has the failed steps that throw their stored error again' }),
+      .meta({ description: 'lists the failed steps that would rethrow their stored error' }),
   }),
 );
 
@@ -320,16 +329,20 @@ export const waitReason = named(
   z.object({
     cause: openEnum(WAIT_CAUSES).meta({
       description:
-        'is `backlog` while workers take jobs, `busy` while they run long ones, `worker` while none has come yet, and `no_worker` after two minutes of that',
+        'is `backlog` if workers are claiming other jobs, `busy` if they are running long jobs, `worker` if no worker has arrived yet, and `no_worker` after two minutes without one',
     }),
     since: instantText
       .optional()
-      .meta({ description: 'is since when a job could have started, but none has' }),
+      .meta({
+        description: 'is the start of the period in which a job could have started but none did',
+      }),
     until: instantText
       .optional()
       .meta({ description: 'is when the rate limit lets the next job start' }),
-    limit: count.optional().meta({ description: 'is the limit that is reached' }),
-    job_id: uuidText.optional().meta({ description: 'is the earlier job of the ordering key' }),
+    limit: count.optional().meta({ description: 'is the limit that has been reached' }),
+    job_id: uuidText
+      .optional()
+      .meta({ description: 'is the earlier job with the same ordering key' }),
     job_state: openEnum(JOB_STATES).optional(),
   }),
 );
@@ -342,7 +355,7 @@ export const jobProgress = z.object({
 });
 
 export const progressAt = instantText.nullable().meta({
-  description: 'is since when the running attempt has had this progress',
+  description: "is when the running attempt's progress last changed",
 });
 
 /** A job's full details. */
@@ -354,32 +367,32 @@ export const job = named(
     line: z
       .object({
         ahead: fields.cappedCount.describe(
-          'estimates how much waiting work goes first, up to 1,000',
+          'estimates how much waiting work is ahead of this job, up to 1,000',
         ),
         holders: z
           .array(uuidText)
-          .describe('are up to three running jobs that hold what this one needs'),
-        paused_until: instantText.nullable().describe('is when the pause of its limit ends'),
+          .describe('lists up to three running jobs that hold the capacity this job needs'),
+        paused_until: instantText.nullable().describe('is when the paused limit resumes'),
         queue_pause: z.object({ by: z.string(), reason: z.string().nullable() }).nullable(),
       })
       .nullable()
-      .describe('is where the job stands in the line of its limit, its key or its queue'),
-    added_by: uuidText.nullable().describe('is the job whose handler has added this one'),
+      .describe("is the job's position in the wait list for its limit, key or queue"),
+    added_by: uuidText.nullable().describe('is the job whose handler added this one'),
     on_dead_job_id: uuidText
       .nullable()
-      .meta({ description: 'is the job that runs `onDead` for the latest death of this one' }),
+      .meta({ description: 'is the `onDead` job that was added when this job last died' }),
     dead_job_id: uuidText
       .nullable()
-      .meta({ description: 'is the job for whose death this one runs `onDead`' }),
+      .meta({ description: 'is the dead job that this `onDead` job handles' }),
     on_cancel_job_id: uuidText
       .nullable()
       .meta({ description: 'is the job that runs `onCancel` for this one' }),
     cancelled_job_id: uuidText
       .nullable()
-      .meta({ description: 'is the job for which this one runs `onCancel`' }),
+      .meta({ description: 'is the cancelled job that this `onCancel` job handles' }),
     replaced_by: uuidText.nullable().meta({
       description:
-        'is the newest job of the same type that has replaced this one, directly or not. Read that one for the result',
+        'is the newest job of the same type that has replaced this one, directly or indirectly. Read that job for the result',
     }),
     payload: anyJson,
     payload_types: anyJson,
@@ -387,7 +400,7 @@ export const job = named(
     event: z
       .object({ type: z.string(), id: z.string() })
       .nullable()
-      .meta({ description: 'is the event that has started the job' }),
+      .meta({ description: 'is the event that triggered the job' }),
     ...shownJobOptions,
     unique_key: z.string().nullable(),
     /**
@@ -411,7 +424,7 @@ export const job = named(
     /** What a retry would do. Only set for dead and escalated jobs, excluding questions. */
     retry: retryPreview.nullable(),
     undos: z.array(jobUndo).meta({
-      description: 'has up to 1,000 undos and pivots, the oldest first',
+      description: 'lists up to 1,000 undos and pivots, oldest first',
     }),
     undoes: z
       .object({ job_id: uuidText, step: z.string() })
@@ -451,11 +464,11 @@ export type JobPage = z.infer<typeof jobPage>;
 /** Counts the distinct error messages among up to 1,000 jobs, to show whether an error group contains more than one problem. */
 export const messageCounts = z.object({
   different: count.meta({
-    description: 'counts the different error messages of up to 1,000 of the jobs',
+    description: 'counts the distinct error messages among up to 1,000 of the jobs',
   }),
   most_common: z
     .array(z.object({ message: z.string(), count }))
-    .meta({ description: 'has up to three of them' }),
+    .meta({ description: 'lists up to three of the most common messages' }),
 });
 
 export type MessageCounts = z.infer<typeof messageCounts>;

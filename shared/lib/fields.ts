@@ -163,11 +163,11 @@ export const leaseFields = {
   fencing_token: fencingToken,
   claim_id: claimId.optional().meta({
     description:
-      'should be that of the claim, because after a failover another claim can get the same fencing token',
+      "should be the claim's id, because after a failover another claim can get the same fencing token",
   }),
   seen: z.strictObject({ stream: chunkSeq, log: chunkSeq }).optional().meta({
     description:
-      'has `seq` of the last chunk of each kind that should be stored by now; if it is not, the output is marked as truncated',
+      'has the `seq` of the last chunk sent for each kind; if that chunk was not stored, the output is marked as truncated',
   }),
 };
 

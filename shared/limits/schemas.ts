@@ -26,8 +26,8 @@ const units = z.number(stating(UNITS_RULE)).min(1e-6, UNITS_RULE).max(1e12, UNIT
 export const limitRequest = named(
   'LimitRequest',
   z.strictObject({
-    key: limitKey.describe('Such as a tenant. Empty for a limit that is used without a key.'),
-    units: units.nullish().describe('The rate: this many units for each `per_ms`.'),
+    key: limitKey.describe('The key, such as a tenant id. Empty if the limit has no keys.'),
+    units: units.nullish().describe('The number of units allowed every `per_ms`.'),
     per_ms: integer(10, 31 * 86_400_000).nullish(),
     burst: units
       .nullish()
@@ -57,8 +57,10 @@ export const limitDocument = named(
     own: values.nullable(),
     used: z.number().describe('An estimate of the units spent in the last `window_seconds`.'),
     window_seconds: z.number(),
-    debt: z.number().describe('The units spent beyond the burst, which the rate must repay first.'),
-    running: count.describe('The permits in use. Always 0 without a concurrency.'),
+    debt: z
+      .number()
+      .describe('The units spent beyond the burst. They are repaid before more work starts.'),
+    running: count.describe('The permits in use. Always 0 without a concurrency limit.'),
     paused_until: instantText.nullable(),
     waiting: cappedCount,
     oldest: z
@@ -70,12 +72,12 @@ export const limitDocument = named(
           since: instantText,
         }),
       )
-      .describe('Up to five from the front of the list, the longest wait first.'),
+      .describe('Up to five entries from the front of the wait list, longest wait first.'),
     capped_by: z
       .object({ queue: z.string(), key_concurrency: count })
       .nullable()
       .describe(
-        'A queue of waiting jobs that runs fewer per tenant than the own concurrency allows.',
+        "A queue with waiting jobs whose per-tenant concurrency is lower than this key's override.",
       ),
   }),
 );

@@ -181,10 +181,10 @@ const queueOverview = z.object({
   wait_reason: waitReason.nullable(),
   oldest_job: z.object({ id: uuidText, since: instantText }).nullable().meta({
     description:
-      'is the unfinished job that was due first, apart from dead ones. A long queue is sampled at both ends',
+      'is the unfinished job that was due first, excluding dead jobs. A long queue is sampled at both ends',
   }),
   oldest_due_at: instantText.nullable(),
-  next_due_at: instantText.nullable().meta({ description: 'is null while a job is due already' }),
+  next_due_at: instantText.nullable().meta({ description: 'is null if a job is already due' }),
   oldest_expired_at: instantText.nullable(),
   oldest_dead_at: instantText.nullable(),
   oldest_escalated_at: instantText.nullable(),
@@ -194,7 +194,7 @@ const problem = cappedCount.extend({
   kind: openEnum(PROBLEM_KINDS),
   severity: z
     .enum(['warning', 'critical'])
-    .describe('is critical if most work fails or stands still, or a declared time is missed'),
+    .describe('is critical if most work is failing or stalled, or a declared deadline was missed'),
   queue: z.string().nullable().meta({ description: 'is null for the relay' }),
   since: instantText,
   cause: openEnum(PROBLEM_CAUSES).optional(),
@@ -202,11 +202,11 @@ const problem = cappedCount.extend({
     .optional()
     .meta({ description: 'is the number of outcomes, of which `count` were bad' }),
   step: z.string().optional(),
-  limit: z.string().optional().describe('names a limit whose wait list grows or does not move'),
+  limit: z.string().optional().describe('is the limit whose wait list is growing or stalled'),
   key: z.string().optional(),
   keys: count
     .optional()
-    .meta({ description: 'counts the keys whose jobs all fail; `key` is one of them' }),
+    .meta({ description: 'counts the keys whose jobs are all failing; `key` is one of them' }),
   errors: z
     .array(z.number())
     .optional()
@@ -227,7 +227,9 @@ export const overview = named(
     problems: z.array(problem).meta({ description: 'lists what is wrong, the worst first' }),
     check_at: instantText
       .nullable()
-      .meta({ description: 'is when time alone can next change `problems`' }),
+      .meta({
+        description: 'is the next time that `problems` could change without any new activity',
+      }),
     queues: z.array(queueOverview),
     /** The number of queues omitted from the response. */
     left_out: count,

@@ -31,9 +31,9 @@ const PRICES = {
     '[CloudBurn](https://cloudburn.io/blog/amazon-eventbridge-pricing), March 2026',
   ],
   cloudflareQueues: ['Cloudflare Queues: jobs', 1.2, SECOND_HAND],
-  cloudflareWorkflows: ['Cloudflare Workflows: jobs of one step', 8.3, SECOND_HAND],
+  cloudflareWorkflows: ['Cloudflare Workflows: single-step jobs', 8.3, SECOND_HAND],
   qstash: ['QStash: jobs', 10, SECOND_HAND],
-  trigger: ['Trigger.dev: jobs of 100 ms, with compute', 28, SECOND_HAND],
+  trigger: ['Trigger.dev: 100 ms jobs, including compute', 28, SECOND_HAND],
   inngest: ['Inngest: executions', 50, SECOND_HAND],
 } as const;
 const price = (name: keyof typeof PRICES): number => PRICES[name][1];
@@ -80,7 +80,7 @@ function neonTable(): string {
         String(jobs),
         hours.toFixed(0),
         `$${(cuHours * price('neon')).toFixed(2)}`,
-        days >= MONTH_DAYS ? 'suffice' : `end on day ${Math.ceil(days)}`,
+        days >= MONTH_DAYS ? 'suffice' : `run out on day ${Math.ceil(days)}`,
       ];
     }),
   );

@@ -24,12 +24,15 @@ export function limitTables(): string {
 function jobs(): readonly Row[] {
   return [
     ['payload of a job or an event', bytes(limits.MAX_PAYLOAD_BYTES)],
-    ['levels of JSON in a payload or a result', count(limits.MAX_PAYLOAD_DEPTH)],
-    ['result; a larger one is left out, and the job is still done', bytes(limits.MAX_RESULT_BYTES)],
-    ['stored error of an attempt; a longer one is shortened', bytes(limits.MAX_ERROR_BYTES)],
+    ['JSON nesting depth of a payload or a result', count(limits.MAX_PAYLOAD_DEPTH)],
+    ['result; a larger one is dropped, but the job still succeeds', bytes(limits.MAX_RESULT_BYTES)],
+    ['stored error of an attempt; a longer one is truncated', bytes(limits.MAX_ERROR_BYTES)],
     ['jobs per `enqueue`, `spawn` or `publish`', count(limits.MAX_COMMIT_JOBS)],
-    ['their size as JSON', `${bytes(limits.MAX_COMMIT_BYTES)}; 10 MiB with Neon over HTTP`],
-    ['jobs per batch of the API and its clients', count(limits.MAX_BATCH_JOBS)],
+    [
+      'total size of those jobs as JSON',
+      `${bytes(limits.MAX_COMMIT_BYTES)}; 10 MiB with Neon over HTTP`,
+    ],
+    ['jobs per batch in the API and its clients', count(limits.MAX_BATCH_JOBS)],
     ['delay', time(limits.MAX_DELAY_SECONDS)],
     ['attempts', count(limits.MAX_ATTEMPTS)],
     ['name of a type or a queue', characters(limits.MAX_TYPE_NAME_CHARS)],
@@ -42,40 +45,37 @@ function jobs(): readonly Row[] {
 function running(): readonly Row[] {
   return [
     ['one attempt on Cloudflare Workers', `${time(25)}; up to ${time(14 * 60)} with a \`timeout\``],
-    ['one attempt on AWS Lambda', '5 s less than the time-out of the function'],
+    ['one attempt on AWS Lambda', "5 s less than the function's timeout"],
     ['one attempt in Node; the default is 15 minutes', time(limits.MAX_RUN_SECONDS)],
     ['lease; the default is 30 seconds', time(limits.MAX_LEASE_SECONDS)],
     ['time to clean up after `signal` has fired', time(limits.ABORT_GRACE_MS / 1000)],
     ['text for `progress`', characters(limits.MAX_PROGRESS_CHARS)],
     ['object for `progress`', `${limits.MAX_PROGRESS_BYTES / 1024} KiB`],
     ['logs of a job; later lines are dropped', bytes(limits.MAX_LOG_BYTES)],
-    ['streams of a job; later pieces are dropped', bytes(limits.MAX_STREAM_BYTES)],
+    ['streams of a job; later chunks are dropped', bytes(limits.MAX_STREAM_BYTES)],
     [
-      'question to a person, or a note; a longer one is shortened',
+      'question to a person, or a note; a longer one is truncated',
       characters(limits.MAX_NOTE_CHARS),
     ],
-    ['lease of a person', time(limits.MAX_PERSON_LEASE_SECONDS)],
-    ['how often a queue can let a job snooze; the default is 1,000', count(limits.MAX_SNOOZES)],
-    ['releases of a job; at the next one, it needs a person', count(1000)],
+    ['lease held by a person', time(limits.MAX_PERSON_LEASE_SECONDS)],
+    ['snoozes per job that a queue can allow; the default is 1,000', count(limits.MAX_SNOOZES)],
+    ['releases per job; one more escalates it to a person', count(1000)],
   ];
 }
 
 function requests(): readonly Row[] {
   return [
     ['body', bytes(limits.MAX_BODY_BYTES)],
-    ['levels of JSON', count(limits.MAX_JSON_DEPTH)],
-    [
-      'keys and values of JSON',
-      `${count(limits.MAX_JSON_KEYS)} and ${count(limits.MAX_JSON_VALUES)}`,
-    ],
+    ['JSON nesting depth', count(limits.MAX_JSON_DEPTH)],
+    ['JSON keys and values', `${count(limits.MAX_JSON_KEYS)} and ${count(limits.MAX_JSON_VALUES)}`],
     ['jobs per claim', count(limits.MAX_CLAIM_BATCH)],
     ['`wait`', time(limits.MAX_WAIT_SECONDS)],
-    ['requests per caller that wait, in one process', count(limits.MAX_WAITS_PER_ACTOR)],
+    ['waiting requests per caller, in one process', count(limits.MAX_WAITS_PER_ACTOR)],
     ['rows per page of a list', count(limits.MAX_PAGE_SIZE)],
     ['dead jobs to retry or cancel in one call', count(limits.MAX_RESOLVED_JOBS)],
     ['queues in a token', count(limits.MAX_TOKEN_QUEUES)],
     [
-      'live streams per caller, and in all',
+      'live streams per caller, and in total',
       `${limits.MAX_FEED_VIEWERS_PER_ACTOR} and ${limits.MAX_FEED_VIEWERS}`,
     ],
   ];
@@ -85,7 +85,7 @@ function events(): readonly Row[] {
   return [
     ['name of an aggregate', characters(limits.MAX_AGGREGATE_ID_CHARS)],
     ['attempts to send an event', count(limits.PUBLISH_ATTEMPTS)],
-    ['answer of the receiver', time(limits.PUBLISH_TIMEOUT_MS / 1000)],
+    ["receiver's response", time(limits.PUBLISH_TIMEOUT_MS / 1000)],
     ['events to retry or skip in one call', count(limits.MAX_CHOSEN_EVENTS)],
   ];
 }

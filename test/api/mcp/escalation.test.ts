@@ -115,7 +115,7 @@ describe('S2.4 an agent asks a person for help', () => {
   test('an empty list is a normal answer', async () => {
     const { job, advice } = await maria.done('claim_as_person', { queue: 'nothing-here' });
     expect(job).toBeNull();
-    expect(advice).toContain('No job waits');
+    expect(advice).toContain('No job needs a person');
   });
 });
 
