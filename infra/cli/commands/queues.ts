@@ -19,7 +19,7 @@ export const queueCommands: Register = (program) => {
     .addHelpText(
       'after',
       `
-A + means that there are more jobs than were counted. BLOCKED jobs are waiting for an earlier job with the same ordering key.
+A + means that there are more jobs than were counted.
 FAILED 1H counts failed attempts, expirations and caught errors in the last hour.
 
 Example

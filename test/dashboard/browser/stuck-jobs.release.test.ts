@@ -83,7 +83,7 @@ withBrowser('jobs that are stuck', () => {
     await maria.use(link('Jobs'));
     await page.getByRole('row', { name: /Blocked.*3 children are dead/ }).waitFor();
     await maria.use(link('video.upload'));
-    await see('3 children are dead. Retry or cancel them. Until then');
+    await see('3 children are dead. Retry or cancel them. This job will wait until you do');
     await see('Children · 3 dead');
     expect(await axeFaults(page)).toEqual([]);
     await maria.use(button('Retry 3 children'));
