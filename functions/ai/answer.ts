@@ -71,7 +71,7 @@ export class AnswerWriter {
    * growing document.
    */
   readonly #updates = new Map<string, Entry>();
-  /** The last JSON streamed for each source. The next patch is computed against it. */
+  /** The last JSON streamed in each series of lines (`source` in `Line`). The next chunk is sent as a diff against this JSON. */
   readonly #shown = new Map<string, string>();
   readonly #sources = new Map<string, number>();
   readonly #ids = new Map<string, number>();
@@ -89,7 +89,8 @@ export class AnswerWriter {
       replay: (parts) => this.#replayed.push(...parts),
       showError: (error, step) => this.showError(error, step),
     });
-    // Register as a reader right away, so that the provider's raw text never reaches the browser, even before `answer` returns.
+    // Register as a reader now, before the app's `answer` callback returns. A model call that has no reader streams the
+    // provider's raw text, which must never reach the browser.
     this.agent.readers += 1;
   }
 
@@ -124,8 +125,9 @@ export class AnswerWriter {
     if (!isTransient(chunk)) this.#keep(chunk, key, tool);
     if (tool)
       this.#show(tool.step, this.#toSource(`${tool.step.name} ${key ?? chunk.type}`), chunk, true);
-    // A replay may write fewer updates to a part, so updates can't be deduplicated by position. Each attempt uses a new source
-    // for them, which is safe because they are idempotent.
+    // The browser skips a line if it has already seen the same source name and line number. That could lose updates to a part,
+    // because a replay may write fewer of them. So each attempt sends updates under a new source name. Applying an update twice
+    // is harmless.
     else this.#show(this.#ctx, key ? this.#toSource(key) : chunk.type, chunk);
   }
 
@@ -136,7 +138,10 @@ export class AnswerWriter {
       this.#show(target, this.#toSource('error'), { type: 'error', errorText });
   }
 
-  /** Converts a part like `toUIMessageStream` does, but synchronously, while the model's step is still open. */
+  /**
+   * Converts a stream part to UI chunks. Unlike the SDK's `toUIMessageStream`, this is synchronous, so the chunks are ready
+   * before the model call's step ends.
+   */
   *#toChunks(part: TextStreamPart<ToolSet>): Generator<UIMessageChunk> {
     if (part.type === 'ping') return;
     const { messageMetadata: getMetadata, ...options } = this.#options;
@@ -201,8 +206,8 @@ export class AnswerWriter {
 
   #collect(entry: Entry, key?: string): void {
     const before = key === undefined ? undefined : this.#updates.get(key);
-    // Overwrite an entry only if both versions came from tools of the same model call. In any other case, a replayed update may
-    // have to be inserted between the two.
+    // Overwrite the part's previous version only if tools from the same model call wrote both versions. Otherwise keep both,
+    // because an update from an earlier attempt may have to go between them.
     if (before?.call === entry.call && before.isOfTool && entry.isOfTool)
       before.chunk = entry.chunk;
     else {
@@ -221,7 +226,10 @@ export class AnswerWriter {
     return chunk;
   }
 
-  /** Returns a short name that no other attempt uses. */
+  /**
+   * Returns a short id for a series of lines (`source` in `Line`). It includes the fencing token, so it is unique to this
+   * attempt.
+   */
   #toSource(name: string): string {
     return `${this.#ctx.fencingToken}.${toNumber(this.#sources, name)}`;
   }
@@ -261,8 +269,8 @@ export class AnswerWriter {
 }
 
 /**
- * Merges in the parts from tools that finished in earlier attempts. To match what the browser shows, they go in the order they
- * were written, ahead of the tool parts from this attempt.
+ * Merges this attempt's chunks with the parts that tools wrote in earlier attempts. To match what the browser shows, the earlier
+ * parts keep their original order, and go before the parts that the same model call's tools wrote in this attempt.
  */
 function withReplayed(
   entries: readonly Entry[],

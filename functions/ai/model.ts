@@ -14,11 +14,14 @@ import type { Agent } from './agent.ts';
 import { generateAnswer, streamAnswer } from './provider.ts';
 import type { CallOptions, GenerateResult, Model, StreamPart } from './provider.ts';
 
-/** A step stops waiting for a reader that has received nothing for this long, because a transform may buffer or drop our ping. */
+/**
+ * `#waitForReader` gives up if no part has come out of the SDK for this long. It needs a timeout because the app's stream
+ * transforms may buffer or drop the ping that it is waiting for.
+ */
 const READER_IDLE_MS = 1000;
 /**
- * The key under which we attach a call to its `request`. The SDK copies `request` into the `start-step` part, so the reader can
- * find the call there.
+ * The key under which we attach a `StreamCall` to the SDK's `request` object. The SDK copies `request` into its `start-step`
+ * part, which tells `readResult` which model call the following parts belong to.
  */
 const CALL = Symbol('call');
 
@@ -75,7 +78,8 @@ export function wrapModel(
     model: first,
     middleware: {
       specificationVersion: 'v4',
-      // A replay skips a finished tool, so a model call inside one must not take a step number.
+      // A model call inside a tool doesn't become a step. Model steps are numbered in order, and a replay skips finished tools,
+      // so the later calls would get different numbers.
       wrapGenerate: async ({ params, doGenerate }) => {
         if (agent.tool) return await doGenerate();
         return await runStep(agent, name, limits, params, (step) =>
@@ -191,7 +195,8 @@ class StreamCall {
     this.step = step;
     this.#agent.modelSteps.add(step.name);
     const content: StreamPart[] = [];
-    // Decide this once, up front. Otherwise, if a reader failed mid-answer, the remaining text would bypass the app's transforms.
+    // Stream the model's raw text only if none of our code is reading the SDK's output. Check just once, because otherwise a
+    // reader that failed mid-answer would let the remaining text bypass the app's transforms.
     const showsWords = this.#agent.readers === 0;
     try {
       const request = {
@@ -241,8 +246,8 @@ class StreamCall {
   }
 
   /**
-   * Waits until the reader has streamed all parts so far, because a replay won't stream them. To detect this, we send a ping
-   * through the SDK after the last part.
+   * Waits until `readResult` has handled all parts so far, because a replay won't stream any that it missed. We send a ping
+   * through the SDK after the last part, and wait for the ping to come out.
    */
   async #waitForReader(): Promise<void> {
     if (this.#agent.readers === 0 || this.#sdk === undefined) return;

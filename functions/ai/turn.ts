@@ -1,9 +1,10 @@
 /**
  * Reads a turn's answer from its job. Used both in the browser and on the server. See `chat.ts` for an overview.
  *
- * The job writes the SDK's chunks to its `ui` stream, one per line (`answer.ts`). Lines disappear when the work that wrote them
- * is rerun, and some lines are written twice. `useChat` must receive each chunk only once, and the only thing it can undo is its
- * entire last step. So if a line from that step disappears, the reader resets the step and rebuilds it from the remaining lines.
+ * The job writes the SDK's chunks to its `ui` stream, one per line (`answer.ts`). A retry removes the lines of any work that it
+ * reruns, and may repeat other lines. We skip the repeats, because `useChat` must receive each chunk only once. It can't remove a
+ * single chunk either, only everything since the last `start-step`. So if one of those lines disappears, we have it remove them
+ * all, and resend the ones that remain.
  */
 import type { DynamicToolUIPart, FinishReason, ToolUIPart, UIMessage, UIMessageChunk } from 'ai';
 
@@ -45,14 +46,14 @@ export interface TurnResult {
 }
 
 /**
- * One line of the stream. `call` numbers the model calls, and `count` numbers the lines within a source, both starting at 1.
- * Together, `source` and `count` identify the line.
+ * One line of the stream. `call` is the number of the model call. `source` names a series of related lines, such as the updates
+ * to one data part, and `count` is the line's number in that series. Together, those two identify the line. Numbers start at 1.
  */
 export type Line = [call: number, source: string, count: number, chunk: UIMessageChunk | Patch];
 
 /**
- * A diff against the JSON of the source's previous chunk. Keep the first `start` and last `end` characters, and put `text`
- * between them.
+ * A diff against the JSON of the previous chunk with the same `source`. To apply it, keep the first `start` and last `end`
+ * characters, and put `text` between them.
  */
 type Patch = [start: number, text: string, end: number];
 
@@ -116,17 +117,17 @@ class LineReader {
   /** The text that the app's `onError` returned for the latest error. */
   errorText: string | undefined;
   /**
-   * The parts in the last step of the message that this turn continues. A reset before the first model call removes them from the
-   * page, so we keep them to send again.
+   * If this turn continues an existing message, these are that message's parts after its last `step-start`. We keep them to
+   * resend, because `useChat` drops them if we reset its last step before this turn's first model call.
    */
   readonly #earlier: readonly Part[];
   /** The complete lines received so far. */
   #text = '';
   #call = 0;
-  /** The names of all lines passed to the page. `#inLastStep` is the subset that belongs to the page's last step. */
+  /** The ids of all lines passed to `useChat`. `#inLastStep` holds only the lines since the last `start-step`. */
   readonly #passed = new Set<string>();
   readonly #inLastStep = new Set<string>();
-  /** The latest JSON for each source. The source's next patch is applied to it. */
+  /** The latest chunk's JSON for each `source` (see `Line`). The next patch with that `source` is applied to this JSON. */
   readonly #bases = new Map<string, { readonly count: number; readonly json: string }>();
 
   constructor(parts: readonly Part[]) {
@@ -155,7 +156,8 @@ class LineReader {
     const chunk = this.#toChunk(line);
     if (chunk?.type === 'error') this.errorText = chunk.errorText;
     if (chunk === undefined || chunk.type === 'error') return;
-    // A transient part can't be retracted from `onData`, so deliver it again only if its content changed.
+    // A transient part goes to the app's `onData` callback and can't be taken back. Include its content in the deduplication key,
+    // so that a retry delivers the part again only if it changed.
     const name =
       toName(line) + (isTransient(chunk) && chunk === line[3] ? JSON.stringify(chunk) : '');
     const hasResult = isToolOutput(chunk) && this.#passed.has(`${call} ${chunk.toolCallId} 1`);
@@ -171,7 +173,7 @@ class LineReader {
   }
 
   /**
-   * Returns the line's chunk, or undefined if the line is a patch and the previous line is missing. That only happens with
+   * Returns the line's chunk, or undefined if the line is a patch against a missing line. That only happens with a tool's
    * preliminary results, and is harmless because the final result is sent in full.
    */
   #toChunk([, source, count, chunk]: Line): UIMessageChunk | undefined {

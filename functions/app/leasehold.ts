@@ -215,8 +215,8 @@ export function createCore<List extends readonly Job[]>(
 }
 
 /**
- * Redirects a signal URL whose path no longer belongs to any app. Returns undefined if the path does belong to an app, because
- * that app handles the request itself.
+ * Redirects a signal URL that was created before its app moved to another path. Returns undefined if an app is still mounted at
+ * the URL's path, because that app handles the request itself.
  */
 async function findOldLink(apps: Apps<unknown>, { url }: Request, path: string) {
   const { pathname } = new URL(url);
@@ -383,8 +383,8 @@ const watchProblems: DispatchDeps['watchProblems'] = async (deps, poll) =>
   (await loadAlerts()).watchProblems(deps, poll);
 
 /**
- * Wraps the platform's live feed, so that each change is also reported to this process's metrics. If the platform provides shared
- * metrics, the host notifies them instead.
+ * Wraps the platform's live feed, so that its `changed` method also notifies this process's metrics. This is skipped if the
+ * platform shares metrics between processes, because the host notifies those itself.
  */
 export function connectFeed({ feed, metrics }: Platform, ownMetrics: MetricsSource): LiveFeed {
   return {

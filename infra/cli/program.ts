@@ -135,8 +135,8 @@ function apiCommand(program: CliCommand): void {
     if (command !== api) return;
     const { addCalls, listCalls } = await import('./commands/api.ts');
     addCalls(api);
-    // Set an action only if no call was specified. Otherwise Commander would report a misspelled call as an extra argument,
-    // instead of suggesting the right name.
+    // List the API calls if `leasehold api` has no arguments. Register this action only in that case, or Commander would report a
+    // misspelled subcommand as an extra argument instead of suggesting the right name.
     if (program.args.length === 1) api.runs(async (cli) => listCalls(cli, api));
   });
 }

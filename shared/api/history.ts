@@ -270,8 +270,8 @@ export const LOG_API = {
         'A stream of server-sent events with four message types. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream is ending, so reconnect with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null is sent again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
       access: 'read',
       queueCheck: 'handler',
-      // Skip the schema check. On some platforms, one shared object reads the log for all viewers, so resuming a stream needs no
-      // query.
+      // Skip the database schema check, which may be this request's only query. On some platforms, one shared object reads the
+      // log for all viewers, so a viewer can reconnect without touching the database.
       database: false,
       letsSleep: true,
       query: z.strictObject({ cursor: logCursor, queue: queueName.optional() }),
@@ -281,7 +281,8 @@ export const LOG_API = {
     // The stream ends after a few minutes, or when the caller's token expires. The caller then reconnects with its last event id.
     async ({ cursor, queue }, call: CallContext & { readonly feed: LiveFeed }) => {
       if (queue !== undefined) requireQueue(call, queue);
-      // EventSource always resends Last-Event-ID and cannot handle a 4xx, so a bad value resets the stream.
+      // If Last-Event-ID is invalid, send a `reset` message instead of an error. EventSource always resends that header, and
+      // can't recover from a 4xx.
       const header = call.request.headers.get('last-event-id') ?? '';
       const last = header === '' ? undefined : logCursor.safeParse(header);
       const stream = await call.feed.open(

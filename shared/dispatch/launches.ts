@@ -27,17 +27,23 @@ import type { DispatchDeps, DueQueue, Launched, LaunchPlan, PollFacts, Slots } f
 const POKE_MS = 1000;
 /** A launched worker is overdue if it hasn't made a claim within this time. */
 const LAUNCH_MS = 10_000;
-/** How long the dispatcher keeps polling to see whether a probe has claimed a job. */
+/**
+ * If a queue's workers aren't claiming jobs, the dispatcher starts a trial worker (a probe). It then keeps polling for this long
+ * to see whether the probe claims a job.
+ */
 const PROBE_MS = 3000;
 /**
- * How long the leader waits for a slot to free up after its last launch. It waits because starting a new leader costs an
- * invocation. The more workers are running, the longer it waits.
+ * After it last started a worker, the lead dispatcher waits this long for a slot to free up, because exiting and starting again
+ * would cost an invocation. The wait grows with the number of running workers.
  */
 const LINGER_MS = { perWorker: 1000, max: 5000 };
 /** Minimum interval between launches of the outbox relay. */
 const RELAY_MS = 1000;
 
-/** Returns the in-process worker's slots if there is such a worker (see `loop.ts`). Otherwise, each slot is an invocation. */
+/**
+ * Returns the object that manages worker slots. This is the in-process worker if there is one (see `loop.ts`), and otherwise an
+ * implementation that starts one invocation per slot.
+ */
 export function getSlots({ platform }: Pick<DispatchDeps, 'platform'>): Slots {
   return platform.worker ?? INVOCATIONS;
 }
@@ -66,7 +72,8 @@ const INVOCATIONS: Slots = {
 export function trackPoke({ sent, platform }: DispatchDeps): () => void {
   const poke = sent.pokes.find(({ isRunning }) => !isRunning) ?? { until: 0 };
   poke.isRunning = true;
-  // Also expire the poke at the deadline, because the returned function is never called if the host cancels the invocation.
+  // Stop counting this worker at the invocation's deadline at the latest. If the host cancels the invocation, the returned
+  // function is never called.
   poke.until = platform.deadline();
   return () => void (poke.until = 0);
 }
@@ -84,8 +91,8 @@ function planLaunches(
   const isFull = slots >= (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY);
   const lingerMs =
     platform.leaderWaitMs === undefined ? 0 : Math.min(slots * LINGER_MS.perWorker, LINGER_MS.max);
-  // A leader waits longer for a probe, because Lambda retries a throttled invocation after 1, 3 and 7 seconds. If the leader had
-  // already exited, each retried probe would invoke a new leader.
+  // On hosts with a lead dispatcher, wait longer for a trial worker (a probe) to start, because Lambda retries a throttled
+  // invocation after 1, 3 and 7 seconds. If the dispatcher had exited by then, each delayed worker would invoke a new dispatcher.
   const probeMs = platform.leaderWaitMs === undefined ? PROBE_MS : LAUNCH_MS;
   const mustPoll = slots > (platform.maxWakingWorkers ?? Infinity);
   const isWatched = ({ isDue, launching, stalledMs, last }: Demand): boolean => {
@@ -93,8 +100,8 @@ function planLaunches(
     if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < probeMs;
     return launching > 0 || (isDue && (mustPoll || sinceLaunchMs < lingerMs));
   };
-  // If any job is due, watch the launches in all queues, because any of them may be holding the slot that the job needs. If no
-  // jobs are due, launches can be ignored.
+  // If any job is due, keep track of starting workers in all queues, because any of them may be holding the slot that the job
+  // needs. If no job is due, we can ignore those workers.
   const relevant = demands.some(({ isDue }) => isDue) ? demands : [];
 
   const start: LaunchPlan['start'] = async () => {
@@ -151,8 +158,8 @@ function getDemand(
     retryAt: Infinity,
   };
 
-  // Check for both kinds of stall. The database tracks launched workers that never started, but only this process can tell that
-  // workers started and found no job.
+  // A queue is stalled if the workers that we invoke never start, or if they start but find no job. The database tracks the first
+  // case, but only this process can detect the second.
   const inVain = last?.seen === seen ? last : undefined;
   const stalledMs = Math.max(
     queue.overdue_since ? Number(poll.now) - Number(queue.overdue_since) + LAUNCH_MS : 0,
@@ -208,8 +215,8 @@ function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]
   );
   let free = shares.reduce((left, { slots }) => left - slots, maxConcurrency);
   if (free < 0 && config.maxConcurrency === undefined) {
-    // Claims don't enforce the default concurrency limit, so a busy queue's poked workers can exceed it indefinitely. To prevent
-    // starvation, we still launch one worker each for a few queues that have none.
+    // Claims don't enforce the default concurrency limit, so workers that producers start directly can keep a busy queue above it
+    // indefinitely. To keep other queues from starving, pick a few that have no worker, and start one for each anyway.
     const served = shares.filter(({ slots, canStart }) => slots > 0 && canStart).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)

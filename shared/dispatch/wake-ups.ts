@@ -59,8 +59,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
-  // Schedule a wake-up for the expiry of jobs that run outside this deployment. Our own jobs don't need one, because if they
-  // can't start, the dispatcher polls and sees their expiry time.
+  // If another deployment runs a job's queue, schedule a wake-up for when the job expires. Our own queues don't need this,
+  // because a job that can't start causes a dispatcher poll, which finds the expiry time.
   const expiries = (changed.added ?? []).flatMap((job) =>
     job.expires_at && !handlers.serves(job.queue) ? [job.expires_at] : [],
   );
@@ -80,8 +80,9 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     return;
   }
 
-  // Schedule a health check, because any commit can start or resolve a problem, even in a queue whose jobs run elsewhere. With an
-  // in-process worker, we can't reuse an earlier watchdog, because the timer in `loop.ts` ignores `keep` and may have dropped it.
+  // Schedule a health check for alerts, because any commit can cause or resolve a problem, even in a queue whose jobs run
+  // elsewhere. Normally, a wake-up that is already scheduled will do. With an in-process worker, always set a new one, because
+  // the timer in `loop.ts` ignores `keep` and may have dropped the earlier one.
   if (deps.watchProblems && platform.worker)
     platform.waitUntil(setWakeTimer(deps, now + ALERT_CHECK_MS, true));
   else if (deps.watchProblems && takePermit(sent, 'alerts', now, ONE_PER_BURST))
@@ -118,15 +119,15 @@ const DEFAULT_LEASE_SECONDS = 30;
 /** Maximum time that we delay a claim while its watchdog timer is being set. */
 const WAIT_MS = 1000;
 /**
- * Allow only one request per second to set a watchdog. Concurrent requests can't reuse a watchdog that is still being set, so
- * otherwise each would set another.
+ * Lets only one request per second set a watchdog (a wake-up in case a worker dies). A watchdog can't be shared until it has been
+ * set, so otherwise every request in a burst would set its own.
  */
 const ONE_PER_BURST = { max: 1, ms: WAIT_MS };
 /** A timer may fire up to this many milliseconds early. */
 const EARLY_MS = 2000;
 /**
- * An existing watchdog is only reused if it is at least this far in the future. If it fired before the claim committed, its poll
- * wouldn't find the lease.
+ * A claim relies on an existing wake-up for crash recovery only if that wake-up is at least this far away. If it fired before the
+ * claim committed, the dispatcher wouldn't see the lease.
  */
 const CLAIM_MS = 10_000;
 
@@ -170,8 +171,8 @@ export async function armBeforeClaim(
 }
 
 /**
- * Sets a watchdog unless one is already due to fire within `ms`. This is needed after a claim, because the claim may have been so
- * slow that its watchdog already fired, or the lease may be shorter than expected.
+ * Ensures that a watchdog (a wake-up in case the worker dies) fires within `ms`. The watchdog set before a claim isn't always
+ * enough. It may have fired during a slow claim, or the lease may be shorter than expected.
  */
 export function armWithin(deps: WakeDeps, ms: number): void {
   const time = toWatchdogTime(deps, ms);
@@ -191,8 +192,8 @@ function planWatchdog(deps: WakeDeps, queue: string) {
 }
 
 /**
- * Returns a watchdog time that is more than `leaderWaitMs` away. With an earlier time, every job would keep a leader running just
- * to guard against a rare crash.
+ * Returns when to wake up to check for a crashed worker, which is always more than `leaderWaitMs` from now. For an earlier time,
+ * the host would keep a dispatcher running until then, which is too costly to do for every job.
  */
 function toWatchdogTime({ clock, platform }: WakeDeps, inMs: number): number {
   return clock.now() + Math.max(inMs, 2 * (platform.leaderWaitMs ?? 0));

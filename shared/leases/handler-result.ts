@@ -70,8 +70,9 @@ export function failed(code: string, message: string, failureClass: FailureClass
 }
 
 /**
- * Creates the result for a payload that fails validation. The job is declined rather than failed, because another running build
- * might accept the payload. Only the database knows whether there is one. If not, it makes the failure permanent.
+ * Creates the result for a payload that fails validation. The result is `declined` rather than `failed`, because another build of
+ * the app might accept the payload. The database knows which builds are running, and fails the job permanently if there is no
+ * other.
  */
 export function invalidPayload(problems: readonly FieldProblem[]): HandlerResult {
   const listed = problems.map(({ path, message }) => ({

@@ -385,7 +385,7 @@ export class Progress {
     return this.#moves > this.#movesSent || this.#clock.now() - this.#movedAt < this.#everyMs;
   }
 
-  /** Returns the progress for the next heartbeat, and marks it as sent, so that it counts only once. */
+  /** Returns the progress for the next heartbeat, and marks it as sent, so that `hasEvidence` no longer treats it as new. */
   takeEvidence(): { readonly progress?: string } {
     this.#movesSent = this.#moves;
     return this.#marker === undefined ? {} : { progress: this.#marker };

@@ -9,7 +9,10 @@
 export const SIGNATURE_DIGITS = 40;
 const SECRET = /(lh_(?:signal|watch)_[\da-f]{8})([\da-f]{1,32})/gi;
 const MASKED = /lh_(?:signal|watch)_[\da-f]{8}\*{32}/;
-/** The length of the longest token prefix plus a signature. `leasehold.watch_job` looks back the same distance. */
+/**
+ * How much earlier text we need to recognize a token that spans stream chunks: the longest token prefix plus a signature.
+ * `leasehold.watch_job` uses the same length.
+ */
 const LOOK_BACK_CHARS = 50;
 
 /** Masks the tokens in any string, including serialized JSON. */

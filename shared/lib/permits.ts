@@ -1,6 +1,6 @@
 /** In-memory rate and concurrency limits. Permits expire, because a host may kill a request before its `finally` block runs. */
 
-/** Maximum keys tracked per owner. Above this limit, the oldest key is evicted. */
+/** The maximum number of keys tracked for each `owner` passed to `takePermit`. Above this limit, the oldest key is evicted. */
 const MAX_KEYS = 10_000;
 const HELD = new WeakMap<object, Map<string, Set<{ readonly until: number }>>>();
 

@@ -77,7 +77,7 @@ function wholeSecond(instantMs: number): Date {
   return new Date(Math.floor(instantMs / 1000) * 1000);
 }
 
-/** The maximum number of slots in the on-time window, given that there is at most one slot per minute. */
+/** The most times that a schedule can be due within `ON_TIME_SECONDS`, given that it fires at most once a minute. */
 const MAX_ON_TIME_SLOTS = Math.ceil(ON_TIME_SECONDS / 60);
 
 /** A period during which a schedule was paused, from `after` (exclusive) to `until` (inclusive). Both are ISO 8601 timestamps. */
@@ -206,8 +206,8 @@ function newestOutside(
 }
 
 /**
- * The maximum age at which a slot's time is still used in its job id. The database only accepts ids with a timestamp within a day
- * of its clock, and we leave an hour for clock skew.
+ * A scheduled job's id contains its scheduled time, unless that time is older than this. The database only accepts ids with a
+ * timestamp within a day of its clock, and we leave an hour for clock skew.
  */
 const OWN_TIME_MS = 23 * 60 * 60 * 1000;
 

@@ -16,7 +16,7 @@ import type { StepJournal } from './journal.ts';
 import type { SchedulerInput } from './scheduler.ts';
 import type { StepContext, StepOptions } from './types.ts';
 
-/** How long a step with a `check` is given to stop after it loses a race. */
+/** How long we wait for a step's function to stop after the step loses a race. Only applies to steps with a `check` callback. */
 const LOSER_GRACE_MS = 5000;
 
 export interface StepFunctionInput extends SchedulerInput {
@@ -98,7 +98,7 @@ export class StepFunction {
     let result = currentStep.run({ name, journal, write }, () =>
       currentHandler.run({ jobId: lease.job_id }, () => run(context)),
     );
-    // Map the error here, so that the step's time limits also apply to a slow hook.
+    // Run the `mapError` hook as part of the step, so that the step's time limits also apply to the hook.
     if (mapError)
       result = result.catch(async (thrown: unknown) => {
         throw this.#phase.is === 'running' ? await mapError(thrown, name) : thrown;
@@ -112,7 +112,10 @@ export class StepFunction {
     return new Promise((resolve) => (this.#resolve = resolve));
   }
 
-  /** Fires the function's abort signal. The first reason wins, but a time limit that is reached later is still enforced. */
+  /**
+   * Aborts the function's signal. If this is called again, the signal keeps its first reason, but a call for a time limit still
+   * starts the timer that abandons the function.
+   */
   stop(reason: JobStopped): void {
     if (this.#phase.is === 'running') this.#phase = { is: 'stopping', reason };
     if (this.#phase.is !== 'stopping') return;
@@ -142,8 +145,8 @@ export class StepFunction {
   #write(output: Output): void {
     const { is } = this.#phase;
     if (is === 'abandoned' || is === 'discarded' || this.#running.state === 'withdrawn') return;
-    // Drop stream chunks written after the function threw. The run's stream is deleted before the retry, so readers would see
-    // these chunks without the beginning.
+    // Drop stream chunks written after the function threw. Its earlier chunks are deleted before the step is retried, so readers
+    // would see the end of the text without its beginning.
     if (is === 'threw' && output.kind === 'stream') return;
     this.#input.write({ ...output, step: this.#step.name });
   }

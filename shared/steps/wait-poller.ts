@@ -46,13 +46,14 @@ export class WaitPoller {
       ({ name, task }): Wait => task.wait ?? { name, kind: 'step' },
     );
     const { over, dueMs } = await this.#journal.wait(waits, suspend, isReplaying);
-    // Charge the step budget for a finished wait, but not for a finished backoff (kind `step`), which checkpoints nothing. If a
-    // backoff used up the budget, the attempt would pause without making progress, which counts as a failure.
+    // A finished wait counts against the number of steps that this invocation may run. A finished retry delay (kind `step`)
+    // doesn't, because it stores nothing. Otherwise the attempt could reach that limit without making progress, which counts as a
+    // failure.
     if (waits.some(({ name, kind }) => kind !== 'step' && over.includes(name)))
       stepBudget.left -= 1;
     if (over.length > 0) {
       this.#pauseMs = POLL_MS.first;
-      // Don't overwrite `due`, which means that the handler started another wait during this poll.
+      // Poll again, but leave the state alone if it is already `due` because the handler started another wait during this poll.
       if (this.state === 'scheduled') this.state = 'repoll';
     }
     for (const name of over) {

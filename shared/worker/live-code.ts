@@ -17,7 +17,7 @@ export type LiveJobs = Map<string, LiveCode>;
 export class LiveCode {
   /** After this time, we assume that the code is hung and will never finish. In milliseconds on the local clock. */
   readonly until: number;
-  /** Called by `forget`. */
+  /** Called when we stop tracking this code (see `forget`). */
   onEnd: (() => void) | undefined;
   readonly #jobs: LiveJobs;
   readonly #jobId: string;

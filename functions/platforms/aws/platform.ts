@@ -19,7 +19,10 @@ import { DEFAULT_MAX_CONCURRENCY } from '../../../shared/lib/limits.ts';
 import type { LambdaSettings } from './settings.ts';
 
 const LEADER_WAIT_MS = 10_000;
-/** The maximum length of an invocation chain. AWS documents its limit as "approximately 16", so we leave a margin of two. */
+/**
+ * The maximum depth of invocations that invoke each other. Lambda's loop detection drops events at a depth of "approximately 16",
+ * so we leave a margin of two.
+ */
 const MAX_DEPTH = 14;
 /** Wake-up times are rounded up to a multiple of this, so that many requests share one EventBridge schedule. */
 const GRID_MS = 10_000;
@@ -30,8 +33,8 @@ const COALESCE_MS = 250;
 /** The maximum number of concurrent invoke requests. Stays below the AWS client's limit of 50 sockets. */
 const INVOKES_AT_ONCE = 25;
 /**
- * The share of the account's concurrency quota that workers may use. It doesn't include dispatchers (the leader, plus short-lived
- * others).
+ * The share of the account's concurrency quota that workers may use. Dispatchers come on top of this: one that keeps polling, and
+ * any others that exit quickly.
  */
 const WORKERS_SHARE = 0.4;
 
@@ -99,7 +102,7 @@ export function createLaunchers(
 ): (event?: WorkEvent) => Launcher {
   /** The fire time of the last schedule that this container created. */
   let scheduledAt = 0;
-  /** The last dispatcher invocation that this container sent, and the earliest time that the dispatcher will poll. */
+  /** This container's latest request to invoke a dispatcher (`sent`), and the earliest time that this dispatcher will poll. */
   let invoked = { pollsAt: 0, sent: Promise.resolve() };
 
   return (event) => {
@@ -146,8 +149,9 @@ export function createLaunchers(
     return {
       leaderWaitMs: LEADER_WAIT_MS,
       sweepMs: config.safetySweepMs,
-      // Workers may wake a dispatcher only if the invocation chain has room for that dispatcher and its workers. Divide the quota
-      // by three, because if all workers finish at once, each needs capacity for itself, a dispatcher and a successor.
+      // Lambda limits how deeply invocations can invoke each other. So a finishing worker may invoke a dispatcher only if two
+      // more levels are allowed, for the dispatcher and its workers. Divide the quota by three, because each finishing worker may
+      // briefly need three invocations: its own, a dispatcher and the next worker.
       maxWakingWorkers: room < 2 || !config.timedWakes ? 0 : quota / 3,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());
@@ -164,7 +168,7 @@ export function createLaunchers(
       wakeAt: (time) => {
         if (!config.timedWakes) return Promise.resolve();
         if (time > clock.now() + LEADER_WAIT_MS) return askScheduler(time);
-        // Only invoke a dispatcher if the chain has room for one more level, which the dispatcher needs to invoke its workers.
+        // If we are so close to `MAX_DEPTH` that a dispatcher couldn't invoke any workers, leave the wake-up to the timer.
         return room < 1 ? endChain(time) : invokeDispatcher();
       },
     };

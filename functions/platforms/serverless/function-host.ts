@@ -79,8 +79,8 @@ const WAKE = { task: 'wake' } as const;
  */
 const CRON_LEADER_WAIT_MS = 30_000;
 /**
- * How long the lead dispatcher waits for upcoming work when a message queue is the timer. Messages can arrive 2 s early and are
- * deduplicated per second, so the dispatcher has to wait out the difference.
+ * If delayed queue messages serve as the timer, the lead dispatcher stays running for work that is due within this time. Messages
+ * are too imprecise for such short delays, because they can arrive 2 s early and are deduplicated per second.
  */
 const QUEUE_LEADER_WAIT_MS = 3000;
 /**
@@ -278,8 +278,8 @@ export function createFunctionHost(settings: FunctionSettings) {
     accept: async (message) => {
       const invocation = open(true);
       await invocations.run(invocation, deps); // Fails the request if the settings are invalid.
-      // On hosts where the time limit applies to the whole process, there may not be enough time left. Drop the message, because
-      // the next wake-up will find the work again.
+      // Some hosts limit the lifetime of the whole process, so even a new request may have too little time left. If so, drop the
+      // message. The next wake-up will find the work again.
       if (webClock.now() > invocation.halfway) return 202;
       return await new Promise<number>((respond) => {
         const running = run(invocation, message, () => respond(202)).finally(() => respond(503));

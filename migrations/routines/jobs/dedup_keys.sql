@@ -77,8 +77,8 @@ begin
     v_after_job_id := r.after_job_id;
     r.replaced_by := n.id;
     if r.waits_for is not null or r.has_steps then
-      -- The new job inherits the old job's tickets (its places in wait lists). Drop a step's ticket if the old job inherited it
-      -- too, and then ran without reaching that step.
+      -- The new job inherits the old job's tickets (its places in limits' wait lists). Skip a ticket for a step if the old job
+      -- ran but never reached that step. Such a ticket is left over from an even earlier job.
       select array_agg(t) into v_tickets from leasehold.tickets t
       where t.job_id = r.job_id and case t.step when '' then r.waits_for = leasehold.limit_wait()
         else r.fencing_token = 0 or exists (select from leasehold.steps x where x.job_id = r.job_id and x.name = t.step) end;
@@ -134,8 +134,8 @@ begin
 end
 $$;
 
--- leasehold.app_of_type: returns the app that has run a job type in a queue, or null if several apps have. If none has, it falls
--- back to the producer's p_app, because a new version may enqueue jobs before its first worker has declared its types. Internal.
+-- leasehold.app_of_type: returns the app that has run a job type in a queue, or null if several apps have. If none has, returns
+-- p_app (the app that is enqueuing), because a new version may enqueue jobs before any of its workers has started. Internal.
 create or replace function leasehold.app_of_type(p_type text, p_queue text, p_app text) returns text
 language sql
 stable
@@ -157,8 +157,9 @@ begin
   if v_type <> n.type then
     return format('dedup_key: a job of type "%s" in the same queue already has this key; include the type in the key, or give "%s" its own queue', v_type, n.type);
   end if;
-  -- If a job enqueues its own next run with the same key, deduplication would silently drop that run. Children and listeners,
-  -- which have an origin, are exempt because they can't use "replace". shared/jobs/enqueue.ts matches this error by its text.
+  -- Reject a job's attempt to enqueue its own next run with the same key, because deduplication would silently drop that run.
+  -- Child jobs and event listeners (origin is set) are exempt, because they can't use "replace" as the error suggests.
+  -- shared/jobs/enqueue.ts matches this error by its text.
   if n.added_by in (r.job_id, r.after_job_id) and n.on_duplicate is null and n.origin is null then
     return 'dedup_key: the running job already holds this key, so nothing would be added; pass onDuplicate: ''replace'' to run the new job after it, or ''return'' to add nothing';
   end if;
@@ -191,10 +192,11 @@ $$;
 
 -- leasehold.lock_if_waiting: locks the job r, but only if it is still waiting to be claimed. Returns its current row. Internal.
 --   p_if_begun  if true, lock a waiting job even if it has already begun
--- If the job starts while we are waiting for its lock, we must release the lock again, or we would block the worker. Releasing a
--- row lock requires a subtransaction. But Postgres only caches 64 committed subtransactions per transaction, and an overflow
--- slows down all sessions. So after the first 16, we always roll the subtransaction back, and then retake the lock without
--- waiting. If a whole claim runs in that short gap, the job's heartbeats and report are blocked until the caller commits.
+-- If the job starts while we are waiting for its lock, we must release the lock, or we would block the worker. So we lock in a
+-- subtransaction, which we can roll back.
+-- However, committing more than 64 subtransactions in one transaction overflows a Postgres cache and slows down all sessions. So
+-- after the first 16, we always roll back, and then retake the lock without waiting. If a worker claims the job in that short
+-- gap, its heartbeats and report are blocked until our caller commits.
 create or replace function leasehold.lock_if_waiting(r leasehold.job_state, p_if_begun boolean) returns leasehold.job_state
 language plpgsql
 as $$
@@ -227,8 +229,8 @@ $$;
 
 -- leasehold.take_position: moves a debounced job that is past max_wait_seconds to the queue position of r, the job that it
 -- replaced. Otherwise each replacement would go to the back of a busy queue, and under steady input the job would never start.
--- This is safe for low watermarks and ordering keys, because a single commit swaps two rows with the same lane, due time and key.
--- Internal.
+-- Backdating the job can't hide it from claims or break its key's order, because it takes over r's lane, due time and key in the
+-- same commit that removes r. Internal.
 create or replace function leasehold.take_position(p_job_id uuid, r leasehold.job_state, p_actor text) returns void
 language plpgsql
 as $$
@@ -243,7 +245,8 @@ begin
 end
 $$;
 
--- leasehold.hand_over_dedup_key: runs at commit time, and passes a dedup key from its first job to the replacement if it can.
+-- leasehold.hand_over_dedup_key: passes a dedup key from the job that holds it to the job that is waiting to replace it, if
+-- possible. Runs at commit time.
 -- Returns 1 if it unblocked the replacement, 0 if not, and null if another transaction has locked either job. Internal:
 -- check_keys calls it.
 create or replace function leasehold.hand_over_dedup_key(p_queue text, p_key text, p_actor text) returns int
@@ -271,8 +274,9 @@ begin
   end if;
 
   if leasehold.has_begun(v_first) then
-    -- Setting replaced_by makes us check this key again when the first job ends. Setting cancel_requested_by prevents a retry. We
-    -- leave cancel_requested_at null, so that the worker isn't asked to stop.
+    -- The old job has begun, so let it continue. Set replaced_by, so that this key is checked again when the job ends. If the job
+    -- has made no progress, also set cancel_requested_by to prevent a retry. Leave cancel_requested_at null, so that the worker
+    -- isn't asked to stop.
     if v_first.cancel_requested_by is null and not leasehold.has_progress(v_first.job_id) then
       v_first.cancel_requested_by := p_actor;
       v_first.cancel_reason := 'replaced';
@@ -281,7 +285,7 @@ begin
     perform leasehold.store_replacement(v_first);
     return 0;
   elsif v_first.job_id is not null then
-    -- The first job's attempt ended while the transaction that added the second job was still open.
+    -- The old job was running when its replacement was added, but that attempt ended before we committed. Cancel the job now.
     v_first.replaced_by := v_second.job_id;
     perform leasehold.end_cancelled(v_first, p_actor, 'replaced');
   end if;

@@ -1,8 +1,9 @@
 -- These functions store and look up a limit's rate and concurrency. The app's code declares values for all of a limit's keys, and
 -- individual keys can override them.
 
--- leasehold.limit_of: returns a key's effective values and the state of its bucket. A limit that hasn't been declared yet gets a
--- concurrency of 1, so that a backlog enqueued before the first deploy stays in the wait list. Internal.
+-- leasehold.limit_of: returns the rate and concurrency that apply to a limit key, and the state of its token bucket. A limit that
+-- no deploy has declared yet gets a concurrency of 1, so that jobs enqueued before that deploy keep waiting instead of all
+-- starting at once. Internal.
 create or replace function leasehold.limit_of(p_key_id text) returns leasehold.limit_values
 language plpgsql
 stable
@@ -50,15 +51,15 @@ declare
   v_is_settled boolean := true;
 begin
   v_changed := array(select x.id from leasehold.limits x where strpos(x.id, ':') = 0 and x.has_stale_lists);
-  -- A promotion that read the old values may be about to commit a check_at far in the future. Wait for that promotion, so that
-  -- the query below sees its key. If the wait times out because an app is keeping the transaction open, the next call reviews the
-  -- lists again.
+  -- Another transaction may be advancing a wait list with the old limit values, and may schedule the list's next check (check_at)
+  -- far too late. Wait for it to commit, so that the query below sees that list. If we time out because an app is keeping the
+  -- transaction open, the next call tries again.
   if v_changed <> '{}' then
     v_is_settled := leasehold.wait_for_promotions();
     update leasehold.limits x set has_stale_lists = false where x.id = any (v_changed) and v_is_settled;
   end if;
 
-  -- Release a flow's backlog if a deploy has removed its limit, either from that job type or altogether.
+  -- Release work that is waiting for a limit if a deploy has removed that limit, either from the job's type or altogether.
   with unlimited as (
     update leasehold.limit_flows f set is_unlimited = true, stalled_by = null
     where f.ctid = any (array(
@@ -87,8 +88,9 @@ begin
 end
 $$;
 
--- leasehold.wait_for_promotions: waits for running promotions to finish, and blocks new ones until the commit. It gives up and
--- returns false after 250 ms, because no wait list can advance and no process can start while it is waiting. Internal.
+-- leasehold.wait_for_promotions: waits for all transactions that are promoting work (letting it leave a limit's wait list), and
+-- blocks new promotions until we commit. Gives up and returns false after 250 ms, because our wait holds up every wait list and
+-- every process that is starting. Internal.
 create or replace function leasehold.wait_for_promotions() returns boolean
 language plpgsql
 set lock_timeout = '250ms'
@@ -101,8 +103,8 @@ exception
 end
 $$;
 
--- leasehold.declared_limits_lock_id: returns the id of the advisory lock that guards the declared limits. Promotions take it in
--- shared mode, and a change to the declared values takes it exclusively. Internal.
+-- leasehold.declared_limits_lock_id: returns the id of the advisory lock that guards the declared limits. Advancing a wait list
+-- takes the lock in shared mode, and changing the declared values takes it exclusively. Internal.
 create or replace function leasehold.declared_limits_lock_id() returns bigint
 language sql
 immutable

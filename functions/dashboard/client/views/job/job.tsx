@@ -226,7 +226,7 @@ function useJob(id: string): Loaded<Job> {
     },
   });
   const { value, reload } = loaded;
-  // Steps and children can finish many times per second, so we only mark the job as stale and reload it on the next tick.
+  // Steps and children can finish many times per second, so their events only mark the job as stale. The timer below reloads it.
   const stale = useRef(false);
   const ticks = useRef(0);
   useTicks(() => {
@@ -272,8 +272,8 @@ type Sentence = string | false | null | undefined;
 function JobAnswer({ job }: { readonly job: Job }) {
   const { queue, type, dead, last_error } = job;
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
-  // If no worker is picking up the job, check for an unknown type here. Workers only report an unknown type in queues that they
-  // serve, so for any other queue, the database only knows that nobody has claimed the job.
+  // If no worker is picking up the job, warn if its type is unknown. The dashboard has to check this itself, because workers only
+  // report unknown types in the queues that they serve.
   const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
   const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
   const [first, ...rest] = [...toSentences(job, clock.value), describeUndos(job), warning].flatMap(
@@ -384,7 +384,7 @@ function toSentences(job: Job, now: number): Sentence[] {
   return [`Cancelled ${when} by ${job.finished_by}`, job.reason];
 }
 
-/** Returns a summary if the job has several open waits, because `waiting_for` only reports one of them. */
+/** Returns a summary if the job is waiting for several things at once, because `waiting_for` only reports one of them. */
 function describeBranches(job: Job): string | undefined {
   const { length } = job.steps.filter(isWaiting);
   return length > 1 && (waitsInStep(job) || job.state === 'retrying') && !job.wait_reason

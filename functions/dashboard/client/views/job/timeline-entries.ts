@@ -40,8 +40,8 @@ const COVERED = new Set([
 ]);
 
 /**
- * Builds the timeline entries, oldest first, except that each join comes right after its spawn. `events` must also be sorted
- * oldest first.
+ * Builds the timeline entries, oldest first, except that a wait for child jobs comes right after the step that spawned them.
+ * `events` must also be sorted oldest first.
  */
 export function toEntries(
   job: Job,
@@ -92,7 +92,8 @@ export function toEntries(
       queued_ms: queued.get(lease.fencing_token),
     });
   }
-  // Check the last outcome as well as the steps, because one branch can fail while another branch is still waiting.
+  // A waiting step doesn't prove that the job is suspended, because a parallel branch may have failed the attempt. So check the
+  // last attempt's outcome too.
   const isSuspended = last?.outcome === 'suspended' && job.steps.some(isWaiting);
   if (lease === null && (isPending(job.state) || job.escalated) && !isSuspended) {
     entries.push({
