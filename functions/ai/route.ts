@@ -58,8 +58,8 @@ export interface ChatStore<
 > extends InputOptions<Body> {
   /**
    * Decides whether the request may use this chat, which might not exist yet. Access covers reading, sending messages, stopping
-   * answers and approving tool calls. It is checked again every minute while a page is streaming an answer. `body` is defined
-   * only for requests that would start a new answer, so use it to tell when to count a user's messages.
+   * answers and approving tool calls. It is checked again every minute while a page is streaming an answer. To enforce a message
+   * quota, count the calls that have a `body`, because only those requests would start a new answer.
    *
    * @returns `true` to allow the request, or `{ context }` to also pass a value to `answer`, `ui`, `tags` and `fairShare`. The
    *   context is stored and visible on the dashboard, so don't include secrets. A `Response`, such as a 429, is sent unchanged.
@@ -178,7 +178,8 @@ async function readChat(route: Route): Promise<ChatState> {
   const { id, payload, state } = last;
   const activeJobId = state === 'dead' || state === 'cancelled' ? undefined : id;
   const isOpen = version === payload.version || version === payload.version + VERSION.withInput;
-  // At version 0, ignore a job that has ended, so that it can't resurrect a chat that the app deleted.
+  // Version 0 means that no chat is stored, possibly because the app deleted it. In that case, ignore a job that has ended,
+  // because saving its messages would bring the chat back.
   if (!isOpen || (version === 0 && activeJobId === undefined))
     return { messages, version, activeJobId };
   const chat = {
@@ -195,7 +196,8 @@ async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Pr
   const { turn, activeJobId } = chat;
   if (turn === undefined) {
     if (activeJobId === undefined) return chat;
-    // The job still holds the dedup key, so it has to end. If it already saved its answer, give it a moment to finish on its own.
+    // The chat can't start a new job until this one ends, because they would share a dedup key. If the job has already saved its
+    // answer, give it a moment to finish before cancelling it.
     const { turn: savedBy } = Object(chat.messages.at(-1)?.metadata) as { turn?: string };
     if (savedBy !== activeJobId || !(await endsSoon(jobs, activeJobId)))
       await stopJob(jobs, activeJobId, 'The chat has changed.');
@@ -212,8 +214,8 @@ async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Pr
 }
 
 /**
- * Cancels the job repeatedly until it ends. If its worker died, the first cancel after the lease expires ends the job, which can
- * be much sooner than the host's next tick.
+ * Cancels the job repeatedly until it ends. If its worker has died, a cancel can only end the job once the lease has expired.
+ * Repeating the cancel avoids a long wait for the host's next tick.
  */
 async function stopJob(jobs: ChatJobs, id: string, reason: string): Promise<void> {
   do await jobs.cancel(id, { reason });
@@ -256,9 +258,9 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
 }
 
 /**
- * True if the input can be applied to the history. A message can only replace a user message. Replacing deletes all later
- * messages, so it isn't allowed from a stale tab or a duplicate request. Approvals must cover every approval request in the last
- * message.
+ * True if the input can be applied to the history. A message that reuses an id is an edit, and only user messages can be edited.
+ * An edit deletes all later messages, so it isn't allowed from a stale tab or a duplicate request. If the input contains tool
+ * approvals, they must answer every approval request in the last message.
  */
 export function fits(
   history: readonly UIMessage[],

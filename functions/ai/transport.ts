@@ -61,8 +61,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
   type State = { messages: Message[]; version: number; turn?: Turn };
   const call = createCaller(url, options);
   /**
-   * The chat version up to which this page has all user messages. The page can replace a message only if this is the latest
-   * version.
+   * The latest chat version for which this page has all the user messages. If the server has a newer version, it won't let this
+   * page edit a message.
    */
   let version = 0;
   /** The chat version of the last answer that this page received in full. */
@@ -96,8 +96,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
   }
 
   /**
-   * Replays the saved parts of the last answer before following the turn, because the SDK rebuilds a resumed message from
-   * scratch.
+   * Yields the saved parts of the last answer, and then streams any answer in progress. The saved parts are needed because the AI
+   * SDK rebuilds a resumed message from scratch.
    */
   async function* resume(
     state: State,
@@ -137,8 +137,7 @@ export async function openChat<Message extends UIMessage = UIMessage>(
         const state = await call<State>('GET', { headers: request.headers, query: 'resume' });
         // Don't resume if this page sent a message in the meantime, because it is already streaming that answer.
         if (sending !== before) return null;
-        // Our last message reached the server and only the response was lost, so update the version as if the request had
-        // succeeded.
+        // If the server has our last message, only the response was lost. Update the version as if the request had succeeded.
         if (state.messages.some(({ id }) => id === sentId))
           [version, sentId] = [(state.turn ?? state).version, undefined];
         const hasMissed =

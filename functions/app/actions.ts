@@ -121,8 +121,8 @@ export async function list(
     throw invalid('Write list(filter), or list(definition, filter) without a "type".');
   const filter = checkFilter(job ? (second ?? {}) : first);
   const request = parse('list', listing, withNames(job ? { ...filter, type: job } : filter));
-  // An `askPerson` question is a separate job of type `leasehold.question`, so filtering escalated jobs by type would hide it. In
-  // that case, we list the job that asked the question instead.
+  // `askPerson` doesn't escalate the job that calls it, but a separate job of type `leasehold.question`. A type filter would hide
+  // those questions, so also list jobs of the requested type that are waiting for an answer.
   const orAsking =
     getStates(request).includes('escalated') &&
     ![undefined, 'leasehold.question'].includes(request.type);

@@ -41,7 +41,8 @@ export const signalPage: Route = {
   method: 'GET',
   handle: async (context, deps) => {
     const claims = await readToken(deps, 'signal', context.req.param('token') ?? '');
-    // Show the page even if the database is down and we can't check the app id. This is safe because a GET changes nothing.
+    // Checking that the token belongs to this app needs the database. If the database is down, show the page anyway, which is
+    // safe because a GET changes nothing.
     if (claims === undefined || !(await isOwnAppId(deps, claims.app, true).catch(() => true)))
       return await showPage(context, 'Invalid link', html`<p>${NOT_VALID}</p>`, 404);
     const form = html`<p>Nothing has happened yet. Send your answer with this button.</p>
@@ -69,8 +70,8 @@ export const sendSignal: Route = {
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
     const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
-    // Respond with 429 rather than "ended". Only the database knows whether the wait has ended, because retrying the job can
-    // reopen it.
+    // If the URL has hit its rate limit, respond with 429. We can't assume that the wait has ended without asking the database,
+    // because retrying the job can reopen the wait.
     if (!giveBack) {
       if (isPerson) return await showPage(context, 'Already used', html`<p>${USED}</p>`, 429);
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
@@ -79,7 +80,7 @@ export const sendSignal: Route = {
       giveBack(); // Don't count a database error against the URL's rate limit.
       throw error;
     };
-    // Bypass the cache when checking the app id, because a signal can't be taken back.
+    // Check that the token belongs to this app. Don't rely on a cached app id, because a signal can't be taken back.
     if (claims.app !== (await readAppId(deps).catch(fail))) return await reject();
     const sent = await callRow<'signal', SignalRow>(deps.sql, 'signal', {
       job_id: claims.job,

@@ -69,11 +69,11 @@ export interface TestRun {
 
 export interface Watch {
   /**
-   * Resolves when we stop watching. The handler's abort signal is delayed until then, so that the abort itself doesn't cause code
-   * to run.
+   * Resolves when the test stops checking for handler code that outlives its attempt. The handler's abort signal is delayed until
+   * then, because the abort could itself cause such code to run.
    */
   readonly ended: Promise<void>;
-  /** Called with the fields of each `handler_late` warning. */
+  /** Called when handler code runs after its attempt has ended. Receives the fields of the `handler_late` warning. */
   readonly onLate: (fields: LogFields) => void;
 }
 
@@ -237,8 +237,8 @@ export async function runAttempt(
 }
 
 /**
- * Creates the timer used while watching for code that outlives its attempt. It yields to the real event loop, so that a long
- * promise chain isn't flagged by mistake, and it extends the handler's grace period until the watch ends.
+ * Creates the timer for tests that check whether handler code outlives its attempt. The timer yields to the real event loop, so
+ * that a long promise chain isn't flagged by mistake. It also extends the handler's grace period until that check ends.
  */
 function createWatchTimer(watch: Watch, isHandled: () => boolean): Timer {
   return {
@@ -340,7 +340,8 @@ function createStore(
     steps: {
       ...steps,
       write: async (lease, write) => {
-        // Store the transaction's result now. In production, the transaction would already have stored it.
+        // In production, `ctx.transaction` stores its step's result as part of the commit. Tests have no such commit, so store it
+        // here.
         const isCommit = write.routine === 'save_step' && write.state === 'committed';
         const sent = isCommit
           ? { ...write, state: 'done' as const, ...commits.get(write.name) }
@@ -349,7 +350,8 @@ function createStore(
       },
       wait: async (lease, waits, suspend, known) => {
         const rows = await steps.wait(lease, waits, suspend, known);
-        // Suspend even though the wait is already over, because in production only a later attempt would see its result.
+        // Suspend the job even though the simulated wait is already over. This matches production, where only a later attempt
+        // sees a wait's result.
         if (suspend && !isUnbroken && rows.length > 0 && !undos.isCancelled)
           return [{ outcome: 'suspended', run_at: new Date(world.now()) }];
         return rows.map((row) => ({ ...row, ...held }));

@@ -92,8 +92,8 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
     ),
   ];
   const local = names[0] && isLocal(names[0].url) ? names[0] : undefined;
-  // A local host variable such as DB_HOST doesn't count as another database if the app also has a local URL. Apps that use
-  // separate variables are told to add a URL with the same values.
+  // If the app has a local database URL, assume that a local DB_HOST or similar variable refers to the same database. Having both
+  // is normal, because we ask apps that use such variables to add an equivalent URL.
   const isPartOfUrl = ({ name, url }: Setting): boolean =>
     local !== undefined && HOST_NAME.test(name) && isLoopback(url);
   return {

@@ -14,7 +14,7 @@ const PARTS = [
    TimerStub TypeParsers`,
   // Constants that union types are derived from.
   `DELIVERIES FAILURE_CLASSES JOB_STATES LEVELS NOT_FOR_SCHEDULES PRIORITIES SCOPES UNITS`,
-  // Aliases that the compiler either resolves, or inlines into an app's declarations because their file doesn't export them.
+  // Type aliases that an app never has to import, because the compiler resolves them or inlines them into the app's .d.ts files.
   `AlreadyOpen Answer AnyValue ApiErrorDetails Awaitable ChildReply ChildResult ClaimRequest DataArgs Definition Details
    EnqueueResult ErrorCodes Found HasOpaque IfFind Implementation Instead IsAny Isolation JobFor JobSetting LibraryTypes
    ListOfJobsOrTypeWithPayload LoopResult Method NamesOne NoFind NotApplied NoTimeout NotStorable NullAsUndefined OnlyLists Opaque PayloadOf
@@ -23,8 +23,7 @@ const PARTS = [
 ].flatMap((names) => names.split(/\s+/));
 
 /**
- * The types for HTTP calls and error codes are derived from these names. They are omitted here because they have their own
- * reference pages.
+ * The definitions behind the HTTP API's types and error codes. TypeDoc skips them, because they have their own reference pages.
  */
 const DOCUMENTED_ELSEWHERE = [
   'CallInput',

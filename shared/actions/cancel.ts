@@ -33,7 +33,10 @@ const CHANGES: readonly CancelOutcome[] = ['cancelled', 'cancel_requested'];
 
 type Page = { count: number; more: boolean };
 
-/** See `leasehold.cancel_effects`. */
+/**
+ * A preview of a cancel, from `leasehold.cancel_effects`: how many undos would run, and any point of no return (pivot) that each
+ * job has passed.
+ */
 type Effects = {
   undos: number;
   jobs: Record<string, { undos: number; pivot: string | null }>;
@@ -96,8 +99,8 @@ export async function cancel(
 }
 
 /**
- * Cancels the selected jobs, and adds each saga's undo count and pivot to its outcome. These are read before the cancel, because
- * the undos may finish right after it.
+ * Cancels the selected jobs. For a saga, the outcome also says how many undos will run, and whether the job has passed a point of
+ * no return (pivot). We read both before cancelling, because the undos may finish right afterward.
  */
 async function cancelChosen(
   context: ActionContext,
@@ -193,8 +196,8 @@ async function cancelDead(
 }
 
 /**
- * Cancels every job with a given tag, type or queue. The database records all matching jobs in one commit, and also catches any
- * matching jobs that they enqueue in the meantime.
+ * Cancels every job with a given tag, type or queue. The database marks them all for cancellation in one commit. If those jobs
+ * enqueue more matching jobs before they stop, the new jobs are cancelled too.
  */
 async function cancelAtOnce(
   context: ActionContext,
@@ -222,7 +225,8 @@ async function cancelAtOnce(
   );
   if (count === 0) await checkQueue(context, filter);
   await context.changed({ dispatch: true });
-  // The database tracks where to resume, so the cursor is just a marker that the count has already been checked.
+  // The cursor holds no position, because the database tracks where to resume. It only tells the next call that `expected_count`
+  // has already been checked.
   return {
     count,
     results: [],

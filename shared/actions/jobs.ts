@@ -114,7 +114,7 @@ export async function rerun(
   });
   if (row.outcome !== 'added')
     return { id, outcome: row.outcome, ...(row.clash !== null && { clash: row.clash }) };
-  // Wake the dispatcher so that a waiting parent switches over to the new job.
+  // Also wake the dispatcher, so that a parent that was waiting for the old job starts waiting for the new one.
   await context.changed({ queues: [row.queue], dispatch: true });
   return { id: row.new_job_id, outcome: 'added' };
 }
@@ -126,7 +126,8 @@ type RerunRow =
 interface DeleteInput extends Selection {
   readonly reason: string;
   /**
-   * This deployment's internal queues. It is set for API requests, so that internal jobs are skipped with the outcome `internal`.
+   * The queues whose jobs the app has marked `internal`. Set for API requests, which skip those jobs and report the outcome
+   * `internal`.
    */
   readonly internal?: readonly string[];
 }
@@ -255,8 +256,8 @@ export async function sendSignal(
   if (typeof job !== 'string' && job.dedup_key !== undefined) {
     const holders = job.type === undefined ? [] : await callSql(sql, 'find_by_key', job);
     if (holders.some(({ type }) => type !== job.type)) return notFound(job);
-    // `signal_by_key` waits for any in-flight enqueue with this key. If the signal is a retry, it goes to the job that received
-    // the original.
+    // Let `signal_by_key` look up the job, because it waits for any in-flight enqueue with this key. It also routes a resent
+    // signal to the job that received it the first time.
     sent = await callRow<'signal_by_key', SignalRow>(sql, 'signal_by_key', {
       ...args,
       queue: job.queue,
@@ -281,7 +282,8 @@ export async function answer(
   { job, ...input }: { readonly job: Ref; readonly name: string; readonly answer: JsonValue },
 ): Promise<Outcome<AnswerOutcome>> {
   const { sql, actor, changed, isInTransaction } = context;
-  // A key can match two jobs. Pick the older job, because the newer one hasn't started and so can't have asked a question.
+  // A key can match both a job that has started and a newer job waiting behind it. Pick the older job, because only it can have
+  // asked a question.
   const id = (await findIds(context, job)).at(-1);
   if (id === undefined) return notFound(job);
   const outcome: AnswerOutcome = await callValue(sql, 'answer', { ...input, job_id: id, actor });

@@ -23,15 +23,15 @@ import { ALERT_CHECK_MS } from '../lib/limits.ts';
 import type { Alert, OnAlert } from './types.ts';
 
 /**
- * Number of failure rounds before the alert fires. All failures within `ROUND_MS` count as one round, so an alert takes at least
- * a minute, and two brief failures aren't enough to trigger it.
+ * How many failures trigger the alert, counting at most one per `ROUND_MS`. This means that an alert takes at least a minute, and
+ * two brief bursts of failures aren't enough.
  */
 const ROUNDS = 3;
 const ROUND_MS = 30_000;
 const QUIET_MS = 120_000;
 /**
- * How often a firing alert is resent, in case another process has resolved the alert with the same key. Failures that are further
- * apart than this count as separate outages.
+ * How often the alert is resent during an outage. All processes share one alert key, so another process may have closed the
+ * incident in the meantime. Failures that are further apart than this count as separate outages.
  */
 const REPEAT_MS = 15 * 60_000;
 const SEND_MS = 10_000;
@@ -39,8 +39,9 @@ const SEND_MS = 10_000;
 const GIVE_UP_MS = 60 * 60_000;
 
 /**
- * How much a successful statement proves about the database, from weakest to strongest. The levels are needed because a read-only
- * database still responds, and the test write succeeds even while the jobs table is locked.
+ * How much a successful statement proves about the database: that it responds, accepts writes, or can store jobs. A lower level
+ * doesn't imply a higher one. A read-only database still responds, and our health check's write succeeds even while the jobs
+ * table is locked.
  */
 const PROOF = { answers: 0, writes: 1, storesJobs: 2 };
 
@@ -68,7 +69,8 @@ export async function record(
   if (failure && !cause) return;
   const deps = await app.getDeps();
   const proof = getProof(text);
-  // Ignore an exhausted pool where the dispatcher will report it instead, using a spare connection (`alerts.ts`).
+  // Count an exhausted pool as an outage only if it keeps a process with no worker from storing jobs. In other cases, the
+  // dispatcher reports it using a spare connection (`alerts.ts`).
   if (cause === POOL_EXHAUSTED && (deps.platform.worker || proof < PROOF.storesJobs)) return;
   await (cause ? onFailure(watch, app, deps, proof, cause) : onSuccess(watch, app, deps, proof));
 }
@@ -139,8 +141,8 @@ async function onSuccess(watch: WriteWatch, app: App, deps: DispatchDeps, proof:
 }
 
 /**
- * Returns true if the outage was only a blip. One success isn't enough, because a flapping database also succeeds at times. It
- * must also go without failures for as long as the outage lasted, up to `ROUND_MS`.
+ * Returns true if the outage was only a blip. One successful statement isn't enough, because the database may be flapping. We
+ * also require a failure-free period as long as the outage itself, capped at `ROUND_MS`.
  */
 function wasBlip({ since, failedAt, cause, hasSucceeded, sent }: Outage, now: number): boolean {
   // A full disk never counts as a blip, because some writes still succeed by fitting into existing pages.

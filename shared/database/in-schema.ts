@@ -8,8 +8,9 @@ import type { Sql } from '../lib/ports.ts';
 import { settingError } from '../lib/settings.ts';
 
 /**
- * Matches the `leasehold.` prefix of database objects and advisory lock names, which must be separate for each app. It skips the
- * built-in job types, their bare prefix and the transaction-wide settings, which look similar but must not be renamed.
+ * Matches the `leasehold.` prefix of database objects and advisory lock names, which must be separate for each app. It skips
+ * lookalikes that must not be renamed: built-in job types such as `leasehold.alert`, the strings `'leasehold.'` and
+ * `'leasehold.%'` that match those types, and settings such as `leasehold.role`.
  */
 const QUALIFIER =
   /\bleasehold(?=\.(?!(?:alert|question|test|role|transaction|subtransactions)\b|%?'(?! \|\|)))/g;

@@ -24,8 +24,8 @@ const NEXT_MOVE_MS = 1000;
 const SETTINGS_GONE = 'the settings of this queue are gone';
 
 /**
- * Stores only the `onCancel` flags, without recording a code version. This way, a script that just enqueues a job doesn't change
- * any schedules or limits.
+ * Tells the database which job types have an `onCancel` hook, without storing the app's other declarations. This way, a script
+ * that just enqueues a job doesn't change any schedules or limits.
  */
 const APPLY_ON_CANCEL = `select from leasehold.apply_declarations(null, '{}',
   case when $2::text is null or leasehold.check_environment($2::text) is null then $1::jsonb else '{}' end)`;
@@ -51,8 +51,8 @@ export function createDeclared(app: App): Declared {
     if_new = false,
   ) => {
     const { sql, log, environment, build } = deps;
-    // Only check the stored rows until the declarations are accepted. That way, a manually deleted schedule stays deleted until
-    // the process restarts.
+    // `check_stored` restores declared queues and schedules that are missing from the database. Turn it off after the first
+    // accepted report, so that a manually deleted schedule stays deleted until the process restarts.
     const caller = {
       process,
       seconds,
@@ -75,13 +75,14 @@ export function createDeclared(app: App): Declared {
   return {
     hash: hashCode(declarations),
     hasSettings,
-    // A rejected app can still run built-in jobs. They have no owner, and they include the alert that reports the rejection.
+    // An app that declares another app's job type is barred from running jobs. Built-in jobs are exempt, because no app owns
+    // them, and one of them delivers the alert about the conflict.
     isRefused: (queue) => state === 'refused' && !queue.startsWith('leasehold.'),
     getApp: ({ type = '', queue, unique_key }) => {
       if (!unique_key) return undefined;
       if (types[type] === queue) return app.name ?? '';
-      // If the app has no name and no handler for this type, it may be enqueuing for another service, which has separate unique
-      // keys. So no app is returned in that case.
+      // Unique keys are scoped to an app. An unnamed app with no handler for this type may be enqueuing for another service, so
+      // we can't tell which app the key belongs to, and return undefined.
       return details.only_added[type] === queue ? app.name : undefined;
     },
     forJobs: new Map(

@@ -46,7 +46,10 @@ export interface HandlerJob<Payload> {
   readonly event?: { readonly type: string; readonly id: string };
 }
 
-/** Like `unknown`, this value needs a cast. If you use it without one, the compiler's error shows the fix. */
+/**
+ * A value that needs a cast, like `unknown`. The type argument is a hint that appears in the compiler's error and explains how to
+ * get a proper type.
+ */
 interface Untyped<_Cure> {}
 type UndoCure = 'Write `find` before `run`, or defineJob({ type }).undoes<Result>().implement(run)';
 
@@ -303,10 +306,11 @@ export type OnError = (
  */
 export interface Middleware extends EnqueueMiddleware {
   /**
-   * Wraps each attempt. Call `next` to validate the payload and run the handler, or the attempt fails. `next` rejects only if the
-   * attempt failed, and catching the error doesn't undo the failure. An error from your hook counts as the handler's error if you
-   * throw it before calling `next`, or after the handler failed outside a step. At any other time, it is only logged. Once `next`
-   * settles, your hook has 5 seconds to finish.
+   * Wraps each attempt. You must call `next`, which validates the payload and runs the handler. Otherwise the attempt fails.
+   * - `next` rejects only if the attempt failed. Catching the error doesn't undo the failure.
+   * - Once `next` settles, your hook has 5 seconds to finish.
+   * - If your hook throws before calling `next`, or after the handler failed outside a step, the attempt fails with your
+   *   error. Any other error from your hook is only logged.
    *
    * @param job the job with its stored payload, which hasn't been validated yet
    */
@@ -355,7 +359,8 @@ type AppContext = Omit<
 /** The app's hooks into each attempt. Pull workers only have `runHooks` and `errorHooks`. */
 export interface Hooks {
   /**
-   * Builds the app's part of the context. Called before the handler runs, and before each loop iteration.
+   * Builds the `ctx` members that the app provides, such as `env` and `enqueue`. Called before the handler runs, and before each
+   * loop iteration.
    */
   readonly extendContext?: (
     context: Pick<JobContext, 'step' | 'timeLeftMs'>,
@@ -375,25 +380,27 @@ export interface Hooks {
   readonly enqueueHooks?: Chain | undefined;
 }
 
-/** Gives the app's part of the context access to the running attempt. */
+/** Gives `ctx` methods that are implemented outside the worker, such as `finish`, access to the running attempt. */
 export interface AttemptControl {
   readonly lease: HeldLease;
   readonly local: LocalLease;
   /** Sends a heartbeat immediately. */
   readonly heartbeat: (signal: AbortSignal) => Promise<Heartbeat>;
   /**
-   * Stores the job's buffered output. Call this before committing a step or completing the job outside the worker's usual path.
-   * If `isEnd` is set, it first waits until the job is allowed to end (see `shared/steps/branch-guard.ts`). Throws if the handler
-   * may have stopped early because its signal fired.
+   * Stores the job's buffered output. Call this before the app's transaction records a step or completes the job. When completing
+   * the job, set `isEnd` to first wait until the job is allowed to end (see `shared/steps/branch-guard.ts`). Throws if the
+   * handler may have stopped early because its signal fired.
    */
   readonly flush: (isEnd?: true) => Promise<void> | undefined;
-  /** Marks the output as truncated. Call this before a commit that can't wait for `flush`. */
+  /**
+   * Marks the job's output as truncated. Call this if a transaction has to commit before `flush` has stored the buffered output.
+   */
   readonly skipOutput: () => void;
   /** Stops the attempt. Call this when the database reports that the job was cancelled. */
   readonly onCancel: () => void;
   /**
-   * Prevents a concurrent wait from suspending the job until `work` settles. `effect` is the name of the function that started
-   * the work.
+   * Keeps the job from being suspended until `work` settles, even if the handler is also in a wait such as `ctx.sleep`. `effect`
+   * is the name of the function that started the work.
    */
   readonly hold: <Value>(work: Promise<Value>, effect: string) => Promise<Value>;
 }

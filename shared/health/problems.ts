@@ -28,8 +28,8 @@ export const PROBLEM_KINDS = [
 ] as const;
 
 /**
- * The specific reasons why a job type is `failing`, why it is `late` even though no jobs are waiting for a slot, or why an undo
- * is stuck. `pool` only appears in alerts.
+ * More specific causes for three kinds of problems: a `failing` job type, a job type that is `late` even though no jobs are
+ * waiting for a worker, and a stuck undo. The cause `pool` only appears in alerts.
  */
 export const PROBLEM_CAUSES = [
   'attempts',
@@ -92,7 +92,10 @@ export interface Problem {
 export interface Problems {
   readonly at: string;
   readonly problems: readonly Problem[];
-  /** The earliest time that a problem could start or end without a database write, or null if there is no such time. */
+  /**
+   * When to check again, because a problem could start or end by then just from time passing. Null if that would take a database
+   * write.
+   */
   readonly check_at: string | null;
 }
 

@@ -39,8 +39,9 @@ export interface Enqueued<J = unknown> {
 }
 
 /**
- * The payload and options arguments. The payload is optional if the job doesn't take one. That branch also matches `any`, so it
- * types the payload as `Input` rather than `undefined`. Otherwise jobs from another copy of the package wouldn't be assignable.
+ * The payload and options arguments. The payload is optional if the job doesn't take one.
+ * The optional payload is typed as `Input` rather than `undefined`, because an `Input` of `any` also satisfies the condition.
+ * With `undefined`, jobs from another copy of the package wouldn't be assignable.
  */
 export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [undefined]
   ? [payload?: Input, options?: Options & NoTimeout]
@@ -61,10 +62,8 @@ export type Returned<J> = J extends { readonly '~run'?: (...args: never) => infe
     : Awaited<Value>
   : unknown;
 
-/**
- * Adds a job or a list of jobs. This is one signature rather than overloads, so that type errors point at the invalid payload
- * field.
- */
+// This is one signature rather than overloads, so that type errors point at the invalid payload field.
+/** Adds a job or a list of jobs. */
 export type Enqueue = <const J extends AnyJob | readonly JobRequest[]>(
   job: J,
   ...args: [J] extends [AnyJob]

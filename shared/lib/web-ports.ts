@@ -102,7 +102,7 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
  */
 export function createAsyncScope<Entry extends object>() {
   const storage = createAsyncStorage<Entry | undefined>();
-  // A WeakSet avoids a leak, because a call that is waiting when its job suspends never finishes.
+  // Use a WeakSet to avoid a leak. If a job is suspended in the middle of `run`, that call never finishes or removes its entry.
   const running = new WeakSet<Entry>();
   let count = 0;
   return {

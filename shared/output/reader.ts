@@ -47,11 +47,11 @@ const BUSY_RETRY_MS = 1000;
  */
 const MAX_SEEKS = 5;
 const SEEK_EVERY_MS = 2000;
-/** Limits concurrent seeks across all jobs, so that they can't exhaust the connection pool. */
+/** Limits concurrent reads at unexpected cursors ("seeks") across all jobs, so that they can't exhaust the connection pool. */
 const OPEN_SEEKS = { max: 4, ms: MAX_RESPONSE_MS };
 /**
- * How many recent end-of-output cursors are exempt from the seek limit. We keep several, because an active job's readers can be a
- * few reads apart.
+ * Reads at the end of a job's output aren't rate-limited. The end keeps moving and readers can lag slightly behind it, so we
+ * remember this many recent end positions.
  */
 const KNOWN_ENDS = 4;
 /** Pages above this size are cached for the full `MAX_SHARED_MS`, even if the next poll is due sooner. */
@@ -67,8 +67,9 @@ export interface WatchRequest {
   /** The deadline for ending the response, in milliseconds on the local clock. */
   readonly endsAt: number;
   /**
-   * The maximum number of reads per response, for hosts that limit subrequests. Hosts that buffer responses use 1. The cursor
-   * doesn't say which job state the client last saw, so even the first read may contain an update that must be sent right away.
+   * The maximum number of database reads per response, for hosts that limit subrequests. It is 1 on hosts that buffer responses,
+   * because further reads would delay the first result. That result may be news to the client even if it has no output, since we
+   * don't know which job state the client last saw.
    */
   readonly maxReads?: number | undefined;
 }
@@ -87,7 +88,7 @@ export interface WatchUpdate {
   readonly result_types: unknown;
 }
 
-/** The result of `leasehold.watch_job`, without `before`. */
+/** A page of a job's output, from `leasehold.watch_job`. It omits the `before` field, which is only needed to mask secrets. */
 type WatchPage = WatchUpdate & {
   readonly resets: number;
   readonly position: number;
@@ -103,7 +104,10 @@ interface Read {
   readonly nextAt: number;
 }
 
-/** A job's rate-limiting state: the cursors that can be read freely, and the number of seeks left for other cursors. */
+/**
+ * The state for rate-limiting reads of a job's output: the cursors that are exempt, and how many reads are left for other
+ * cursors.
+ */
 interface Budget {
   /** The cursors reached by paging from the start of the output. */
   readonly pages: Set<string>;
@@ -193,8 +197,8 @@ async function* follow(
 }
 
 /**
- * @param plannedAt the time that this read was scheduled for. Used to expire the cache, so that a timer that fires early doesn't
- * get the same page again
+ * @param plannedAt the time that this read was scheduled for. A cached page that expires by then counts as stale, so that a poll
+ * that fires slightly early doesn't get the same page again
  */
 async function readShared(
   ports: ReaderPorts,
@@ -246,7 +250,10 @@ function getBudget(budgets: Shared['budgets'], jobId: string, now: number): Budg
   return budget;
 }
 
-/** Exempts the cursor that a read returned from the seek limit, unless it depends on an arbitrary cursor from the client. */
+/**
+ * Exempts the cursor that a read returned from rate limiting, if other readers are likely to use it too. That is the case if it
+ * is at the end of the output, or was reached by paging from the start.
+ */
 function addCursor(budget: Budget, from: string, { cursor, update }: Read): void {
   if (update.more) {
     if (update.reset || budget.pages.has(from)) budget.pages.add(cursor);

@@ -39,10 +39,8 @@ export type ScheduleOptions<Input> = ScheduleTimes &
   Omit<EnqueueOptions, (typeof NOT_FOR_SCHEDULES)[number]> &
   ([Input] extends [undefined] ? { readonly payload?: Input } : { readonly payload: Input });
 
-/**
- * Creates or replaces a schedule. The payload's type is inferred only from the job, so that type errors point at the invalid
- * field.
- */
+// The payload's type is inferred only from the job, so that type errors point at the invalid field.
+/** Creates or replaces a schedule. */
 export type Upsert<Result, More = unknown> = <J extends AnyJob>(
   name: string,
   job: J,
@@ -66,8 +64,8 @@ export interface ScheduleWrite {
 }
 
 /**
- * We search for the next slot from this far in the past, in case our clock is ahead of the database's. Picking a slot that is too
- * early is harmless, because the dispatcher skips it and stores the correct one.
+ * We search for a schedule's next run time starting this far in the past, in case our clock is ahead of the database's. Picking a
+ * time that is too early is harmless, because the dispatcher skips it and stores the correct one.
  */
 const CLOCK_MARGIN_MS = 600_000;
 

@@ -15,8 +15,8 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 86_400_000;
 
 /**
- * The roll-up's bucket sizes. `maxAgeMs` is how long ago the before/after boundary can be for that size, and `beforeMs` is the
- * length of the "before" period.
+ * The time bucket sizes (`stepMs`) for comparing stats before and after a point in time. Each size can be used if that point is
+ * at most `maxAgeMs` ago. `beforeMs` is the length of the "before" period.
  */
 const SCALES = [
   { stepMs: MINUTE_MS, maxAgeMs: HOUR_MS, beforeMs: 2 * HOUR_MS - MINUTE_MS },
@@ -70,7 +70,8 @@ export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter,
             ms: Date.parse(before_until) - Date.parse(row.before?.since ?? before_from),
           };
           const after = { ...(row.after ?? NOTHING), ms: now - Date.parse(after_from) };
-          // Don't report changes while the roll-up is lagging, because every producer would appear to have stopped.
+          // Don't report changes while stats aggregation is lagging. Recent jobs aren't counted yet, so every producer would
+          // appear to have stopped.
           const changes =
             complete_until === null
               ? [
@@ -97,8 +98,8 @@ export async function compareTypes(sql: Sql, { queues, type }: Omit<StatsFilter,
 }
 
 /**
- * Returns the periods before and after the point `ageMs` ago, aligned to time buckets. Returns undefined if the roll-up doesn't
- * cover them.
+ * Returns the two periods to compare, split at `now - ageMs` and aligned to time buckets. Returns undefined if the aggregated
+ * stats don't cover them.
  */
 function toWindow(period: '5m' | '1h' | '24h' | 'deploy', now: number, ageMs: number) {
   const scale = SCALES.find(({ maxAgeMs }) => ageMs <= maxAgeMs);
@@ -145,8 +146,9 @@ function compareSuccess(before: Side, after: Side): Change | undefined {
 
 /**
  * Detects jobs that keep arriving but don't finish. The success rate misses these, because jobs that are hanging, retrying or
- * waiting for a worker have no outcome yet. Earlier successes must have been regular enough to expect some in at least three of
- * the later time buckets. Otherwise we would flag a healthy type whose jobs all wait until the top of the hour.
+ * waiting for a worker have no outcome yet.
+ * We only report this if, judging by `before`, at least three time buckets in `after` should have had a success. Otherwise we
+ * would flag a healthy type whose jobs all wait until the top of the hour.
  */
 function compareFinishing(before: Side, after: Side): Change | undefined {
   const share = Math.min(after.steps_with_arrivals / before.steps_with_arrivals, 1);
@@ -157,8 +159,8 @@ function compareFinishing(before: Side, after: Side): Change | undefined {
 }
 
 /**
- * Detects a large change in the median run time. Three quarters of the jobs must also be well above or below the old median,
- * because with a mix of short and long jobs the median can jump by chance.
+ * Detects a large change in the median run time. With a mix of short and long jobs, the median can jump by chance. So we also
+ * require three quarters of the jobs to take at least twice the old median, or at most half of it for a speedup.
  */
 function compareRunTime(before: Side, after: Side): Change | undefined {
   const old = percentileMs(before.runs, 50);
@@ -170,8 +172,8 @@ function compareRunTime(before: Side, after: Side): Change | undefined {
 }
 
 /**
- * Detects a change in the arrival rate. Earlier arrivals must have been regular enough to expect some in at least four of the
- * later time buckets, so that the end of a one-off batch isn't reported.
+ * Detects a change in the rate at which jobs are added. To avoid reporting the end of a one-off batch, it requires steady
+ * traffic: judging by `before`, at least four time buckets in `after` should have had new jobs.
  */
 function compareArrivals(before: Side, after: Side, stepMs: number): Change | undefined {
   const share = after.ms / before.ms;

@@ -29,7 +29,10 @@ const PUBLISH_ALL = `select
    from jsonb_array_elements($3::jsonb) with ordinality i (v, ord),
      leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
        (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9, (v ->> 10)::int) a) as appended`;
-/** Keyed events are stored last, so that they can cancel jobs added by an earlier event in the same list. */
+/**
+ * Stores the events that jobs can wait for or be cancelled by. This comes last in the statement, so that an event can cancel jobs
+ * added by an earlier event in the same list.
+ */
 const KEYED = ', leasehold.publish_keyed_events($4::jsonb, $2::text)';
 
 type Row = { jobs: EnqueuedGroup[] | null; appended: NonNullable<Published['outbox']>[] | null };

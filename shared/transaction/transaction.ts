@@ -73,7 +73,7 @@ export interface TransactionHooks {
   readonly watch?: WatchDeps;
   /** Passed through to the library that opens the transaction. See `TransactionOptions`. */
   readonly options?: unknown;
-  /** See `OwnTransaction`. */
+  /** True if the transaction's last statement checks the job's lease, so that each write in it doesn't need its own check. */
   readonly isFenced?: true;
 }
 
@@ -126,8 +126,8 @@ export async function runTransaction<Db, Value>(
         return value;
       } finally {
         isOpen = false;
-        // A TypeORM query runner uses its manager as the `tx` for every transaction. Remove the entry, or we would reject later
-        // transactions that the app opens on it.
+        // A TypeORM query runner reuses the same `tx` object for every transaction. Stop tracking that object, or we would
+        // mistake the app's later transactions for this finished one and reject them.
         if ((tx as unknown) === db) OWN_TRANSACTIONS.delete(tx as object);
       }
     });

@@ -20,13 +20,16 @@ type Call = (...args: unknown[]) => Promise<never>;
 
 const loadAddStep = () => import('../transaction/add-step.ts');
 
-/** Prevents an attempt from mixing steps with unnamed `enqueue` or `publish` calls. */
+/**
+ * Ensures that a handler with steps also runs `enqueue` and `publish` as steps, because each replay would otherwise repeat those
+ * calls.
+ */
 export class Adders {
   readonly #hooks: Pick<Hooks, 'enqueueHooks' | 'listeners'> | undefined;
   readonly #isInStep: () => boolean;
   #hasSteps = false;
   #isFinishing = false;
-  /** The first unnamed call that the handler made outside a step. */
+  /** The first method, `enqueue` or `publish`, that the handler called outside a step and without a step name. */
   #unnamed: Verb | undefined;
 
   constructor(
@@ -37,7 +40,10 @@ export class Adders {
     this.#isInStep = isInStep;
   }
 
-  /** Records that the handler has reached a step. If it has also made an unnamed call, returns the error to fail the job with. */
+  /**
+   * Records that the handler has reached a step. If it has also called `enqueue` or `publish` without a step name, returns the
+   * error to fail the job with.
+   */
   noteStep(): PermanentError | undefined {
     this.#hasSteps = true;
     const verb = this.#unnamed;
@@ -71,7 +77,7 @@ export class Adders {
     );
   }
 
-  /** Adds the named forms of `enqueue` and `publish` to a context, in place. */
+  /** Modifies a context so that `enqueue` and `publish` run as steps when their first argument is a name. */
   extend(context: JobContext): JobContext {
     const { enqueue, publish, finish } = context as unknown as Record<Verb | 'finish', Call>;
     return Object.assign(context, {
@@ -91,7 +97,8 @@ export class Adders {
     [first, ...args]: unknown[],
   ): Promise<unknown> {
     if (typeof first === 'string') {
-      // Reject rather than leave the promise pending, because the transaction would otherwise stay open.
+      // A step can't run inside a transaction. Report this with a rejection, because a promise that never settles would keep the
+      // transaction open.
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
           invalid(`Step "${first}": Inside a transaction, leave out the name, and pass { tx }.`),
@@ -105,7 +112,10 @@ export class Adders {
     return this.#check(context, verb, first, args) ?? unnamed(first, ...args);
   }
 
-  /** Records an unnamed call. If the call isn't allowed, fails the job and returns the promise to give to the caller instead. */
+  /**
+   * Records an `enqueue` or `publish` call that has no step name. Returns undefined if the call may proceed. Otherwise, fails the
+   * job and returns a promise to use as the call's result.
+   */
   #check(
     context: Pick<JobContext, '~fail'>,
     verb: Verb,

@@ -65,7 +65,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   let { launchId } = options;
   let forSuccess = sql;
   const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
-  // Don't batch writes in a serverless function. It runs few jobs, and retrying a locked job would use up its subrequests.
+  // Don't batch writes in a serverless function. It runs too few jobs to benefit, and a batched write has to be retried while its
+  // job is locked, which would use up the host's subrequest limit.
   const writes = { sql, timer: deps.timer, owner, isBatched: invocationId === undefined };
   const heartbeat = writeTogether<Heartbeat>('heartbeat', writes);
   const append = writeTogether<OutputStored>('append_output', {
@@ -75,7 +76,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   return {
     owner,
     claim: async (request) => {
-      // Leases with the same `worker_id` count as one slot, so use one id for all jobs in an invocation or in a `runBatch` call.
+      // All jobs in an invocation or a `runBatch` call should occupy a single concurrency slot. Give them the same `worker_id`,
+      // so that the database counts them as one.
       const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
       const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
       const { maxConcurrency } = deps.config;
@@ -84,8 +86,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         request.queue !== ALERT_TYPE && {
           max_concurrency: maxConcurrency,
           served: deps.handlers.queues,
-          // A worker that a producer started may only take a slot that no other queue needs. Otherwise a busy queue would take
-          // every free slot before the dispatcher's next poll.
+          // If this worker was started by an enqueue rather than by the dispatcher, it may only take a slot that no other queue
+          // needs. Otherwise a busy queue would take every free slot before the dispatcher's next poll.
           spare_only: invocationId !== undefined && launchId === undefined,
         };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
@@ -93,7 +95,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       launchId = undefined;
       const jobs = await options.guardClaim(args.queue, (declared) => {
         sentAt = clock.now();
-        // Unlike writes under a lease, claims can't use the spare connections. This way, an exhausted pool applies backpressure.
+        // Claim through the regular pool, not the spare connections that running jobs can fall back on. This way, the worker
+        // stops taking new jobs when the pool is exhausted.
         const claim = (): Promise<ClaimedJob[]> =>
           callSql(deps.sql, 'claim_as_app', { ...args, declared });
         return queryClaim(deps.sql, args.queue, claim);
@@ -135,14 +138,15 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       },
       callLimits: async (routine, requests) => {
         const rows = (await callSql(sql, routine, { owner, requests }).catch((error: unknown) => {
-          // Wake the dispatcher, because the failed call may still have made jobs due, and a retry wouldn't report them.
+          // The call may have committed and made jobs due, even though we got an error. Repeating it wouldn't tell us about those
+          // jobs, so wake the dispatcher to find them.
           wake({ dispatch: true });
           throw error;
         })) as unknown as (Acquired & { wake: { at?: string; queues?: string[] } | null })[];
         const { at, queues } = rows.at(-1)?.wake ?? {};
         changed();
-        // In a serverless function, leave the backlog to the dispatcher. If we also poked these queues, each job would get two
-        // workers.
+        // In a serverless function, don't start workers for the unblocked queues. The dispatcher does that, so each job would get
+        // two workers.
         if (at ?? queues)
           wake({ runAt: at ? [new Date(at)] : [], queues: (!invocationId && queues) || [] });
         return rows;
@@ -152,7 +156,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       lateCode: {
         graceMs: options.suspendGraceMs,
         keepAlive,
-        // Wake the dispatcher for a new stall, so that its health check notifies `onAlert`.
+        // Records that the handler kept running after its job was suspended. The first time, also wakes the dispatcher, so that
+        // its health check notifies `onAlert`.
         recordStall: ({ job_id, fencing_token }) =>
           callValue(sql, 'record_stall', { job_id, fencing_token }).then((isNew) => {
             changed();
@@ -200,8 +205,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
 }
 
 /**
- * Returns true if `jobs` is a single child that is due now and runs in this deployment, so that a poke is enough to start it. If
- * a limit blocks the child, the poked worker wakes the dispatcher.
+ * Returns true if `jobs` is a single child that is due now and runs in this deployment, so that we can start a worker for it
+ * without the dispatcher. If a limit blocks the child, that worker wakes the dispatcher.
  */
 function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): boolean {
   return (
@@ -212,7 +217,10 @@ function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): b
   );
 }
 
-/** Wraps a report's query so that it also checks whether another job is waiting for the freed slot, which saves a statement. */
+/**
+ * Extends the query that reports a job's outcome, so that it also checks whether another job is waiting for the freed slot. This
+ * saves a round trip.
+ */
 function withMoreDue(sql: Sql, served: readonly string[]): Sql {
   return {
     query: (text, values, options) =>

@@ -84,8 +84,8 @@ export function changeMemory(capacity = 5000) {
       return fresh;
     },
     /**
-     * Returns the latest state of every job that changed after the given mark. A request that was sent at that mark may return
-     * stale versions of these jobs.
+     * Returns the latest state of every job that has changed since `mark()` returned `from`. A request sent at that time may
+     * return stale versions of these jobs.
      */
     changedSince: (from: number) =>
       [...jobs.values()].filter((changed) => changed.mark > from).map(({ job }) => job),

@@ -36,7 +36,9 @@ export const TIME_LIMIT = {
 };
 export const TIMER = 'timer';
 const FEED = 'feed';
-/** The name of a runner that is never given tasks. Its only purpose is to wake the timer. */
+/**
+ * The name of a Durable Object that takes over when we fail to set the timer, and retries until it succeeds. It never runs tasks.
+ */
 const BACKUP = 'runner-backup';
 /** How long an isolate stops sending change notifications after it learns that the live feed has no viewers. */
 export const MUTE_MS = 10_000;
@@ -45,11 +47,13 @@ export const WATCH_URL = 'https://leasehold.internal/watch';
 export const TASK_HEADER = 'leasehold-task';
 
 const WAIT_UNTIL_MS = 30_000;
-/** The maximum number of self-calls per runner. This leaves one of the runner's six connections free. */
+/**
+ * How many calls to the Worker one runner (a Durable Object) may keep open. Cloudflare allows six connections, so one stays free.
+ */
 const CALLS_PER_RUNNER = 5;
 /**
- * How many steps fit within each plan's subrequest limit, shared by all calls under one top-level request. The app has to specify
- * its plan, because a Worker can't detect it.
+ * How many workflow steps fit within the subrequest limit of each Cloudflare plan. All invocations started by the same top-level
+ * request share this budget. The app has to specify its plan, because a Worker can't detect it.
  */
 const STEPS = { free: 10, paid: 2000 };
 /**
@@ -133,8 +137,8 @@ export interface MountedApp {
   getIsolate(workers: Workers): Isolate;
   runTask(call: NonNullable<SelfProps['leasehold']>): Promise<void>;
   /**
-   * Called on every request, and periodically checks the timer. `isOwn` is true if the request is for this app's `path`. Never
-   * rejects.
+   * Called on every request. Occasionally checks that the wake-up timer is still set correctly. `isOwn` is true if the request is
+   * for this app's `path`. Never rejects.
    */
   onRequest(isOwn: boolean, waitUntil: (task: Promise<unknown>) => void): Promise<void>;
   onCron(): Promise<void>;
@@ -158,7 +162,8 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
     await getObject(isolate, TIMER).wakeAt(time, keep);
   const isMuted = (): boolean => clock.now() < isolate.mutedUntil;
   const notify = async (): Promise<void> => {
-    // Start the mute period before the call, so that it ends no later than the feed expects.
+    // If the feed has no viewers, we stop notifying it for `MUTE_MS`. Count from before the call, so that notifications have
+    // resumed by the time the feed relies on them again.
     const until = clock.now() + MUTE_MS;
     if (!isMuted() && !(await getObject(isolate, FEED).changed())) isolate.mutedUntil = until;
   };

@@ -74,7 +74,8 @@ export function fitServer(draft: Draft): void {
   const place = own && findStartPlace(entry ?? own);
   const start = entry ? '' : `${place ? `\n// ${place}\n` : ''}${toStartLine(draft)}\n`;
   if (own) server = toFetchLines(draft, own) ?? toAddedLines(draft, own, start) ?? server;
-  // Hardcode the port that we print in URLs. It may come from .env, which the example server might not load.
+  // Hardcode the app's port in the example server, so that it matches the URLs that we print. The port may come from .env, which
+  // that server might not load.
   else server = server.replace('3000', guessPort({ command: [], folder: draft.folder, env: {} }));
   if (!own && hasServer)
     draft.notes.push(
@@ -117,8 +118,8 @@ ${toStartLine(draft)}
 }
 
 /**
- * Picks the npm script that starts the server in development. `start` is the last resort, because it often runs compiled output
- * that won't include the new code. If `dev` only compiles, that is certainly the case, so `start` is ruled out.
+ * Picks the npm script that starts the server in development. `start` is the last resort, because it often runs a build that
+ * won't include the code we add. If `dev` only runs the compiler, then `start` must be running a build, so we never pick it.
  */
 function findScript(scripts: Readonly<Record<string, string>>): string | undefined {
   const runningSources = Object.entries(scripts)

@@ -1,8 +1,8 @@
 -- leasehold.merge_declarations: merges and stores the declarations of all of an app's live versions, and returns whether anything
 -- changed. The caller must hold the declarations lock. Internal.
 --
--- - If versions disagree, the one that is newest to the database wins. So a rollback takes effect once the newer version has
---   stopped.
+-- - If versions disagree, the one that was most recently introduced to the database wins. So rolling back a deploy only takes
+--   effect once the newer version has stopped.
 -- - If an old version restarts while a newer one is running, it is treated as replaced, and its schedules aren't restored. This
 --   only applies to named apps, because unnamed versions could belong to different apps.
 -- - When the last version stops, the stored declarations are left unchanged.
@@ -49,8 +49,8 @@ begin
   )
   where v.app = p_app and v.is_merged;
 
-  -- Delete undeclared schedules for job types that this app runs. This is safe even for an unnamed app, because a cron schedule
-  -- is declared with its job type, so this app must have removed it.
+  -- Delete schedules that no running version declares anymore, if this app handles their job type. A schedule is declared
+  -- together with its job type, so even if this app has no name, we know that it's the one that removed the schedule.
   perform leasehold.delete_schedule(s.name, 'code') from leasehold.undeclared_schedules() s where v_types ? (s.declared ->> 'type');
   perform leasehold.share_keys(true);
   delete from leasehold.code_versions v where v.app = p_app and not v.is_merged and v.seen_at < clock_timestamp() - interval '90 days';
@@ -60,19 +60,20 @@ $$;
 
 -- leasehold.merge_settings: returns an app's merged queue settings, in the format of leasehold.apply_declarations. Internal.
 --
--- If a version omits a setting for one of its queues or job types, it implicitly declares the default. However, the result only
--- includes settings that some version has specified, so that defaults don't overwrite manual changes.
--- An unnamed app may really be several apps, so omitting a setting doesn't reset it. The one exception is that an unnamed app can
--- turn off fair share for its own handlers.
--- If the app drops a setting that another app also declares, the other app's value is restored.
+-- If a code version omits a setting for one of its queues or job types, that counts as declaring the default. There are three
+-- exceptions:
+-- - A setting that no version has specified is left out, so that the default doesn't overwrite a manual change.
+-- - An unnamed app can't reset a setting by omitting it, because its versions may really be different apps. It can only turn
+--   off fair share this way, and only for its own handlers.
+-- - If another app also declares the omitted setting, that app's value is restored.
 create or replace function leasehold.merge_settings(p_app text, p_moves jsonb) returns jsonb
 language sql
 as $$
   with live as materialized (select v, v.app = p_app as is_own from leasehold.code_versions v where v.is_merged),
   named as (
     select q.key as queue, k as name, substring(k from ':(.*)') as type,
-      -- An app's "defaults" only apply in processes that have the queue's handlers. Track which settings come from producer-only
-      -- processes, so that those processes don't reset any others.
+      -- A process that only enqueues to a queue doesn't apply the app's "defaults" to it, and so omits those settings. That
+      -- mustn't count as a reset, so we only let such a process reset the settings that came from an enqueue-only process.
       bool_or(not leasehold.runs_queue(v, q.key)) as is_from_producer,
       (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
         and not exists (select from leasehold.code_versions o where o.is_merged and o.app <> p_app and o.queues -> q.key ? k) as may_reset
@@ -91,7 +92,8 @@ as $$
         when n.type is not null then (l.v).types ->> n.type = n.queue
         else leasehold.runs_queue(l.v, n.queue) or p_app <> '' and n.is_from_producer and (l.v).queues ? n.queue
       end
-      -- Keep "ordered" and "internal" in effect as long as any live version declares them, because its handlers rely on them.
+      -- The newest version normally wins. But keys stay ordered, and job types stay internal, as long as any running version
+      -- declares them that way, because that version's handlers rely on it.
       order by l.is_own desc, starts_with(n.name, 'key_') and not s.settings @> '{"key_mode": "fair"}'
           or starts_with(n.name, 'internal:') and s.settings @> jsonb_build_object(n.name, true) desc,
         (l.v).first_seen_at desc

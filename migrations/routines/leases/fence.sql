@@ -28,8 +28,8 @@ begin
   end if;
   select x.fencing_token, x.claim_id into s from leasehold.job_state x where x.job_id = p_job_id;
   if s.fencing_token < p_fencing_token then
-    -- The claim was lost in a failover. Reject the write now, because a new claim could get this token before the caller locks
-    -- the row.
+    -- The stored token is older than the worker's, so its claim was lost in a failover. Reject the write here rather than leave
+    -- it to the caller, because a new claim could get the same token before the caller locks the row.
     return 0;
   elsif s.claim_id is null or s.fencing_token > p_fencing_token then
     -- The attempt has already ended. Let the call through, because it may be a retry of the report that ended it.
@@ -44,8 +44,8 @@ begin
       from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
       where p_seen ? k.kind;
     exception
-      -- Ignore these errors. At isolation levels above read committed, they mean that the output exists but is newer than our
-      -- snapshot. The call that wrote the output already passed this check.
+      -- Above read committed, these errors mean that the output isn't missing after all, only newer than our snapshot. They are
+      -- safe to ignore, because the call that wrote that output already checked for lost chunks.
       when unique_violation or serialization_failure then null;
     end;
   end if;
@@ -53,9 +53,9 @@ begin
 end
 $$;
 
--- leasehold.has_step_result: returns whether the step result in p_seen is still stored. It compares the name as well as the
--- position, because a concurrent step may have taken a lost step's position. A step inside a loop is deleted when its iteration
--- ends, so the loop's row also matches if it has a later position. Internal.
+-- leasehold.has_step_result: returns whether the worker's latest step result (from p_seen) is still stored. It compares the name
+-- as well as the position, because after a failover, a concurrent step may have taken the lost step's position. Steps inside a
+-- loop are deleted after each iteration, so they also count as stored if the loop has reached a later position. Internal.
 create or replace function leasehold.has_step_result(p_job_id uuid, p_seen jsonb) returns boolean
 language plpgsql
 stable

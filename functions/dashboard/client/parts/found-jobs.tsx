@@ -8,7 +8,10 @@ export function useJobs(query: JobQuery) {
   return useResource([query], { load: (signal) => readJobs(call, query, { signal }) });
 }
 
-/** Shows a notice if a search gave up early. If several did, it shows the most recent of their cutoff times. */
+/**
+ * Shows how far back a search got, if it gave up before checking all jobs. If several gave up, shows the one that covered the
+ * least time.
+ */
 export function SearchGap({ of }: { readonly of: readonly (ReadJobs | undefined)[] }) {
   const at = of
     .flatMap((found) => (found?.gaveUp && found.searched_back_to) || [])

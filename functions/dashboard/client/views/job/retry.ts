@@ -43,8 +43,8 @@ export function withSteps(
       `Keeps its error, so that the job takes the same branch: ${listSteps(kept_errors)}.`,
   ].filter((item) => item !== false);
   const list = items.length > 0 ? { title: 'Steps', items } : undefined;
-  // Even if no step failed the job directly, a saved step error may have made the handler throw. A normal retry would replay that
-  // error.
+  // The handler may have caught a step's error and then thrown its own. A normal retry would replay the saved error instead of
+  // rerunning the step, so the job might fail the same way.
   const mayNotHelp =
     failed_step === null &&
     runs_again.length === 0 &&
