@@ -26,8 +26,8 @@ const MIN_PAUSE_MS = 100;
 const MAX_RUNNING_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 15 * 60_000;
 /**
- * The poll interval is the job's idle time squared, divided by this value. That gives 6 s after 2 idle minutes. After 15 idle
- * minutes, it exceeds the 5 minutes that Neon waits before suspending.
+ * Controls how polling slows down for an idle job. The interval is the idle time squared, divided by this value. After 2 idle
+ * minutes, the interval is 6 s. After 15, it is over 5 minutes, which is long enough for Neon to suspend the database.
  */
 const BACK_OFF_MS = 40 * 60_000;
 /** If the next poll is further away than this, we end the response and let the client reconnect. */

@@ -73,7 +73,7 @@ export interface TransactionHooks {
   readonly watch?: WatchDeps;
   /** Passed through to the library that opens the transaction. See `TransactionOptions`. */
   readonly options?: unknown;
-  /** True if the transaction's last statement checks the job's lease, so that each write in it doesn't need its own check. */
+  /** True if the transaction's last statement fails for a cancelled job, so that earlier writes can skip that check. */
   readonly isFenced?: true;
 }
 
