@@ -6,9 +6,10 @@
  *        ▲                                                       │
  *        └────────── turn.ts ◀─ watch ─ the job's stream ◀───────┘ answer.ts
  *
- * A turn saves the chat twice, incrementing the version each time: first with the input, and then with the answer. If the turn is
- * stopped or dies, the route saves the partial answer from the job's stream under that second version. The app's `save` ignores
- * any version that it already has, so the first saved answer wins, and a worker that lost its lease can't overwrite anything.
+ * A turn saves the chat twice, incrementing the chat's version each time: first with the input, and then with the answer. If the
+ * turn is stopped or dies, route.ts makes the second save instead, with the partial answer from the job's stream. The app's
+ * `save` ignores any version that it already has, so the first saved answer wins, and a worker that lost its lease can't
+ * overwrite anything.
  *
  * The chat id is the dedup key, so only one turn runs at a time, and a dead turn doesn't block the next. `input.ts` validates
  * what the browser sends, and `messages.ts` updates the history.
@@ -41,7 +42,10 @@ import { toStartChunk } from './turn.ts';
 import type { TurnResult } from './turn.ts';
 import { checkSdkVersion } from './version.ts';
 
-/** Larger metadata is omitted from the job's result, where it might not fit. The browser then keeps the streamed metadata. */
+/**
+ * Message metadata above this size is left out of the job's result, where it might not fit. The browser then keeps the metadata
+ * that it received from the stream.
+ */
 const MAX_RESULT_METADATA_CHARS = 64_000;
 
 type Answer = StreamResult & { readonly output: PromiseLike<unknown> };
@@ -55,9 +59,11 @@ type JobSetting =
  */
 export interface ChatWriter<Message extends UIMessage = UIMessage> {
   /**
-   * Writes a part, replacing any earlier part with the same `type` and `id`. A `transient` part only reaches `onData`, and isn't saved.
-   * If a tool runs again, the page drops the parts from its earlier run. Outside tools, write the same parts in each attempt. Once the
-   * answer has ended, this does nothing.
+   * Adds a data or source part to the answer, replacing any earlier part with the same `type` and `id`. A `transient` part only
+   * reaches `onData`, and isn't saved. Once the answer has ended, this does nothing.
+   *
+   * If a tool is retried, the browser drops the parts that it wrote before. Code outside tools should write the same parts in
+   * every attempt.
    *
    * @throws {PermanentError} `invalid_step` if you write a non-transient part inside your own `ctx.step`; `tool_result_too_large`
    *   if one tool's parts exceed 1 MiB
@@ -196,8 +202,8 @@ async function runTurn(
   ctx: JobContext,
 ): Promise<TurnResult | undefined> {
   const chat = { chatId, env: ctx.env };
-  // Load the history outside a step, because it may be too large to store in one. If it changes between attempts, the model's
-  // step detects that.
+  // Load the chat history outside a step, because it may be too large for a step result. If the history changes between attempts,
+  // the step that calls the model detects the change.
   const stored = (await options.load(chat)) ?? NEW_CHAT;
   if (stored.version !== version && stored.version !== version + VERSION.withInput) {
     const { turn } = Object(stored.messages.at(-1)?.metadata) as { turn?: string };
@@ -224,7 +230,8 @@ async function runTurn(
       ctx,
     });
     const chunks = await output.read(result);
-    // The start chunk is applied again at the end, so that the app's metadata can't overwrite `turn`.
+    // Apply the start chunk both first and last. It sets our `turn` key in the message's metadata, which the app's chunks could
+    // otherwise overwrite.
     const start = toStartChunk(id, getMessageId(id, input));
     const messages = await addAnswer(history, [start, ...chunks, start]);
     if (isFinalAnswer(chunks)) {
@@ -251,8 +258,8 @@ function toResult(finishReason: FinishReason, messages: readonly UIMessage[]): T
 }
 
 /**
- * Checks that the app's `save` ignores an outdated version. This runs for every new chat, because a `save` without that guard
- * seems to work until a stalled worker overwrites newer messages.
+ * Checks that the app's `save` ignores an outdated version of the chat. We test this for every new chat, because a faulty `save`
+ * would otherwise go unnoticed until a stalled worker overwrote newer messages.
  */
 async function checkFence(store: ChatStore, old: Parameters<ChatStore['save']>[0]): Promise<void> {
   await store.save(old);

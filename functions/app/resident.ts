@@ -91,7 +91,7 @@ interface Versions {
 const RELOAD_STOP_MS = 15 * 60_000;
 const VERSIONS = Symbol.for('leasehold.v1.versions');
 
-/** Creates the resident worker for a `leasehold()` call. After a hot reload, it takes over from the previous version's worker. */
+/** Creates the in-process worker for a `leasehold()` call. After a hot reload, it takes over from the previous version's worker. */
 export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentHost): Resident {
   let worker: ProcessWorker | undefined;
   let starting: Promise<Running> | undefined;
@@ -234,8 +234,8 @@ async function createProcessWorker(
   const tickMs = TICK_MS + (pollMs ?? config.safetySweepMs ?? DAY_MS);
   const declarer = {
     process: idle.ids.uuidv7(),
-    // A dev server kills the old process after each edit, before it can withdraw its declarations. Use a lifetime of 0 there, so
-    // that the next version replaces this one immediately.
+    // How long this process's declared schedules and settings stay in effect without a heartbeat. Use 0 in a dev server, which
+    // kills the process after each edit before it can sign off, so that the edited code takes over immediately.
     seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
   };
   // Look up the queues that have due jobs now, so that the worker can claim them before the first tick. Simply waking every queue
@@ -251,8 +251,8 @@ async function createProcessWorker(
 
   const { nextPassAt, wake } = await import('../../shared/dispatch/dispatcher.ts');
   const poll = async (deps: DispatchDeps, stopping: AbortSignal): Promise<number> => {
-    // Polling continues after a failure, so logging every error would flood the log. Log only failed ticks, which back off. Skip
-    // database outages too, because the driver logs those.
+    // Polling continues after a failure, so logging every error would flood the log. While a failed tick is waiting to be
+    // retried, don't log further errors. Skip database outages too, because the driver logs those.
     const isLogged = dispatcher.tick.state === 'failed' && clock.now() < dispatcher.tick.until;
     await wake(deps, stopping).then(
       () => (isPrepared = true),
@@ -280,7 +280,8 @@ async function createProcessWorker(
     pollsOften: pollMs !== undefined && pollMs <= FEED_PACE_MS,
     stop: async (timeoutMs) => {
       await loop.stop(timeoutMs);
-      // Withdraw this process's declarations, best effort. If this fails, they expire a few minutes later.
+      // Tell the database that this process has stopped, so that its declared schedules and settings no longer count. This is
+      // best effort, because its registration expires a few minutes later anyway.
       await waitAtMost(timer, SIGN_OFF_MS, async () => {
         await declared?.apply(idle, { ...declarer, seconds: null });
       });

@@ -58,7 +58,10 @@ const REPORTED = new Set<string | number | undefined>([
   'result_problem',
 ]);
 
-/** Returns the depth of a call's fields in the body: 2 for an MCP tool call or a batch of reports, and 0 otherwise. */
+/**
+ * Returns how deeply the request's fields are nested in the body: 2 levels for an MCP tool call or a batch of reports, and 0
+ * otherwise.
+ */
 function fieldLevel([first, second]: JsonPath): number {
   return first === 'reports' || (first === 'params' && second === 'arguments') ? 2 : 0;
 }

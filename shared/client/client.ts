@@ -344,8 +344,8 @@ type RequestFor<J extends Job, Values> = J extends Job
   : never;
 
 /**
- * This name is a hint in compiler errors. An `enqueue` call that is missing its payload has one argument, so the compiler checks
- * it against the list overload and shows this name.
+ * This type's name is meant to be read in compiler errors. If you forget the payload in `enqueue(type, payload)`, the compiler
+ * tries the one-argument overload, which takes a list, and prints this name.
  */
 type ListOfJobsOrTypeWithPayload<App, Values extends ValueKind> = readonly ClientJobRequest<
   App,

@@ -132,7 +132,9 @@ export function classifyError(error: unknown, context: FailureContext = {}): Fai
   return { kind, sqlState };
 }
 
-/** The status that the endpoint returns when a response exceeds its size limit (10 MiB, or 64 MiB in some deployments). */
+/**
+ * The status that the database's HTTP endpoint returns when a response is too large (over 10 MiB, or 64 MiB in some deployments).
+ */
 const RESPONSE_TOO_LARGE = 507;
 
 /**

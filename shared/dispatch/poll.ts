@@ -74,14 +74,18 @@ type Deferred = {
   readonly keys_to_free?: readonly string[] | null;
 };
 
-/** Runs one batch of the work that `leasehold.has_deferred_work` checks for. */
+/**
+ * Runs one batch of the work that was left to the dispatcher, such as cancelling or expiring jobs and waking parents. See
+ * `leasehold.has_deferred_work`.
+ */
 export async function runDeferredWork(sql: Sql): Promise<Deferred & Failures> {
   const parts = [
     '(select leasehold.queues_to_free()) as keys_to_free',
     '(select c.count from leasehold.continue_cancel() c) as cancelled',
     '(select leasehold.expire_jobs()) as expired',
     '(select leasehold.promote_waiting()) as promoted',
-    // This runs last, so that jobs ended by the calls above have their undos and parents woken in the same pass.
+    // Run this last, because the calls above may end jobs. That way, the same statement also starts those jobs' undos and wakes
+    // their parents.
     '(select leasehold.wake_parents()) as woken',
   ];
   const select = (columns: string[]) => sql.query(`select ${[...columns, 1].join(', ')}`, []);

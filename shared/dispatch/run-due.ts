@@ -76,7 +76,8 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   );
   while (quietPolls < QUIET_POLLS && errors.length === 0) {
     quietPolls += 1;
-    // Skip the follow-up tick that a deploy schedules, because its time would be returned as `nextRunAt`.
+    // After a deploy, the dispatcher schedules an extra tick. Drop it, or `nextRunAt` would report that tick's time even if no
+    // job is due then.
     if (dispatcher.tick.state === 'deploying')
       dispatcher.tick = { ...dispatcher.tick, state: 'done' };
     dispatcher.relay = undefined;

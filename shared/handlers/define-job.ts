@@ -41,8 +41,8 @@ type RunAs<Seen> = Run<unknown, AnyValue, Seen>;
 type JobFor<Output, Undone> = unknown extends Undone ? HandlerJob<Output> : UndoJob<Undone, Output>;
 
 /**
- * A placeholder for the result type if the compiler hasn't seen a `find`. The compiler infers options in order, so `find` must
- * come before `run`. This string makes that fix appear in the type error.
+ * Stands in for the result type of `find` until the compiler has seen that option. Options are inferred in order, so `find` must
+ * come before `run`. If it doesn't, the type error shows this string as a hint.
  */
 type NoFind = 'Write `find` before `run`';
 
@@ -112,8 +112,8 @@ export interface JobOptions<
   /** How many jobs in the queue may start per period, such as `{ units: 100, per: '1 min' }`. Default: no limit. */
   readonly rateLimit?: RateLimit;
   /**
-   * How many jobs may run concurrently per `fairShare` tenant or `orderingKey`, from 1 to 100. Default: 1, which runs them in
-   * strict order, or 10 with `fairShare`.
+   * How many jobs may run concurrently per `fairShare` tenant or `orderingKey`, from 1 to 100. With 1, they run in strict order.
+   * Default: 1, or 10 with `fairShare`.
    */
   readonly keyConcurrency?: number;
   /**
@@ -271,8 +271,8 @@ export function defineJob<
   Handler = unknown,
   Found = NoFind,
 >(
-  // `RunWith` is intersected here because, as a constraint on `Handler`, it would be resolved before the compiler has seen
-  // `find`.
+  // Use `Handler & RunWith` rather than `Handler extends RunWith`, because the compiler would resolve the constraint before it
+  // has inferred the result type of `find`.
   definition: JobOptions<Type, Input, Output, Handler & RunWith<Output, Found>, On, Found>,
 ): Job<Type, Input, Output, () => ResultOf<Handler>, IfFind<Found, StepResult<Found>, unknown>> {
   const options = withEventSchema(definition as JobDefinition) as JobOptions<Type, Input, Output>;

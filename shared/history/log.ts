@@ -38,7 +38,7 @@ export interface LiveFeed extends EventFeed {
   /** True if an open stream queries the database even when nothing is changing. If so, an idle dashboard closes its stream. */
   readonly polls?: boolean;
   /**
-   * Opens a stream of server-sent events: changes, heartbeats, and a hand-over message before the stream ends.
+   * Opens a stream of server-sent events: changes, heartbeats, and a final message that tells the viewer to reconnect.
    *
    * @throws {LeaseholdError} `feed_full` when the feed has too many viewers
    */

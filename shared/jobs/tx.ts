@@ -14,7 +14,7 @@ export interface OwnTransaction extends Transaction {
   /** Makes the transaction wait for `call` before committing, and roll back if it fails, even if the callback doesn't await it. */
   track<Value>(call: Promise<Value>): Promise<Value>;
   /**
-   * Registers `changed` to be passed to `start` after the commit. Each app's changes are merged into one call. `app` can be any
+   * Calls `start(changed)` after the commit. If an app registers several changes, they are merged into one call. `app` can be any
    * object that identifies the app.
    */
   afterCommit(start: (changed: Changed) => Promise<void>, changed: Changed, app: object): void;

@@ -92,8 +92,8 @@ const MAX_LOGGED_FRAMES = 10;
 
 /** Matches the parts of a third-party error message that may contain user data or secrets. */
 const DATA_IN_MESSAGE = [
-  // JSON.parse and Postgres echo their input, so match from an opening bracket to the end, or from the first quote to the last.
-  // Quoted property, package and module names are kept.
+  // Errors from JSON.parse and Postgres quote their input. So redact everything after an opening bracket, and everything between
+  // the first and last quotation marks. Quoted property, package and module names are kept.
   /[{[].*|(?<!\w|reading |setting |package |module )["'`](?:.*["'`]|.*)/gs,
   /\w+:\/\/\S+|[\w.+-]+@\S+/g, // URLs and email addresses
   /(?<=bearer |basic |(?:password|secret|token|key)\w* ?[=:] ?)\S+/gi,

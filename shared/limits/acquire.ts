@@ -35,7 +35,10 @@ export type Release = (end?: {
   readonly thrown?: unknown;
 }) => Promise<void>;
 
-/** The `RetryAfter` errors that already paused a step's limit. We track them so that they don't pause the job's limit as well. */
+/**
+ * A `RetryAfter` error thrown in a step pauses the step's limit, and may then propagate out of the handler. We remember these
+ * errors so that they don't pause the job's limit as well.
+ */
 const pausedByStep = new WeakMap<HeldLease, Set<unknown>>();
 const lastRelease = new WeakMap<HeldLease, Promise<void>>();
 
@@ -59,8 +62,8 @@ export async function acquire(
   const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
   const send = async (): Promise<Acquired> => {
     checkListed(store.declareLimits?.(uses) ?? hooks?.limits, limits);
-    // Wait for any release in flight, because the previous step may still hold the permit that we need, even though it has
-    // already returned its result.
+    // A step returns its result without waiting for its limit to be released. Wait for that release here, because we may need the
+    // same capacity.
     await lastRelease.get(lease);
     for (let pauseMs = LOCKED_PAUSE_MS.first; ; pauseMs *= 2) {
       const row = await sendUntilKnown(input, getUntil, () =>
@@ -76,7 +79,8 @@ export async function acquire(
     if (getErrorCode(error) !== 'invalid_request') throw error;
     throw new PermanentError((error as Error).message, { code: 'invalid_limit' });
   });
-  // `exists` means that the step finished in the meantime. Treat that as a wait, which ends immediately with the step's result.
+  // `exists` means that the step finished in the meantime. Handle it like `waiting`, because the next poll will find the step's
+  // result.
   if (row.outcome === 'waiting' || row.outcome === 'exists') return undefined;
   if (row.outcome !== 'acquired') throw toError(row, step, lease);
   if (row.notice) warnOnce(input, row.notice);
@@ -93,8 +97,8 @@ export async function acquire(
       cost: ('value' in end ? getActual(input, uses[index], end.value) : undefined) ?? cost,
       ...(index === 0 && { pause_ms }),
     }));
-    // Skip the release if this is a job-level limit with nothing to update, because its row is deleted along with the job. Steps
-    // always release, or their rows would pile up in a long loop.
+    // For a job's limit, skip the query if there is no concurrency slot to free, no pause to set and no cost to correct. The
+    // permit row is deleted along with the job. Steps always send the query, or their rows would pile up in a long loop.
     const hasChanged = ended.some(({ cost }, index) => cost !== limits[index]?.cost);
     if (!(step !== '' || row.has_permit || pause_ms || hasChanged)) return;
     await sendUntilKnown(input, getUntil, () =>
@@ -117,7 +121,7 @@ function getActual(input: AcquireInput, use: LimitUse | undefined, value: unknow
     const cost = use?.actual?.(value);
     if (cost === undefined || (Number.isFinite(cost) && cost >= 0)) return cost && roundCost(cost);
   } catch {
-    // Don't log the error, because it may contain the result.
+    // Don't log the error, because its message may quote the job's or step's result.
   }
   warnOnce(input, { code: 'limit_not_corrected', limit: use?.name ?? '' });
   return undefined;
@@ -127,7 +131,8 @@ function toError(row: Acquired, step: string, lease: HeldLease): Error {
   if (row.outcome === 'rejected') return describeRejection(row.notice);
   if (row.outcome === 'suspended') return new Interruption({ kind: 'suspended', runAt: null });
   if (row.outcome === 'cancel_requested') return new Interruption(CANCELLED);
-  // A brief message is enough here, because the journal detects these cases first and explains them in full.
+  // Any other outcome means that the step call is invalid. A brief message is enough, because `StepJournal` normally catches the
+  // mistake first and explains it in full.
   if (row.outcome !== 'cancelled' && row.outcome !== 'lease_lost')
     return new PermanentError(`Step "${step}" cannot wait: ${row.outcome}.`, {
       code: 'invalid_step',

@@ -17,8 +17,8 @@ export async function keepKnownFields(
 ): Promise<JsonValue> {
   const kept = intersect(sent, checked.value) as JsonValue;
   if (JSON.stringify(kept) === JSON.stringify(sent)) return sent;
-  // A field can also be missing from the output because a transform renamed it. So strip fields only if the stripped payload
-  // still produces the same output.
+  // A field that is missing from the schema's output isn't necessarily unknown, because a transform may have renamed it. So parse
+  // the payload again without those fields, and strip them only if the output is the same.
   const rest = intersect(readPayload(structuredClone({ ...checked, value: null })), checked.value);
   const again = await checkPayload(schema, rest).catch(() => undefined);
   return again?.ok && toComparable(again.value) === toComparable(checked.value) ? kept : sent;

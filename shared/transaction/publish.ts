@@ -78,8 +78,8 @@ export async function createPublication(
   const checked = await parseNewPayload(definition, encodePayload(type, data));
   const { payload, defaults = [], value } = checked;
   const withDefaults = readPayload(checked);
-  // For outbox events, reject strings that we could only store in escaped form. Other services receive the JSON without our
-  // annotations, so they couldn't unescape them.
+  // For outbox events, reject strings that Postgres can only store if we escape them. Other services receive the JSON as it is
+  // stored, and wouldn't know to unescape those strings.
   if (outbox) checkStorable({ payload: withDefaults });
   const eventId = id.toLowerCase();
   const cancels = jobs.some((job) =>

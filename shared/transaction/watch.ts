@@ -7,8 +7,8 @@ import type { Timer } from '../lib/ports.ts';
 /** While a statement hangs, we record a failure at this interval, because the app's connection may have no timeout. */
 const HANG_MS = 31_000;
 /**
- * The maximum number of failures recorded per hung statement. A dead connection can hang long after the database recovers, and
- * would otherwise keep the alert open.
+ * The maximum number of failures recorded per hung statement. Without a cap, a dead connection could keep the outage alert firing
+ * long after the database has recovered.
  */
 const MAX_HANGS = 4;
 

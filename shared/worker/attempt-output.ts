@@ -18,7 +18,7 @@ interface OutputInput {
   readonly onCancel: () => void;
 }
 
-/** Forwards only output that earlier attempts haven't already written. The attempt's steps implement this (`steps/replay.ts`). */
+/** Forwards only output that earlier attempts haven't already written. Implemented in `steps/replay.ts`. */
 type ReplayFilter = { write(output: Output): void } | undefined;
 
 export class AttemptOutput {
@@ -44,8 +44,8 @@ export class AttemptOutput {
   ): void {
     const filter = steps ?? (this.#input.lease.mayReplay ? loadSteps?.() : undefined);
     if (filter !== undefined) return filter.write(output);
-    // Record a log line's position even before the first step. The job may move to another invocation before that step runs, and
-    // the replay needs the position to recognize the line as a duplicate.
+    // Mark the log line as written before the first step (`after_call: ''`). The job may move to another invocation before that
+    // step runs, and the replay then uses `after_call` to avoid logging the line twice.
     const needsPosition = output.kind === 'log' && loadSteps !== undefined;
     this.write(needsPosition ? { ...output, after_call: '', is_alone: true } : output);
   }

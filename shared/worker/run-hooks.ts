@@ -1,9 +1,9 @@
 /**
  * Runs the middleware's `run` hooks around an attempt.
  *
- * The hooks can't simply wrap the handler, because its promise may never settle if the job is suspended or ignores its abort
- * signal. So `next` starts the handler, but waits for the attempt's `HandlerResult` instead. The attempt passes its result to
- * `close`, and reports the result that `close` returns.
+ * The hooks can't simply wrap the handler, because the handler's promise may never settle if the job is suspended or ignores its
+ * abort signal. So `next` starts the handler, and then waits until the worker passes the attempt's result to `close`. The worker
+ * reports whatever result `close` returns.
  *
  * A hook can prevent the handler from running, and can replace an error that occurred outside a step. It can't change any other
  * result.
@@ -51,13 +51,16 @@ interface HooksInput {
   readonly onSkip: (result: HandlerResult) => void;
   /** Called with the error whenever a hook fails before the handler starts. */
   readonly onError: (thrown: unknown) => void;
-  /** Waits for the report, and then resolves to true if the job will run again. */
+  /** Waits until the attempt's outcome has been reported, and then resolves to true if the job will run again. */
   readonly willRetry: () => Promise<boolean>;
 }
 
 /** A handle on an attempt's running hooks. Its methods never reject. */
 export interface OpenHooks {
-  /** Resolves `next` with the handler's result. Returns the final result, once the hooks are done or one awaits `willRetry`. */
+  /**
+   * Passes the handler's result to the hooks that are awaiting `next`. Returns the result to report, once all hooks have finished
+   * or one of them calls `willRetry`.
+   */
   close(ended: Ended): Promise<Ended>;
   /**
    * Prevents hooks from changing the result any further. If a `next` call has already resolved, returns a promise that resolves
@@ -91,8 +94,8 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
     willRetry: async () => {
       if (seen === undefined)
         throw new LeaseholdError('config_invalid', 'Call ctx.willRetry() after next() has ended.');
-      // Let the report go ahead now, because `willRetry` depends on its response. If the report kept waiting for this hook, they
-      // would deadlock.
+      // Report the attempt's outcome now, without waiting for the hooks to finish. `willRetry` needs the database's response to
+      // the report, so waiting for this hook would deadlock.
       isSealed = true;
       conclude(seen);
       return await input.willRetry();
@@ -123,7 +126,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
         return own;
       }
       if (thrown === before.thrown) return before;
-      // A hook may replace a failure's error, but not for a declined job, which another deployment may still run.
+      // A hook may replace a failed attempt's error, unless this worker declined the job so that another deployment can run it.
       if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed && !before.step)
         return own;
       const advice = before.step && { advice: "To replace a step's error, use mapError." };

@@ -27,9 +27,9 @@ import type { Isolate, MountedApp, SelfProps, UserRequest, Workers } from './pla
 const OWN_CHECK_MS = 1000;
 const APP_CHECK_MS = 60_000;
 /**
- * The hourly cron trigger from the setup guide. Cloudflare passes the expression through verbatim, so the unusual `0-23`
- * distinguishes our trigger from the app's. We don't forward it to the app, because many `scheduled` handlers don't check which
- * trigger fired.
+ * The hourly cron trigger from the setup guide. We write the hours as `0-23` rather than `*` so that we can tell our trigger from
+ * the app's, since Cloudflare reports the expression exactly as written. Our trigger isn't forwarded to the app, because many
+ * `scheduled` handlers don't check which trigger fired.
  */
 const OWN_CRON = '7 0-23 * * *';
 
@@ -70,7 +70,10 @@ export type WorkerWithJobs<App> = Omit<App, 'fetch' | 'scheduled'> & {
 /* oxlint-enable typescript/no-explicit-any */
 
 export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> {
-  /** Adds the jobs, the dashboard and the HTTP API to your app. Use the result as your main file's default export. One call serves every `leasehold()` instance. */
+  /**
+   * Wraps your app so that it also runs jobs and serves the dashboard and the HTTP API. Use the result as your main file's
+   * default export. Call it only once, even if you have several `leasehold()` instances.
+   */
   worker<App extends WorkerApp>(app?: App): WorkerWithJobs<App>;
   /** Serves the dashboard and the HTTP API. `worker` already does this, so you only need `fetch` in a framework's dev server. */
   fetch(this: void, request: Request): Promise<Response>;
@@ -98,8 +101,8 @@ export function leasehold<const List extends readonly Job[]>(
       const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
       const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
       const running = runTask({ ...deps, sql }, call.task);
-      // A deploy restarts the Durable Object (the runner) that keeps this call open. `waitUntil` gives a short job time to finish
-      // anyway.
+      // This call comes from a Durable Object, and is cut off when a deploy restarts that object. `waitUntil` gives a short job
+      // time to finish anyway.
       deps.platform.waitUntil(running);
       await running;
     },
@@ -253,8 +256,8 @@ async function importWorkers(): Promise<Workers> {
     // Without `webpackIgnore`, Turbopack turns this import into a `require`, which fails in a Worker.
     return (await import(/* webpackIgnore: true */ 'cloudflare:workers')) as unknown as Workers;
   } catch (cause) {
-    // Some dev servers don't stub this module, so build `env` ourselves. Under `next dev`, the bindings come from OpenNext's
-    // global context.
+    // The import fails in dev servers that don't stub `cloudflare:workers`, so build `env` ourselves. Under `next dev`, the
+    // bindings come from OpenNext's global context.
     const env: Record<string, unknown> = {
       ...globals['process']?.env,
       ...globals[Symbol.for('__cloudflare-context__')]?.env,

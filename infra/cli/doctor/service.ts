@@ -167,7 +167,8 @@ export async function checkWork(query: Query): Promise<Finding[]> {
   );
   const nowMs = tick?.now.getTime() ?? 0;
   const broken = await query<Routines['quarantined_jobs']['row']>(
-    // Select only errors with a SQLSTATE. That excludes jobs with an unknown type, which `checkHealth` reports.
+    // Select only Postgres errors, whose codes have five characters. The other quarantined jobs have an unknown type, and
+    // `checkHealth` already reports those.
     'select job_id, error_code, message, retry_at from leasehold.quarantined_jobs(1000) where length(error_code) = 5 limit $1',
     [MAX_JOBS],
   );

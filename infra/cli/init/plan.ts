@@ -63,7 +63,7 @@ export interface Plan {
 const CREATES_JOBS = /\bleasehold\(\{/;
 /** Matches dev commands that compile TypeScript and can resolve extensionless imports. */
 const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
-/** Minimum framework versions. Older versions lack the entry point that our recipe uses. */
+/** Minimum framework versions. Older versions lack the entry point that the generated code uses. */
 const OLDEST = { '@tanstack/react-start': '1.132', '@solidjs/start': '2', next: '13.4' };
 
 /**
@@ -168,7 +168,8 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
 function checkTypeScript(draft: Draft): void {
   const config = readText(join(draft.folder, 'tsconfig.json'));
   if (config === '') return;
-  // Suggest the smallest upgrade, because TypeScript 5.7 and later reject the app's use of Buffer if @types/node is old.
+  // Suggest the oldest TypeScript version that works, because 5.7 and later can reject the app's own `Buffer` code if its
+  // @types/node is old.
   if (isOlder(draft, 'typescript', '5.4'))
     throw rejected(
       'no_recipe',
@@ -183,7 +184,8 @@ function checkTypeScript(draft: Draft): void {
 /** Uses the app's dev script if it has one, because that script may load variables, generate code or choose a port. */
 function fitCommand(draft: Draft): void {
   const { scripts = {} } = draft.manifest;
-  // If the recipe uses a host emulator (netlify or wrangler), the script must too. Otherwise no jobs would run.
+  // If our suggested dev command runs a host emulator (netlify or wrangler), use the app's script only if it runs that emulator
+  // too. Otherwise no jobs would run.
   const emulator = /-- (netlify|wrangler) /.exec(draft.command)?.[1] ?? '';
   const names = ['dev', 'start:dev', ...(isWatchScript(scripts['start']) ? ['start'] : [])];
   const script = names.find((name) => scripts[name]?.includes(emulator));
@@ -272,9 +274,9 @@ function fitCheckJs(draft: Draft): void {
 }
 
 /**
- * Adds eslint-disable comments if the app uses typescript-eslint, which would reject the examples' untyped code and their
- * comments that suppress type checking. Other apps are left alone, because ESLint reports an error when a comment refers to an
- * unknown rule.
+ * Adds eslint-disable comments if the app uses typescript-eslint, which would reject the untyped code and `@ts-` comments in the
+ * generated files. Other apps are left alone, because ESLint reports an error when a comment disables a rule that it doesn't
+ * know.
  */
 function fitLinter(draft: Draft): void {
   if (
@@ -332,8 +334,8 @@ function getLintCommand(draft: Draft, changes: readonly Change[]): string | unde
 }
 
 /**
- * Loosens the NODE_ENV check if the app declares its own `ProcessEnv` type. A comparison with 'test' wouldn't compile if that
- * type lacks the value, and the app's tests may use 'testing' instead.
+ * Loosens the generated code's check for `NODE_ENV` 'test' if the app declares its own `ProcessEnv` type. The comparison wouldn't
+ * compile if that type doesn't allow 'test', and the app's tests may use 'testing' instead.
  */
 function fitNodeEnv(draft: Draft): void {
   if (draft.sources.some(({ text }) => /\binterface ProcessEnv\b/.test(text)))
@@ -371,7 +373,7 @@ If a "handle" redirects or requires a login, add this line at the top of it to l
     draft.notes.push(
       `Once deployed, sleeps, retries and crons need a cron on Vercel: see ${findPage(draft.folder, draft.page)}`,
     );
-  // Serverless recipes have no `init` hook, because there is no worker to start, so the rest doesn't apply.
+  // The code below adapts the `init` hook that starts the worker. Serverless setups have no such hook.
   if (!draft.files.some(({ text }) => text.includes('function init('))) return;
   if (isOlder(draft, '@sveltejs/kit', '3')) replace(draft, /\$app\/env\b/g, '$app/environment');
   if (isOlder(draft, '@sveltejs/kit', '2.10.1'))
@@ -390,8 +392,8 @@ If a "handle" redirects or requires a login, add this line at the top of it to l
 
 function fitAstro(draft: Draft, route: string): void {
   if (isOlder(draft, 'astro', '5')) {
-    // Before version 5, Astro has no `isPrerendered`. To keep the build from running jobs, start the worker only in development
-    // or on a request to /leasehold, which serve.js sends.
+    // Before version 5, Astro has no `isPrerendered` to tell us that a build is running. To keep builds from running jobs, start
+    // the worker only in development or on a request to /leasehold. In production, the generated serve.js sends that request.
     replace(
       draft,
       /!isPrerendered/g,
@@ -582,7 +584,8 @@ function fitNext(draft: Draft, route: string): void {
         `On your own server, call jobs.start() in your ${path}: see "Self-hosting" in ${findPage(draft.folder, draft.page)}`,
       );
   }
-  // These features need no setup under `leasehold dev`, so without this note the user would only find out in production.
+  // Sleeps, retries and crons need no setup under `leasehold dev`. Without this note, the user wouldn't learn that they need
+  // setup until the app is in production.
   if (draft.stack === 'Next.js')
     draft.notes.push(
       `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${findPage(draft.folder, draft.page)}`,
@@ -731,7 +734,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
 
-/** Moves the recipe's files next to the app's main file, and returns the path of the new wrapper around that file. */
+/** Moves the generated files next to the app's main file, and returns the path of the new wrapper around the main file. */
 function wrapMain(draft: Draft, wrapper: string, main: string | undefined): string {
   const { folder } = draft;
   const code = main !== undefined && existsSync(join(folder, main)) ? read(folder, main) : '';

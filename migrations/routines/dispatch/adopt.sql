@@ -58,7 +58,8 @@ begin
       r.run_at := clock_timestamp();
       perform leasehold.cancel_locked(r, v_actor, v_reason);
     end loop;
-    -- Remove job_state rows whose job was deleted manually. The loop skips them, so they would make every call return 'more'.
+    -- Remove job_state rows whose job was deleted manually. The loop above skips these rows, so they would otherwise stay
+    -- forever, and every call would return 'more'.
     delete from leasehold.job_state s where s.job_id = any (v_ids) and not exists (select from leasehold.jobs j where j.id = s.job_id);
     jobs := cardinality(v_ids);
     -- Check for remaining jobs, including onCancel jobs added by the cancels above, which must not run in this copy either.
@@ -76,7 +77,8 @@ begin
     perform leasehold.delete_schedule(s.name, v_actor) from leasehold.schedules s;
     get diagnostics schedules = row_count;
   end if;
-  -- Clear the recorded processes. They are connected to the original database, so their declarations don't apply to this copy.
+  -- Forget the app processes that were recorded as running. They are connected to the original database, so the schedules and
+  -- settings that they declare don't apply to this copy.
   update leasehold.code_versions v set processes = '{}' where v.processes <> '{}';
   update leasehold.installation x
   set environment = p_environment, app_id = default, used_on = null, rejected = null, rejected_at = null

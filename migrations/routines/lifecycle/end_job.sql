@@ -31,8 +31,8 @@ returns void
 language plpgsql
 as $$
 declare
-  -- A pending cancel takes precedence over an expiry or a replacement. If we recorded the job as replaced, the cancelled id would
-  -- resolve to the replacement job.
+  -- If someone has already asked to cancel the job, record that as the reason, rather than "expired" or "replaced". Otherwise
+  -- looking up the job that they cancelled could return its replacement.
   c constant leasehold.jobs_to_cancel := case when p_reason in ('replaced', 'expired') then leasehold.pending_cancel(r.job_id, r.is_linked) end;
   v_details jsonb;
 begin
@@ -71,9 +71,9 @@ end
 $$;
 
 -- leasehold.bury: marks a live job as dead or escalated, depending on p_state. Every job that dies goes through this function. If
--- the job has a pending cancel, it is cancelled instead.
--- The queue's key_after_death setting decides whether the job keeps blocking its ordering key. Any note left by a person is kept.
--- The caller must hold the row lock, and can set r.attempt, r.failed_step and r.undone_by to have them stored. Internal.
+-- the job has a pending cancel, it is cancelled instead. The queue's key_after_death setting decides whether the job keeps
+-- blocking its ordering key. Any note left by a person is kept.
+-- The caller must hold the row lock. The values of r.attempt, r.failed_step and r.undone_by are stored with the job. Internal.
 create or replace function leasehold.bury(
   r leasehold.job_state,
   p_now timestamptz,
@@ -162,7 +162,7 @@ begin
     (stop_reason, stopped_at, error, fingerprint, assignee, failed_step, undone_by, settlement) = (null, null, null, null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null)
   where s.job_id = r.job_id;
-  -- If a parent's join is still unresolved, make the parent wait for this child again.
+  -- If a parent is still waiting for its children, clear this child's failure, so that the parent waits for the new outcome.
   update leasehold.children c set state = 'open', result = null, ended_by = null where c.awaited_id = r.job_id and c.state = 'dead';
   if j.ordering_key is not null then
     perform leasehold.check_key_at_commit('ordering', j.queue, j.ordering_key, p_actor);
@@ -200,8 +200,8 @@ begin
     return null;
   end if;
   select * into j from leasehold.jobs where id = r.job_id;
-  -- Low watermarks require the transaction to have an id before we read the clock. It does, because the caller has already
-  -- written.
+  -- The transaction must have an id before we read the new job's due time from the clock, or claims could skip the job (see
+  -- leasehold.claim_watermarks). The caller has already written a row, so an id has been assigned.
   v_now := clock_timestamp();
   j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
     'id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)

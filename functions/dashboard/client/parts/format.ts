@@ -109,8 +109,8 @@ export const OUTCOME_STEP = '/outcome';
 /** Returns a step's display name: "mails/joined" → "Wait for mails". */
 export function stepTitle(name: string): string {
   if (name === OUTCOME_STEP) return 'Outcome of the step to undo';
-  // A name with an odd number of segments has no internal suffix. For example, "pages/7/joined" is a step inside a loop that the
-  // handler itself named "joined".
+  // Loops add two segments to a step's name, and our suffixes add one, so a name with an odd number of segments has no suffix.
+  // For example, "pages/7/joined" is just a step named "joined" in iteration 7 of a loop.
   if (name.split('/').length % 2 === 1) return name;
   return name
     .replace(/^(.*)\/joined$/, 'Wait for $1')

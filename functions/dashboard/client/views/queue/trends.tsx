@@ -45,8 +45,8 @@ export function Changes({ queue, type }: Scope) {
   );
   const [isOpen, setOpen] = useState(false);
   const [isWhole, setWhole] = useState(false);
-  // Skip periods that began before the first job. They have no baseline to compare against, and could average a few minutes of
-  // traffic over a whole day.
+  // Skip periods that began before the first job was added. There is no earlier data to compare with, and their rates would be
+  // misleading: a few minutes of traffic might be averaged over a whole day.
   const comparisons = (value?.comparisons ?? []).filter(({ types }) =>
     types.some(({ before }) => before.added_per_hour > 0 || before.success_rate !== null),
   );
@@ -74,8 +74,8 @@ export function Changes({ queue, type }: Scope) {
       })),
     ),
   );
-  // The same change may show up in several periods. Prefer the first period, which may point to a deploy, unless the change is
-  // clearly worse in another period.
+  // A metric may have changed in several of the compared periods, but gets only one line. Use the first period, which may tie the
+  // change to a deploy, unless the change is clearly worse in another period.
   const lines = [
     ...Map.groupBy(all, ({ row, figure }) => `${row.queue} ${row.type} ${figure}`).values(),
   ]
