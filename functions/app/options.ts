@@ -37,9 +37,9 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly jobsPerInvocation?: number;
   /**
-   * How long an invocation stays alive after a job is suspended by a wait or a failed step, up to 25 s. If the handler was also
-   * awaiting something outside a step and continues within this time, the job resumes. The job doesn't count toward concurrency
-   * in the meantime. Default: 3 s, or 1 s on Lambda and other hosts that bill for this time.
+   * How long an invocation stays alive after a job is suspended by a wait or a failed step, up to 25 s. This gives I/O that your
+   * handler started outside a step time to finish. If the handler continues within this time, the job resumes. The job doesn't
+   * count toward concurrency in the meantime. Default: 3 s, or 1 s on Lambda and other hosts that bill for this time.
    */
   readonly suspendGrace?: Duration;
   /**
@@ -48,9 +48,9 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly eventRetention?: EventRetention;
   /**
-   * Identifies this app in the database and within a deployment. When you remove a limit or a job from a named app, Leasehold
-   * deletes the leftover limits and schedules. For an unnamed app, it only logs them. If two apps with different names implement
-   * the same job type, the second app doesn't run any jobs.
+   * Identifies this app in the database and within a deployment. Set a name so that Leasehold can delete stored limits and
+   * schedules once you remove them from your code. Without a name, it only logs these leftovers.
+   * If two apps with different names implement the same job type, the second app doesn't run any jobs.
    */
   readonly name?: string;
   /**
@@ -92,8 +92,8 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly onError?: OnError;
   /**
-   * Called when a problem, such as a failing queue, starts, becomes critical or is resolved. Also called if the database fails.
-   * If the callback throws, it is retried.
+   * Called when Leasehold detects a problem, such as a failing queue, and again when the problem becomes critical or is resolved.
+   * Also called if the database fails. If the callback throws, it is retried.
    */
   readonly onAlert?: OnAlert;
   /**

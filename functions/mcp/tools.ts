@@ -218,7 +218,7 @@ const anyway = LEASE_API.sendBackLease.body.shape.anyway.describe(
   'Runs the failed step again after `error_handled`. Later steps stay done, so a refunded order may ship. Ask the person first.',
 );
 
-/** These tools act on a single job, so omit the result fields that only apply to filters. */
+/** These tools act on a single job, so omit the result fields that only apply to bulk actions. */
 const actionOutput = ACTION_API.rerunJob.responses[200].body.omit({
   preview: true,
   next_cursor: true,

@@ -69,7 +69,7 @@ interface Surroundings {
   readonly knowsTime: boolean;
 }
 
-/** These overrides aren't copied onto the context, because the real attempt already forwards to them. */
+/** These test overrides don't replace the context's properties, because the real implementations are already connected to them. */
 const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 
 export function extendInTest(
@@ -112,7 +112,10 @@ export function extendInTest(
       hideListeners(context as JobContext, jobs);
       if (signal) restores.push(cancelOn(signal, context as JobContext, onCancel));
     }
-    /** Keeps the attempt from suspending while `call` is in flight, as a worker does. This applies to the test's overrides too. */
+    /**
+     * Wraps `call` so that the job can't be suspended while it is in flight, as in production. Functions that the test supplies
+     * are wrapped too.
+     */
     const held = <Call extends (...args: never[]) => unknown>(effect: string, call: Call): Call =>
       ((...args) => hold(Promise.resolve(call(...args)), effect)) as Call;
     return {
@@ -143,8 +146,8 @@ const SAGA_OPTION =
   /\bundo: *[\w$.]+\.job\(|\bpivot: *true\b[^{}]*\bcheck\b|\bcheck\b[^;]*\bpivot: *true\b/;
 
 /**
- * Fails the test if `ctx.call` targets a saga, which production would escalate. Called children don't run in tests, so we have to
- * guess from the source code of the child's handler.
+ * Fails the test if `ctx.call` starts a child that has undos or a `pivot` step, because in production that child would be
+ * escalated. Tests don't run the child, so we guess by searching its handler's source code.
  */
 function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
   const { call } = context;
@@ -159,7 +162,8 @@ function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
 }
 
 /**
- * Wraps `step` to record two things that the step store can't see: each undo's definition, and whether its step is still running.
+ * Wraps `ctx.step` to record each undo's job definition, and whether the step to be undone is still running. The test needs both
+ * to run undos, and checkpoints contain neither.
  */
 function watchUndos(
   step: JobContext['step'],
@@ -178,7 +182,10 @@ function watchUndos(
   };
 }
 
-/** Applies `MemoryJobs.hideListeners` to `publish` results that are returned from a step. */
+/**
+ * Makes the `jobs` property of a `publish` result throw when read, even if the result came back from a step. A test doesn't know
+ * which jobs listen to an event, so it can't provide that list.
+ */
 function hideListeners(context: JobContext, jobs: MemoryJobs): void {
   const { step, '~add': add } = context;
   Object.assign(context, {
@@ -267,7 +274,8 @@ function createWriters(given: TestContext, jobs: MemoryJobs) {
         open.set(tx, { undo, calls });
         try {
           const value = await runCallback(() => work(tx));
-          // As in production, a failed call rolls back the whole transaction, even if the callback caught the error.
+          // As in production, a failed `enqueue` or `publish` rolls back the whole transaction, even if the callback caught the
+          // error.
           await Promise.all(calls);
           await checkOpen(adapter);
           return value;
@@ -319,7 +327,10 @@ function watchErrors(
   };
 }
 
-/** Makes `recorded instanceof lost` throw. Returns a function that restores the original behavior. */
+/**
+ * Makes `instanceof` throw when the stored error (`recorded`) is tested against its original class (`lost`). Returns a function
+ * that restores the normal behavior.
+ */
 function rejectInstanceof(
   lost: object & { readonly name: string },
   recorded: unknown,

@@ -1,6 +1,6 @@
 /**
- * Settings that only the app or its host knows. If a test depends on one that it didn't pass, we fail the test instead of
- * guessing.
+ * Handles settings that only the real app or its host knows. If a test's outcome depends on a setting that the test didn't
+ * provide, we fail the test instead of guessing.
  */
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { defined } from '../../shared/lib/collections.ts';
@@ -44,7 +44,7 @@ export function getQueueOptions(
   return options;
 }
 
-/** Fails the test if the queue uses retry settings that are implemented only in the database. */
+/** Fails the test if the queue uses retry settings that we can't simulate, because only the database implements them. */
 export function checkRetryPolicy(world: World, queue: QueueOptions = {}): void {
   for (const name of ['retryFor', 'onExhausted'] as const)
     if (queue[name] && queue[name] !== 'dead')

@@ -406,9 +406,9 @@ const PRELOAD = /(?<=^|\s)(?:--require[=\s]|-r\s)\s*("(?:\\.|[^"\\])*"|\S+)/g;
 /**
  * Returns NODE_OPTIONS that make every Node process preload wrangler-variables.cjs, which passes our variables to a Worker.
  *
- * Next.js rewrites NODE_OPTIONS for its server, and mishandles multiple `--require` flags. It joins them into one path, or keeps
- * only the last if they use the `--require=` form. So we use that form, and make the last flag's file also load the app's
- * existing preloads, such as a debugger.
+ * Next.js rewrites NODE_OPTIONS for its server, and mishandles repeated flags. It merges `--require a --require b` into one
+ * broken path, and reduces `--require=a --require=b` to the last flag. So we use the `=` form, put our flag last, and have our
+ * file also load the app's existing preloads, such as a debugger.
  */
 export function nodeOptions(env: NodeJS.ProcessEnv): string {
   const given = env['NODE_OPTIONS'] ?? '';
@@ -421,7 +421,10 @@ export function nodeOptions(env: NodeJS.ProcessEnv): string {
   return `${given.replaceAll(PRELOAD, '--require=$1')} --require=${quoted}`.trim();
 }
 
-/** Writes a temporary file that requires the given modules, and returns its path. Cached modules don't run twice. */
+/**
+ * Writes a temporary file that requires the given modules, and returns its path. Listing a module that is already loaded is
+ * harmless, because Node caches it.
+ */
 function joinPreloads(names: readonly string[]): string {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-'));
   process.once('exit', () => rmSync(folder, { recursive: true, force: true }));

@@ -158,7 +158,7 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
   const lines = settings.map(([name, value]) => `${name}='${value}'\n`);
   writePrivateFile(state.workerVariables, lines.join(''));
   writePrivateFile(state.workerLog, '');
-  // Delete the previous run's timer, because it may belong to a different database.
+  // Clear wrangler's storage, because the wake-up timer that the previous run left there may be for a different database.
   rmSync(state.workerStorage, { recursive: true, force: true });
   return {
     // The last three variables keep wrangler offline, and make it store its settings and logs inside this checkout.
@@ -214,8 +214,8 @@ async function openShop(url: string, token: string): Promise<string> {
 }
 
 /**
- * Builds the chat page and returns the shop's wrangler arguments. The output goes in the state folder, to keep build files out of
- * the example.
+ * Builds the demo shop's chat page, and returns the wrangler arguments for running the shop. The page is built into
+ * `.leasehold/`, to keep build files out of the example's folder.
  */
 function prepareShop({ path }: StateFolder): string[] {
   const example = join(ROOT, 'docs/examples/support-agent');

@@ -38,8 +38,8 @@ export function findWorkspace(app: string): string {
 }
 
 /**
- * True if the workspace's patterns cover the app, since a project can sit inside a workspace's folder without being a member.
- * Comparing the first path segment is good enough.
+ * True if the app is a member of the workspace, rather than just located inside its folder. As an approximation, only the first
+ * segment of the app's relative path is compared with the workspace's patterns.
  */
 function listsMember(top: string, app: string): boolean {
   const file = ['pnpm-workspace.yaml', 'package.json'].find((name) => existsSync(join(top, name)));

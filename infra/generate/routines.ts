@@ -15,8 +15,8 @@ import { migrate } from '../migrate.ts';
 export const ROUTINES_FILE = new URL('../../shared/database/routines.ts', import.meta.url);
 
 /**
- * Maps each Postgres type to its TypeScript types as an argument and as a result column (see `createTypeParsers`). Only `jsonb`
- * arguments are serialized automatically.
+ * Maps each Postgres type to two TypeScript types: one for arguments, and one for result columns (see `createTypeParsers`). Only
+ * `jsonb` arguments are serialized automatically.
  */
 const TYPES: Readonly<Record<string, readonly [string, string]>> = {
   bigint: ['string | number', 'string'],

@@ -27,7 +27,7 @@ export function requireQueue(caller: Caller, queue: string, what = `"${queue}"`)
 
 /**
  * Rejects tokens that are limited to certain queues. Use it for resources that don't belong to a queue, such as the outbox. Also
- * use it for calls that skip or repeat side effects, because those can affect any queue.
+ * use it for requests that skip undos or rerun finished steps, because that can affect jobs in any queue.
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -72,9 +72,10 @@ export function listedQueue(
 }
 
 /**
- * Stops API callers from adding, copying, editing or claiming jobs in an internal queue. Internal handlers trust their input, and
- * any other job in their queue could take over their keys. This check needs no query, because it only covers the jobs that this
- * deployment's code defines. The database checks the rest (see `migrations/routines/queues/internal.sql`).
+ * Stops API callers from adding, copying, editing or claiming jobs in an internal queue, because internal handlers trust their
+ * input. Even a job of another type is rejected there, since it could take a key that an internal job needs.
+ * This function runs no query, so it only knows the jobs defined in this deployment's code. The database checks the rest (see
+ * `migrations/routines/queues/internal.sql`).
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -90,13 +91,13 @@ export function requirePublic({ handlers }: CallContext, { queue, type }: Target
 type Target = {
   readonly queue: string;
   readonly type?: string;
-  /** Makes the database check also treat a queue as internal if it has `onDead` or `onCancel` hooks, or stored undos. */
+  /** If true, the database also treats a queue as internal when it has `onDead` hooks, `onCancel` hooks or stored undos. */
   readonly with_handlers?: true;
 };
 
 /**
- * Like `requirePublic`, but for claims, which can't select a job type. It also rejects any queue that has a handler in the app,
- * because a caller who claimed one of its jobs could forge the result.
+ * Stops API callers from claiming jobs in an internal queue, or in any queue that the app has a handler for. Otherwise a caller
+ * could forge a job's result. The whole queue is off limits, because a claim can't select a job type.
  */
 export function requireClaimable(call: CallContext, queue: string): void {
   requirePublic(call, { queue });
@@ -104,8 +105,8 @@ export function requireClaimable(call: CallContext, queue: string): void {
 }
 
 /**
- * Like `requirePublic`, but also checks the declarations stored in the database. Use it if the call's SQL function doesn't check
- * them.
+ * Rejects internal queues as `requirePublic` does, but also asks the database, which knows about other deployments' internal
+ * jobs. Use this if the endpoint's SQL function doesn't run that check itself.
  */
 export async function requirePublicInDatabase(call: CallContext, target: Target): Promise<void> {
   requirePublic(call, target);
@@ -113,7 +114,8 @@ export async function requirePublicInDatabase(call: CallContext, target: Target)
 }
 
 /**
- * Like `requirePublicInDatabase`, but for an existing job. Unknown ids are allowed, and so are questions, which have no handler.
+ * Loads a job, and throws if it is internal (see `requirePublicInDatabase`). Returns undefined if the job doesn't exist, or if it
+ * is a question for a person, which has no handler to protect.
  */
 export async function requirePublicJob(
   call: CallContext,
@@ -165,7 +167,8 @@ function insufficientScope(message: string): HttpError {
 export const CHALLENGE = 'Bearer realm="leasehold"';
 
 /**
- * Checks that the caller has at least one of these scopes. Handlers call this when the required scope depends on the request.
+ * Checks that the caller has at least one of these scopes. Route handlers call this when the required scope depends on the
+ * request.
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -205,8 +208,8 @@ export async function requireOperatorOrLease(
 }
 
 /**
- * True if the caller already has all the access that a signal URL or watch token could grant. This requires access to all queues,
- * because the URL or token could be for any job.
+ * True if it is safe to show signal URLs and watch tokens to the caller, because they would grant no additional access. The
+ * caller needs access to all queues, since a URL or token could be for any job.
  */
 export function maySeeTokens(
   scopes: ReadonlySet<string>,

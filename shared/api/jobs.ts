@@ -448,9 +448,10 @@ async function toNewJob(
 const FOUND_QUEUES = new WeakMap<CallContext['handlers'], Set<string>>();
 
 /**
- * Stops callers from using up the limited number of queues, since adding a job implicitly creates its queue. In an app, creating
- * a queue requires the `operate` scope or a token for that specific queue. A standalone service doesn't know any job types, so it
- * lets any job create its queue.
+ * Checks that the queue exists or that the caller may create it. Adding a job implicitly creates its queue, so callers could
+ * otherwise exhaust the maximum number of queues.
+ * When the API is mounted in an app, creating a queue requires the `operate` scope or a token for that queue. A standalone
+ * service skips the check, because it has no job definitions to tell it which queues to expect.
  */
 async function requireKnownQueue(call: CallContext, queue: string): Promise<void> {
   const { mount, scopes, onlyQueues, handlers, sql } = call;

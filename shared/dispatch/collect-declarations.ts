@@ -24,7 +24,7 @@ export interface App {
 }
 
 /**
- * Returns the app's declarations in the format that `leasehold.resolve_declarations` expects.
+ * Returns the schedules and settings that the app declares in code, in the format that `leasehold.resolve_declarations` expects.
  *
  * @throws {LeaseholdError} `config_invalid` if a schedule or limit is invalid. The message says which one
  */
@@ -39,7 +39,7 @@ export function collectDeclarations(app: App) {
   const settings = new Map<string, object>(
     Object.entries(limits).map(([queue, options]) => [queue, toSettings(queue, options)]),
   );
-  // These options apply to a job type, but they are stored, merged and removed in the same way as its queue's limits.
+  // Put each job type's options in with its queue's limits, so that the same code stores, merges and removes both.
   for (const { type, queue, '~options': options } of own) {
     const { onDead, onCancel, internal } = options;
     const toPeriod = (option: 'sla' | 'expectSuccessEvery', sla = options[option]) =>
@@ -91,8 +91,8 @@ function checkIsObject(what: string, options: unknown): void {
 }
 
 /**
- * Checks that jobs in pull queues have no handler or `limit`, which validating each setting separately can't catch. The HTTP API
- * enforces the same rule for `delivery`.
+ * Throws if a job in a pull queue has a handler or a `limit`. Each of these settings is valid alone, so the combination needs its
+ * own check. The HTTP API enforces the same rule when it changes a queue's `delivery`.
  */
 function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
   for (const { type, queue, '~options': options } of jobs) {
@@ -109,8 +109,8 @@ function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
 }
 
 /**
- * Adds the queue settings for `fairShare`. Every job in the queue must use the option, because other jobs would either bypass the
- * rotation among keys or lose their per-key ordering.
+ * Adds the queue settings that `fairShare` needs. Throws if only some of a queue's job types use the option. Jobs of the other
+ * types would either bypass the round robin between tenants, or no longer run in order per key.
  */
 function withFairShare(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };

@@ -2,7 +2,7 @@
 import type { Job, JobSummary, WaitReason } from '../jobs/schemas.ts';
 import type { CappedCount } from '../lib/fields.ts';
 
-/** Describes the earlier job that is blocking an ordering key, keyed by that job's state. */
+/** Text to append when a job is waiting behind an earlier job with the same ordering key. Indexed by the earlier job's state. */
 const EARLIER_JOB: Readonly<Record<string, string>> = {
   dead: ', which is dead',
   escalated: ', which needs a person',

@@ -13,8 +13,8 @@ export interface Changed {
   /** True if the outbox has new events to relay. */
   readonly relay?: boolean;
   /**
-   * Resolves to the due time of the fallback timer that `armDuringEnqueue` set. Pokes await it and pass that time to their
-   * workers.
+   * Resolves to the time when the crash recovery timer from `armDuringEnqueue` will fire. We pass that time to the workers that
+   * we poke, so that they don't have to set the timer themselves.
    */
   readonly watchdog?: Promise<number | undefined> | undefined;
 }

@@ -5,7 +5,7 @@ import type { CallState } from './next-action.ts';
 
 export type StepKey = Pick<LoadedStep, 'name' | 'kind'>;
 
-/** Describes how a call gets its result. If neither `wait` nor `work` is set, the result is already checkpointed. */
+/** Describes how a step or wait gets its result. If neither `wait` nor `work` is set, the result is already checkpointed. */
 export interface Task {
   readonly wait?: Wait | undefined;
   /**
@@ -16,16 +16,17 @@ export interface Task {
   /** True if the step has a `limit`. */
   readonly isLimited?: boolean;
   /**
-   * True if `work` only checkpoints the end of a loop iteration or a race. Internal work runs even while the job is pausing, and
-   * doesn't count as the handler reacting to an error.
+   * True if `work` only checkpoints the end of a loop iteration or a race. This bookkeeping runs even while the job is pausing
+   * between steps. Unlike a new step, it isn't taken as a sign that the handler has handled an earlier step's error.
    */
   readonly isInternal?: true;
   /**
-   * True for the join half of a `ctx.call`. The handler requested the join together with the spawn, so it doesn't count as a
-   * reaction to any error delivered in between.
+   * True if we make this call to finish something that the handler started earlier, such as the wait for a `ctx.call` child.
+   * Normally, a new call after a step's error means that the handler has handled the error (see `trail.ts`), but this call
+   * doesn't.
    */
   readonly isContinuation?: boolean;
-  /** True if the step has an undo or is a pivot. */
+  /** True if the step has an undo or is a pivot (a saga's point of no return). */
   readonly isOfSaga?: boolean;
   /** Converts the stored result to the value that the handler receives, or throws the error that it should see. */
   readonly read: (result: StepResult) => unknown;
@@ -33,7 +34,10 @@ export interface Task {
   readonly getSettleMs?: () => Promise<number> | undefined;
   /** Throws if the step may have taken effect even though its branch lost a race. */
   readonly checkLoser?: () => Promise<void>;
-  /** Replaces the step's stored result with the given error. Only set for provisional steps. */
+  /**
+   * Replaces the step's stored result with the given error. Only set if the step has the `provisional` option, which lets the
+   * handler reject the result by throwing.
+   */
   readonly rejectResult?: ((error: object) => Promise<void>) | undefined;
 }
 
@@ -44,13 +48,13 @@ export interface PendingRetry {
   readonly dueAt: number;
 }
 
-/** A call whose work has started. */
+/** A step call whose `work` function has started. */
 export interface Running {
-  /** The call's state. The work must not store anything once this is no longer `running`. */
+  /** The call's state. Its `work` function must not store anything once this is no longer `running`. */
   readonly state: CallState;
-  /** The position of the last result that the handler received before this call. */
+  /** The sequence number of the last step result that the handler received before making this call. */
   readonly calledAtPosition: number;
-  /** A callback that the work registers to be told when it should stop. */
+  /** Called when the task's `work` function should stop. `work` sets this callback itself. */
   onAbort?: (reason?: unknown) => void;
 }
 
@@ -60,7 +64,7 @@ export interface Branch {
   hasLost: boolean;
   /** True if the branch has called a step with an undo, or a loop that holds an undo. */
   hasUndos?: true;
-  /** The step name prefix of the scope that contains the race. */
+  /** The prefix that step names get at the point where `ctx.race` was called, for example inside a loop iteration. */
   readonly prefix: string;
   /** The names of the branch's calls, including finished ones. Steps inside a loop are represented by the loop's name. */
   readonly names: Set<string>;
@@ -75,8 +79,8 @@ export interface StepCall extends Running, StepKey {
   readonly reject: (error: unknown) => void;
   begin?: () => void;
   /**
-   * Why the call is blocked. If `dueAt` is set, the step has already scheduled its retry. Otherwise the error counts against the
-   * job.
+   * The error that is blocking this call. If `dueAt` is set, the step has already scheduled its own retry for that time.
+   * Otherwise the error counts as a failed attempt of the job.
    */
   reason?: { readonly thrown: unknown; readonly dueAt?: number };
 }

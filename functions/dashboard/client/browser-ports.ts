@@ -19,7 +19,7 @@ export function everySecond(run: () => void): void {
   setInterval(run, 1000);
 }
 
-/** Caches the signals by name, because each signal adds a window listener that is never removed. */
+/** Caches the Preact signals that `stored` creates, because each one adds a window listener that is never removed. */
 const signals = new Map<string, Signal<string>>();
 
 /**

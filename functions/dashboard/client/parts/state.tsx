@@ -90,8 +90,8 @@ const REASONS: Readonly<Record<string, string>> = {
 /**
  * Explains why a pending job isn't running.
  *
- * @param reason the wait reason for the job or its queue. It can lag behind the event stream, so the job's `waiting_for` takes
- * precedence for pauses and ordering keys.
+ * @param reason the server's explanation of why the job or its queue is waiting. It may be older than `job`, which is updated
+ * live, so it is ignored if it could be out of date about a pause or an ordering key.
  */
 export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | null): string {
   const { waiting_for, run_at } = job;

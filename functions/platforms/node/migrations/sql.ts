@@ -7,7 +7,7 @@
  *
  * 1. stops if the database is newer, so that an older app never reverts a fix;
  * 2. locks the tables that the new migrations refer to, and runs those migrations;
- * 3. writes the routines if they differ, and retires any functions that aren't in this release;
+ * 3. writes the routines if they differ, and renames any functions that aren't in this release, to be dropped later;
  * 4. repairs the grants.
  *
  * Indexes on large tables are left to `migrate`, because they can't be built concurrently inside a transaction.
@@ -54,8 +54,8 @@ export const CATALOG_HASH = `(
   ) lines)`;
 
 /**
- * Drops retired functions, but only once no snapshot predates their retirement. A statement with an older snapshot may still be
- * running the function, and would fail if it were dropped.
+ * Drops old functions that a migration retired (renamed), once no open snapshot is older than that migration. A statement with an
+ * older snapshot may still be running one of them, and would fail if it were dropped.
  */
 export const DROP_RETIRED = `declare
     v_retired regprocedure;
@@ -76,8 +76,9 @@ export const DROP_RETIRED = `declare
 
 /**
  * Aborts the migration if an untrusted role owns the schema or its objects. A schema's owner can replace any table in it, and
- * that table's triggers would run with the migrator's privileges. Normally it's enough that the migrator has the owner's
- * privileges. That is always true for a superuser, so then the owner must be a superuser too.
+ * that table's triggers would run with the migrating user's privileges.
+ * We trust an owner if the migrating user is a member of that role. A superuser would pass this test for every role, so a
+ * superuser only trusts other superusers.
  */
 const CHECK_OWNER = `for r in
     select o.owner::regrole as owner, o.what
@@ -159,8 +160,9 @@ export interface MigrationSqlOptions {
   /** The app's `schema` option. If the schema already exists, it must be empty or belong to Leasehold. Default: `leasehold`. */
   readonly schema?: string | undefined;
   /**
-   * How long to wait for transactions that are using the tables, from 1 to 600 seconds. Your app's calls to Leasehold are blocked
-   * during that wait. Default: 30 attempts of up to half a second each, which all fail if longer transactions keep overlapping.
+   * How long the migration waits to lock Leasehold's tables, from 1 to 600 seconds. Your app's calls to Leasehold are blocked
+   * during that wait. Set this if long transactions keep the tables constantly busy. Default: 30 attempts of up to half a second
+   * each.
    */
   readonly lockTimeoutSeconds?: number | undefined;
 }
@@ -185,8 +187,8 @@ export function buildStatement(
   if (lockTimeoutSeconds !== undefined && !(lockTimeoutSeconds >= 1 && lockTimeoutSeconds <= 600))
     throw new Error('lockTimeoutSeconds: must be a number from 1 to 600.');
   const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
-  // Replacing a function changes the `ctid` of its `pg_proc` row. So any function whose `ctid` is unchanged isn't part of this
-  // release, and can be retired.
+  // Builds SQL that retires old functions by renaming them, so that they can be dropped later. Installing a release replaces all
+  // of its functions, which changes their `ctid` in `pg_proc`. So a function whose `ctid` is unchanged isn't in this release.
   const retire = (condition: string): string => `for v_text in
           select format('alter function %s rename to %I', p.oid::regprocedure, concat('retired_', p.oid, '_', p.proname))
           from ${CURRENT} and p.ctid = any (v_unwritten) and ${condition}

@@ -100,8 +100,9 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
 }
 
 /**
- * Decides which job to show. After the user answers, the oldest remaining job opens. If a colleague answers first, the job is
- * returned as `lost` and no other job opens. Otherwise, the user's next click could answer a question that they haven't read.
+ * Decides which job to show. After the user answers, the oldest remaining job opens. If a colleague answers first, the job's id
+ * is returned as `lost`. We don't open another job then, because the user might be about to click, and would answer a question
+ * that they haven't read.
  */
 function useOpenJob(live: Loaded<JobList>, query: Filters) {
   const { rows, next } = live.value ?? EMPTY_LIST;
@@ -115,7 +116,8 @@ function useOpenJob(live: Loaded<JobList>, query: Filters) {
   });
   const find = (id?: string) => rows.find((row) => row.id === id);
   const kept = find(query['job']) ?? find(visit.id);
-  // Keep loading pages until we find the job in the URL. It may be on a later page, or it may already have been answered.
+  // If the URL refers to a job, keep loading pages until we find it or run out. It won't be listed if it has already been
+  // answered.
   const sought = kept || visit.id ? undefined : query['job'];
   useEffect(() => {
     if (sought) live.loadMore();
@@ -219,7 +221,8 @@ function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
   const { problem, submit } = useSubmit(async () => {
     // Pass no lease, so that `report` claims the job again. This works even if the user's lease has expired.
     const free = { id: job.id, lease: null };
-    // Open the full dialog, which explains which step errors a retry would keep and offers alternatives.
+    // If a plain retry would be rejected or would replay stored step errors, open a dialog that explains this and offers
+    // alternatives.
     if (retry?.refused || retry?.kept_errors.length)
       return askSendBack({ ...job, ...free }, { typed: text });
     if (question) await report(me(), free, 'complete', { result: text });
