@@ -1,4 +1,7 @@
-/** Gets one complete answer from a provider, with quick retries and a fallback model. This module doesn't deal with steps. */
+/**
+ * Gets one complete response from an AI provider, with in-process retries and a fallback model. The caller is responsible for
+ * saving the response as a step.
+ */
 import { APICallError } from 'ai';
 import type { wrapLanguageModel } from 'ai';
 
@@ -29,8 +32,8 @@ interface ModelRequest {
   readonly models: readonly Model[];
   readonly params: CallOptions;
   /**
-   * True if the call uses a limit. This disables quick retries in favor of step retries, because the limit has to count every
-   * request and react to a 429 immediately.
+   * True if the call is subject to a shared rate or concurrency limit. We then retry the whole step instead of retrying in
+   * process, because the limit has to count every request and react to a 429 immediately.
    */
   readonly isLimited: boolean;
 }
@@ -70,7 +73,8 @@ export async function streamAnswer(
     }
     throw new TransientError("The model's response was cut off.", { code: 'model_unavailable' });
   };
-  // Retry only until the first part is forwarded, because the SDK can't retract parts. After that, it takes a new job attempt.
+  // Stop retrying once any output has been streamed, because the SDK can't take it back. A later failure can only be retried in
+  // the job's next attempt.
   await tryModels(request, read, () => !hasOutput);
 }
 

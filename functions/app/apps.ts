@@ -20,7 +20,10 @@ import type { LeaseholdOptions } from './options.ts';
 
 /** One app's view of all the apps in this process. `Member` is the per-app object that a platform forwards events to. */
 export interface Apps<Member> {
-  /** Returns this app's member, followed by the member of each other app's newest copy. */
+  /**
+   * Returns one `Member` per app, starting with this app. If another app was created more than once, as in a hot reload, its
+   * newest instance is used.
+   */
   all(): Member[];
   /** Like `all`, but also returns each app's name, path and options. */
   list(): Copy<Member>[];
@@ -61,7 +64,7 @@ interface Copy<Member> {
   readonly path: string;
   readonly options: AppOptions;
   readonly member: Member;
-  /** Set by `createCore`. */
+  /** Returns the app's database client and other dependencies. Set by `createCore`. */
   getDeps?: () => Promise<DispatchDeps>;
 }
 

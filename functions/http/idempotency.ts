@@ -25,9 +25,9 @@ const IN_FLIGHT_RETRY_SECONDS = 1;
  * The key is stored before the route runs, and the response is stored afterward. Client errors are stored too, except for 401,
  * 403 and 404. A server error (5xx) releases the key, so that the request can be retried.
  *
- * If a request is interrupted before its response is stored, the retry runs the route again with the same seed. The route then
- * generates the same ids, and therefore writes the same rows. A route that selects jobs with a filter uses `keepPlan` to get the
- * same selection again.
+ * If a request is interrupted before its response is stored, the retry runs the route again. Ids are derived from a random seed
+ * that is stored with the key, so the route generates the same ids and writes the same rows. A route that selects jobs with a
+ * filter uses `keepPlan` to get the same selection again.
  *
  * If the header is missing or the route ignores it, the route runs without deduplication.
  *

@@ -62,8 +62,8 @@ export async function createTestQueue(
   const { ports, restoreHost } = useTestHost(jobs, createPGliteSql(database), env);
   const { sql } = ports;
   await database.exec(await migrationSql({ schema: sql.schema }));
-  // Cache the app id now. PGlite has only one connection, so reading the id for a watch token during a transaction would
-  // deadlock.
+  // Cache the app id now, because creating a watch token needs it. PGlite has only one connection, so querying the id while a
+  // transaction is open would deadlock.
   await readAppId(ports);
   // This runs no jobs, but stores the schedules and limits that the code declares.
   await jobs.runDue({ stopAfter: '0 s' });

@@ -18,7 +18,10 @@ export interface ConnectionOptions {
 
 export interface Connection {
   readonly url: string;
-  /** Undefined if the app is on this machine and no token was found. The app's `access` option may still allow requests. */
+  /**
+   * Returns the bearer token. Undefined if the app is on this machine and no token was found. We then try without one, because
+   * the app's `access` option may allow that.
+   */
   readonly token: (() => Promise<string>) | undefined;
   /** Whether this is the service that `npm start` runs in this checkout. */
   readonly isLocal: boolean;

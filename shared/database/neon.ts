@@ -100,9 +100,10 @@ function hasOwnEndpoint(host: string, port: string): boolean {
 }
 
 /**
- * Extracts the HTTP status, which the driver only exposes in its error message. The driver omits status 400, but that status
- * doesn't tell us the outcome anyway. The message ends with the JSON response body, which the logger would redact entirely, so we
- * replace the body with its `message` field to preserve the provider's explanation.
+ * Parses the HTTP status out of the driver's error message, which is the only place that has it. Status 400 is never included,
+ * but it wouldn't tell us the statement's outcome anyway.
+ * Also replaces the JSON response body in the error with the body's `message` field. Otherwise the logger would redact the whole
+ * body, including the provider's explanation.
  */
 function parseHttpError(thrown: unknown): {
   readonly httpStatus?: number;
@@ -127,9 +128,9 @@ function parseHttpError(thrown: unknown): {
 const OURS = Symbol.for('leasehold.v1.local-endpoint');
 
 /**
- * Configures Neon's driver to send all statements for local databases, including the app's statements, to `http://host:port/sql`.
- * The setting is global, so other hosts are delegated to whatever the app configured. Call this before every statement, because
- * the app may have overwritten the setting.
+ * Configures Neon's driver to send statements for local databases to `http://host:port/sql`. The setting is global, so it applies
+ * to the app's statements too. Remote databases keep the endpoint that the app configured. Call this before every statement,
+ * because the app may have overwritten the setting.
  */
 export function useLocalEndpoint(): void {
   const others = neonConfig.fetchEndpoint;

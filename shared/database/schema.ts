@@ -59,8 +59,8 @@ function mismatch(message: string): LeaseholdError {
 }
 
 /**
- * Checks that the database belongs to this app's environment. There is no need to call this before claiming jobs or events. Every
- * claim passes the environment itself, so claims even detect a database that is swapped while the process is running.
+ * Checks that the database belongs to this app's environment. There is no need to call this before claiming jobs or events,
+ * because every claim makes the same check in SQL. That even catches a database that is swapped while the process is running.
  *
  * @throws {LeaseholdError} `environment_mismatch`, with a message that explains the fix
  */
@@ -95,7 +95,7 @@ export function reportMismatch(
  */
 export async function readSchemaVersion(sql: Sql, options?: SqlOptions) {
   const [row] = await callSql(sql, 'schema_version', {}, options);
-  // Report version 0 if the routines have no hash, because they then predate the first release.
+  // A database without `routines_hash` was installed before the first release, so report version 0.
   return {
     version: row?.routines_hash ? Number(row.version) : 0,
     oldestCode: row?.oldest_code ?? 0,

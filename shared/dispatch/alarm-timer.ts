@@ -46,13 +46,14 @@ const STATE = 'timer';
  * Implements the wake-up timer on storage that has a single alarm. The alarm is set to the earliest requested time. When it
  * fires, this class runs the tick, and ensures that ticks don't overlap.
  *
- * A tick discards all wake-up times that were requested before it started. This is safe because their work is already committed,
- * so the tick finds it in the database and schedules the next wake-up itself. The exception is a claim that is still in flight,
- * which the tick can't see. So the watchdog wake-up for a claim is requested with `keep`.
+ * A tick discards all wake-up times that were requested before it started. This is safe because the work behind them is already
+ * committed, so the tick finds it in the database and schedules the next wake-up itself. But a tick can't see a claim that hasn't
+ * committed yet. So the wake-up that recovers a claimed job if its worker dies is requested with `keep`, which protects it from
+ * being discarded.
  *
- * Durable Objects retry an alarm whose handler fails or crashes, but only six times. The first try relies on those retries, which
- * saves a write, but each retry starts by setting a new alarm. If the alarm still gets lost or stuck, the next call to the timer
- * triggers a tick.
+ * Cloudflare retries an alarm whose handler fails or crashes, but only six times. So each retry starts by setting a new alarm as
+ * a backup. The first try skips this to save a write. If the alarm still gets lost or stuck, the next call to the timer triggers
+ * a tick.
  */
 export class AlarmTimer {
   readonly #options: AlarmTimerOptions;
@@ -66,8 +67,8 @@ export class AlarmTimer {
   }
 
   /**
-   * @param keep fire at this time even if other ticks run first. The time is rounded down to the second, so that many claims
-   * share one stored entry
+   * @param keep fire at this time even if another tick runs first, which would normally discard the request. The time is rounded
+   * down to the second, so that many requests share one stored entry
    */
   async wakeAt(time: number, keep = false): Promise<void> {
     const at = keep ? time - (time % 1000) : time;
@@ -99,8 +100,8 @@ export class AlarmTimer {
       if (ticked.kind !== 'value') log.error('poll_failed', waitFields(ticked));
       await this.#update((before) => {
         this.#endedAt = clock.now();
-        // A failed tick normally schedules its own retry. Set a fallback in case it hung, or failed before it reached the
-        // dispatcher.
+        // A failed tick normally schedules its own retry, but it may have hung or failed too early to do so. So after a failure,
+        // schedule a retry here too.
         const next =
           ticked.kind === 'value'
             ? startedAt + (sweepMs() ?? Infinity)

@@ -51,18 +51,21 @@ const TICK_MS = 60_000;
 /** Maximum delay between dispatcher passes, for each kind of load. */
 const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_RETRY_MS };
 /**
- * The leader's lease duration, and its maximum delay between passes. The delay is short because other dispatchers exit
- * immediately, so the jobs that woke them have to wait for the leader's next pass.
+ * How long the leading dispatcher's lease lasts, and its maximum delay between passes. While there is a leader, a dispatcher that
+ * is woken for a new job just exits. The job then waits for the leader's next pass, so the delay must be short.
  */
 const LEADER_SECONDS = 5;
 const LEADER_PAUSE_MS = 500;
-/** With a coarse timer, retry times are rounded up to a multiple of this, so that failed runs share a single wake-up. */
+/**
+ * On hosts with an imprecise timer, such as a cron, the dispatcher's retry times are rounded up to a multiple of this, so that
+ * failed runs share a single wake-up.
+ */
 const RETRY_GRID_MS = 20_000;
 /** If a run hasn't completed a poll after this long, we assume that it may hang until the host kills it. */
 const SLOW_MS = 5000;
 /**
- * Limits for one pass: how many queues it reads, in how many queues it reaps leases or frees keys, and how many rows each of
- * those calls processes.
+ * Limits for one dispatcher pass: the number of queues to read, the number of queues to maintain (by reaping expired leases or
+ * unblocking ordering keys), and the number of rows per maintenance call.
  */
 const MAX_QUEUES = 1000;
 const MAX_MAINTAINED = 20;
@@ -122,8 +125,8 @@ async function runAndSetTimer(
 ): Promise<void> {
   const { clock, timer, dispatcher, platform, log } = deps;
   const { tick: before, activity } = dispatcher;
-  // If the host kills this run, an exact timer fires again but a coarse timer doesn't. So with a coarse timer, a slow run
-  // schedules its retry in advance.
+  // A slow run may be killed by the host. Hosts with a precise timer then fire it again, but the others (which set
+  // `leaderWaitMs`) don't. So on those hosts, schedule the retry in advance.
   const cancel = timer.after(SLOW_MS, () => {
     if (platform.leaderWaitMs !== undefined && dispatcher.activity === activity)
       platform.waitUntil(askTimer(deps, getRetryAt(deps, clock.now())));
@@ -143,8 +146,8 @@ async function runAndSetTimer(
   const wakeAt = Math.min(nextAt, getNextTickAt(deps));
   const successor = wakeAt < Infinity ? await handOver(deps, wakeAt, signal) : undefined;
   if (failure === undefined) return;
-  // Don't throw if another dispatcher is taking over. The host retries an invocation that throws, and each retry would invoke yet
-  // another dispatcher. Throwing is safe with the timer, which merges duplicate wake-ups.
+  // Don't throw if `handOver` invoked another dispatcher. The host retries an invocation that throws, and each retry would invoke
+  // yet another dispatcher. If `handOver` only set the timer, throwing is safe because the timer merges duplicate wake-ups.
   if (successor !== 'dispatcher') throw failure.error;
   log.error('poll_failed', errorFields(failure.error));
 }
@@ -158,8 +161,9 @@ function getRetryAt({ clock, platform }: DispatchDeps, since: number): number {
 }
 
 /**
- * Returns when the next tick must run even if no jobs are due. The time is kept more than `leaderWaitMs` away. Otherwise a coarse
- * timer would immediately start a dispatcher, which would request the same time again and cause a busy loop.
+ * Returns when to retry a failed tick or recheck a deploy in progress, or Infinity if neither is needed. The time is always more
+ * than `leaderWaitMs` away. For anything sooner, a host with an imprecise timer starts a dispatcher immediately, which would
+ * request the same time again and cause a busy loop.
  */
 function getNextTickAt(deps: DispatchDeps): number {
   const { clock, dispatcher, platform } = deps;
@@ -178,7 +182,7 @@ async function runTick(
   if (deps.dispatcher.tick.state === 'failed') deps.dispatcher.tick = { state: 'due' };
   await ensureSchema(deps.sql, deps.schema);
   await checkEnvironment(deps);
-  // The pass and the maintenance run even if storing the declarations fails. The error is thrown at the end.
+  // If the app's schedules and limits can't be stored, still dispatch jobs and run maintenance. The error is thrown afterward.
   const failure = await declare(deps).then(
     () => undefined,
     (error: unknown) => ({ error }),
@@ -211,8 +215,8 @@ async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
   if (leaderWaitMs === undefined) return await startWork(deps, work, signal);
   const needsLeader = work.load !== 'idle' || work.nextAt <= deps.clock.now() + leaderWaitMs;
   const dueAt = work.ours.filter(isDue).map(({ oldest_due_at: at }) => Number(at));
-  // Log how long jobs have been waiting, so that monitoring can alert on it. The line repeats as long as jobs are due, because
-  // every standby or lease-expiry wake-up reaches this code.
+  // Log how long jobs have been waiting, so that monitoring can alert on it. This is logged repeatedly while jobs are due,
+  // because the timer keeps waking a dispatcher to check for a dead leader or an expired lease.
   if (needsLeader || dueAt.length > 0) {
     const waitedMs = Number(work.now) - Math.min(Number(work.now), ...dueAt);
     deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
@@ -271,8 +275,9 @@ interface Work extends Poll {
 }
 
 /**
- * Runs the first half of a pass, which polls and plans launches. It also runs the deferred work, because that is the only way to
- * find out whether the deferred work makes any jobs due.
+ * Runs the first half of a pass, which polls the database and decides which workers to start. It also runs the work that earlier
+ * transactions left for the dispatcher, such as unfinished cancels, because we can't tell in advance whether that work will make
+ * any jobs due.
  */
 async function findWork(deps: DispatchDeps): Promise<Work> {
   const { sql, clock, log, dispatcher } = deps;
@@ -317,8 +322,9 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const isActive =
     hasChanged || logEnd !== before.logEnd || (load !== 'idle' && before.load === 'idle');
   const changedAt = isActive ? readAt : before.changedAt;
-  // Estimate the network latency, so that it isn't mistaken for load. Our measurement also includes the wait for a connection,
-  // which does indicate load. So the estimate can drop immediately, but only rises by one millisecond per poll.
+  // We poll less often when polls are slow, but network latency shouldn't count as slowness. Estimate the latency from the time
+  // spent outside Postgres. That time also spikes when we have to wait for a connection, which is real load. So the estimate can
+  // drop immediately, but only rises by one millisecond per poll.
   const outsideMs = Math.max(0, readAt - sentAt - (Number(poll.ended_at) - Number(poll.now)));
   const networkMs = Math.min(outsideMs, (before.networkMs ?? Infinity) + 1);
   const minPauseMs = (readAt - sentAt - networkMs) * slots.pauseFactor;
@@ -345,8 +351,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
 async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<number> {
   const { clock, log, platform, dispatcher } = deps;
   if (work.load === 'idle') return work.nextAt;
-  // Only log a failed launch, so that the rest of the pass continues. The launch record will expire, and a later pass will retry
-  // it.
+  // If a worker can't be started, just log the error so that the rest of the pass continues. A later pass will try again once the
+  // database record of this launch has expired.
   const logLaunch = (error: unknown): void => log.warn('worker_start_failed', errorFields(error));
   const started = await Promise.all(work.plans.map((plan) => plan.start().catch(logLaunch)));
   const tasks = started.flatMap((ofPlan) => ofPlan ?? []);
@@ -383,8 +389,8 @@ async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): P
 }
 
 /**
- * Returns the time of the next pass. The delay is a tenth of the time since the last activity, so a freed slot sits idle for
- * about a tenth of its last job's run time.
+ * Returns the time of the next pass. The delay is a tenth of the time since the last activity, so polling slows down while long
+ * jobs are running. When a job ends, its slot is refilled within about a tenth of the time that the job took.
  */
 export function nextPassAt(
   { changedAt, minPauseMs }: Activity,

@@ -55,8 +55,8 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
   };
 
   /**
-   * Tracks the running relay and maintenance tasks, so that only one of each runs at a time. The value is true if the task was
-   * launched again while it was running, and so must run once more.
+   * Tracks the running outbox relay and maintenance tasks, so that only one of each runs at a time. The value is true if the task
+   * was requested again while it was running, and so must run once more.
    */
   const again = new Map<Task['task'], boolean>();
   const runAlone = async (task: Task): Promise<void> => {
@@ -82,8 +82,8 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     isProducerOnly: false,
     forward: undefined,
     waitUntil,
-    // The worker fills its own slots, so it is enough to send one poke, or find one due job, per queue. `pauseFactor` keeps the
-    // loop from spending more than a tenth of its time polling.
+    // Once woken, the in-process worker claims as many jobs as it has room for. So each queue needs only one poke, and a poll
+    // only has to find one due job in it. `pauseFactor` keeps the loop from spending more than a tenth of its time polling.
     worker: {
       pauseFactor: 10,
       countPokes: () => 1,

@@ -14,7 +14,7 @@ import type { ReportResult } from '../worker/report.ts';
 import type { DispatchDeps } from './platform.ts';
 import { afterCommit } from './wake-ups.ts';
 
-/** The details of a finished attempt that `wake_successors` needs. */
+/** The details of a finished attempt that are needed to wake any jobs that were waiting for it. */
 interface Ended {
   readonly job: ClaimedJob;
   readonly mayPoke: boolean;
@@ -36,8 +36,8 @@ export function createSuccessorWaker(
     }
   };
   /**
-   * True if other jobs may be waiting for this invocation's slot. We remember it because only a launched worker's first claim
-   * reports it.
+   * True if other jobs may be waiting for this invocation's slot. The flag only arrives with the first claim after the dispatcher
+   * starts a worker, so we remember it for later jobs.
    */
   let isLimited = false;
   return (job, end) => {
@@ -45,15 +45,17 @@ export function createSuccessorWaker(
     const isSuccess = end.outcome === 'succeeded';
     const hasSuccessors = makesOthersDue(job, end);
     const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(end.outcome);
-    // Poke after a success, with two exceptions: an in-process worker claims the key's next job itself, and a limited slot must
-    // go back to the dispatcher.
+    // We may start a worker directly (a poke) if a parent job may be waiting, or after a success. A success alone isn't enough if
+    // the worker is in-process, because it claims the next job itself. Nor is it enough if other jobs are waiting for this slot,
+    // because the dispatcher decides which of them gets it.
     const mayPoke = mayHaveParent || (isSuccess && !platform.worker && !isLimited);
-    // If we can't poke a worker and the host doesn't use a leader, skip the query, because it could only tell us to wake the
-    // dispatcher.
+    // If we may not start a worker directly, wake the dispatcher without calling `wake_successors`, which could only tell us to
+    // do the same. Hosts that elect a lead dispatcher still need the call.
     const dispatch = hasSuccessors && !mayPoke && platform.leaderWaitMs === undefined;
     if (dispatch || end.runAt) afterCommit(deps, { dispatch, runAt: end.runAt ? [end.runAt] : [] });
-    // Check whether other jobs are waiting for this slot. A success already checked as part of its report. A paused job is due
-    // again immediately, which wakes the dispatcher anyway.
+    // If slots are scarce, ask the database whether another job is waiting for this one. That isn't needed after a success,
+    // because the report already checked. Nor is it needed for a paused job, which is due again immediately and so wakes the
+    // dispatcher.
     const mayFreeSlot = isLimited && !isSuccess && !end.isPaused;
     if (dispatch || !(hasSuccessors || mayFreeSlot)) return;
     // Any outcome other than success may indicate a problem, so have the dispatcher poll and run its health check right away.
@@ -77,8 +79,8 @@ async function findSuccessors(
   { sql, config, handlers, platform }: DispatchDeps,
   ended: readonly Ended[],
 ): Promise<Changed> {
-  // With an in-process worker, just wake the parents and poll. The worker allocates its own slots, and a poll doesn't cost an
-  // invocation.
+  // With an in-process worker, there is no need to work out which workers to start. Just wake any waiting parent jobs and request
+  // a dispatcher poll, which doesn't cost an invocation here.
   if (platform.worker) {
     const queues: string[] | null = await callValue(sql, 'wake_parents', {});
     return { queues: queues ?? [], dispatch: true };

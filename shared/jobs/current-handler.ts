@@ -10,8 +10,8 @@ import type { Chain } from './middleware.ts';
 type Check = (verb: 'enqueue' | 'publish', args: unknown[]) => Promise<never> | undefined;
 
 /**
- * The async context of the running handler. `check` is unset inside a step, because a finished step isn't rerun on replay. Hooks
- * and other jobs run outside this context, using `exit`.
+ * The async context of the running handler. `check` catches `enqueue` and `publish` calls that a replay would repeat. It is unset
+ * inside a step, because a replay skips finished steps. Hooks and other jobs use `exit` to run outside this context.
  */
 export const currentHandler = /* @__PURE__ */ createAsyncScope<{
   readonly jobId: string;
@@ -19,8 +19,9 @@ export const currentHandler = /* @__PURE__ */ createAsyncScope<{
 }>();
 
 /**
- * Applies the running handler's `check` to a call on `jobs`, except on Deno. After a handler imports a module, Deno runs incoming
- * requests in that handler's context, so the check would hang an unrelated request and fail the job.
+ * If a handler is calling `jobs.enqueue` or `jobs.publish`, checks that a replay wouldn't repeat the call. This is disabled on
+ * Deno, where a handler's async context leaks into incoming requests once the handler imports a module. The check would then hang
+ * an unrelated request and fail the job.
  */
 export const checkCaller: Check = (verb, args) =>
   'Deno' in globalThis ? undefined : currentHandler.get()?.check?.(verb, args);

@@ -82,7 +82,10 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
      * effect may remain. A pivot is `open`, `passed`, or `asked` while a person is deciding.
      */
     readonly state: Job['undos'][number]['state'];
-    /** The id of the undo job or, for a pivot, of the question sent to a person. Undefined until that job exists. */
+    /**
+     * The id of the job that runs the undo. For a pivot, it's the job that asks a person whether the step happened. Undefined
+     * until that job exists.
+     */
     readonly undoJobId: string | undefined;
   }[];
   /** The results of the job's finished steps, keyed by step name. Excludes waits, child jobs and past loop iterations. */
@@ -109,7 +112,10 @@ export interface JobOutcome<Outcome> {
 export interface ActionResult<Outcome> {
   /** How many of the selected jobs were changed, not counting descendants. In a dry run, how many jobs match. */
   readonly count: number;
-  /** One entry for each job that you passed, in the same order. With a filter, it lists up to 1,000 matching jobs that were not changed. */
+  /**
+   * One entry for each job that you passed, in the same order. If you passed a filter instead, this lists only the jobs that
+   * matched but weren't changed, up to 1,000.
+   */
   readonly results: readonly JobOutcome<Outcome>[];
   /** The total number of undos started by cancelling sagas. In a dry run, the number that would start. */
   readonly undos?: number | undefined;

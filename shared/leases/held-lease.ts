@@ -40,8 +40,8 @@ export class HeldLease implements Lease, LeaseArgs {
   }
 
   /**
-   * The writes acknowledged so far. After `giveUp`, this refers to a step that can't exist, so the database rejects every write
-   * even if it still considers the lease valid.
+   * The writes acknowledged so far. Each new write sends this, and the database rejects it if any of them are missing. After
+   * `giveUp`, we deliberately include a step that can't exist, so that every write fails even if the lease is still valid.
    */
   get seen(): Seen | undefined {
     return this.#state === 'given_up' ? { ...this.#seen, position: 0, name: '' } : this.#seen;

@@ -24,7 +24,9 @@ export class Replay {
   readonly #write: (output: Output) => void;
   /** The names of checkpoints from earlier attempts that the handler hasn't reached yet. */
   readonly #ahead = new Set<string>();
-  /** Concurrent output from earlier attempts that this attempt hasn't repeated yet. */
+  /**
+   * Output that earlier attempts wrote while a step or wait was in progress. Each chunk is removed once this attempt repeats it.
+   */
   readonly #concurrent: (ConcurrentOutput & { text: string })[];
   /**
    * Warnings and errors logged during the replay. We buffer them until the next step is reached instead of dropping them, because
@@ -32,8 +34,8 @@ export class Replay {
    */
   #held: Output[] = [];
   /**
-   * The name of the latest call in each scope, by prefix. The name includes the loop iteration, so that chunks from finished
-   * iterations can be excluded.
+   * Maps each scope's step name prefix to the last step or wait called in that scope. Output is stored with this name, which
+   * includes the loop iteration, so that a replay can leave out the output of finished iterations.
    */
   readonly #lastCalls = new Map<string, string>();
   #isOver = false;
@@ -43,7 +45,8 @@ export class Replay {
     concurrent: readonly ConcurrentOutput[],
     write: (output: Output) => void,
   ) {
-    // A step's backoff counts as a checkpoint like any other wait, even if the backoff has already elapsed.
+    // Collect the steps and waits that the replay has to reach. Include any step that was waiting to be retried, even if its
+    // backoff has already elapsed.
     for (const { name, state, position, backs_off } of steps)
       if (position !== null || state === 'open' || typeof backs_off === 'boolean')
         this.#ahead.add(name);
@@ -101,8 +104,9 @@ export class Replay {
     const { kind, name, value } = output;
     if (this.#concurrent.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
-    // On replay, concurrent branches may make their calls in a different order. So between the last checkpoint and the first new
-    // result, when output is no longer dropped wholesale, ignore `after_call` and match on content alone.
+    // A stored chunk normally only matches output that follows the same step or wait (`after_call`). But concurrent branches may
+    // replay their calls in a different order. So match on content alone once the handler has reached every checkpoint, until it
+    // receives its first new result.
     const fitsAnyCall = !this.isBehind && !this.#isOver;
     let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
     do {

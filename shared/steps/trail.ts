@@ -2,9 +2,10 @@
  * Tracks which step results the handler has acted on ("built on"). A result counts as acted on once the handler makes another
  * call after receiving it.
  *
- * A checkpoint can be discarded in two ways: a manual retry discards errors, and a handler that throws discards provisional
- * results. In both cases, we must keep any checkpoint that the handler has acted on. For example, if a card was declined and the
- * `catch` block charged a wallet instead, discarding the error would let the replay charge the card too.
+ * A checkpoint can be discarded in two ways. A manual retry discards step errors, and a handler that throws discards the results
+ * of steps with the `provisional` option. In both cases, we must keep any checkpoint that the handler has acted on. For example,
+ * if a card was declined and the `catch` block charged a wallet instead, discarding the error would let the replay charge the
+ * card too.
  */
 import type { StepCall, Task } from './calls.ts';
 import type { StepJournal } from './journal.ts';
@@ -13,9 +14,12 @@ import type { StepJournal } from './journal.ts';
 const MAX_CAUSES = 5;
 
 export class Trail {
-  /** The highest position among the results that the handler has received. */
+  /** Step results are numbered in the order they were saved. This is the highest number that the handler has received. */
   position = 0;
-  /** The provisional steps whose results the handler has received since its last call. */
+  /**
+   * The steps with the `provisional` option that have returned since the handler last called a step or wait. The handler can
+   * still reject their results by throwing.
+   */
   provisional: StepCall[] = [];
   /** True if the handler hasn't called a step or wait since its last result or side effect. */
   hasNoNewCall = false;
@@ -51,7 +55,8 @@ export class Trail {
   noteValue(call: StepCall, position: number): void {
     const journal = this.#journal;
     this.#noteResult(position);
-    // A replayed result is no longer provisional if more checkpoints follow it, because an earlier attempt already acted on it.
+    // The handler can reject a `provisional` step's result by throwing. Don't allow that for a replayed result with more
+    // checkpoints after it, because an earlier attempt has already acted on that result.
     if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasReplayedAll))
       this.provisional.push(call);
   }

@@ -70,8 +70,8 @@ export async function writeAdded(
 
 /** Converts the step's stored result to the value that a regular `enqueue` or `publish` call returns. */
 export function readAdded(verb: 'enqueue' | 'publish', what: unknown, stored: unknown): unknown {
-  // An older deploy may have recorded this step as a `ctx.step` around a regular `enqueue` or `publish`. That result needs no
-  // conversion.
+  // An older version of the handler may have wrapped a regular `enqueue` or `publish` in a `ctx.step` with this name. The stored
+  // result is then already in the right form.
   if (!('events' in Object(stored))) return stored;
   const { jobs, events } = stored as StoredAdditions;
   const added = jobs.map(({ run_at, ...job }) => ({ ...job, runAt: new Date(run_at) }));

@@ -11,7 +11,7 @@ import { FEED_BATCH_MS, FEED_HINT_TIMEOUT_MS } from '../../../shared/lib/limits.
 import type { Clock, EventFeed, Timer } from '../../../shared/lib/ports.ts';
 import type { Metrics, MetricsSource } from '../../../shared/metrics/metrics.ts';
 
-/** The maximum number of batches that one request sends on behalf of the other requests in its isolate. */
+/** How many batches one request may send in `sendBatched` before it leaves the sending to a later request. */
 const MAX_WAKE_BATCHES = 8;
 
 /** The HTTP status that the feed's Durable Object returns when it can't accept another stream. */
@@ -109,7 +109,7 @@ export function createBatchedEventFeed(options: BatchedEventFeedOptions): EventF
 
 /** Batching state that an isolate keeps between requests. It is safe to lose. */
 export interface Batch<Value> {
-  /** The combined value that hasn't been sent yet. */
+  /** The values that are waiting to be sent, merged into one. */
   waiting?: Value | undefined;
   /** When the last batch was sent. Undefined if no request is currently acting as the sender. */
   sentAt?: number | undefined;
@@ -128,8 +128,8 @@ interface SendBatchedOptions<Value> {
 }
 
 /**
- * Throttles an isolate's calls to `send`, no matter how many requests need one. The first request sends its value immediately.
- * For a short time, it then also sends the combined values of later requests, which return without waiting.
+ * Batches calls to `send` across an isolate's requests. The first request sends its value immediately, and then acts as the
+ * sender for a short time. Requests that arrive during that time add their values to its next batch, and return without waiting.
  *
  * @throws any error from `send`. The unsent value is kept for the next request.
  */
@@ -147,7 +147,7 @@ export async function sendBatched<Value>(
       const next = batch.waiting;
       if (next === undefined) break;
       batch.waiting = undefined;
-      // In the last round, give up the sender role, so that the next request sends its own value.
+      // Clear `sentAt` in the last round, so that later requests send their own values instead of leaving them for this loop.
       batch.sentAt = round < MAX_WAKE_BATCHES ? clock.now() : undefined;
       await send(next).catch((error: unknown) => {
         keep(next);

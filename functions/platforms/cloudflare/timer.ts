@@ -33,16 +33,19 @@ import type { MetricsResult } from './remote.ts';
 const DurableObject: typeof workers.DurableObject = workers.DurableObject ?? Object;
 /** The storage key for the hash of the most recently applied schedules and limits. */
 const DECLARED = 'declared';
-/** How long a runner's tasks may run. Cloudflare terminates an alarm handler after 15 minutes. */
+/** How long the work started by a `Runner` alarm may take. Cloudflare terminates an alarm handler after 15 minutes. */
 const RUNNER_MS = 15 * 60_000 - 10_000;
-/** How long a runner waits before it retries a failed call to the timer. */
+/** How long a `Runner` waits before trying again if it couldn't reach the timer's Durable Object. */
 const TIMER_RETRY_MS = 15_000;
 /**
  * The maximum number of database reads per watch response, which stays within the free plan's 50 subrequests. After that, the
  * browser reconnects.
  */
 const WATCH_READS = 40;
-/** How often the feed polls for a new viewer while some isolates are still muted (not sending change notifications). */
+/**
+ * Isolates pause their change notifications when the feed has no viewers. If a viewer connects during that pause, the feed polls
+ * for changes at this interval.
+ */
 const MUTED_POLL_MS = 500;
 
 /**
@@ -90,8 +93,8 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
     const own = apps?.byName(this.#app, createJsonLogger());
     // This object's app was renamed or removed. Hand over to the remaining apps' timers, and don't set another alarm.
     if (apps && !own) return void (await runAll(apps.all(), (app) => app.onCron()));
-    // Treat every object except the current timer as a runner. A timer left over from a previous location then acts as a runner
-    // with no tasks, which wakes the current timer and stops.
+    // Send the alarm to `Runner` unless this object is the app's current timer. This also retires an old timer after the location
+    // option changes, because a `Runner` with no tasks just wakes the current timer and stops.
     if (this.ctx.id.name !== withLocation(toObjectName(TIMER, this.#app), own?.location))
       return await this.#runner.alarm();
     // Assume a retry if `info` is missing, because a wrapper around this class may not forward it.
@@ -107,13 +110,15 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
 }
 
 /**
- * The `timer` role, in which each alarm runs one dispatcher poll. Alarms are usually accurate to the millisecond, but can be up
- * to a minute late when the object moves.
+ * Implements the Durable Object named `timer`, which runs one dispatcher poll per alarm. Alarms are usually accurate to the
+ * millisecond, but can be up to a minute late when Cloudflare moves the object to another machine.
  */
 class WakeTimer extends AlarmTimer {
   readonly #storage: AlarmStorage;
   readonly #app: string;
-  /** The safety sweep interval. Undefined while the settings are invalid, in which case the timer must still keep running. */
+  /**
+   * The safety sweep interval. It stays undefined if the app's settings are invalid, so the timer must be able to run without it.
+   */
   #sweepMs: number | undefined;
 
   constructor(storage: AlarmStorage, app: string) {
@@ -139,7 +144,8 @@ class WakeTimer extends AlarmTimer {
     const deps = isolate.runtime.createDeps({
       ...createPlatform(isolate),
       wakeAt: (time) => this.wakeAt(time),
-      // Only one timer runs at a time, so its declarations immediately replace those from other code versions.
+      // Only one version of the code runs the timer at a time, so its schedules and limits can replace those of other versions
+      // without a grace period.
       declarer: { seconds: 0 },
     });
     if (!(await this.#hasNewCode())) return await wake(deps, signal);
@@ -148,8 +154,8 @@ class WakeTimer extends AlarmTimer {
   }
 
   /**
-   * Returns true if the app's declarations have changed since they were last applied. Settings are read here because an error in
-   * the constructor would make the object lose its alarm.
+   * Returns true if the schedules and limits in the app's code have changed since they were last stored. It also sets `#sweepMs`.
+   * The constructor can't do that, because invalid settings would make it throw, and the object would lose its alarm.
    */
   async #hasNewCode(): Promise<boolean> {
     const { config, declared } = getIsolate(this.#app).runtime;
@@ -159,8 +165,8 @@ class WakeTimer extends AlarmTimer {
 }
 
 /**
- * The runner role (`runner-0`, `runner-1` and so on). A runner keeps the Worker's self-calls open while they run jobs. It stores
- * nothing but its alarm.
+ * Implements the Durable Objects named `runner-0`, `runner-1` and so on. A runner calls the Worker to run jobs, and keeps those
+ * calls open until they finish. It stores nothing but its alarm.
  */
 class Runner {
   readonly #storage: AlarmStorage;
@@ -184,13 +190,13 @@ class Runner {
     const tasks = this.#tasks;
     try {
       const isolate = getIsolate(this.#app);
-      // Start all calls right away. Cloudflare would attribute a later call to the runner's most recent request, and count it
-      // toward that request's call depth.
+      // Start all calls to the Worker right away. If we started one later, Cloudflare would treat it as part of the last request
+      // that this object received, and count it toward that request's limit on nested calls.
       const share = { deadline: webClock.now() + RUNNER_MS, calls: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
       if (tasks.length > 0) return;
-      // There are no tasks, because this is a repeated alarm, the runner restarted, or it is the backup runner. Wake the
-      // dispatcher to find any remaining work.
+      // There are no tasks. Either the alarm fired twice, a restart lost the tasks, or this is `runner-backup`, which only exists
+      // to pass wake-ups on to the timer. Wake the dispatcher to find any remaining work.
       const deps = { ...isolate.runtime.ports, platform: createPlatform(isolate) };
       if (!(await askTimer(deps, webClock.now())) && this.#tasks.length === 0)
         await this.#storage.setAlarm(webClock.now() + TIMER_RETRY_MS);
@@ -211,7 +217,7 @@ class Feed {
   readonly #startedAt = webClock.now();
   #hub: FeedHub | undefined;
   #metrics: MetricsCache | undefined;
-  /** Until this time, a muted isolate may commit changes without notifying the feed. */
+  /** Until this time, isolates may commit changes without notifying the feed, because we told them that it has no viewers. */
   #mutedUntil = 0;
   #isPolling = false;
 
@@ -229,8 +235,9 @@ class Feed {
   }
 
   async metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
-    // Unlike `#pollWhileMuted`, don't assume that isolates are muted after a restart. Every scrape may restart this object, so
-    // the cache would always be stale and the database would never sleep.
+    // While isolates have paused their change notifications, we can't trust the cache, so mark it stale after each read. Unlike
+    // `#pollWhileMuted`, ignore pauses from before a restart. Every scrape may restart this object, so the cache would always be
+    // stale and the database would never sleep.
     const isMuted = webClock.now() < this.#mutedUntil;
     const result = await toMetricsResult(() => this.#storedMetrics().read(options));
     if (isMuted) await this.#storedMetrics().changed();
@@ -251,8 +258,8 @@ class Feed {
   }
 
   /**
-   * Polls for changes until every isolate is sending notifications again, including isolates that were muted before this object
-   * restarted. The final read starts after that point, so no change is missed.
+   * Isolates pause their change notifications ("mute") when the feed has no viewers. This polls for changes until every pause
+   * must have ended, including any from before this object restarted. The final read starts after that, so no change is missed.
    */
   async #pollWhileMuted(hub: FeedHub): Promise<void> {
     this.#isPolling = true;
@@ -273,8 +280,8 @@ class Feed {
 }
 
 /**
- * The `watch-<job id>` role, which reads one job's output for all of its watchers and stores nothing. Responds with 204 if the
- * job doesn't exist.
+ * Runs in the Durable Object named `watch-<job id>`, which reads one job's output for all of its watchers and stores nothing.
+ * Responds with 204 if the job doesn't exist.
  */
 async function watchJob(watch: WatchRequest, app: string): Promise<Response> {
   const { ports } = getIsolate(app).runtime;

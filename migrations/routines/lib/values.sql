@@ -97,8 +97,8 @@ as $$
 $$;
 
 -- leasehold.response_limit: returns the maximum total payload size per response (3 MiB), as measured by leasehold.response_bytes.
--- The database endpoint allows 10 MiB per response, and AWS Lambda behind API Gateway allows 6 MB. The headroom is for the other
--- columns, and for a claim's last job, which can add 2 MiB. Internal.
+-- The database's HTTP endpoint allows 10 MiB per response, and AWS Lambda behind API Gateway allows 6 MB. We leave headroom for
+-- the other columns, and because the last job that a claim returns can overshoot this limit by 2 MiB. Internal.
 create or replace function leasehold.response_limit() returns int
 language sql
 immutable

@@ -52,8 +52,8 @@ declare
   c constant leasehold.job_state := case when p_actor is null then r else leasehold.take_cancel(r) end;
   e leasehold.job_events;
 begin
-  -- A cancel overrides any outcome. A replacement, which only sets cancel_requested_by, prevents a retry but doesn't override a
-  -- success.
+  -- A cancel request overrides any outcome. If only cancel_requested_by is set, a newer job has replaced this one. In that case a
+  -- success still counts, but any other outcome cancels the job.
   if c.cancel_requested_at is not null or c.cancel_requested_by is not null and p_state <> 'succeeded' then
     p_state := 'cancelled';
   end if;
@@ -89,8 +89,8 @@ begin
   elsif p_state <> 'pending' and not v_is_person then
     perform leasehold.bury(r, p_now, v_actor, r.stop_reason, p_error, p_state, p_step);
   else
-    -- Only a worker's failure or crash uses up an attempt. Keep the count below max_attempts, because a step may be allowed more
-    -- attempts than its job.
+    -- Only a worker's failure or crash uses up one of the job's attempts. A step with a higher attempt limit can keep the job
+    -- retrying past max_attempts, so cap the count to leave the job one more attempt.
     if p_type in ('failed', 'lease_expired') and not v_is_person then
       r.attempt := least(r.attempt, r.max_attempts - 1);
       r.fingerprint := coalesce(e.fingerprint, p_error ->> 'code');

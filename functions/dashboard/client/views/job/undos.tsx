@@ -78,8 +78,8 @@ function UndoRow({ undo }: { readonly undo: JobUndo }) {
 }
 
 /**
- * Shows the job that is blocking a rollback. This can be a dead or escalated undo, an undo that relies on a person's answer, or a
- * question about whether a pivot step happened.
+ * Shows the job that is blocking a rollback: a dead or escalated undo, or a question about whether a pivot step (a point of no
+ * return) happened. It also shows an unfinished undo that relies on a person's answer, so that the answer can be corrected.
  */
 function Blocker({ id, undo }: { readonly id: string; readonly undo: JobUndo }) {
   const { value: job, reload } = useLoaded('getJob', { id });
@@ -202,7 +202,7 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
     fields: happened ? [{ ...RESULT, hint }] : [],
     async run(typed) {
       const result = jsonOrText(typed['result']);
-      // Claim the job so that a colleague can't answer at the same time. Holding the lease also removes the need for the
+      // Claim the job so that a colleague can't answer at the same time. The lease holder is also allowed to answer without the
       // `operate` scope.
       const lease = escalated && may('human') && (await takeJob(me(), { job_id: id }));
       await call('resolveStep', { id, name: OUTCOME_STEP, happened, result });
