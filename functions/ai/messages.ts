@@ -7,7 +7,10 @@ import type { ChatMetadata } from './turn.ts';
 
 type Part = UIMessage['parts'][number];
 
-/** Longer parts of a dead turn are shortened in later prompts, because their size may have caused the failure. */
+/**
+ * If a chat turn's job died, later prompts truncate that turn's message parts to this length, because their size may have caused
+ * the failure.
+ */
 const MAX_DEAD_PART_CHARS = 20_000;
 
 export interface Approval {
@@ -33,17 +36,23 @@ export interface TurnPayload {
   readonly context?: unknown;
 }
 
-/** The versions that a turn saves, as offsets from the chat's version before the turn. */
+/**
+ * A turn saves the chat twice: with the user's input, and then with the answer. Each save's version number is the chat's version
+ * before the turn plus this offset.
+ */
 export const VERSION = { withInput: 1, withAnswer: 2 };
 
-/** Returns the answer's message id. After approvals, the answer continues the message that requested them. */
+/**
+ * Returns the id of the assistant message that this turn writes. If the user is replying to tool approval requests, the turn
+ * continues the message that made those requests.
+ */
 export function getMessageId(jobId: string, input: TurnInput): string {
   return 'approvals' in input ? input.id : jobId;
 }
 
 /**
- * Adds the input to the history, idempotently. If a message's id is already in the history, the user is editing it or
- * regenerating its answer, so all later messages are dropped.
+ * Adds the browser's input to the chat history, idempotently. If the history already has a message with that id, the user is
+ * editing the message or regenerating its answer, so all later messages are dropped.
  */
 export function addInput(history: readonly UIMessage[], input: TurnInput): UIMessage[] {
   const at = history.findIndex(({ id }) => id === input.id);
@@ -84,8 +93,9 @@ export function toPrompt(
   history: readonly UIMessage[],
   tools: ToolSet = {},
 ): Promise<ModelMessage[]> {
-  // An expired attachment URL would make every later turn die, so the turn after a dead turn omits older URL attachments. The
-  // next turn includes them again. They are dropped for good only if the turn without them succeeded and the following turn died.
+  // An expired attachment URL would make every later chat turn fail. So after a turn's job dies, we omit the older URL
+  // attachments for one turn, and then try including them again. If the turn succeeds without them and the next one dies with
+  // them, we drop them for good.
   const death = history
     .filter(({ role }) => role === 'assistant')
     .findLast(

@@ -259,8 +259,8 @@ export interface JobsApi {
    * Retries a dead or escalated job, a list of such jobs, or all dead jobs that match a filter. Each job gets a fresh set of
    * attempts.
    *
-   * A failed step runs again only if the handler didn't go on to another step or wait after the error. That way, a job that
-   * already took a fallback branch stays on that branch.
+   * If the handler caught a step's error and went on to another step or wait, the failed step doesn't run again. That way, a job
+   * that already took a fallback branch stays on that branch.
    */
   readonly retry: ChangeJobs<RetryOptions, RetryOutcome>;
   /**
@@ -467,8 +467,8 @@ async function addJobs(
   const jobs = await createNewJobs(what, payload, options);
   if (jobs.length === 0) return [];
   const { enqueueTogether } = deps.platform;
-  // Batch with other callers' enqueues only when it's safe. A `tx` or a guarded connection belongs to a single caller, and a job
-  // with a caller-supplied id could block the batch on a lock.
+  // Batch this enqueue with those of other callers only if it uses the app's shared connection, rather than a `tx` or a running
+  // job's wrapper. Don't batch a job with a caller-supplied id, because a lock on that id would block the whole batch.
   const addOne = async (job: NewJob) => [
     await (enqueueTogether && sql === deps.sql && options.id === undefined
       ? enqueueTogether(job)

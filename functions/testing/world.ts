@@ -8,7 +8,10 @@ import { createAsyncStorage } from '../../shared/lib/web-ports.ts';
 import { currentStep } from '../../shared/steps/step-function.ts';
 import { replaceDate } from './replace-date.ts';
 
-/** Only this many `Math.random` calls return the fixed value, because code may loop until it gets a different number. */
+/**
+ * When a test pins `Math.random` to one value, only this many calls return that value. Otherwise code that loops until it gets a
+ * different number would hang.
+ */
 const FIXED_DRAWS = 100;
 
 const current = createAsyncStorage<World>();
@@ -16,7 +19,7 @@ let installed: { users: number; readonly now: () => number; undo(): void } | und
 
 /** The simulated environment for one job, shared by all its attempts. */
 export class World {
-  /** The total time skipped for waits and backoffs. `waits` counts them. */
+  /** How far the clock has jumped ahead to skip waits and backoffs. `waits` is the number that were skipped. */
   skippedMs = 0;
   waits = 0;
   /** Set by `rehearse`. Outside steps, `Date` is ahead by `skewMs`, and `Math.random` returns `chance`. */

@@ -143,7 +143,8 @@ export function clusterFolder(dataDir: string, user: PostgresUser | undefined): 
 
 /** Does the work of the package's postinstall script, because many package managers skip install scripts. */
 function finishInstallation(folder: string): void {
-  // Ignore failures. Either the step was already done, or node_modules is read-only and the package manager took care of it.
+  // Ignore failures. They mean that the permissions and links already exist, or that node_modules is read-only, in which case the
+  // package manager has set them up.
   for (const program of ['initdb', 'pg_ctl', 'postgres']) {
     attempt(() => chmodSync(join(folder, 'native/bin', program), 0o755));
   }

@@ -36,8 +36,8 @@ export interface ActionContext extends WaitPorts, KeyPorts {
   /** Sends the wake-ups that a write requires, after the write has committed. */
   readonly changed: (changed: Changed) => Promise<void> | void;
   /**
-   * Stores the request's planned changes, or returns the original plan if the request is a retry. Only set for requests with an
-   * `Idempotency-Key`.
+   * Stores what the request is about to change, such as the selected job ids. If the request is a retry, returns what was stored
+   * the first time instead. Only set for requests with an `Idempotency-Key`.
    */
   readonly keepPlan?: <Plan extends JsonObject>(plan: Plan) => Promise<Plan>;
   readonly ids: Ids;

@@ -99,8 +99,8 @@ export const jobFilter = listRequest
   .meta({ minProperties: 1, description: FILTER_RULE });
 
 /**
- * `cancellable` restricts the filter to jobs that `leasehold.cancel_matching` would cancel. When the state is `dead`, it just
- * excludes undo jobs.
+ * `cancellable` restricts the filter to jobs that `leasehold.cancel_matching` would cancel. With `state: 'dead'`, its only effect
+ * is to exclude the internal jobs that undo steps.
  */
 export type Filter = z.infer<typeof jobFilter> & { readonly cancellable?: true };
 
@@ -144,9 +144,15 @@ export interface Write<Name> {
   readonly changes: readonly Name[];
   /** Resolves a reference to job ids. Defaults to `findLive`. */
   readonly find?: (context: ActionContext, ref: Ref) => Promise<string[]>;
-  /** Applies the action to one or more jobs. The result may omit unknown jobs. `ahead` is the number of jobs on earlier pages. */
+  /**
+   * Applies the action to one or more jobs. The result may omit unknown jobs. When a filter's matches are processed page by page,
+   * `ahead` is the number of jobs on the earlier pages.
+   */
   readonly apply: (ids: readonly string[], ahead: number) => Promise<Outcome<Name>[]>;
-  /** Called instead of `apply` during a dry run, unless the dry run only searches the dead-letter queue. */
+  /**
+   * Called instead of `apply` during a dry run, with the ids of all counted jobs. It isn't called for a search of just the
+   * dead-letter queue, which doesn't collect those ids.
+   */
   readonly preview?: (ids: readonly string[]) => Promise<unknown>;
 }
 
@@ -214,7 +220,8 @@ async function changeReferenced<Name>(
     results: refs
       .map((ref, at) => {
         const ofRef = plan.found[at]?.flatMap((id) => byId.get(id) ?? []) ?? [];
-        // If a key matched two jobs, report the one that hasn't ended yet, because the caller needs to know about it.
+        // A key can match two jobs, but gets only one result. Prefer a job that hasn't ended yet, so that the caller doesn't
+        // assume that both have stopped.
         const going = ofRef.find(
           ({ outcome }) => outcome === 'cancel_requested' || outcome === 'already_started',
         );
@@ -265,8 +272,8 @@ export function wrongState(rule: string): LeaseholdError {
 }
 
 /**
- * Rejects an unknown queue, so that a typo doesn't look like a success. Queues that the app serves are exempt, because they may
- * not have been created yet.
+ * Rejects an unknown queue, so that a typo doesn't look like a success. A queue that the app has handlers for is always accepted,
+ * even if it isn't in the database yet.
  */
 export async function checkQueue(context: ActionContext, { queue }: Filter): Promise<void> {
   if (queue !== undefined && !context.handlers.serves(queue)) await requireExisting(context, queue);

@@ -183,8 +183,8 @@ function createStore(
     claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
       const fields = { claim_id, limit, lease_seconds, seconds_per_job, recovered };
       const request = fields as { claim_id: string };
-      // If this claim excludes some jobs recovered from expired leases, poll only briefly. A long poll would delay the next
-      // claim, which may be able to take them.
+      // Unless `recovered` is 'any', this claim may skip jobs whose previous lease expired. Keep the poll short in that case,
+      // because the next claim may be able to take those jobs.
       const waitMs = recovered === 'any' ? fullWaitMs : Math.min(fullWaitMs, SHORT_PAUSE_MS);
       // On shutdown, give a just-sent claim time to finish before aborting it. Otherwise it could reach the server after the
       // retry below, and lease jobs that we would never release.
@@ -247,8 +247,8 @@ function createStore(
         snooze: () => snooze(client, lease, { delay_seconds: row.delay_ms / 1000, reason }, ONCE),
         release: () => release(client, lease, { reason }),
       };
-      // The other reports aren't needed. A pull worker handles every job type and has no steps, so it never declines or pauses a
-      // job.
+      // The cast is safe, because `send` covers every report that a pull worker can make. This worker handles every job type and
+      // has no steps, so it never declines or pauses a job.
       return (await toRow(send[name as keyof typeof send]())) as Reported;
     },
   };

@@ -14,8 +14,8 @@ const SETTING_EVENT_TYPES = [
 ] as const;
 
 /**
- * The kinds of changes that people can make. When a person finishes a job, the type is `answered` for a question and `completed`
- * for any other job.
+ * The event types for changes that people can make. Answering a question is logged as `answered`, and completing any other job by
+ * hand as `completed`.
  */
 export const CHANGE_TYPES = [
   ...SETTING_EVENT_TYPES,

@@ -20,8 +20,9 @@ export interface LimitValues {
     /** The length of the period, from 10 ms to 31 days. */
     readonly per: Duration;
     /**
-     * How many units can be spent at once after an idle period. A single run can't cost more than this. By default, work is
-     * spread evenly: a burst is limited to 200 ms worth of units, or to a single run that costs up to `units`.
+     * How many units can be spent at once after an idle period. If you set this, a single run can't cost more than `burst`. By
+     * default, work is spread evenly: only 200 ms worth of units can be spent at once, although a single run may cost up to
+     * `units`.
      */
     readonly burst?: number;
   };
@@ -43,8 +44,8 @@ export interface LimitCost<Result> {
   readonly cost?: number | undefined;
   /**
    * Computes the actual cost from the result. The difference from `cost` is then refunded or charged. Return undefined to keep
-   * the estimate. An extra charge can overdraw the key's bucket, but only by the amount that refills in an hour, or during the
-   * queue's maximum backoff.
+   * the estimate. An extra charge can put the key over its limit, which delays later work. That delay is at most an hour or the
+   * queue's maximum backoff, whichever is longer.
    */
   readonly actual?: ((result: Result) => number | undefined) | undefined;
 }
@@ -56,7 +57,10 @@ export interface LimitUse<Result = any> extends LimitCost<Result> {
   readonly key: string;
 }
 
-/** One limit, or up to 10 that are acquired together. Throwing `RetryAfter` pauses the first limit for its key. */
+/**
+ * One limit, or a list of up to 10 that are acquired together. If the job or step throws `RetryAfter`, the first limit in the
+ * list is paused for the key that was used.
+ */
 // oxlint-disable-next-line typescript/no-explicit-any -- with `unknown`, a job could not take a use whose `actual` has a typed result
 export type LimitUses<Result = any> = LimitUse<Result> | readonly LimitUse<Result>[];
 
@@ -75,9 +79,10 @@ export interface Limit extends LimitUse {
 }
 
 /**
- * Defines a rate limit or concurrency limit that jobs and steps share across types, queues and processes. List it in
- * `leasehold({ limits })`, which throws `config_invalid` for an invalid value. When the limit is used up, work waits without occupying
- * a worker or spending an attempt. Work that can never fit the limit fails with `invalid_limit`.
+ * Defines a rate limit or concurrency limit that jobs and steps share across types, queues and processes. Pass it to
+ * `leasehold({ limits })`, which throws `config_invalid` if its options are invalid. When the limit is used up, work waits
+ * without occupying a worker or spending an attempt. Work that could never start, for example because it costs more than `burst`,
+ * fails with `invalid_limit`.
  *
  * For concurrency per customer, use `limit.for(customer)` if the cap spans queues or differs by plan. If all customers get the same
  * cap in one queue, `fairShare` is simpler. To run each customer's jobs one at a time and in order, use `orderingKey`.

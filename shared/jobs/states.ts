@@ -68,8 +68,8 @@ interface Attempts {
 }
 
 /**
- * Formats the attempt count, such as "2 of 15". If a different limit stopped the job, the maximum is omitted, because it would
- * suggest that attempts remain.
+ * Formats the attempt count, such as "2 of 15". Omits "of 15" if the job died or was escalated before reaching `max_attempts`,
+ * because it would suggest that more attempts are coming.
  */
 export function describeAttempts({ state, attempt, max_attempts }: Attempts): string {
   const isCutShort = (state === 'dead' || state === 'escalated') && attempt !== max_attempts;
@@ -81,7 +81,8 @@ export function describeStop(reason: string, job: Attempts): string {
   if (reason === 'attempts_used_up' && job.attempt < job.max_attempts)
     return 'a step used up its own attempts';
   if (reason === 'unknown_failures_used_up') return 'reached its error limit (maxErrors)';
-  // We can't tell which limit was reached, because maxCrashes, maxAttempts and retryFor all produce this reason.
+  // Keep the message general, because `lease_expired` doesn't tell us whether the job ran out of maxCrashes, maxAttempts or
+  // retryFor.
   if (reason === 'lease_expired') return 'crashed, with no retries left';
   return reason === 'failures_used_up' ? 'failed too many times' : reason.replaceAll('_', ' ');
 }

@@ -94,8 +94,8 @@ type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
             : false;
 
 /**
- * How to handle an `Opaque` value. `ignore` serializes it like `JSON.stringify` and also turns off string escaping. Use it when
- * the annotations will be discarded.
+ * How to handle an object whose contents JSON would lose, such as a `RegExp`. `ignore` serializes it as `JSON.stringify` does,
+ * and also stops escaping the characters that `jsonb` can't store. Use `ignore` if the type annotations will be discarded.
  */
 export type OnOpaque = 'reject' | 'ignore';
 
@@ -153,7 +153,10 @@ export function encode(
   ];
 }
 
-/** @param text must come from `JSON.stringify`, because this check assumes that only lone surrogates are escaped */
+/**
+ * @param text must come from `JSON.stringify`, which never escapes a valid surrogate pair. Any escaped surrogate is therefore a
+ * lone one, which `jsonb` rejects
+ */
 export function fitsJsonb(text: string): boolean {
   return !text.includes('\\u') || !/\\u(?:0000|d)/.test(text.replaceAll('\\\\', ''));
 }

@@ -51,12 +51,12 @@ interface FireDeps {
 
 /** A summary of the schedules that one tick processed. */
 export interface SchedulesReport {
-  /** The number of schedules whose due slots were handled by this tick. */
+  /** The number of due schedules that this tick processed. */
   readonly decided: number;
   readonly jobs: number;
   /** The number of schedules that another tick handled first, or that were paused, changed or deleted in the meantime. */
   readonly elsewhere: number;
-  /** The number of schedules that failed to fire. Each failure is logged, and its slots remain unhandled. */
+  /** The number of schedules that failed to fire. Each failure is logged, and the schedule's due runs are left for a later tick. */
   readonly failed: number;
 }
 
@@ -72,9 +72,9 @@ export type DueSchedule = {
 };
 
 /**
- * Fires all due schedules, adding exactly one job per slot. Each schedule fires in a separate transaction, so an interrupted tick
- * never leaves a schedule half done. Overlapping ticks share the work by starting at different schedules and skipping any that
- * have already fired. Any remaining schedules stay due, so the dispatcher picks them up later.
+ * Fires all due schedules, adding exactly one job per scheduled time. Each schedule fires in a separate transaction, so an
+ * interrupted tick never leaves a schedule half done. Overlapping ticks share the work by starting at different schedules and
+ * skipping any that have already fired. Schedules that this call doesn't get to stay due, so the dispatcher picks them up later.
  *
  * @param signal aborts the run before the next schedule fires
  * @throws {Error} if the query for due schedules fails
@@ -201,7 +201,8 @@ async function defaultsPerJob(
   return (await Promise.allSettled(checks)).map((check) => {
     if (check.status === 'rejected') return {};
     const { defaults, payload_types } = check.value;
-    // Drop the definition's unique key. Every slot has the same payload, so all jobs after the first would be deduplicated.
+    // Drop the definition's unique key. All of a schedule's jobs have the same payload, and therefore the same key, so only the
+    // first job would be added.
     const { unique_key: _uniqueKey, ...options } = check.value.options;
     // Include the new `payload_types`, because a default value may be a `Date`.
     return { defaults, options: { ...options, payload_types }, updated_at: stored.updated_at };

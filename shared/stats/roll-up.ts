@@ -5,7 +5,7 @@
 import { callValue } from '../database/call-sql.ts';
 import type { Sql } from '../lib/ports.ts';
 
-/** Maximum events per roll-up call, and maximum roll-up calls per tick and per stats read. */
+/** How many events one SQL call aggregates into the stats, and how many such calls a tick or a stats request may make. */
 export const MAX_ROLL_UP_EVENTS = 10_000;
 export const MAX_ROLL_UP_CALLS_PER_PASS = 10;
 export const MAX_ROLL_UP_CALLS_PER_READ = 5;

@@ -48,8 +48,8 @@ export const WITH_PERIOD = `with period as (
 const NOTHING = { done: 0, retried: 0, dead: 0, expired: 0, caught: 0, waits: '0', runs: '0' };
 type Sums = typeof NOTHING;
 
-// The current time bucket is incomplete. To keep the comparison fair, `done_before` counts only the same fraction of the previous
-// period's last bucket (step -1).
+// `done_before` is the previous period's total, for comparison with the current period. The current period's last time bucket is
+// only partly over, so we count the same fraction of the previous period's last bucket (step -1).
 const READ_STATS = `${WITH_PERIOD},
   found as (
     select s.step, s.name, s.done, s.retried, s.dead, s.expired, s.caught, s.waits, s.runs, s.retried + s.dead + s.expired + s.caught as failed
@@ -93,14 +93,15 @@ export async function readStats(sql: Sql, input: StatsInput) {
   const whole = await readScale(sql, input, RANGES[input.range]);
   const outcomes = countOutcomes(whole.total);
   if (!input.fit || outcomes > MAX_FINE_OUTCOMES) return whole;
-  // We only learn when the first job ran by reading the full range, so zooming in on a new app takes a second query.
+  // A new app's charts use smaller time buckets. That takes a second query, because we need the first query's result to know how
+  // long the app has been running jobs.
   const ageSeconds = (Date.parse(whole.at) - Date.parse(fitToData(whole).from)) / 1000;
   const scale = FINE_SCALES.find(
     ({ stepSeconds, steps }) => ageSeconds < stepSeconds * (steps - 2),
   );
   const fine = scale && (await readScale(sql, input, scale));
-  // Fall back to the full range if the zoomed-in result is missing jobs. That result is computed from recent events, so it misses
-  // jobs that were deleted or were followed by too many newer events.
+  // Use the finer time buckets only if they account for every job. They are computed from the newest events, so they miss jobs
+  // that were deleted or are too far back in the log.
   return fine && countOutcomes(fine.total) >= outcomes ? fine : whole;
 }
 

@@ -1,7 +1,7 @@
 /**
- * Returns a step's initial idempotency key. Apps put this key in URLs, where a slash or percent sign could make a `check` look in
- * the wrong place. So every byte of the name other than letters, digits and `-` is escaped as `_` plus two hex digits. After the
- * step is undone, the database appends `__` and a counter to the key.
+ * Returns a step's initial idempotency key. Every byte of the step's name other than letters, digits and `-` is escaped as `_`
+ * plus two hex digits. This keeps the key safe in URLs, where a slash or percent sign could make the step's `check` callback look
+ * up the wrong resource. After the step is undone, the database appends `__` and a counter to the key.
  */
 export function getStepKey(jobKey: string, name: string): string {
   const encoded = encodeURIComponent(name).replace(/[^A-Za-z0-9-]/g, (sign) =>

@@ -3,14 +3,18 @@
  * sleep, so it suspends the job while the query is still pending. We call the code that runs after the query "late code".
  *
  * To detect late code, the invocation stays alive for `suspendGrace` after a suspension, a step's backoff or a pause. It doesn't
- * use a concurrency slot during that time. If the handler continues, we make the job due again and raise its idle timeout to more
- * than twice the observed delay. A long-lived process can also detect code that continues after the grace period.
+ * use a concurrency slot during that time. If the handler continues, we make the job due again. The next attempt then waits more
+ * than twice the observed delay before it treats the handler as idle. A long-lived process can also detect code that continues
+ * after the grace period.
  */
 import type { JobStopped } from '../jobs/errors.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { JournalInput, StepJournal } from './journal.ts';
 
-/** The minimum idle timeout for a handler that is probably doing work outside of steps. */
+/**
+ * If a handler is probably doing work outside of steps, wait at least this long before treating it as idle and suspending the
+ * job.
+ */
 export const MIN_IDLE_MS = 1000;
 const BRIEF_TRIES = 10;
 
@@ -29,7 +33,7 @@ export type Activity = { readonly call: string } | { readonly handler: string };
 
 type TimedActivity = Activity & { readonly after_ms: number };
 
-/** Watches a handler from the moment the scheduler considers it idle. */
+/** Watches a handler that appeared to be idle, and resumes its suspended job if the handler turns out to be still running. */
 export class LateCode {
   readonly #input: LateCodeInput;
   readonly #journal: StepJournal;
@@ -42,8 +46,8 @@ export class LateCode {
     this.#input = input;
     this.#journal = journal;
     const since = input.clock.now() - silentMs;
-    // Measure the delay here rather than in `#resume`, which only runs after the attempt is reported. Otherwise a slow report
-    // would inflate the delay, and could keep the job from being resumed.
+    // Measure how long the handler was inactive as soon as it continues. `#resume` only runs after the attempt is reported, so
+    // measuring there would add the time spent reporting, which could keep the job from being resumed.
     this.#activity = new Promise((resolve) => {
       this.note = (activity) => resolve({ ...activity, after_ms: input.clock.now() - since });
     });
@@ -59,7 +63,8 @@ export class LateCode {
     const { timer, store } = this.#input;
     const resumed = this.#activity.then((activity) => this.#resume(activity));
     const graceMs = Math.min(store.lateCode?.graceMs ?? 0, leftMs);
-    // Stay alive for one more event loop turn after the signal fires, so that we notice if the handler ends in response.
+    // After firing the handler's abort signal, keep the invocation alive for one more turn of the event loop, so that we notice
+    // if the abort makes the handler end.
     const watching = waitAtMost(timer, graceMs, () => resumed)
       .then(fireSignal)
       .then(() => timer.turn?.());
@@ -70,19 +75,20 @@ export class LateCode {
     const { log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
     const { idleMs, hasProgress } = this.#journal;
     const fields = { ...activity, advice: ADVICE };
-    // Don't resume if the handler may just be reacting to the `interrupted` abort that we fire when the grace period ends. That
-    // would happen in every attempt, so resuming would loop forever. Other abort reasons don't prevent a resume, because a
-    // timeout may simply have coincided with the suspension.
+    // Shortly after suspending a job, we abort its handler's signal with `interrupted`. Don't resume the job if the handler may
+    // just be reacting to that abort, because every attempt would do the same and the job would loop forever. Other abort reasons
+    // don't prevent a resume, because a timeout may simply have coincided with the suspension.
     const mayBeDueToAbort =
       hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
-    // Also give up once the idle timeout exceeds half the attempt's time, because the scheduler never waits longer than that.
-    // With a short time limit, a single slow query could trigger this rule. So code that was only slightly late gets
-    // `BRIEF_TRIES` tries, each of which adds `MIN_IDLE_MS` to `idleMs`.
+    // Each resume raises `idleMs`, the time we wait for an inactive handler before suspending its job. If the job isn't making
+    // progress, give up once `idleMs` exceeds half the attempt's time limit, because we never wait longer than that.
+    // With a short time limit, a single slow query could make us give up. So a handler that continued within `MIN_IDLE_MS` gets
+    // `BRIEF_TRIES` resumes, each of which adds `MIN_IDLE_MS` to `idleMs`.
     const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
     if (mayBeDueToAbort || fitsNoAttempt) {
       log.error('branch_stalled', fields);
-      // This write is best effort, because the stall has already been logged.
+      // Ignore a failure to record the problem in the database, because it was already logged above.
       return store.lateCode?.keepAlive(store.lateCode.recordStall(lease).catch(() => undefined));
     }
     log.warn('handler_late', fields);

@@ -32,8 +32,8 @@ interface Holder extends Writer {
 const FINISHING = new WeakSet<Lease>();
 
 /**
- * Runs a transaction that also records the step. Afterward, the caller reads the step's row or saves its error, and learns from
- * that response whether the transaction committed.
+ * Runs the app's transaction and records the step in it. To find out whether the transaction committed, the caller relies on its
+ * next database call, which either reads the step's row or tries to save the step's error.
  */
 export async function commitStep(
   holder: Holder,
@@ -72,8 +72,8 @@ export async function finish(
     // lost.
     if (!isCompleted || !isRepeat) throw leaseLost();
   }
-  // Give up the lease locally. Otherwise, if a failover lost this commit, the worker's final report could complete the job
-  // without the app's writes.
+  // Mark the lease as given up, so that the worker doesn't report the job as completed again. If a database failover lost this
+  // commit, that report would complete the job without the app's writes.
   lease.giveUp();
   return value as never;
 }
@@ -121,8 +121,8 @@ function asConnectionUser({ text, values }: Statement): Statement[] {
 }
 
 /**
- * Saves the current role, then resets it by setting it to null. A role that can already call `complete` is kept, because a pool
- * may log in as an unprivileged user and then set that role.
+ * Saves the current role, then switches back to the login user by setting the role to null. It doesn't switch if the current role
+ * can already call `complete`, because a pool's login user may have fewer privileges than the role that the pool sets.
  */
 const LEAVE_ROLE = `select case
   when pg_catalog.set_config('leasehold.role', pg_catalog.current_setting('role'), true) = 'none' then null
@@ -176,7 +176,10 @@ export function stepStatement(lease: Lease, name: string, result?: unknown, took
   };
 }
 
-/** Returns the `p_claim_id` and `p_seen` arguments. They can be null for a lease that was claimed in plain SQL or over HTTP. */
+/**
+ * Returns the `p_claim_id` and `p_seen` arguments, which the database uses to verify the lease. They can be null if the job was
+ * claimed in plain SQL or over HTTP.
+ */
 function toFence({ claim_id, seen }: Lease & Partial<HeldLease>): (string | null)[] {
   return [claim_id ?? null, seen ? JSON.stringify(seen) : null];
 }

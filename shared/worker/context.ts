@@ -83,7 +83,7 @@ export function createContext(parts: ContextParts): WorkerContext {
     loop: steps.loop,
     '~add': steps['~add'],
     '~fail': steps['~fail'],
-    // Keep this field last, because V8 is also slow at adding fields after a computed key.
+    // Keep this field last, because V8 is slow at adding the fields that follow a computed key.
     [GET_SIGNAL]: () => signal.read(),
   };
   return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as WorkerContext & WithSignal;
@@ -92,8 +92,9 @@ export function createContext(parts: ContextParts): WorkerContext {
 /** The signal that tells a handler to stop. */
 export class HandlerSignal {
   /**
-   * Which code could react to the signal. If a handler returns without ever having access to the signal, we know that it finished
-   * all of its work. Steps always stop on an abort, even if the handler hasn't read the signal.
+   * Who has had access to the abort signal. If nobody has, an abort can't have cut the handler short, so a handler that returned
+   * has finished all of its work. `steps` is a separate case because steps stop on an abort even if the handler never reads the
+   * signal.
    */
   listener: 'nobody' | 'steps' | 'handler' = 'nobody';
   #controller: AbortController | undefined;

@@ -19,8 +19,8 @@ export interface LambdaSettings {
   /** The account's Lambda concurrency quota, or Infinity if it is unknown. */
   readonly quota: number;
   /**
-   * Schedules a wake-up with EventBridge Scheduler. The time must be a whole second. If undefined, the recurring schedule is the
-   * function's only timer.
+   * Schedules a one-time wake-up with EventBridge Scheduler, at a whole second. If this field is undefined, delayed jobs have to
+   * wait for the next recurring invocation.
    */
   readonly schedule: Schedule | undefined;
   /** The function's environment variables, merged with its secrets. */

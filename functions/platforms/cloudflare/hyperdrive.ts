@@ -38,7 +38,10 @@ export function hyperdrive({ connectionString }: { readonly connectionString: st
   };
 }
 
-/** A statement can have only one `with` clause, so the CTE joins an existing one. */
+/**
+ * Adds the `UNCACHED` CTE to a statement. If the statement already has a `with` clause, the CTE goes into that clause, because
+ * SQL allows only one.
+ */
 function bypassCache(text: string): string {
   return LEADING_WITH.test(text)
     ? text.replace(LEADING_WITH, `$&${UNCACHED}, `)

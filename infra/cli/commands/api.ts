@@ -59,7 +59,7 @@ function addCall(api: CliCommand, call: DescribedCall, fields: readonly Field[])
   const command = api.command(dashed(call.id)).summary(call.summary);
   command.description(`${call.summary}. ${call.description}`);
   const params = Object.keys(call.params ?? {});
-  // Name a job id argument `job`, so that `runs` also accepts a short id for it.
+  // Call a job id argument `job`, because `command.runs` accepts abbreviated ids for arguments with that name.
   for (const name of params) {
     const isJob = name === 'id' && /^\/v1\/(jobs|dead-jobs|leases)\//.test(call.path);
     command.argument(`<${isJob ? 'job' : dashed(name)}>`);
@@ -149,7 +149,8 @@ function toForms(schema: Schema | boolean | undefined): Schema[] {
 function toKind({ type, format, items }: Schema, isQuery: boolean): Kind {
   if (type === 'integer' || type === 'number') return 'number';
   if (type === 'boolean') return 'boolean';
-  // Relative times point to the past, so only queries accept them. In a body, `--run-at 2h` would mean two hours ago.
+  // Accept relative times only in query parameters, because `2h` means two hours ago. That suits a filter, but would be
+  // misleading in a body field such as `--run-at 2h`.
   if (type === 'string') return format === 'date-time' && isQuery ? 'time' : 'text';
   const takesTexts = !Array.isArray(items) && toForms(items).some((one) => one.type === 'string');
   return takesTexts ? 'texts' : 'json';

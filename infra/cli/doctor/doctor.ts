@@ -39,7 +39,8 @@ export async function runChecks(
   const database = await databaseFindings(url, settings, terminal.now, schema);
   // Both the service checks and the database checks report the last tick, so drop the duplicate.
   const hasTick = service.some(({ check }) => check === 'service.tick');
-  // Health problems are duplicated too. Keep the database's findings, because the token may not cover every queue.
+  // Both the service checks and the database checks report health problems. Prefer the database's findings, because the service
+  // only reports the queues that the token can access.
   const hasHealth = database.some(({ check }) => check === 'database.health');
   return [
     ...checkConfig(settings),
@@ -132,7 +133,8 @@ function connectionOrReason(cli: Cli): Connection | string {
 
 /** Checks the environment variables that Leasehold reads. Options set in code are validated when the app starts. */
 function checkConfig(settings: Settings): Finding[] {
-  // If the secret is missing, assume that we weren't given the deployment's environment.
+  // If the secret is missing, skip the check, because `doctor` is probably running without the deployment's environment
+  // variables.
   if (!settings['LEASEHOLD_AUTH_SECRET']) {
     return [
       skipped(

@@ -146,7 +146,7 @@ function alternativesOf(schema: JsonObject): readonly JsonValue[] | undefined {
   return Array.isArray(union) ? (union as readonly JsonValue[]) : undefined;
 }
 
-/** Checks that each alternative in `given` fits at least one alternative in `taken`. */
+/** Checks that each member of the union `given` is accepted by at least one member of the union `taken`. */
 function compareUnion(
   at: Comparison,
   given: readonly JsonValue[],

@@ -4,8 +4,8 @@
 -- Every backlog is reported as a "late" finding, and leasehold.judge applies the same rules regardless of the cause:
 --
 --   It grows          a warning, even if the jobs are being held back on purpose (see is_growing)
---   It is overdue     a problem from begins_at, which is 4 minutes after the backlog should have moved. leasehold.critical_at
---                     determines the severity
+--   It is overdue     a problem once the jobs have been stuck for 4 minutes longer than expected (begins_at).
+--                     leasehold.critical_at determines the severity
 --   Its jobs fail     reported as "failing", like any other failing jobs (see outcomes.sql)
 --
 -- The finding's facts include "arrivals": how many jobs are "waiting", how many of them "joined" recently, and when the last job
@@ -60,10 +60,12 @@ as $$
   where q.paused is null and q.wait_reason ->> 'cause' is distinct from 'no_worker'
 $$;
 
--- leasehold.limit_backlogs: finds, per job type, the jobs and steps that are waiting for shared limits, based on a sample of 500
--- flows. Each finding refers to an overdue wait list if there is one, and otherwise to the longest list. A list isn't overdue
--- while it is waiting for its rate limit, while the permit holders are making progress, or for up to 15 minutes while the limit
--- is paused. A stalled flow is waiting for a due job to be claimed, so it is only overdue when its queue is. Internal.
+-- leasehold.limit_backlogs: finds, per job type, the jobs and steps that are waiting for shared limits. It samples 500 rows of
+-- limit_flows, each of which is a group of similar waiting work. Each finding refers to an overdue wait list if there is one, and
+-- otherwise to the longest list.
+-- A list isn't overdue while it is waiting for its rate limit, while the jobs that hold permits are making progress, or for up to
+-- 15 minutes while the limit is paused. A group with stalled_by set is waiting for a worker to claim a due job, so its delay is
+-- left to the queue's own backlog check. Internal.
 create or replace function leasehold.limit_backlogs(p_slas jsonb, p_cap int) returns setof leasehold.finding
 language sql
 stable
@@ -133,7 +135,8 @@ language sql
 stable
 as $$
   select f.since <= statement_timestamp() - interval '30 seconds' and a.last_at > statement_timestamp() - interval '5 minutes' and (
-    -- The stats also count delayed and sleeping jobs, so require this backlog to account for much of the growth.
+    -- steady_growth also counts delayed and sleeping jobs, which aren't a backlog. So require that about half as many jobs are
+    -- actually waiting, or at least 50.
     a.waiting >= int8smaller(50, (leasehold.steady_growth(f.queue, p_stats, '9 minutes') + 3) / 2)
     -- If jobs arrive minutes apart, the stats show no steady growth, so count the new jobs that are still waiting instead.
     or a.last_at >= f.since + interval '4 minutes' and a.joined > (
@@ -144,10 +147,11 @@ as $$
   from jsonb_to_record(f.facts -> 'arrivals') a (type text, waiting bigint, joined bigint, last_at timestamptz)
 $$;
 
--- leasehold.is_draining: returns true if a backlog is just a batch that workers are getting through, meaning that at least twice
--- as many jobs finished as arrived in the last 3 minutes. This applies for at most 6 hours, so that a trickle of finished jobs
--- can't hide a backlog forever. The result is also true if no jobs finished or arrived, because a long job may be running. So
--- only rely on it until the time given by leasehold.critical_at, which limits how long that job may take. Internal.
+-- leasehold.is_draining: returns true if workers are catching up on a backlog, meaning that at least twice as many jobs finished
+-- as arrived in the last 3 minutes. A backlog counts as draining for at most 6 hours, so that a trickle of finished jobs can't
+-- hide it forever.
+-- The result is also true if no jobs finished or arrived, because a long job may be running. That job could be hung, so don't
+-- rely on the result after the deadline from leasehold.critical_at. Internal.
 create or replace function leasehold.is_draining(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
@@ -156,7 +160,7 @@ as $$
     select coalesce(sum(s.done + s.waited), 0) from unnest(p_stats) s
     where s.queue = f.queue and s.step_kind = '' and s.at > statement_timestamp() - interval '3 minutes'
   )
-  -- Don't take arrivals from the stats, because they count a delayed job when it is enqueued, not when it becomes due.
+  -- Count newly due jobs in job_state. The stats would count a delayed job when it is enqueued, not when it becomes due.
   from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
   cross join lateral (
     select from leasehold.job_state x
@@ -226,9 +230,9 @@ as $$
     select s.* from leasehold.stats s where s.step_seconds = 1800 and s.queue = p_queue and s.fingerprint = ''
   ),
   half_hours as materialized (
-    -- The longest run time can be read from the histogram's length. A job's run time covers all its attempts, so we divide by the
-    -- average number of attempts. We count at most one retry per success, because the other retries may belong to jobs that never
-    -- succeed.
+    -- Estimate the longest attempt in each half hour. The histogram has 12 digits per bin, so its length gives the longest run
+    -- time. That time covers all of a job's attempts, so we divide by the average number of attempts. The average counts at most
+    -- one retry per success, because the other retries may belong to jobs that never succeed.
     select s.type, max(2 ^ ((length(s.runs::text) - 1) / 12 / 4.0) / case s.step_kind when '' then s.attempts else 1 end) as ms
     from (
       select x.*, 1 + (sum(x.waited) over kind + least(sum(x.retried) over kind, sum(x.done) over kind)) / nullif(sum(x.done) over kind, 0) as attempts

@@ -15,13 +15,13 @@ as $$
     select greatest(m.at, max(s.at)) from unnest(p_stats) s
     where (s.queue, s.type, s.step_kind, s.step_seconds) = (e.queue, e.type, '', 60) and s.done > 0
   ) l (since)
-  -- Skip expectations that the running code no longer declares. An unnamed app's declarations outlive its code, so they would
-  -- raise alerts forever.
+  -- Skip expectSuccessEvery settings that no running code declares. If an app has no name, its settings stay in the database
+  -- after they are removed from the code, and would raise alerts forever.
   where (select bool_or(v.queues -> e.queue ? ('success:' || e.type) is true) from leasehold.code_versions v where v.processes <> '{}') is not false
 $$;
 
--- leasehold.note_successes: stores the latest success in p_tallies for each type that has expectSuccessEvery. If the expectation
--- is new and has no success yet, its period starts now. Internal.
+-- leasehold.note_successes: for each type that has expectSuccessEvery, stores the time of its latest success according to
+-- p_tallies. If the setting is new and the type has no success yet, its period starts now. Internal.
 create or replace function leasehold.note_successes(p_tallies leasehold.event_tally[]) returns void
 language sql
 as $$

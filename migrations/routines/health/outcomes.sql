@@ -1,7 +1,8 @@
 -- These functions analyse recent job outcomes for problems.sql. Every query reads a bounded number of rows.
 
--- leasehold.bad_streaks: finds job types that have had a streak of bad outcomes since their last good minute. A minute with no
--- outcomes doesn't count as good, because otherwise an outage would seem to end as its retries back off. Internal.
+-- leasehold.bad_streaks: finds job types that keep failing. Outcomes are grouped by minute, and the table below defines which
+-- minutes are good. A streak is the run of bad outcomes since the last good minute. A minute with no outcomes doesn't count as
+-- good, because otherwise an outage would seem to end as its retries back off. Internal.
 --
 --   cause      outcomes                         a good minute has     a streak is a problem
 --   ends       jobs that die                    less than 5 % bad     at 3 jobs, if clearly above 5 % for the last 15 minutes
@@ -15,8 +16,8 @@
 -- We rule out chance as follows. If a fraction p of n attempts failed and were fixed by retries, a streak of k failures has a
 -- probability of about n * p^k. The streak is only a problem if that probability is below 0.001. So three failures are a problem
 -- for a type that never fails, but not for a type that fails 30 % of its attempts.
--- Jobs that have ended can't recover, so their problem clears after a later good minute, or after 15 minutes. It clears after 3
--- minutes if the dead jobs were retried or cancelled.
+-- When a streak consists of jobs that have ended, no retry will clear the problem. Instead, it clears after a later good minute
+-- or after 15 minutes, or after 3 minutes if someone retried or cancelled the dead jobs.
 --
 -- A streak is critical when most jobs of the type are failing. We count jobs and keys rather than attempts, because one
 -- customer's retries can outnumber all other work. For jobs that have ended, we only count the current outage, which starts after
@@ -42,8 +43,8 @@ as $$
     where n.failures > 0
   ),
   types as materialized (
-    -- Reaching a wait counts as a good outcome, but not once several jobs are failing repeatedly, because a workflow may pass
-    -- many waits on its way to the failing step.
+    -- An attempt that ends in a sleep or another wait normally counts as a success. Stop counting those once three jobs have
+    -- failed repeatedly, because a workflow's many waits could otherwise hide its one failing step.
     select r.queue, r.type, count(*) as jobs, sum(r.failures) as failures, (count(*) filter (where r.failures >= 2) < 3)::int as wait_weight
     from retrying r
     group by 1, 2
@@ -58,8 +59,8 @@ as $$
     where r.rank <= 30
   ),
   lately as materialized (
-    -- Find the types with a bad final outcome in the last 16 minutes. Older streaks of this kind are over, so we can avoid
-    -- sorting the stats of all other types.
+    -- Find the types that had a dead job, an expired job or a caught step error in the last 16 minutes. Anything older is no
+    -- longer reported, so we can avoid sorting the stats of all other types.
     select s.queue, s.type, sum(s.dead) > 0 as has_dead, sum(s.expired) > 0 as has_expired, sum(s.caught) > 0 as has_caught
     from unnest(p_stats) s
     where s.dead + s.expired + s.caught > 0 and s.at > statement_timestamp() - interval '16 minutes'
@@ -115,12 +116,14 @@ as $$
     group by 1, 2, 3, 4, 5, 6
   ),
   attempts as materialized (
-    -- "unlikely" is the streak length k at which n * p^k = 0.001. The estimate of p uses a prior of 1 failure in 12 attempts, so
-    -- it is never 0, and a few attempts barely change it. It is capped at 0.8, because k grows without bound as p nears 1.
+    -- "unlikely" is the number of consecutive failures that chance can no longer explain: the k at which n * p^k = 0.001, given n
+    -- successes and a normal failure rate p. We estimate p with a prior of 1 failure in 12 attempts, so that it is never 0 and a
+    -- few attempts barely change it. We cap p at 0.8, because k grows without bound as p nears 1.
     select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
     from streaks s
     join types t on (t.queue, t.type) = (s.queue, s.type)
-    -- Assume that a failure was fixed if its job is no longer retrying. The limit of 4 per success matches the 0.8 cap on p.
+    -- Count the failures that a retry fixed, which we take to be those whose job is no longer retrying. Count at most 4 per
+    -- success, to match the 0.8 cap on the failure rate above.
     cross join lateral (select least(greatest(s.all_bad - t.failures, 0), 4 * s.all_good)) n (mended)
     where s.cause = 'attempts'
   ),
@@ -147,8 +150,9 @@ as $$
   select 'failing', a.queue, c.since, c.since + interval '1 minute', c.jobs,
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
       'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
-        -- The sample may be cut off at 50 retrying jobs, so 50 count as a majority when 90 % of attempts are failing. Failures
-        -- that all happened at the same moment, for example when a deploy killed a worker, aren't an outage yet.
+        -- The problem is critical if failing jobs outnumber successes. We may have sampled only 50 of the retrying jobs, so when
+        -- 90 % of attempts are failing, 50 jobs are always enough. The failures must also span 30 seconds, because a single
+        -- incident, such as a deploy killing a worker, isn't an outage.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
         -- Failures of a single job or tenant don't prove an outage, even if there is no other traffic.
         when c.cause = 'attempts' and n.jobs > 1
@@ -162,7 +166,8 @@ as $$
     from repeat_failures x where (x.queue, x.type) = (a.queue, a.type)
   ) l
   cross join lateral (values
-    -- A bad minute may have a few successes. Each offsets two failures, because the formula assumes an unbroken streak.
+    -- The "unlikely" threshold assumes consecutive failures, but there may be a few successes among them. To compensate, subtract
+    -- two failures for each success.
     ('attempts', case when a.last_bad_at > a.last_good_at and a.bad - 2 * a.good >= a.unlikely
       then least(a.own_at, a.first_at + interval '1 minute') end, a.jobs, null, a.last_good_at),
     ('some_jobs', l.since, l.jobs, l.job_id, date_bin('1 minute', statement_timestamp(), 'epoch') - interval '3 minutes')
@@ -201,16 +206,18 @@ as $$
     ) then 4 else 16 end
   ) e (ends_at)
   cross join lateral (values
-    -- Require three standard deviations above 5 %, because a steady failure rate of 3 % often exceeds 5 % in a small sample.
+    -- The share of dead jobs must be three standard deviations above the 5 % threshold, because a steady rate of 3 % often
+    -- exceeds 5 % in a small sample.
     (s.first_at, s.good, s.bad, null, s.cause <> 'ends' or s.bad >= 0.05 * s.window_total + 3 * sqrt(0.05 * s.window_total)),
-    -- Rule out chance with the same test as for attempts. Errors in a single kind of step never count as an outage, because that
-    -- step is only part of the work.
+    -- Report an outage only if there are too many failures for chance to explain (see the function's header). Errors in a single
+    -- kind of step never count as an outage, because that step is only part of the work.
     (s.outage_at, s.outage_good, s.outage_bad, s.outage_at + interval '1 minute', s.step_kind = '' and s.cause <> 'sla'
       and s.outage_bad - s.outage_good >= greatest(3,
         ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.2, (s.all_bad - s.outage_bad + 1) / (s.all_good + 12)))))
   ) w (since, good, bad, critical_at, is_problem)
   cross join lateral (values
-    -- A streak of dead jobs can wait 2 minutes, because those jobs are reported as a "dead" problem immediately.
+    -- When jobs are dying, wait 2 minutes before reporting "failing", because a separate "dead" problem reports those jobs
+    -- immediately.
     (case s.cause when 'sla' then 'late' else 'failing' end, w.since + case s.cause when 'ends' then interval '2 minutes' else '1 minute' end),
     (null, e.ends_at)
   ) f (kind, begins_at)
@@ -262,9 +269,9 @@ as $$
   limit 1
 $$;
 
--- leasehold.recent_stats: returns the stats for p_queues, and for any queue with a bad final outcome in the last 16 minutes. It
--- includes the newest 5,000 events that haven't been rolled up yet. Per-minute stats are kept for three hours, and before that
--- only successes are reported. Internal.
+-- leasehold.recent_stats: returns the stats for p_queues, and for any queue with a bad final outcome, such as a dead or expired
+-- job, in the last 16 minutes. It includes the newest 5,000 events that haven't been rolled up yet. The last three hours have
+-- per-minute stats. For older periods, only successes are returned. Internal.
 create or replace function leasehold.recent_stats(p_queues text[]) returns setof leasehold.stats
 language sql
 stable
@@ -284,7 +291,8 @@ as $$
   )
   select m.* from minutes m where (table queues) <> '{}' and m.fingerprint = '' and m.queue = any ((table queues)::text[])
   union all
-  -- If an older two-hour bucket had mostly good outcomes, report it as a single success in the bucket's last minute.
+  -- Per-minute stats only go back three hours. Before that, represent each mostly successful two-hour bucket as a single success
+  -- in its last minute.
   select s.step_seconds, least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), s.queue, s.type, s.fingerprint,
     1 as done, 0 as retried, 0 as dead, 0 as waits, 0 as runs, s.first_at, s.last_at, s.last_job_id, s.waited, 0 as expired, s.caught, 0 as late,
     s.step_kind, s.step_sample, s.added
@@ -305,9 +313,10 @@ as $$
   where e.type = 'completed' and j.key is not null
 $$;
 
--- leasehold.tried_jobs: samples a queue's unfinished jobs that have already had an attempt. The index job_state_stopped_by_age
--- doesn't help, because it isn't ordered by queue and omits jobs that aren't backing off, such as waiting parents. A retry's due
--- time is close to the current time, so we read p_cap + 1 jobs per lane on either side of now. Internal.
+-- leasehold.tried_jobs: samples a queue's unfinished jobs that have already had an attempt. Retries are due close to the current
+-- time, so in each lane we read the p_cap + 1 jobs due just before now, and as many due just after. We can't use the index
+-- job_state_stopped_by_age, because it isn't ordered by queue and omits jobs that aren't backing off, such as waiting parents.
+-- Internal.
 create or replace function leasehold.tried_jobs(p_queue text, p_cap int)
 returns setof leasehold.job_state
 language plpgsql
@@ -346,9 +355,9 @@ begin
 end
 $$;
 
--- leasehold.tried_in_lists: samples the jobs in wait lists that have already had an attempt. It reads the front of each list,
--- because that is where a retry rejoins. These jobs have no due time, so leasehold.tried_jobs would miss them if the list is
--- long. Internal.
+-- leasehold.tried_in_lists: samples the jobs that are waiting for a shared limit and have already had an attempt. It reads the
+-- front of each wait list, because that is where retried jobs are placed. These jobs have no due time, so leasehold.tried_jobs
+-- would miss them if the list is long. Internal.
 create or replace function leasehold.tried_in_lists(p_queues text[]) returns setof leasehold.job_state
 language sql
 stable
@@ -394,14 +403,15 @@ as $$
     union
     select x.job_id, x.lane, x.run_at
     from (select y.* from leasehold.job_state y order by y.job_id limit p_cap) x
-    -- Skip this scan while any queue has watermarks, because the start of the primary key index is then full of dead entries.
+    -- Skip this scan if any queue has_watermarks, which means that vacuum is being held back. The start of the primary key index
+    -- is then full of dead entries, so the scan would be slow.
     where x.queue = p_queue and x.lane <> leasehold.lane('dead') and not exists (select from leasehold.queues q where q.has_watermarks)
   ) s
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
 $$;
 
--- leasehold.first_due_at: returns when a job first became due. This is p_run_at, its original due time, unless the job was
--- rescheduled by an edit before that time. Internal.
+-- leasehold.first_due_at: returns when a job first became due. This is its original due time, p_run_at, unless someone
+-- rescheduled the job before it was due. Internal.
 create or replace function leasehold.first_due_at(p_job_id uuid, p_run_at timestamptz) returns timestamptz
 language plpgsql
 stable

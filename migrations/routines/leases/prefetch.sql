@@ -1,7 +1,7 @@
 -- Prefetching lets a worker claim jobs before it has slots for them (see shared/worker/policy.ts). If the worker crashes, we
--- can't tell which jobs had started, so they all lose an attempt. To avoid killing a job that never ran, a prefetching claim
--- stops before the first job that couldn't survive a crash. That job keeps its place in the queue until a worker with a free slot
--- claims it.
+-- can't tell which jobs had started, so they all lose an attempt. A job with no retries left could then die without having
+-- started. To prevent that, prefetching stops when it reaches such a job. The job keeps its place in the queue until a worker
+-- with a free slot claims it.
 
 -- leasehold.first_last_chance: finds the first job that would die or be escalated if its next lease expired, and returns its
 -- index in p_ctids, or null. It uses the same conditions as leasehold.reap_expired_lease, and assumes that a lease is reaped

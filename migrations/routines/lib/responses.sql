@@ -16,8 +16,8 @@ begin
 end
 $$;
 
--- leasehold.keep_response: stores a response for leasehold.first_response, and returns it. The row's actor is an empty string, so
--- it can't collide with a real caller's keys. Internal.
+-- leasehold.keep_response: stores a response for leasehold.first_response, and returns it. The response goes into
+-- idempotency_keys under an empty actor name, so that it can't collide with a real caller's keys. Internal.
 create or replace function leasehold.keep_response(p_request_id uuid, p_response anyelement) returns anyelement
 language plpgsql
 as $$

@@ -1,7 +1,7 @@
--- leasehold.start_leases: leases the given jobs, records that in the history, and returns them. p_lane is leased for a worker, or
--- with_person for a person. The caller must hold the row locks, which keeps the ctids valid. We reread the clock here because low
--- watermarks require a time taken after the transaction got its id, which happened when it locked the rows. Internal: claim,
--- claim_as_app and claim_as_person call it.
+-- leasehold.start_leases: leases the given jobs, records that in the history, and returns them. p_lane is the "leased" lane for a
+-- worker, or "with_person" for a person. The caller must hold the row locks, which keeps the ctids valid.
+-- We reread the clock, because leasehold.refresh_claim_watermarks assumes that a transaction reads the time after getting its id,
+-- and ours got its id when it locked the rows. Internal: claim, claim_as_app and claim_as_person call it.
 create or replace function leasehold.start_leases(
   p_ctids tid[],
   p_run_ats timestamptz[],
