@@ -62,7 +62,8 @@ export async function readPost(request: Request, options: InputOptions): Promise
   const schema: StandardSchema = options.body ?? NO_BODY;
   const parsed = await schema['~standard'].validate(body);
   if (parsed.issues === undefined) return { input, version, body: parsed.value };
-  // Omit the issue's code. Otherwise `toFieldProblems` would replace the advice in `NO_BODY` with a generic message.
+  // Don't pass on the validation issue's `code`, or `toFieldProblems` would replace our custom `NO_BODY` message with a generic
+  // one.
   const { path = [], message = '' } = parsed.issues[0] ?? {};
   const [problem] = toFieldProblems([{ path, message }], ['body']);
   throw new Rejection(400, `${problem?.path}: ${message}`);

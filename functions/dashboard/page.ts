@@ -54,8 +54,8 @@ export function dashboardPage(
 
 /** Returns the URL of the script or stylesheet, relative to the requested page. */
 export function toAssetAddress(context: RouteContext, name: string): string {
-  // Use a query parameter on the root page. From `/ops/queue`, a relative path to the assets would have to include `queue`, and
-  // we don't know that segment behind a proxy.
+  // On the root page, request the asset with a query parameter. If the root is `/ops/queue`, a relative path would have to be
+  // `queue/assets/…`, and behind a proxy we don't know that the last segment is `queue`.
   if (countPathParts(context) === 0) return `?asset=${name}`;
   return `${'../'.repeat(context.req.path.split('/').length - 3)}assets/${name}`;
 }

@@ -56,7 +56,8 @@ export async function checkNewJob(
     call.handlers.definition(type);
   const { queue = definition?.queue ?? type } = job;
   requireQueue(call, queue);
-  // Require access to the definition's queue too, because a job added to the type's former queue would be moved there.
+  // Also require access to the queue in the job's definition. If the caller specifies a queue that this job type used to have,
+  // the job will be moved to the definition's queue.
   if (definition) requireQueue(call, definition.queue);
   requirePublic(call, { queue, type });
 

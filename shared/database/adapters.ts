@@ -43,9 +43,10 @@ export interface TxOption {
   /**
    * An open transaction from postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after
    * `begin`. For any other library, pass a function that runs SQL with `$1`, `$2`, … in the transaction and returns the rows. The
-   * write takes effect only if the transaction commits. If you pass undefined or a transaction that isn't open, the call throws
-   * and writes nothing. Pass `null` to write outside of any transaction. Omitting `tx` has the same effect, except inside a
-   * `transaction`, `finish` or `processOnce` callback, where `tx` is required.
+   * write takes effect only if the transaction commits.
+   * To write outside of any transaction, pass `null` or omit `tx`. You can't omit it inside a `transaction`, `finish` or
+   * `processOnce` callback.
+   * If you pass an explicit `undefined`, or a transaction that isn't open, the call throws and writes nothing.
    */
   readonly tx?: RunSql | object | null;
 }
@@ -135,13 +136,16 @@ interface PoolClient {
 /** Describes how to open a transaction with a particular library. */
 interface Library {
   readonly open: OpenTransaction<unknown>;
-  /** Returns the statements to run before the callback. `mark` is the statement that sets the transaction's marker. */
+  /**
+   * Returns the statements to run before the callback. They include `mark`, which sets the variable that identifies this
+   * transaction.
+   */
   readonly first: (mark: string) => readonly string[];
 }
 
 /**
- * A no-op that fails if the transaction has already run a query. This detects a transaction that the app left open on the
- * connection, in which case our `begin` only produces a warning. Neither this statement nor the marker takes a snapshot, so the
+ * A no-op that fails if the transaction has already run a query. We use it to detect a transaction that the app left open on the
+ * connection, because a second `begin` only produces a warning. Like our other setup statements, it takes no snapshot, so the
  * callback can still choose the isolation level.
  */
 const REQUIRE_NEW = 'set transaction not deferrable';
@@ -154,8 +158,8 @@ const CHECK_AND_MARK: Library['first'] = (mark) => [
 ];
 
 /**
- * The transaction markers that running callbacks are using. The set is global because two copies of this module can share a pool,
- * so the symbol's name must never change between versions.
+ * The markers in use. A marker is a number that identifies one of our open transactions. The set is global because two copies of
+ * this module can share a pool, so the symbol's name must never change between versions.
  */
 const MARKS = ((globalThis as Record<symbol, Set<number>>)[Symbol.for('leasehold.v1.marks')] ??=
   new Set());
@@ -184,8 +188,8 @@ export function createOpener<Db>(
       let isUnusable = false;
       try {
         return await open(async (tx, adapter) => {
-          // `set` doesn't accept parameters, so each marker produces a different SQL text. Use the smallest free number to avoid
-          // flooding pg_stat_statements.
+          // Identify the transaction by the smallest unused number. The number becomes part of the SQL text, because `set`
+          // doesn't accept parameters, so unique numbers would flood pg_stat_statements.
           let mark = 1;
           while (MARKS.has(mark)) mark += 1;
           MARKS.add(mark);
@@ -210,8 +214,8 @@ export function createOpener<Db>(
               },
             });
           } finally {
-            // Don't reuse the marker until every statement has settled. Otherwise a statement that is still queued in the driver
-            // could take effect in the next transaction.
+            // Don't reuse this transaction's number (`mark`) until every statement has settled. Otherwise a statement that is
+            // still queued in the driver could take effect in the next transaction with that number.
             void Promise.allSettled(sent).then(() => MARKS.delete(mark));
           }
         });
@@ -293,8 +297,9 @@ const BEFORE_COMMIT: Statement = {
 };
 
 /**
- * Runs a statement only if the transaction's marker is still set. The added `where` clause doesn't reference any columns, so
- * Postgres evaluates it once, before calling any of the statement's functions.
+ * Runs a statement only if our transaction is still open, which we detect through a transaction-local variable (the marker). The
+ * added `where` clause doesn't reference any columns, so Postgres evaluates it once, before calling any of the statement's
+ * functions.
  */
 async function runMarked(
   adapter: Transaction,
@@ -311,7 +316,8 @@ async function runMarked(
   }
   if (resultRows(result).length > 0) return result;
   if (statement === NO_OP) throw rolledBack();
-  // An empty result means that either the marker is gone or the statement matched nothing. The no-op throws in the first case.
+  // An empty result means either that the transaction has ended, or that the statement matched nothing. To find out which, run a
+  // no-op, which throws if the transaction has ended.
   await runMarked(adapter, NO_OP, mark);
   return result;
 }
@@ -324,7 +330,8 @@ function detectLibrary(db: unknown, options: unknown): Library {
     );
   }
   const given = options === undefined ? [] : [options];
-  // Skip the `REQUIRE_NEW` check by default, because an ORM or its extensions may run queries before the callback.
+  // By default, don't check that the transaction is still unused (`REQUIRE_NEW`), because an ORM or its extensions may run their
+  // own queries before the callback.
   const library = (begin: (run: unknown) => Promise<unknown>, first = ONLY_MARK): Library => ({
     open: (run) => begin((tx: unknown) => run(tx, toAdapter(tx))) as never,
     first,
@@ -350,8 +357,8 @@ function detectLibrary(db: unknown, options: unknown): Library {
     if (hasMethods(db, 'raw') || (hasMethods(db, 'execute') && !hasMethods(db, 'batch')))
       return library(
         (run) => db.transaction(run, ...given),
-        // Only use the `REQUIRE_NEW` check with a pool. On a single connection, the app's other queries can run right after our
-        // `begin`, and a failed check would roll them back.
+        // Only check that the transaction is still unused (`REQUIRE_NEW`) if the client is a pool. On a single connection, the
+        // app's other queries can run right after our `begin`. The check would then fail, and roll them back.
         isPool(db.$client) || hasMethods(db.$client, 'begin') ? CHECK_AND_MARK : ONLY_MARK,
       );
   }
@@ -450,7 +457,10 @@ function isOpen(db: unknown): boolean {
   return hasMethods(db, 'savepoint') || hasMethods(db, 'rollback');
 }
 
-/** Runs a transaction on a `pg` pool. `run` must send `begin` itself, so that it can set the marker in the same round trip. */
+/**
+ * Runs a transaction on a `pg` pool. `run` must send `begin` itself, so that it can send its setup statements in the same round
+ * trip.
+ */
 async function withPool<Value>(
   pool: Pool,
   run: (tx: unknown, adapter: Transaction) => Promise<Value>,

@@ -53,9 +53,9 @@ export async function findDefaults({
   });
   if (all.length > 0 && (await runWith(all)) === first) return stored(all);
 
-  // A constant default isn't always valid input, as in `z.string().transform(Number).default(0)`, so fall back to storing only
-  // the valid defaults. We can't identify constants by comparing two runs, because a clock-based default may return the same time
-  // twice.
+  // Fall back to storing only the defaults that the schema accepts as input. Some aren't valid input, such as the 0 in
+  // `z.string().transform(Number).default(0)`. Constant defaults wouldn't need to be stored, but we can't detect them by running
+  // the schema twice, because a default that reads the clock may also return the same value twice.
   const valid: Default[] = [];
   for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
     let named = all.filter(({ path }) => path.at(-1) === name);
@@ -77,8 +77,8 @@ export async function findDefaults({
   }
   if (valid.length > 0 && (await runWith(valid)) === first) return stored(valid);
   const second = await runAgain(copy());
-  // Stored defaults can't reproduce the output, so we require the schema to be deterministic. If two runs differ, try a third,
-  // because the clock may just have ticked between them.
+  // Storing the defaults isn't enough to give every attempt the same payload, so check that the schema itself is deterministic.
+  // If two runs differ, try a third, because the clock may just have ticked between them.
   if (second === first || second === (await runAgain(copy()))) return undefined;
   throw reject({
     path: formatJsonPath(inside),
@@ -88,9 +88,9 @@ export async function findDefaults({
 }
 
 /**
- * Adds a getter to `probe` for each field that appears only in the schema's output. If the schema later reads that field, it's a
- * default and is added to `found`. Unread fields come from a transform, and we don't store them because they may be large or
- * secret.
+ * Detects which fields the schema adds as defaults. `probe` is a copy of the input, and gets a getter for each field that appears
+ * only in the output. When the schema then runs on `probe`, each getter that it reads is a default, and is added to `found`. The
+ * other fields come from a transform, and we don't store them because they may be large or secret.
  *
  * @returns true if the output contains a value that isn't in the input
  */

@@ -56,8 +56,8 @@ export function toSeconds(duration: Duration | undefined): number | undefined {
 }
 
 /**
- * The range that timestamps are clamped to. 1970 is early enough because any past time means "now", and RFC 3339 years end at
- * 9999.
+ * The range that timestamps are clamped to. We don't need times before 1970, because a job with any past due time is simply due
+ * now. RFC 3339 allows no years after 9999.
  */
 const EARLIEST_MS = 0;
 const LATEST_MS = /* @__PURE__ */ Date.UTC(9999, 11, 31);

@@ -5,7 +5,7 @@
  *                               this file   under the lease    reader.ts      shared/api/        shared/client/
  *
  * Three rules ensure that a reader ends up with exactly the right text:
- * 1. Output is stored before the result of its step or job, because the journal and the attempt call `flush` first. If they can't
+ * 1. Output is stored before the result of its step or job, because we call `flush` before saving a result. If the result can't
  *    wait for the flush, the output is marked as truncated.
  * 2. When an attempt ends, the database deletes any output that the next attempt will write again, and readers start over.
  * 3. A replay reruns the code between finished steps. That code's output is already stored, so `steps/replay.ts` discards it.
@@ -125,8 +125,8 @@ export class OutputWriter {
   #seq = 0;
   readonly #last: Partial<Record<Chunk['kind'], Buffered>> = {};
   /**
-   * The output size so far, used to bound the buffer. It never exceeds the database's count, so we only drop output that the
-   * database would drop too.
+   * The size of the output so far, used to bound the buffer. We never count more bytes than the database does, so we only drop
+   * output that the database would drop too.
    */
   readonly #used = { log: 0, stream: 0, progress: 0 };
   /** For each stream whose last write ended in the middle of a surrogate pair, the first half of that pair. */
@@ -174,8 +174,8 @@ export class OutputWriter {
   }
 
   /**
-   * Records these chunks' sequence numbers on the lease, so that the attempt's next database write includes them. If the database
-   * never received the chunks, it then marks the output as truncated.
+   * Tells the database to expect these chunks, by sending their sequence numbers with the attempt's next write. If the chunks
+   * haven't arrived by then, the database marks the output as truncated.
    */
   expect(chunks = this.#buffer): void {
     for (const chunk of chunks) {

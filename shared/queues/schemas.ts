@@ -58,7 +58,10 @@ const queueFields = {
   timeout_seconds: count,
   /** How many attempts a job gets, regardless of why they fail, from 1 to 100. A change only affects new jobs. Default: 15. */
   max_attempts: count,
-  /** The maximum number of failures of class `unknown`. It equals `max_attempts` unless the queue sets a lower limit. */
+  /**
+   * How many times a job may fail with an unclassified error (class `unknown`). It equals `max_attempts` unless the queue sets a
+   * lower limit.
+   */
   max_errors: count,
   /** A job stops retrying after this many expired leases (1 to 100). If null, only `max_attempts` applies. */
   max_crashes: count.nullable(),
@@ -225,11 +228,9 @@ export const overview = named(
   z.object({
     at: instantText,
     problems: z.array(problem).meta({ description: 'lists what is wrong, the worst first' }),
-    check_at: instantText
-      .nullable()
-      .meta({
-        description: 'is the next time that `problems` could change without any new activity',
-      }),
+    check_at: instantText.nullable().meta({
+      description: 'is the next time that `problems` could change without any new activity',
+    }),
     queues: z.array(queueOverview),
     /** The number of queues omitted from the response. */
     left_out: count,

@@ -1,17 +1,22 @@
 /**
- * Detects a non-deterministic replay. Errors thrown outside of steps aren't checkpointed, so they may not recur on replay. For
- * example, if a `catch` block refunded an order, the replay could get through the `try` block and ship the order anyway. So after
- * such an error, or after a manual retry, the handler must reach its checkpointed steps before it can start new work or end the
- * job. It may skip a step as long as it reaches a later one, which happens when a list gets shorter, for example.
+ * Detects a replay that takes a different branch than the earlier attempt did. Errors thrown outside of steps aren't
+ * checkpointed, so they may not recur on replay. For example, if a `catch` block refunded an order, the replay could get through
+ * the `try` block and ship the order anyway.
+ * So after such an error, or after a manual retry, the handler must reach its checkpointed steps before it can start new work or
+ * end the job. It may skip a step as long as it reaches a later one. That can happen if it loops over a list that has become
+ * shorter.
  *
  * All other attempts run without a guard, because if they diverge, it is usually because a deploy added or renamed a step.
  */
 import type { LoadedStep } from '../leases/store.ts';
 
 export class BranchGuard {
-  /** The steps that the handler hasn't reached yet, mapped to the positions of their results. */
+  /**
+   * The checkpointed steps that the replay hasn't reached yet. Maps each name to its position in the order that the results were
+   * stored.
+   */
   readonly #ahead = new Map<string, number>();
-  /** Callbacks that unblock new work once `#ahead` is empty. */
+  /** Callbacks that unblock new work once the handler has reached or skipped all the steps in `#ahead`. */
   readonly #held: (() => void)[] = [];
 
   constructor(steps: Iterable<LoadedStep>) {

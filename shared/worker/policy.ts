@@ -49,8 +49,8 @@ export const MAX_UNREPORTED = 1000;
 export type Mode = 'own' | 'shared' | 'invocation';
 
 /**
- * The number of recovered jobs that a process has claimed but not yet reported. `last` counts jobs on their last attempt, and
- * `others` counts the rest.
+ * The number of recovered jobs (jobs that have had a lease expire) that a process has claimed but not yet reported. `last` counts
+ * those on their last attempt, and `others` counts the rest.
  */
 export type RecoveredJobs = Record<'last' | 'others', number>;
 
@@ -67,14 +67,17 @@ export interface QueueState {
   callMs: number | undefined;
   /** The kind of jobs that the queue's last claim returned. Prefetching assumes that the next jobs will be similar. */
   lastJobs: 'plain' | 'children' | 'last_attempts';
-  /** True if recovered jobs may still be due even though the queue looks empty, because its last claim excluded them. */
+  /**
+   * True if the last claim excluded recovered jobs (jobs that have had a lease expire), so some may be due even though the queue
+   * looked empty.
+   */
   mayHaveRecovered: boolean;
 }
 
 export interface Claim<Queue> {
   readonly queue: Queue;
   readonly calls: number;
-  /** Which recovered jobs the claim is allowed to take. */
+  /** Whether the claim may take jobs that have had a lease expire. `not_last` allows them unless they are on their last attempt. */
   readonly recovered: 'none' | 'not_last' | 'any';
 }
 
@@ -117,8 +120,8 @@ export function nextClaim<Queue extends QueueState>(
   const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
   const share = countShare(queue, candidates, state);
   const prefetch = countPrefetch(queue, state);
-  // Split the prefetch across concurrent claims. If one claim reserved all of it, nearly empty queues would be claimed from
-  // sequentially, costing a round trip each.
+  // Split the prefetch allowance across concurrent claims. If one claim reserved all of it, we could only claim from one queue
+  // per round trip, even if the queues were nearly empty.
   const claims = Math.min(candidates.length, MAX_CLAIMS_IN_FLIGHT);
   const calls = Math.min(
     share + prefetch,
@@ -127,8 +130,8 @@ export function nextClaim<Queue extends QueueState>(
     jobsPerCall === undefined ? batchSize : 1,
     state.callsLeft,
   );
-  // Postpone a small claim if this queue already has one in flight, unless the slots have already sat idle during a claim from an
-  // empty queue.
+  // If this queue already has a claim in flight, wait until we can request a larger batch. But don't wait if the last claim ran
+  // out of jobs, because the slots reserved for it have already been idle for a round trip.
   const canWait = !state.hasReturnedSlots && inFlight.some((claim) => claim.queue === queue);
   if (calls < (canWait ? Math.min(MIN_SECOND_CLAIM, batchSize) : 1)) return undefined;
   return {
@@ -146,8 +149,8 @@ function mayClaimFrom(
 ): boolean {
   if (calls >= slots) return false;
   if (timeLeftMs <= (jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS) return false;
-  // Only one claim at a time can use `recovered: 'any'`. If this queue needs that option, wait until the claim that is using it
-  // returns. Otherwise a busy queue could starve this queue's recovered jobs forever.
+  // Only one claim at a time may take every kind of crashed job (`recovered: 'any'`). If this queue may have such jobs, wait
+  // until that claim returns, so that this queue can go next. Otherwise a busy queue could starve those jobs forever.
   return !(mayHaveRecovered && inFlight.some(({ recovered }) => recovered === 'any'));
 }
 
@@ -174,8 +177,9 @@ function countPrefetch(
 ): number {
   if (mode === 'shared' || callMs === undefined || jobs.batchSize === 1) return 0;
   // Don't prefetch child jobs, because each would need an extra heartbeat to check for cancellation, which costs more than
-  // prefetching saves. Also don't prefetch while any queue has jobs on their last attempt, because they need a free slot, and
-  // prefetched jobs would keep every slot busy.
+  // prefetching saves.
+  // Also don't prefetch while any queue has jobs on their last attempt. Those jobs are only claimed when a slot is free, and
+  // prefetching would keep every slot busy.
   if (lastJobs === 'children' || due.some((other) => other.lastJobs === 'last_attempts')) return 0;
   const aheadMs = Math.min(PREFETCH_MS.least + PREFETCH_TRIPS * tripMs, PREFETCH_MS.most);
   // Estimate how many calls will finish within `aheadMs`, not counting those that are already running.

@@ -76,7 +76,10 @@ interface HandlerCall {
   readonly definition: JobDefinition | undefined;
   readonly jobs: ClaimedJob[];
   readonly claimSentAt: number;
-  /** True if the call had to wait for a slot. A job's parent may have been cancelled during that wait. */
+  /**
+   * True if the call had to wait for a slot. A child job then checks for a cancel before it starts, because its parent may have
+   * been cancelled during the wait.
+   */
   hasWaited?: true;
 }
 
@@ -204,8 +207,8 @@ export class Worker {
       limit,
       lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline === undefined ? undefined : leaseAtMost(clock.now(), deadline),
-      // `claim` only returns as many jobs as could run sequentially within the lease. Our jobs run concurrently, so pass the
-      // minimum time per job.
+      // By default, `claim` only returns as many jobs as could run one after another within the lease. We run them concurrently,
+      // so pass the lowest allowed estimate to get more jobs.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
       // An explicit `prefetch: false` makes the claim check whether the queue still has jobs on their last attempt. `undefined`
@@ -223,9 +226,9 @@ export class Worker {
   }
 
   /**
-   * Holds a job back and returns true if code from its previous lease is still running in this process. The job waits for that
-   * code without occupying a slot. It is then released rather than started, so that it gets its full time limit on the next
-   * claim.
+   * If this process is still running the job's handler from an earlier lease, sets the job aside and returns true. The job waits
+   * for that handler to end, without occupying a slot. We then release the job instead of starting it, so that it gets its full
+   * time limit on the next claim.
    */
   #holdBack(job: ClaimedJob, claimSentAt: number): boolean {
     const { clock, liveJobs, stopping } = this.#deps;
@@ -247,15 +250,15 @@ export class Worker {
   /** Starts the claimed calls, and queues those that have no slot yet. */
   #accept(calls: HandlerCall[], isPrefetch: boolean): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
-    // Start or release jobs on their last attempt immediately. A crash costs every claimed job an attempt, so they could die
-    // while waiting without ever running. They always have a free slot, except after a long poll or if a `runBatch` claim splits
-    // into several calls.
+    // Never let a job on its last attempt wait for a slot. A crash costs every claimed job an attempt, so the job could die
+    // without running. Start it now, or release it if no slot is free. A slot can only be missing after a long poll, or if a
+    // `runBatch` claim splits into several calls.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
     const freeSlots = this.#ledger.countUsableSlots() - this.#running;
     for (const call of last.slice(0, freeSlots)) this.#start(call);
     this.#release(last.slice(freeSlots), NOT_STARTED);
-    // Calls from a non-prefetch claim go first, because slots were reserved for them.
+    // Prefetched calls go to the back. Other calls go to the front, because slots were reserved for them.
     if (isPrefetch) this.#waiting.push(...others);
     else this.#waiting.unshift(...others);
     this.#fillSlots();
@@ -318,8 +321,8 @@ export class Worker {
   }
 
   /**
-   * Takes a slot, and returns a callback for each of the call's attempts to run before it reports. The last attempt to do so
-   * frees the slot.
+   * Takes a slot for a handler call. Returns a callback that each of the call's jobs must invoke before reporting its outcome.
+   * The slot is freed after the last job has done so.
    */
   #takeSlot(
     call: HandlerCall,
@@ -332,8 +335,8 @@ export class Worker {
     this.#running += 1;
     return (stillRunning, hasLease) => {
       this.#ledger.beginReport();
-      // Stop claiming if our lease has ended. The dispatcher counts invocations by their leases, so it may have given our slot to
-      // another invocation.
+      // A serverless invocation stops claiming once it holds no lease. The dispatcher counts running invocations by their leases,
+      // so it may already have started another one in our place.
       if (!hasLease) this.#ledger.stopClaiming();
       runaway ??= stillRunning;
       unhandled -= 1;
@@ -374,8 +377,8 @@ export class Worker {
       this.#claimSoon();
       return undefined;
     }
-    // Claim the next job before reporting this one. The dispatcher counts invocations by their leases, so a poll in between would
-    // otherwise think that the slot was free.
+    // Claim the next job before reporting this one, so that we always hold a lease. The dispatcher counts running invocations by
+    // their leases, and would otherwise think that this one had ended.
     this.#sendClaims();
     return this.#claims.size > 0 ? Promise.all(this.#claims) : undefined;
   }
@@ -430,8 +433,8 @@ function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number)
 }
 
 /**
- * Adjusts how many jobs the next `runBatch` claim requests. Each claim only has one slot, so the number shrinks if these jobs
- * needed several calls, and doubles otherwise.
+ * Adjusts how many jobs the next `runBatch` claim requests. A claim only reserves one slot, so its jobs should fit in one handler
+ * call. If the last claim's jobs did, we double the number. Otherwise we lower it to the size of the largest call.
  */
 function adaptJobsPerCall(queue: QueueJobs, calls: readonly HandlerCall[]): void {
   if (queue.jobsPerCall === undefined) return;

@@ -132,14 +132,14 @@ export function createNodeJobs<const List extends readonly Job[]>(
 ): { readonly jobs: NodeJobs<List>; readonly getDeps: () => Promise<DispatchDeps> } {
   const { path = '/leasehold', wakeUrl } = options;
   const isDev = host?.isDev ?? isDevServer();
-  // In Node, each app has its own worker and handler, so no routing is needed. Apps are only looked up by name after a hot
-  // reload.
+  // In Node, each `leasehold()` instance has its own worker and request handler, so nothing has to be routed between instances.
+  // Only a dev server looks an instance up by name, after a hot reload.
   const routesBy = isDev ? (['name'] as const) : [];
   const isTest = process.env['NODE_ENV'] === 'test' && !isDev;
   const core = createCore(options, {
     apps: host?.apps ?? joinApps(options, { key: 'node', routesBy, isTest }, undefined),
-    // Always set a mount, even at the root path, so that https isn't enforced. A Node process may be behind a TLS-terminating
-    // proxy.
+    // Always set `mount`, even at the root path, because without it we would require https. A Node process may be behind a proxy
+    // that terminates TLS.
     mount: parseMount(path) ?? AT_ROOT,
     options: ['database', 'wakeUrl', ...(host?.options ?? [])],
     getInvocation: async (purpose) => {

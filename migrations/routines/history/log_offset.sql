@@ -5,10 +5,10 @@
 -- server's transaction id plus 2^48 times a generation number, and each restore starts a new generation before anything is
 -- written. Routines must therefore get ids from log_xact_id, and snapshots from log_snapshot. All functions here are internal.
 
--- leasehold.log_offset: returns the offset to add to this server's transaction ids. The generation doesn't change while the
--- database is in use, so the function is declared immutable, and Postgres calls it once per plan instead of once per job. If you
--- change the generation by hand, clear migrations.catalog_hash and run migrate. That recreates the routines, which discards all
--- cached plans.
+-- leasehold.log_offset: returns the offset to add to this server's transaction ids. The offset depends on the generation number,
+-- which only changes with a restore. So the function is declared immutable, and Postgres calls it once per plan instead of once
+-- per job. If you change the generation by hand, clear migrations.catalog_hash and run migrate. That recreates the routines,
+-- which discards all cached plans.
 create or replace function leasehold.log_offset() returns bigint
 language plpgsql
 immutable
@@ -44,8 +44,8 @@ begin
 end
 $$;
 
--- leasehold.record_generation: saves the new generation number after a restore, so that the next restore increments it again.
--- This doesn't change the current offset. It is called by migrate and on every tick.
+-- leasehold.record_generation: saves the generation number (the count of restores) after a restore, so that the next restore gets
+-- a higher one. leasehold.log_offset returns the same value before and after. It is called by migrate and on every tick.
 create or replace function leasehold.record_generation() returns void
 language sql
 as $$
@@ -54,8 +54,8 @@ as $$
   where g.only_row and g.mark <> leasehold.installation_mark()
 $$;
 
--- leasehold.log_xact_id: returns the current transaction id plus the generation's offset, which is the form that we store. The
--- planner inlines it.
+-- leasehold.log_xact_id: returns the current transaction id as we store it, with an offset that keeps ids increasing across
+-- restores. The planner inlines it.
 create or replace function leasehold.log_xact_id() returns xid8
 language sql
 stable
@@ -65,7 +65,7 @@ as $$
 $$;
 
 -- leasehold.log_snapshot: returns the current snapshot, shifted so that it can be compared with stored transaction ids. It treats
--- all transactions from earlier generations as finished. The planner inlines it.
+-- all transactions from before the last restore as finished. The planner inlines it.
 create or replace function leasehold.log_snapshot() returns pg_snapshot
 language sql
 stable

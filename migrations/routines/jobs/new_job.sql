@@ -130,8 +130,9 @@ as $$
 $$;
 
 -- leasehold.with_declared: turns the queue settings in each job's "declared" field into job options. A new job normally copies
--- these settings from its queue, but right after a deploy, no worker may have stored the new values yet. So the producer sends
--- them along. We ignore a value that is already in queues.declared, because a person may have overridden it since. Internal.
+-- these settings from its queue's row. But right after a deploy, that row may be out of date, so the producer also sends the
+-- values from its code. If the queue has already received a value (it is in queues.declared), we use the queue's setting instead,
+-- because a person may have overridden it since. Internal.
 create or replace function leasehold.with_declared(p_jobs jsonb) returns jsonb
 language plpgsql
 stable

@@ -1,9 +1,9 @@
 -- Each priority has its own lane. Jobs are ranked by their due time minus a head start for their priority (leasehold.ageing), and
 -- the earliest goes first. Old jobs therefore eventually overtake new urgent jobs, so no priority is starved.
 
--- leasehold.choose_lane: returns the lane to claim pending jobs from next, or null if none are due. That lane's jobs with a due
--- time between "since" and "until" outrank the jobs in all other lanes. has_expired is true if the queue has an expired lease.
--- Internal: lock_by_lane calls it.
+-- leasehold.choose_lane: returns the priority lane to claim from next, or null if no jobs are due. It also returns a range of due
+-- times, from "since" to "until". The lane's jobs in that range go before all jobs in other lanes. has_expired is true if the
+-- queue has an expired lease. Internal: lock_by_lane calls it.
 --
 --   p_from  where to start scanning each lane. See leasehold.lane_starts
 create or replace function leasehold.choose_lane(
@@ -56,7 +56,7 @@ begin
 end
 $$;
 
--- leasehold.ageing: returns the head start that each priority has over the next lower priority. Internal.
+-- leasehold.ageing: returns how much longer a job must have been due to overtake a job that is one priority higher. Internal.
 create or replace function leasehold.ageing() returns interval
 language sql
 immutable

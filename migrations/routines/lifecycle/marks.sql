@@ -34,11 +34,11 @@ begin
 end
 $$;
 
--- leasehold.pending_cancel: returns the jobs_to_cancel entry for this job or one of its ancestors, or nulls if there is none. If
--- an event is cancelling the job that added this job, that entry also matches, provided that this job cancels on the same topic
--- (see steps/keyed_events.sql). Internal.
--- We look up entries by key rather than first checking whether the table is empty, because that check scans every deleted entry
--- while an old snapshot is open.
+-- leasehold.pending_cancel: returns the jobs_to_cancel entry for this job or one of its ancestors, or nulls if there is none. The
+-- entry for the job that enqueued this one also counts, if it was caused by an event that matches this job's cancel_on (see
+-- steps/keyed_events.sql). Internal.
+-- It might seem faster to check first whether the table is empty. But while an old snapshot is open, that check scans every
+-- deleted entry, so we look up entries by key.
 --   p_is_linked  the job's is_linked flag. Only linked jobs can have a parent
 create or replace function leasehold.pending_cancel(p_job_id uuid, p_is_linked boolean) returns leasehold.jobs_to_cancel
 language plpgsql
@@ -54,7 +54,8 @@ begin
     select x.* into c from leasehold.jobs_to_cancel x where x.job_id = v_id limit 1;
     exit when found or p_is_linked is not true;
     v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
-    -- If a linked job has no parent, it may have cancel_on, so check whether an event is cancelling the job that added it.
+    -- The job has no parent, but is_linked is also set for jobs with cancel_on. So check whether an event is cancelling the job
+    -- that enqueued this one.
     if v_id is null and v_depth = 0 then
       select x.* into c
       from leasehold.jobs j
@@ -73,8 +74,9 @@ begin
 end
 $$;
 
--- leasehold.store_replacement: saves the fields of r that link it to another job with the same dedup key. They record which job
--- is waiting for the other, and whether r should be replaced instead of retried. See jobs/dedup_keys.sql for the rules. Internal.
+-- leasehold.store_replacement: saves the fields of the job r that change when two jobs share a dedup key. They record which job r
+-- must wait for, which job will replace r, and whether that should happen instead of a retry. See jobs/dedup_keys.sql for the
+-- rules. Internal.
 create or replace function leasehold.store_replacement(r leasehold.job_state) returns void
 language plpgsql
 as $$

@@ -8,7 +8,8 @@ language plpgsql
 as $$
 begin
   update leasehold.job_state s set run_at = least(s.run_at, p_run_at), retry_until = r.retry_until where s.job_id = r.job_id;
-  -- Only reassign the tenant's slots if the job is parked, because otherwise it already has a slot.
+  -- In a fair-share queue, the earlier due time may earn a parked job one of its tenant's slots, so reassign them. A job that
+  -- isn't parked already has a slot.
   if r.lane = leasehold.lane('parked') then
     perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
   end if;
@@ -51,8 +52,8 @@ end
 $$;
 
 -- leasehold.try_move: parks or unparks a pending job, sets its due time, and returns true. Returns false if another transaction
--- holds the row lock or has changed the row since the caller read r. The caller's transaction must already have an id when it
--- reads the clock for p_run_at, because low watermarks rely on that order. Internal.
+-- holds the row lock or has changed the row since the caller read r. The caller must get its transaction id before reading the
+-- clock for p_run_at, or that time could fall below the low watermark, where claims start scanning. Internal.
 create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
 language plpgsql
 as $$
@@ -78,12 +79,13 @@ begin
     dedup_key = p_dedup_key,
     lane = case
       when r.ordering_key is null or r.lane not between leasehold.lane('urgent') and leasehold.lane('low') then r.lane
-      -- In an ordered queue, a job that has already started stays at the front of its key. In fair share mode, slots are counted
-      -- per queue, so the job has to wait for a slot again.
+      -- If the new queue is ordered, a job that has already started stays ahead of other jobs with its ordering key. In a
+      -- fair-share queue, the job has to wait again, because a tenant's slots are counted separately in each queue.
       when leasehold.has_begun(r) and (select q.key_mode from leasehold.queues q where q.name = p_to) = 'ordered' then r.lane
       else leasehold.lane('parked')
     end,
-    -- Move a past due time up to now. Otherwise it could be below the new queue's low watermark, where claims wouldn't find it.
+    -- If the due time is in the past, set it to now. Claims don't scan due times below the new queue's low watermark, so they
+    -- could otherwise miss the job.
     run_at = case when r.stop_reason is null then greatest(r.run_at, clock_timestamp()) else r.run_at end
   where s.job_id = r.job_id;
 end

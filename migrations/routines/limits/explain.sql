@@ -1,6 +1,6 @@
 -- These functions explain to users which limit a job is waiting for, and where it is in the wait list.
 
--- leasehold.describe_ticket: describes a ticket and its current wait list, as {"name", "key", "step", "since"}. Internal.
+-- leasehold.describe_ticket: describes a ticket (an entry in a limit's wait list) as {"name", "key", "step", "since"}. Internal.
 create or replace function leasehold.describe_ticket(t leasehold.tickets) returns jsonb
 language plpgsql
 stable
@@ -29,7 +29,8 @@ begin
   return (
     select leasehold.describe_ticket(t)
     from leasehold.tickets t
-    -- Check the step's state too, because a step that a person has resolved keeps its ticket until it reaches the front.
+    -- Check that the step is still waiting. If a person has resolved the step, its ticket stays in the wait list until it reaches
+    -- the front.
     where t.job_id = s.job_id and case t.step when '' then s.waits_for = leasehold.limit_wait()
       else (select x.state in ('retrying', 'begun') from leasehold.steps x where x.job_id = s.job_id and x.name = t.step) end
     order by t.step
@@ -39,8 +40,8 @@ end
 $$;
 
 -- leasehold.count_tickets_ahead: estimates how many tickets are ahead of t in a key's wait list. Counting stops once it exceeds
--- p_cap. Flows with the same priority are served round robin, so each of them gets about as many turns as it takes for t to reach
--- the front of its own flow. Internal.
+-- p_cap. The list consists of groups of tickets (flows), and groups with the same priority take turns. So if t has n tickets
+-- ahead of it in its own group, about n from each of the other groups also go first. Internal.
 create or replace function leasehold.count_tickets_ahead(t leasehold.tickets, p_key_id text, p_cap int) returns bigint
 language plpgsql
 stable
@@ -69,9 +70,8 @@ begin
 end
 $$;
 
--- leasehold.was_in_wait_list: returns true if a job was waiting for a limit at p_at, before its first claim. No event is written
--- when a new job joins a wait list. So we check both the job's ticket and its first few events, where the wait is logged once it
--- ends. Internal.
+-- leasehold.was_in_wait_list: returns true if a job was waiting for a limit at p_at, before its first claim. A new job's wait
+-- only appears in its history once the wait ends. So we check both the job's first few events and the wait list itself. Internal.
 create or replace function leasehold.was_in_wait_list(p_job_id uuid, p_at timestamptz) returns boolean
 language plpgsql
 stable

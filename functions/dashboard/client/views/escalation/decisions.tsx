@@ -52,8 +52,8 @@ function askAnswer(id: string, question: string, choice?: string): void {
         ? [{ name: 'answer', label: 'Your answer', required: true, lines: 4, max: 4000 }]
         : [],
     async run({ answer }) {
-      // Passing no lease makes `report` claim the job again, which is safe because a question never changes. If the user already
-      // holds the job, they get the same lease back.
+      // Without a lease, `report` claims the job first. That is safe, because the question can't have changed since the user read
+      // it. If the user already holds the job, the claim returns their existing lease.
       await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
       return 'The answer was saved.';
     },

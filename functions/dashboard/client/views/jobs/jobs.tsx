@@ -274,9 +274,9 @@ function selectedJobs({ rows, selected }: ListState): JobSummary[] {
 }
 
 /**
- * Opens a bulk action's dialog. The action only affects the jobs that were counted when the dialog opened. Cancelling dead jobs
- * is aborted if their number has changed since then, because someone else must be working on them. Pending jobs are expected to
- * start at any time, so any that no longer qualify are simply skipped.
+ * Opens a bulk action's dialog. The action only affects the jobs that qualified when the dialog opened. If the user is cancelling
+ * dead jobs and the number of those jobs changes in the meantime, we abort, because someone else must be working on them. Pending
+ * jobs can start at any time, so we simply skip any that no longer qualify.
  */
 function askForSelected(list: StillList, { applies, dialog }: BulkAction): void {
   const all = selectedJobs(list.state.peek());
