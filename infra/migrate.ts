@@ -186,7 +186,7 @@ async function runLocked(client: pg.Client, log: Log, statement: string): Promis
 interface LockHolder {
   readonly pid: number;
   readonly application: string;
-  /** When the holder's transaction started or, if it has none, when the session became idle. */
+  /** When the session that holds the lock started its transaction or, if it has none, when it became idle. */
   readonly since: string;
 }
 

@@ -13,7 +13,10 @@ export interface AgentContext extends Pick<
   readonly '~clock': JobContext['~clock'];
 }
 
-/** A data part as stored in its tool's step. `order` holds the attempt's fencing token and a counter. */
+/**
+ * A data part that a tool wrote to the chat, as stored in the tool's step. On replay, parts are sorted by `order`, which holds
+ * the attempt's fencing token and a counter.
+ */
 export interface WrittenPart {
   readonly call: number;
   readonly order: readonly [number, number];
@@ -41,7 +44,10 @@ export class Agent {
   readonly chat: ChatHooks | undefined;
   readonly modelSteps = new Set<string>();
   readonly tools: ToolSet = {};
-  /** Tool calls that a model requested but that haven't started yet. `input` is JSON, and `name` looks like `model 1.2`. */
+  /**
+   * Tool calls that a model requested but that haven't started yet. `input` is JSON. `name` gives the call's position, such as
+   * `model 1.2` for the second call requested in the step `model 1`.
+   */
   readonly openToolCalls: { readonly id: string; readonly input: string; readonly name: string }[] =
     [];
   /** The total size of the stored tool results. */

@@ -117,7 +117,7 @@ function takeCallName({ openToolCalls }: Agent, id: string, input: unknown): str
   // Fall back to the first candidate if no input matches, because the tool's schema may have transformed the input.
   const call = (candidates.length > 1 && candidates.find(hasInput)) || candidates[0];
   if (call !== undefined) openToolCalls.splice(openToolCalls.indexOf(call), 1);
-  // If the call was requested in an earlier job, we only know its id.
+  // Fall back to the tool call's id, which is all we know if the model requested the call in an earlier job.
   return call?.name ?? id;
 }
 

@@ -240,11 +240,12 @@ function jsonSchemas(): Record<string, JsonObject> {
     unrepresentable: 'any',
     uri: (id) => `#/components/schemas/${id}`,
     override: ({ zodSchema, jsonSchema }) => {
-      // Drop redundant patterns. A date-time is already described by its `format`, and an integer is only a string on the wire.
+      // Drop redundant patterns. A date-time is already described by its `format`. An integer only has a pattern because it is
+      // transmitted as a string.
       if (jsonSchema.format === 'date-time' || jsonSchema.type === 'integer') {
         delete jsonSchema.pattern;
       }
-      // zod leaves out the default when the input type differs from the output type.
+      // Add the default value ourselves, because zod leaves it out when the input type differs from the output type.
       const { def } = zodSchema._zod;
       if (def.type === 'default') jsonSchema.default = def.defaultValue;
     },

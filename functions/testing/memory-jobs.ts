@@ -44,7 +44,7 @@ interface Entry {
   /** Undefined if this entry is the job under test itself. */
   readonly added: AddedJob | undefined;
   readonly dueAt: number;
-  /** The value of `World.waits` when the job was added. */
+  /** How many times the job under test had waited (`World.waits`) when this job was added. */
   readonly waits: number;
   /** The step run that added the job, if any. */
   readonly step: { readonly name: string } | undefined;

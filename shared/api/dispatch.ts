@@ -295,7 +295,8 @@ export const SERVICE_API = {
       for (const queue of queues) requireQueue(call, queue);
       if (events) requireAllQueues(call);
       call.feed.changed();
-      // Wake the dispatcher too if queues are listed, because they may have many new jobs and only the dispatcher can count them.
+      // If the request lists queues, wake the dispatcher too. Those queues may have many new jobs, and only the dispatcher can
+      // count them and start enough workers.
       const dispatch = queues.length > 0 || nextDueAt === undefined;
       const changed = { queues, relay: events, dispatch };
       if (!nextDueAt) return { changed };

@@ -180,7 +180,10 @@ export interface CallOptions {
 export interface SendOptions extends CallOptions {
   /** The maximum number of times to send the request. Use 1 if your code does its own retries. Default: 5, or more while an earlier request with the same idempotency key is still running. */
   readonly maxAttempts?: number;
-  /** Set this if your code may repeat a POST after an error. Default: a new key, which covers only the client's own retries. */
+  /**
+   * Pass the same key each time if your code may repeat a POST after an error, so that it takes effect only once. Default: a new
+   * key, which covers only the client's own retries.
+   */
   readonly idempotencyKey?: string | undefined;
   /** The trace context to send with the request. */
   readonly trace?: TraceContext | undefined;

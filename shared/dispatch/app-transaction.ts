@@ -29,8 +29,8 @@ const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
 /** Maximum time that we hold up the app's transaction while waiting for an operation outside it. */
 const WAIT_MS = 1000;
 /**
- * Delay before the deployment at `wakeUrl` checks for the new jobs. With a shorter delay, a host with a coarse timer would have
- * to keep a function running until then.
+ * Delay before the deployment at `wakeUrl` checks for the new jobs. A host with an imprecise timer can't schedule a shorter
+ * delay, and would have to keep a function running instead.
  */
 const FORWARDED_WATCHDOG_MS = 40_000;
 
@@ -167,7 +167,7 @@ async function armBeforeCommit(deps: DispatchDeps): Promise<void> {
     const sending = platform.forward({ queues: [], time, relay: false });
     await waitAtMost(timer, WAIT_MS, () => sending);
   } else if (!platform.worker) {
-    // With an empty queue name, the watchdog timer uses the default lease duration.
+    // Pass an empty queue name, so that the crash recovery timer is based on the default lease duration.
     await armBeforeClaim(deps, '');
   }
 }

@@ -1,10 +1,10 @@
 /**
  * Sets the wake-up timer, with a fallback in case the host rejects the request.
  *
- * A coarse timer has two mechanisms, and each is the fallback for the other. If the wake-up is due soon, the timer starts a
- * dispatcher immediately. Otherwise it schedules the wake-up with the host. If starting a dispatcher fails, we schedule the
- * earliest possible wake-up. If scheduling fails, we start a dispatcher, which reads the due time from the database and waits
- * until then.
+ * A host with an imprecise timer has two ways to deliver a wake-up. If it is due soon, we start a dispatcher immediately, which
+ * reads the due time from the database and waits until then. Otherwise we schedule the wake-up with the host. Each is the other's
+ * fallback: if starting a dispatcher fails, we schedule the earliest possible wake-up, and if scheduling fails, we start a
+ * dispatcher.
  */
 import { callValue } from '../database/call-sql.ts';
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
@@ -38,8 +38,8 @@ export async function setWakeTimer(
 }
 
 /**
- * Ensures that the next pass will run after this dispatcher exits. Returns `timer` if a wake-up is scheduled, or `dispatcher` if
- * another running dispatcher is taking over.
+ * Ensures that a dispatcher runs again at `time`, after this one exits. Returns `timer` if a wake-up is scheduled, or
+ * `dispatcher` if another running dispatcher is taking over.
  *
  * @throws {Error} if the host rejects the requests, which leaves only its cron to wake the dispatcher
  */
@@ -52,8 +52,9 @@ export async function handOver(
   if (platform.leaderWaitMs === undefined) return await platform.wakeAt(time).then(() => 'timer');
   if (!isNear(deps, time)) {
     if (await askTimer(deps, time)) return 'timer';
-    // Don't wait for a distant time, because a cron tick will retry the timer well before then. Otherwise a missing permission
-    // would keep a function running forever.
+    // The timer couldn't be set, so this function would have to stay alive until `time`. Give up if that is far off, because a
+    // cron tick will retry the timer well before then. Otherwise, lacking permission to set timers would keep a function running
+    // forever.
     if (time > clock.now() + 2 * (platform.sweepMs ?? Infinity)) throw new Error(REFUSED);
     const successor = await standIn(deps, time, platform.leaderWaitMs / 2, signal);
     if (successor) return successor;
@@ -76,7 +77,8 @@ async function standIn(
 ): Promise<'timer' | 'dispatcher' | undefined> {
   const { sql, clock, timer, handlers, ids, platform } = deps;
   const lease = { served: [...handlers.queues, Math.floor(time / earlyMs)], holder: ids.uuidv7() };
-  // If the database doesn't respond, we can't tell whether another dispatcher is waiting, so assume that none is.
+  // Checks whether another dispatcher is already waiting for about the same time. If the database doesn't respond, assume that
+  // none is.
   const hasRival = async (seconds: number): Promise<boolean> => {
     const elected = await waitAtMost(timer, REPORT_MARGIN_MS, (stop) =>
       callValue(sql, 'elect_leader', { ...lease, seconds }, { signal: stop }),

@@ -42,7 +42,7 @@ export class Viewer {
   endsAt: number;
   readonly endReason: 'time' | 'token';
   readonly stream: ReadableStream<Uint8Array>;
-  /** The viewer's cursor. Every stable event up to this point has been either sent or filtered out. */
+  /** The viewer's cursor in the event log. Every event up to this cursor has been either sent or filtered out. */
   at: string | undefined;
   /** True once the viewer is receiving live changes, and false while it is catching up. */
   live = false;
@@ -80,7 +80,7 @@ export class Viewer {
   }
 
   /**
-   * @param cursor after this message, the viewer has every stable event up to this cursor
+   * @param cursor the viewer's position in the event log after this message. It then has every event up to that position
    * @param texts a cache of encoded messages, shared by all viewers that receive these changes
    */
   sendChanges(changes: LogChanges, cursor: string, texts: SharedTexts = new Map()): void {
@@ -102,7 +102,7 @@ export class Viewer {
     this.#send(sseMessage('change', { events: [], jobs: [] }, `id: ${cursor}`));
   }
 
-  /** Tells the viewer that its data came from a different log, so it must reload everything and resume from `cursor`. */
+  /** Tells a viewer whose last cursor isn't valid in this event log to reload everything and resume from `cursor`. */
   sendReset(cursor: string): void {
     this.#send(sseMessage('reset', {}, `id: ${cursor}`));
     this.at = cursor;

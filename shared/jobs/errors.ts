@@ -70,7 +70,10 @@ export function isErrorCode(code: unknown): code is string {
  */
 export const RECORDED_CODE = Symbol.for('leasehold.v1.recordedCode');
 
-/** The property on a step's recorded error that lists the names of the original error's `PermanentError` subclasses. */
+/**
+ * A property on a step's recorded error. It lists the `PermanentError` subclasses that the original error was an instance of, by
+ * name, so that `instanceof` works on replay.
+ */
 export const RECORDED_CLASSES = Symbol.for('leasehold.v1.recordedClasses');
 
 /**
@@ -85,8 +88,8 @@ export class PermanentError extends ClassedError {
   readonly failureClass = 'permanent';
 
   /**
-   * Makes `instanceof` work for replayed errors, which are rebuilt from JSON and have only their class names. We don't have the
-   * app's subclass until the app uses it in `instanceof`, so the error's prototype is restored here.
+   * Makes `instanceof` work for replayed errors, which are rebuilt from JSON and have only their class names. This method also
+   * restores the error's prototype, because an `instanceof` check is our first access to the app's subclass.
    */
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (super[Symbol.hasInstance](value)) return true;

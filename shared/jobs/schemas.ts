@@ -54,8 +54,8 @@ export const WAIT_CAUSES = [
   'no_worker',
 ] as const;
 /**
- * A child is `duplicate` if another job already had its key or replaced it. This state is brief, because the child then takes on
- * the other job's state.
+ * A child is `duplicate` if it was deduplicated against another job with the same key, or was replaced by another job. Shortly
+ * afterward, the child takes on that other job's state.
  */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
@@ -102,7 +102,7 @@ const summaryFields = {
   run_at: instantText,
   attempt: count,
   max_attempts: count,
-  /** How many times a person retried the job or sent it back. Null once the job has finished. */
+  /** How many times a person retried the job or sent it back to its queue. Null once the job has finished. */
   manual_retries: count.nullable(),
   /** How many times the job has snoozed since it was added or last retried manually. Null unless the job is pending or running. */
   snoozes: count.nullable(),
@@ -312,11 +312,9 @@ const retryPreview = named(
       description:
         'is true if `onDead` was started when the job last died. A retry does not restore anything it undid',
     }),
-    runs_again: z
-      .array(z.string())
-      .meta({
-        description: 'lists the recorded steps that a retry without options would run again',
-      }),
+    runs_again: z.array(z.string()).meta({
+      description: 'lists the recorded steps that a retry without options would run again',
+    }),
     kept_errors: z
       .array(z.string())
       .meta({ description: 'lists the failed steps that would rethrow their stored error' }),
@@ -331,11 +329,9 @@ export const waitReason = named(
       description:
         'is `backlog` if workers are claiming other jobs, `busy` if they are running long jobs, `worker` if no worker has arrived yet, and `no_worker` after two minutes without one',
     }),
-    since: instantText
-      .optional()
-      .meta({
-        description: 'is the start of the period in which a job could have started but none did',
-      }),
+    since: instantText.optional().meta({
+      description: 'is the start of the period in which a job could have started but none did',
+    }),
     until: instantText
       .optional()
       .meta({ description: 'is when the rate limit lets the next job start' }),

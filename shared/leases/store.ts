@@ -215,13 +215,15 @@ export interface StepStore {
   /** Records that the handler has acted on these steps' errors. Returns false if the lease was lost. */
   keepErrors?(lease: LeaseArgs, names: readonly string[]): Promise<boolean>;
   /**
-   * Wakes the dispatcher so that it starts any undos that now need to run, and advances any wait lists that a race's losing
-   * branches were removed from.
+   * Wakes the dispatcher so that it starts any undos that now need to run. If a race's losing steps were waiting for a limit, the
+   * dispatcher also advances the work that was waiting behind them.
    */
   wakeDispatcher?(): void;
   /** Support for handler code that keeps running after its job is suspended (`shared/steps/late-code.ts`). */
   readonly lateCode?: {
-    /** The value of the `suspendGrace` option. */
+    /**
+     * How long the invocation stays alive after the job is suspended, in case the handler continues (the `suspendGrace` option).
+     */
     readonly graceMs: number;
     /** Keeps the invocation alive until the task finishes. The task doesn't occupy a slot. */
     keepAlive(task: Promise<unknown>): void;
@@ -281,8 +283,8 @@ export type StepWrite = { readonly name: string } & (
       readonly keep_undos?: boolean | undefined;
     })
   /**
-   * Stores a step's undo before the step runs. If `job` is undefined, it marks the step as a pivot instead. The result is the
-   * step's idempotency key.
+   * Stores a step's undo before the step runs. If `job` is undefined, it marks the step as a pivot (the saga's point of no
+   * return) instead. The result is the step's idempotency key.
    */
   | {
       readonly routine: 'begin_undo';
@@ -353,17 +355,23 @@ export type LoadedStep = StepRecord & {
   readonly count: number;
   /** True if the step is still backing off. Null if it has no backoff. */
   readonly backs_off?: boolean | null;
-  /** True if the step has no attempts left. If its state is `begun`, only its check still has to run. */
+  /**
+   * True if the step has no attempts left. If its outcome is unknown (state `begun`), its `check` callback still runs to find out
+   * whether it took effect.
+   */
   readonly is_used_up?: boolean | null;
   /**
-   * True if the job was retried and this step was kept only so that its check can run. In that case, the handler is expected to
-   * do new work before it reaches the step.
+   * True if the job was retried from an earlier step after a rollback, and this step's row was kept only so that its `check`
+   * callback can run. The handler is then expected to do new work before it reaches this step.
    */
   readonly is_redone?: boolean | null;
   readonly is_built_on?: boolean | null;
   /** The job type of the undo that is stored for this step, if any. */
   readonly undo_type?: string | null;
-  /** The job type of the step's undo if a pivot discarded that undo, or '' if the step is itself a completed pivot. */
+  /**
+   * The job type of the step's undo, if that undo was discarded when the saga passed a pivot (a point of no return). It is '' if
+   * the step is itself a completed pivot.
+   */
   readonly kept_type?: string | null;
 };
 

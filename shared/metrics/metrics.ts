@@ -22,7 +22,9 @@ interface MetricsPorts {
   readonly schema: SchemaGate;
 }
 
-/** Creates a metrics cache backed by a shared store. Use it in an object that is notified of every change. */
+/**
+ * Creates a metrics cache backed by a shared store. The cache has no maximum age, so its owner must be notified of every change.
+ */
 export function createStoredMetrics(ports: MetricsPorts, store: MetricsStore): MetricsCache {
   return new MetricsCache({ store, clock: ports.clock, read: () => readMetrics(ports) });
 }

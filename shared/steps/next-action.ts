@@ -46,17 +46,20 @@ export interface Situation {
   /** True if `branch-guard.ts` is blocking new work that the handler requested before it finished replaying its checkpoints. */
   readonly mayHaveDiverged: boolean;
   /**
-   * The status of the earliest result that a call is waiting for: `none` if there isn't one, or `next` if it can be delivered
-   * now. The other values say why an earlier result has to come first.
+   * Whether a step result can be delivered to the handler, given that results are delivered in commit order. `none` means that no
+   * call has a result to deliver, and `next` means that one can be delivered now. The other values say why an earlier result is
+   * holding it up.
    */
   readonly result:
     | 'none'
     | 'next'
-    /** A previous attempt checkpointed an earlier result, but the handler hasn't called that step yet. */
+    /**
+     * The result that must be delivered first was checkpointed by a previous attempt, and the handler hasn't called its step yet.
+     */
     | 'replay_gap'
-    /** An earlier result is missing, but it may arrive in the response to an in-flight write. */
+    /** We don't have the result that must be delivered first, but it may arrive in the response to an in-flight write. */
     | 'awaits_write'
-    /** An earlier result is missing and no write is in flight, so we have to fetch it. */
+    /** We don't have the result that must be delivered first, and no in-flight write could return it, so we have to fetch it. */
     | 'needs_fetch';
   /** What the handler appears to be doing outside of steps. */
   readonly handler:
@@ -72,7 +75,9 @@ export interface Situation {
 }
 
 export type Action =
-  /** Records which errors the handler has caught, so that a manual retry replays them. */
+  /**
+   * Records which step errors the handler has caught, so that a manual retry throws them again instead of rerunning those steps.
+   */
   | 'keep_errors'
   /** Settles one call with its result. */
   | 'deliver'
@@ -83,9 +88,15 @@ export type Action =
   /** Starts the work for all ready calls. */
   | 'begin'
   | 'await_change'
-  /** Waits for the handler to call the next checkpointed step. On timeout, we assume that a deploy removed the step. */
+  /**
+   * Waits for the replaying handler to reach the next step that an earlier attempt checkpointed. If it doesn't get there in time,
+   * we assume that a deploy removed the step.
+   */
   | 'await_replay'
-  /** Like `await_replay`, but a timeout fails the job with `branch_changed`. Used when a branch guard is active. */
+  /**
+   * Like `await_replay`, but a timeout fails the job with `branch_changed`. Used when the replay must take the same path as the
+   * earlier attempt (see `branch-guard.ts`).
+   */
   | 'await_strict_replay'
   /** Waits until the handler does something or the idle timeout expires. */
   | 'await_idle'
@@ -123,8 +134,8 @@ export function nextAction(situation: Situation): Action {
   if (phase === 'aborted') return running > 0 ? 'await_change' : 'end';
 
   const isBusy = ready + running > 0 || handler === 'busy';
-  // A deferred or blocked call may have lost a `Promise.race`, so wait out the idle timeout in case the handler continues without
-  // it.
+  // The handler may not need a step that failed or was left for the next attempt, because the step may have lost a
+  // `Promise.race`. So before ending the attempt, give the handler until the idle timeout to continue.
   const awaitOrEnd = handler === 'maybe_idle' ? 'await_idle' : 'end';
   if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : awaitOrEnd;
 

@@ -111,8 +111,8 @@ async function excludeWrites(
       resume();
     },
   };
-  // On the first try, continue even if the lease is gone. An earlier `finish` call may have completed the job without receiving
-  // the response.
+  // On the transaction's first try, continue even if the lease is gone. The reason may be that an earlier `finish` call completed
+  // the job, and we never got the response.
   const isLost = isRepeat && sent.kind === 'value' && held === undefined;
   if (!isLost && !held?.cancel_requested) return exclusion;
   exclusion.end();
@@ -126,8 +126,8 @@ export function leaseLost(): LeaseLost {
 }
 
 /**
- * Creates an error with the same code as the attempt's timeout. We can't rely on that timer, because it may fire late in a busy
- * process.
+ * Creates the error for an attempt that has run out of time, with the same code as the attempt's own timeout. We can't wait for
+ * that timeout, because its timer may fire late in a busy process.
  */
 function outOfTime(cause: unknown): TransientError {
   return new TransientError(

@@ -13,14 +13,14 @@ import type {
   RunBatch,
 } from '../handlers/context.ts';
 
-/** A single `runBatch` call. It starts once every one of its jobs has either joined or left. */
+/** A single `runBatch` call. It starts once each job's attempt has either called `join` to take part, or `leave` to drop out. */
 export interface BatchCall {
   /**
    * Adds a job to the batch, and waits until the job has an outcome or `runBatch` finishes. Then returns or throws, as `run`
    * would for this job.
    *
-   * @param signal the context's signal. It is passed separately, because reading `context.signal` counts as a read by the
-   *   handler
+   * @param signal the same signal as `context.signal`. It is passed separately, because accessing that property would make the
+   *   attempt think that the handler is watching for an abort
    */
   join(
     runBatch: RunBatch<unknown>,
@@ -44,9 +44,9 @@ interface OpenJob {
 
 /** @param stopping if this aborts before the batch starts, `runBatch` isn't called, and each job throws the abort reason */
 export function createBatchCall(jobIds: readonly string[], stopping?: AbortSignal): BatchCall {
-  /** The jobs that have neither joined nor left. */
+  /** The jobs that the batch is still waiting for, because their attempts haven't called `join` or `leave` yet. */
   const missing = new Set(jobIds);
-  /** The jobs that have joined, and have no outcome yet. */
+  /** The jobs that have joined the batch, but haven't succeeded or failed yet. */
   const open = new Map<string, OpenJob>();
   const succeeded = new Set<string>();
   const stop = new AbortController();
@@ -73,7 +73,8 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
       timeLeftMs,
       progress,
       get signal() {
-        // Mark each job's signal as read, so that its attempt knows that the handler may return early on an abort.
+        // An attempt tracks whether its handler accessed `context.signal`, because such a handler may return early on an abort.
+        // Access every job's signal here, so that using the batch's signal has the same effect.
         for (const job of jobs) void job.context.signal;
         return stop.signal;
       },

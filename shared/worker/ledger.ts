@@ -44,8 +44,8 @@ export interface LedgerOptions {
   readonly maxCalls?: number;
   readonly claimsUntil?: number;
   /**
-   * The counts of recovered jobs, shared by all workers in the process because a crash affects them all. By default, the worker
-   * keeps its own counts.
+   * Counts the claimed jobs that are being rerun after a crash. All workers in the process share these counts, because another
+   * crash would affect them all. By default, the worker keeps its own counts.
    */
   readonly recovered?: RecoveredJobs | undefined;
 }
@@ -83,7 +83,10 @@ export class Ledger {
   readonly #queues = new Map<string, Queue>();
   readonly #state;
   #claimsUntil: number;
-  /** The virtual time of the queue that was most recently claimed from. */
+  /**
+   * The `virtualTime` (a weighted count of claims) of the queue that we last claimed from. Idle queues catch up to it when they
+   * wake.
+   */
   #virtualTime = 0;
   #tripsMs: number[] = [];
 
@@ -115,11 +118,13 @@ export class Ledger {
       queue.polled = { at: this.#clock.now(), isLimited: hints.is_limited };
     }
     queue.wakes += 1;
-    // While this flag is set, `nextClaim` waits for pending reports. Clear it, or one slow report would block all queues.
+    // Clear `hasReturnedSlots`, because it makes `nextClaim` wait until finished jobs have been reported. Otherwise one slow
+    // report would block all queues.
     if (this.#state.mode === 'shared') this.#state.hasReturnedSlots = false;
     if (this.#state.due.includes(queue)) return;
     this.#state.due.push(queue);
-    // An idle queue rejoins at the current virtual time. Otherwise it would win every tie until it had caught up.
+    // Ties between queues go to the lowest virtual time, which grows with each claim. Bring an idle queue's value up to date, or
+    // that queue would win every tie until it had caught up.
     queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
     // Discard an idle queue's average run time, because its new jobs may be slower than the previous ones. Otherwise it could
     // prefetch too many jobs and crowd out other queues.
@@ -146,8 +151,8 @@ export class Ledger {
   }
 
   /**
-   * Returns how many slots handler calls may use. The remaining slots are reserved for claims in flight, which may return a job
-   * that is on its last attempt and can't wait.
+   * Returns how many slots handler calls may use. The rest are kept free for claims in flight, because a claim may return a job
+   * on its last attempt, and such a job must start immediately.
    */
   countUsableSlots(): number {
     const { slots, inFlight } = this.#state;
@@ -182,8 +187,8 @@ export class Ledger {
       state.hasReturnedSlots = state.due.length > 0;
     }
     queue.mayHaveRecovered = isShort && claim.recovered !== 'any';
-    // An empty claim may just mean that `maxConcurrency` was reached. Don't advance the queue's virtual time, so that it keeps
-    // its place in line.
+    // An empty claim may just mean that `maxConcurrency` was reached. Don't count the claim against the queue's fair share, so
+    // that the queue keeps its place in line.
     if (calls === 0 && state.mode === 'shared') return;
     this.#virtualTime = queue.virtualTime;
     queue.virtualTime += 1 / queue.weight;
@@ -205,7 +210,9 @@ export class Ledger {
       this.#claimsUntil = Math.min(this.#claimsUntil, this.#clock.now() + afterMs);
   }
 
-  /** Counts a job as waiting for its report, because its handler has finished or will never start. */
+  /**
+   * Counts one more job whose outcome still has to be reported. Call it when the job's handler has finished or will never start.
+   */
   beginReport(): void {
     this.#state.unreported += 1;
   }
@@ -234,8 +241,8 @@ export class Ledger {
     if (wasLimiting) this.wake(queue.name);
     if (job.recovered && (recovered[getKind(job)] -= 1) === 0)
       this.#wakeAll(({ mayHaveRecovered }) => mayHaveRecovered);
-    // The report freed a slot under `maxConcurrency`. Wake all queues that recently had due jobs so that they can compete for it,
-    // because a queue looks empty after its claim hits that limit.
+    // The report freed a slot under `maxConcurrency`. Wake all queues that recently had due jobs, so that they can compete for
+    // the slot. We may have mistaken them for empty when that limit made their claims return nothing.
     if (mode === 'shared')
       this.#wakeAll(({ polled }) => polled && polled.at > this.#clock.now() - SEEN_DUE_MS);
     return wasLimiting || mode === 'shared' || unreported > MAX_UNREPORTED;
@@ -259,8 +266,8 @@ export class Ledger {
   }
 
   /**
-   * Adds or removes a claim's reservation. We don't know what a claim in flight will return, so we assume the worst case: every
-   * call that it requested, including a recovered job if it allows them.
+   * Reserves capacity for a claim in flight, or frees it again. We don't know what the claim will return, so we assume that it
+   * gets everything it requested. If it accepts jobs that are recovering from a crash, we assume that it gets one of those too.
    */
   #reserve({ queue, calls, recovered }: Claim<Queue>, sign: 1 | -1): void {
     queue.calls += sign * calls;

@@ -1,8 +1,9 @@
 -- leasehold.error_fingerprint: computes the fingerprint that groups similar errors. It only runs on failures, so it adds no cost
 -- to successful jobs. Internal.
 --
--- If the error has a specific code and was thrown in a step, the fingerprint is the code, "@", and 8 hex digits that identify the
--- step's kind. If it was thrown outside a step, the result is null, and the code itself serves as the fingerprint.
+-- If the error has a specific code and was thrown in a step, the fingerprint is the code, "@", and 8 hex digits from a hash of
+-- the step's name with ids masked. If such an error was thrown outside a step, the result is null, and the code itself serves as
+-- the fingerprint.
 --
 -- Any other error gets a hash of 12 hex digits, so that leasehold.stats never contains message text. The hash covers the error's
 -- name, the app function that threw it, and normalised forms of its message, root cause and step name (p_step).
@@ -156,7 +157,8 @@ as $$
     regexp_replace(p_name collate "C", e'\\m((?![a-f]+[0-9])[a-z]{4,}(?:[A-Z][a-z]*)*)[0-9]+\\M', e'\\1*', 'g'),
     -- Mask URLs, email addresses, hosts and file names.
     e'[a-z]+://\\S*|[^ /:#_-]*(?:@[^ /:]*|\\.(?:com|net|org|io|jpe?g|png|pdf|docx?|xlsx?|csv|txt|zip|mov)\\M)'
-    -- Mask words that contain a digit, hex strings and the suffix in cus_NffrFeUf, along with the rest of a UUID or date.
+    -- Mask hex strings, words that contain a digit, and random suffixes (as in cus_NffrFeUf). If the match is the start of a UUID
+    -- or date, mask the rest of it too.
     || e'|(?:[^ /:#_-]*(?:[0-9]|[a-f]{8})|(?<=_)[a-z]*[A-Z]+[a-z]+[A-Z])[^ /:#_-]*(?:[_-]+(?:[^ /:#_-]*[0-9A-Z][^ /:#_-]*|(?:[a-f]{4})+\\M))*',
     '*', 'g'
   )

@@ -12,8 +12,8 @@ end
 $$;
 
 -- leasehold.has_progress: returns true if a job has partial work that its next attempt must continue. That means a finished step,
--- a wait, or a step that has a check or an undo and may have taken effect. Other steps don't count while they are only waiting
--- for a retry or a limit, because a job without steps wouldn't count as begun in that situation either. Internal.
+-- a wait, or a step with a `check` or `undo` option that may have taken effect. Any other step that is just waiting for a retry
+-- or a limit doesn't count, which matches how we treat a job without steps. Internal.
 create or replace function leasehold.has_progress(p_job_id uuid) returns boolean
 language sql
 stable

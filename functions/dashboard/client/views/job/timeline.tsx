@@ -328,7 +328,8 @@ export function StepNeeds({ job, step }: Props) {
         <OutcomeButtons job={job} />
       </div>
     ) : null;
-  // Stop asking about an uncertain step once its undo has been triggered, because the outcome is then recorded on the undo job.
+  // Stop asking whether the step took effect once its undo has been triggered, because the answer is then recorded on the undo
+  // job.
   const undo = job.undos.findLast((one) => one.step === name);
   const isUncertain =
     state === 'uncertain' && (!undo || undo.state === 'held' || undo.state === 'open');
