@@ -31,7 +31,10 @@ import { readAtMost } from './http/body.ts';
 import type { Jobs } from './app/jobs.ts';
 
 export interface WithJobs {
-  /** The result of `leasehold()`. If you pass it, jobs in the query list start automatically, and the list may include events. */
+  /**
+   * The result of `leasehold()`. If you pass it, the jobs that you add start automatically after the commit, and `queries` may
+   * also include events.
+   */
   readonly jobs?: Jobs;
   /** The Postgres schema that you passed to `leasehold migrate --schema`. Only needed if you omit `jobs`. Default: `leasehold`. */
   readonly schema?: string | undefined;

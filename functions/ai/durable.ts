@@ -33,20 +33,23 @@ export interface Durable {
    * Wraps a model so that each call is a step. Calls are numbered in order, so conversations that run in parallel each need their own
    * wrapped model with a `name`. Calls made inside a tool are part of that tool's step.
    *
-   * If a call fails before producing any output, for example with a 429, it is retried twice within the same attempt. The job
-   * itself is retried, repeating only that call, if the call keeps failing, if the answer is cut off, or if your handler throws
-   * right after the answer. The job dies with `model_rejected` after an error that a retry can't fix, such as a wrong API key,
-   * and with `request_changed` if the messages differ from an earlier attempt. You can catch these two errors only with
-   * `generateText`.
+   * Failures are handled as follows:
+   * - A call that fails before producing any output, for example with a 429, is retried twice within the same attempt.
+   * - The job is retried if the call keeps failing, the answer is cut off, or your handler throws right after the answer. Only
+   * that call is repeated.
+   * - The job dies with `model_rejected` after an error that a retry can't fix, such as a wrong API key, and with
+   * `request_changed` if the messages differ from an earlier attempt. You can catch these two errors only with `generateText`.
    *
    * @throws {LeaseholdError} `invalid_request` if another model already has the same `name`
    */
   model(model: LanguageModel, options?: DurableModelOptions): Model;
   /**
-   * Wraps tools so that each call is a step. Results must be JSON or use the types in `Stored`. If one result exceeds 1 MiB, or all
-   * together exceed 24 MiB, the model gets a truncated result. A call runs again after a crash, so pass `getStep(call).idempotencyKey`
-   * to the service that you call. A tool must not use steps itself, so give a sub-agent unwrapped tools. Preliminary results are passed
-   * on if `execute` itself is an `async function*`.
+   * Wraps tools so that each tool call is a step. A call that is interrupted by a crash runs again, so pass
+   * `getStep(call).idempotencyKey` to any service that the tool uses.
+   * - Results must be JSON or use the types in `Stored`.
+   * - If one result exceeds 1 MiB, or all together exceed 24 MiB, the model gets a truncated result.
+   * - A tool must not use steps itself, so give a sub-agent unwrapped tools.
+   * - Preliminary results are passed on if `execute` itself is an `async function*`.
    *
    * @throws {LeaseholdError} `invalid_request` if `ask` refers to an unknown tool
    */

@@ -295,7 +295,7 @@ export interface Limits {
    * @example await jobs.limits.set(plan.for('acme'), { concurrency: 10 }, { tx });
    */
   set(key: LimitUse, values: LimitValues, options?: TxOption): Promise<LimitStatus>;
-  /** Removes a key's overrides and clears its debt. It doesn't refill the burst or end a pause. */
+  /** Removes a key's overrides and clears its `debt` (units used beyond the burst). It doesn't refill the burst or end a pause. */
   reset(key: LimitUse, options?: TxOption): Promise<LimitStatus>;
   /** Returns a key's current values, and the number of jobs and steps that are running or waiting. */
   get(key: LimitUse): Promise<LimitStatus>;

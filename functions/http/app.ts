@@ -62,7 +62,7 @@ export function createApp(deps: HttpDeps, routes: readonly Route[] = ROUTES): Ap
       try {
         return await app.fetch(request, deps);
       } catch (thrown) {
-        // Hono rethrows values that are not an Error.
+        // Hono's error handler only receives `Error` objects, so handle any other thrown value here.
         return failureResponse(thrown, getRequestId(undefined, deps.ids), deps.log);
       }
     },

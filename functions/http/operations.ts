@@ -108,8 +108,8 @@ async function readInput(
   // Skip this check for calls made under a lease, because a worker's report must never be rejected for its content.
   if (!isUnderLease && context.get('bodyBytes')?.includes(ASTERISK)) rejectMasked(input);
   if (queueCheck === 'job') await requireJob(call, String(parts['id']));
-  // A caller could use the name of one of the app's own workers, so check that it may report on these jobs. Those worker names
-  // always contain a slash, so other callers can skip the check.
+  // An API caller could impersonate one of the app's own workers by using its name, so check that the caller may report on these
+  // jobs. Our workers' names always contain a slash, so names without one need no check.
   if (isUnderLease && access !== 'human' && call.actor.includes('/'))
     for (const { id } of (input as { reports?: { id: string }[] }).reports ?? [parts])
       await requireReportable(call, String(id));

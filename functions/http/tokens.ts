@@ -57,7 +57,7 @@ const appsClaim = z.union([z.literal('all'), z.array(z.string())]).default('all'
 /**
  * Checks that a JWT was signed with the deployment's secret and is valid for this app.
  *
- * @param letsSleep see `isOwnAppId`
+ * @param letsSleep true to accept a matching cached app id, so that the check doesn't wake the database (see `isOwnAppId`)
  */
 export async function verifyToken(
   token: string,

@@ -136,8 +136,8 @@ function advise(queue: string, url: string, status: number | undefined): string 
 }
 
 /**
- * Checks that the app received our environment variables, by trying the dev token as soon as the app responds. Asking the app
- * directly detects any tool that filters variables, even if it does so in-process. Never rejects.
+ * Checks that the app received the environment variables from `leasehold dev`, by testing whether it accepts the dev token once
+ * it is up. We ask the app itself, because some tools filter variables inside the app's process. Never rejects.
  */
 export async function checkVariables(options: WatchOptions, ended: AbortSignal): Promise<void> {
   const { url, print } = options;

@@ -76,7 +76,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
     platform.waitUntil(starting.catch((error: unknown) => logFailure(deps, error)));
   }
 
-  // Schedule a poll for the end of that wait, because nothing else triggers a poll while all slots are busy.
+  // Poll again when the alert job will have waited `SLOT_WAIT_MS`, because nothing else triggers a poll while all slots are busy.
   const pushAt = waiting ? Math.max(now - waitedMs, state.pushedAt) + SLOT_WAIT_MS : Infinity;
 
   const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
@@ -105,7 +105,8 @@ async function check(deps: DispatchDeps, state: { nextAt: number }, poolFullMs =
   try {
     const found = await readProblems(sql);
     const report = { ...found, problems: [...found.problems] };
-    // Report the exhausted pool explicitly. The app can't enqueue jobs either, so the database may have no backlog to detect.
+    // Add a problem for the exhausted connection pool. The check could otherwise miss it, because an app without connections
+    // can't enqueue jobs, so no backlog builds up.
     if (poolFullMs > 0) {
       const since = new Date(Date.parse(found.at) - poolFullMs).toISOString();
       report.problems.push({

@@ -145,7 +145,8 @@ export const STEP_API = {
       const outcome: Resolution = await callValue(call.sql, 'resolve_step', args);
       switch (outcome) {
         case 'resolved':
-          // Wake the dispatcher, because this step may be a pivot whose outcome a rollback was waiting for.
+          // Wake the dispatcher, because a rollback may have been waiting to learn whether this step took effect. That happens if
+          // the step is a pivot (a point of no return).
           return { body: step, changed: { dispatch: true } };
         case 'running':
           throw new LeaseholdError('job_running', 'The worker may still report this step itself.');
@@ -166,7 +167,8 @@ export async function getVisibleJob(call: CallContext, jobId: string): Promise<J
   const job = (await readTogether(call, 'get_job', { job_id: jobId, explain: true })) as Job | null;
   if (job === null || call.onlyQueues === undefined) return job ?? undefined;
   if (!allowsQueue(call, job.queue)) return undefined;
-  // Filter the jobs that hold the limit too. Limits are shared, so those jobs may be in queues that the caller can't access.
+  // `holders` lists the jobs that are using the limit this job is waiting for. Limits span queues, so hide any holders that the
+  // caller can't access.
   if (job.line) job.line.holders = [...(await allowedJobs(call, job.line.holders))];
   for (const step of job.steps) {
     if (step.kind !== 'join' || step.result_json === null) continue;

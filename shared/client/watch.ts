@@ -9,7 +9,10 @@ import type { WatchToken } from '../output/tokens.ts';
 export interface WatchedJob<Result = unknown> {
   /** The job's state. No updates follow `succeeded`, `cancelled` or `dead`. */
   readonly state: WatchUpdate['state'];
-  /** What the job is waiting for, if it's pending: for example `question`, `signal`, `sleep`, or `time` before a retry. */
+  /**
+   * What the job is waiting for, if it's pending. Examples are `question`, `signal`, `sleep` and `time` (the delay before a
+   * retry).
+   */
   readonly waitingFor: WatchUpdate['waiting_for'];
   /** The most recent value passed to `ctx.progress`. */
   readonly progress: JobProgress | null;

@@ -31,7 +31,7 @@ export const LEFT_OPEN =
 export type RoutineName = keyof Routines;
 /** A routine's arguments, keyed by their SQL names without the `p_` prefix. */
 export type Args<Name extends RoutineName> = Readonly<Routines[Name]['args']>;
-/** A routine's result columns. They are all nullable, because the catalogue doesn't record which ones can be null. */
+/** A routine's result columns. They are all nullable, because Postgres doesn't record which ones can be null. */
 export type Columns<Name extends RoutineName> = {
   readonly [Column in keyof Routines[Name]['row']]: Routines[Name]['row'][Column] | null;
 };
@@ -43,7 +43,7 @@ const PARSED: Partial<Record<RoutineName, readonly RegExpExecArray[]>> = {};
  * Calls a routine with named arguments in a separate transaction, and returns its rows. An `undefined` argument uses the
  * routine's default. If the routine returns a scalar, the result has a single column named after the routine.
  *
- * A caller can narrow the row type by annotating the result. The compiler checks the annotation against the catalogue's types.
+ * A caller can narrow the row type by annotating the result. The compiler checks the annotation against the generated types.
  *
  * @throws {LeaseholdError} the same errors as `Sql`
  * @example const [row] = await callSql(sql, 'release', { job_id, owner, fencing_token });
@@ -55,7 +55,8 @@ export function callSql<
   const named: string[] = [];
   const values: SqlValue[] = [];
   const parameters = (PARSED[name] ??= [...PARAMETERS[name].matchAll(/(\w+)(\*?)/g)]);
-  // Only names from the catalogue are interpolated into the SQL. Their order is fixed, so drivers can prepare the statement.
+  // Only names from the generated `routines.ts` are interpolated into the SQL. Their order is fixed, so drivers can prepare the
+  // statement.
   for (const [, parameter = '', isJson = ''] of parameters) {
     const value = (args as Readonly<Record<string, unknown>>)[parameter];
     if (value === undefined) continue;
@@ -92,7 +93,7 @@ export async function callValue<Name extends RoutineName, Result extends Value<N
   return Object.values(await callRow(sql, name, args, options))[0] as Result;
 }
 
-/** Wraps `sql` for use by a lease holder, by setting `isUnderLease` on every query. */
+/** Wraps `sql` so that every query may use a spare connection if the pool is exhausted (see `isUnderLease`). */
 export function underLease(sql: Sql): Sql {
   return {
     query: (text, values, options) => sql.query(text, values, { ...options, isUnderLease: true }),
@@ -120,7 +121,7 @@ export async function queryClaim<Rows>(
       return await claim();
     } catch (error) {
       if (recoveries >= MAX_CLAIM_RECOVERIES || !isCausedByARow(error)) throw error;
-      // Retry even if this finds nothing, because a concurrent claim may have already quarantined the same job.
+      // Retry the claim even if no broken job is found, because a concurrent claim may have already quarantined the job.
       await callSql(sql, 'quarantine_broken', { queue }, options);
     }
   }

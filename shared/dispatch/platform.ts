@@ -62,26 +62,27 @@ export interface Platform {
    */
   launch(tasks: readonly Task[]): Promise<void>;
   /**
-   * Schedules a call to `wake` at `time`, in milliseconds on the local clock. The timer is allowed to fire earlier and then
-   * discard this request, because the dispatcher always schedules its next wake-up.
+   * Schedules a call to `wake` at `time`, in milliseconds on the local clock. The timer only has to remember the earliest
+   * requested time, because the dispatcher schedules its next wake-up whenever it runs.
    *
-   * @param keep true if the timer must keep this request even if it fires earlier. Used for a lease that a poll can't see yet
+   * @param keep true if the timer must remember this time even after an earlier wake-up. Used for the expiry of a lease that the
+   * dispatcher can't see in the database yet
    * @throws {Error} if it isn't certain that the timer was set
    */
   wakeAt(time: number, keep?: boolean): Promise<void>;
   /**
-   * Set this only if the host's timer is coarse. If the requested time is within this many milliseconds, `wakeAt` immediately
-   * starts a dispatcher, which becomes the leader and waits until that time. Leave it undefined if the timer is exact and runs
-   * one dispatcher at a time.
+   * Set this only if the host's timer is too coarse for short delays. For a delay of up to this many milliseconds, `wakeAt`
+   * immediately starts a dispatcher, which takes over dispatching and waits out the delay itself. Leave this undefined if the
+   * timer is exact and runs one dispatcher at a time.
    */
   readonly leaderWaitMs?: number;
   /** The host's cron runs a tick at least this often, even if the timer fails. Undefined if the host has no cron. */
   readonly sweepMs?: number | undefined;
-  /** Called after `wakeAt` fails, to have a backup retry `wakeAt` until it succeeds. Only for hosts with an exact timer. */
+  /** Asks a backup timer to keep trying to set the main timer. Called after `wakeAt` fails. Only for hosts with an exact timer. */
   readonly wakeByBackup?: () => Promise<unknown>;
   /**
-   * Maximum number of workers that may each invoke a dispatcher when they finish. If more workers are running, the current
-   * dispatcher keeps polling for free slots instead. Default: no limit.
+   * A worker normally invokes a dispatcher when it finishes, so that its slot is refilled. If more than this many workers are
+   * running, the current dispatcher keeps polling for free slots instead. Default: no limit.
    */
   readonly maxWakingWorkers?: number;
   /**
@@ -117,8 +118,8 @@ export interface Platform {
    */
   readonly detach?: <Value>(run: () => Value) => Value;
   /**
-   * Determines how long this code version is considered to be running after a tick. The default assumes a serverless function
-   * that ticks every minute.
+   * Each tick tells the database that this code version is running, and `declarer` says how long that report is valid. The
+   * default assumes a serverless function that ticks every minute.
    */
   readonly declarer?: Declarer;
   /** The live feed that delivers the event log to dashboard viewers. */
@@ -131,8 +132,8 @@ export interface Platform {
   /** True if the host buffers the whole response instead of streaming it. */
   readonly buffersResponses?: boolean;
   /**
-   * A metrics source that all processes share, and that the feed notifies of changes. By default, each process caches its own
-   * metrics.
+   * A metrics cache that all processes share. The live feed tells it when something changes. By default, each process caches its
+   * own metrics.
    */
   readonly metrics?: MetricsSource;
   /** Rate-limits requests per caller. Undefined if the host has no shared counter. */
@@ -143,7 +144,7 @@ export interface Platform {
 export interface Slots {
   /** Minimum delay after a poll, as a multiple of the poll's duration excluding network latency. */
   readonly pauseFactor: number;
-  /** Returns how many pokes a queue needs for the given number of handler calls. */
+  /** Returns how many pokes (requests to start a worker) to send for new jobs that need `calls` handler calls. */
   countPokes(calls: number): number;
   /** Returns the subset of `wanted` that a producer may send now. The remaining work is left to the dispatcher. */
   admitPokes(deps: Pick<DispatchDeps, 'clock' | 'sent'>, wanted: Task[]): Task[];
@@ -153,13 +154,13 @@ export interface Slots {
   plan(deps: DispatchDeps, queues: readonly DueQueue[], poll: PollFacts): LaunchPlan;
 }
 
-/** The tasks that a dispatcher pass will launch, and when the dispatcher must poll again. */
+/** The dispatcher's plan after a poll: which workers to start, and when to poll again. */
 export interface LaunchPlan {
-  /** True if workers are starting, in which case the next pass should run soon. */
+  /** True if workers are starting, in which case the dispatcher should poll again soon. */
   readonly isBusy: boolean;
-  /** When the backoff for stalled launches ends, in milliseconds on the local clock. */
+  /** When to try again if the workers that we invoked never started, in milliseconds on the local clock. */
   readonly retryAt: number;
-  /** Records the launches, and returns the tasks that the dispatcher must send. */
+  /** Records that the planned workers are starting, and returns the tasks that the dispatcher must send to start them. */
   start(): Promise<Task[]>;
 }
 
@@ -169,7 +170,7 @@ type QueueTime = 'oldest_due_at' | 'launching_until' | 'overdue_since';
 export type DueQueue = Omit<Routines['due_queues']['row'], QueueTime> &
   Readonly<Record<QueueTime, Date | null>>;
 
-/** The parts of a poll result that are used to plan launches and check for alerts. */
+/** The parts of a poll result that are used to decide which workers to start, and to check for alerts. */
 export interface PollFacts {
   readonly queues: readonly DueQueue[];
   /** The current time on the database's clock. */
@@ -177,7 +178,7 @@ export interface PollFacts {
   /** Changes when the event log grows. */
   readonly log_end?: string | null;
   readonly outbox_at?: Date | null;
-  /** Changes when a relay claims events. */
+  /** A value that changes whenever the outbox relay claims events. */
   readonly outbox_claims?: string;
   readonly is_schedule_due?: boolean;
 }
@@ -221,14 +222,20 @@ export interface Outage {
   /** The time of the last failure, and a human-readable explanation of it. */
   failedAt: number;
   cause: string;
-  /** The number of 30-second rounds that had a failure, and when the last round began. */
+  /** How many 30-second periods have had a failure, and when the latest period began. */
   rounds: number;
   roundAt: number;
-  /** The `PROOF` level that a successful statement must reach to count as a sign of recovery (`shared/alerts/outage.ts`). */
+  /**
+   * The kind of statement that must succeed to show that the database has recovered: any statement, a write, or one that stores
+   * jobs. See `PROOF` in `shared/alerts/outage.ts`.
+   */
   proof: number;
-  /** True if a statement at the required `proof` level has succeeded since the last failure. */
+  /** True if the kind of statement that `proof` requires has succeeded since the last failure. */
   hasSucceeded?: boolean;
-  /** True if the failures have lasted long enough to raise an alert, and there has been no sign of recovery since the last one. */
+  /**
+   * True if the failures have lasted long enough to raise an alert, and there has been no sign of recovery since the last
+   * failure.
+   */
   isFailing?: boolean;
   /** The most recent call to `onAlert`. */
   sent?: { id: string; status: string; at: number; isDelivered: boolean };
@@ -241,7 +248,7 @@ export interface Outage {
 export interface DispatchState {
   tick:
     | { readonly state: 'due' }
-    /** A tick ran recently, so wake-ups before `until` only dispatch due work. */
+    /** A tick ran recently. If the dispatcher wakes before `until`, it skips the tick and only starts due work. */
     | { readonly state: 'done'; readonly until: number }
     /**
      * A deploy is in progress. Another code version may have stopped by `recheckAt`, so a tick must run then even if no jobs are
@@ -251,7 +258,7 @@ export interface DispatchState {
     /** Ticks started failing at `since`. The next retry is due at `until`. */
     | { readonly state: 'failed'; readonly until: number; readonly since: number };
   activity: Activity;
-  /** The most recent launches for each queue that has work, keyed by queue name. */
+  /** The last batch of workers invoked for each queue that has work, keyed by queue name. */
   launched: ReadonlyMap<string, Launched>;
   relay: Launched | undefined;
 }
@@ -269,22 +276,22 @@ export function createDispatchState(): Pick<DispatchDeps, 'dispatcher' | 'sent'>
   };
 }
 
-/** The most recent batch of launches for a queue or for the outbox relay. */
+/** The last batch of workers that the dispatcher invoked for a queue or for the outbox relay. */
 export interface Launched {
   readonly at: number;
   readonly count: number;
   /**
-   * `seen` is a fingerprint of the poll before these launches. `since` is the time of the first launch with that fingerprint,
-   * which shows how long launches have had no effect.
+   * `seen` is a fingerprint of the poll result that led to this batch, and `since` is when we first invoked workers for that
+   * fingerprint. If the fingerprint stays the same, the workers have made no progress since then.
    */
   readonly seen: string;
   readonly since: number;
 }
 
-/** How busy a pass found the system to be. The values are explained at the top of `dispatcher.ts`. */
+/** How busy the system was at the dispatcher's last poll. The values are explained at the top of `dispatcher.ts`. */
 export type Load = 'idle' | 'maintenance' | 'backlog';
 
-/** The activity observed by the last pass, which determines the delay before the next pass. */
+/** The activity that the dispatcher saw in its last poll, which determines the delay before the next poll. */
 export interface Activity {
   readonly load: Load;
   readonly logEnd?: string | null;
@@ -298,8 +305,8 @@ export interface Activity {
 /** The wake-ups that this process sent recently, tracked to avoid resending them for every job. This state is safe to lose. */
 export interface SentHints {
   /**
-   * The poked workers that count against `MAX_POKED_WORKERS`, each with an expiry time. `isRunning` is set if the worker is
-   * running in this process.
+   * The workers that this process started directly after a commit. Each counts against `MAX_POKED_WORKERS` until its entry
+   * expires. `isRunning` is set if the worker is running in this process.
    */
   pokes: { until: number; isRunning?: true }[];
   /** The times of the crash-recovery wake-ups that the timer has confirmed. */
@@ -311,8 +318,8 @@ export interface Declarer {
   /** Identifies the process. By default, all serverless functions share one name, because they can't report when they stop. */
   readonly process?: string;
   /**
-   * How long the process is considered to be running without reporting again, or null if it is stopping now. Defaults to 0, which
-   * lets the next code version replace it immediately.
+   * How long the database should assume that this process is still running, or null if the process is stopping now. Defaults to
+   * 0, which lets the next code version take over immediately.
    */
   readonly seconds?: number | null;
 }
@@ -329,8 +336,8 @@ export interface Declared extends KeyScope {
   /** The queue settings that are copied to a job when it is enqueued, keyed by queue name. */
   readonly forJobs?: ReadonlyMap<string | undefined, object>;
   /**
-   * Ensures that the declarations are stored, and then runs the claim. This way, the declared limits apply from the very first
-   * job, even after a database reset.
+   * Ensures that the schedules and limits declared in the app's code are stored, and then runs the claim. This way, the limits
+   * apply from the very first job, even after a database reset.
    *
    * @param claimer its `wake` callback is called if storing the declarations created work for the dispatcher
    * @param claim receives the value to pass as `declared` to `leasehold.claim_as_app`

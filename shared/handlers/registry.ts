@@ -55,9 +55,9 @@ export interface RegisteredJob extends JobDefinition {
 }
 
 /**
- * Returns how many seconds an invocation must have left to start this job. A capped timeout is nearly as long as a whole
- * invocation, so we only require half of it. Otherwise the job could never start after a slow startup, or in an invocation that
- * ran the dispatcher first.
+ * Returns how many seconds an invocation must have left to start this job, which is normally the job's timeout. If the timeout
+ * was lowered to the platform's limit, it is nearly a whole invocation, so we only require half of it. Otherwise the job could
+ * never start after a slow startup, or in an invocation that ran the dispatcher first.
  */
 export function getNeededSeconds({ timeout, isCapped }: RegisteredJob): number | undefined {
   const seconds = toSeconds(timeout);

@@ -38,7 +38,10 @@ import type { SharedTexts } from './viewers.ts';
 const MAX_STREAM_MS = 5 * 60 * 1000;
 /** The minimum interval between log reads, no matter how many changes there are. */
 const FEED_GAP_MS = 200;
-/** Backoff bounds for polling early events, which don't get a cursor until all older transactions have ended. */
+/**
+ * The minimum and maximum polling interval while events are waiting for a cursor. An event doesn't get its cursor until all older
+ * transactions have ended.
+ */
 const MIN_EARLY_POLL_MS = 250;
 const MAX_EARLY_POLL_MS = 30 * 1000;
 /** The maximum backoff after a failed read. */
@@ -133,9 +136,12 @@ async function sendBatch(sql: Sql, viewer: Viewer, reset = viewer.isLost): Promi
 
 /** A reader's position in the event log. */
 export interface LogPosition {
-  /** The cursor of the last stable event that was read. */
+  /** The latest event cursor that the reader has received. */
   readonly cursor: string;
-  /** A database snapshot. Early events (those without a cursor) that are visible in it have already been returned. */
+  /**
+   * The database snapshot of the last read. The next read uses it to skip events that were already returned but still have no
+   * cursor.
+   */
   readonly seen: string;
 }
 
@@ -240,8 +246,8 @@ export class FeedHub implements LiveFeed {
       endReason: endsAt < boundAt ? 'token' : 'time',
       onGone: (gone) => this.#forget(gone),
     });
-    // If anything may have changed since the last viewer left, discard the old position and look up the end of the log. We don't
-    // do this unconditionally, because a single viewer reconnecting every few minutes would keep the database awake.
+    // If anything may have changed since the last viewer left, discard the old position and look up the end of the log. Otherwise
+    // skip that query, so that a single viewer reconnecting every few minutes doesn't keep the database awake.
     if (this.#viewers.size === 0 && (this.#isBehind || this.polls)) {
       this.#position = undefined;
       this.#isBehind = false;
@@ -419,7 +425,10 @@ export class FeedHub implements LiveFeed {
   }
 }
 
-/** Backs off exponentially, so that an hour-long transaction doesn't cause an hour of rapid polling. */
+/**
+ * Returns the polling delay while an open transaction is keeping events from getting their cursors. The delay grows
+ * exponentially, so that an hour-long transaction doesn't cause an hour of rapid polling.
+ */
 function earlyPollMs(polls: number): number {
   return Math.min(MIN_EARLY_POLL_MS * 2 ** Math.min(polls - 1, 20), MAX_EARLY_POLL_MS);
 }
@@ -463,15 +472,16 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
     }
     const order = compareCursors(at, now.cursor);
     const missed = order < 0 ? now.recent.after(at) : [];
-    // If the viewer's cursor is ahead of the feed, either notifications were lost or the cursor is from another database, so we
-    // have to query the database. Once we start, keep reading until the last page, because events without a cursor come last.
+    // A viewer whose cursor is ahead of the feed isn't caught up until we have checked the database, because either the feed
+    // missed a notification or the cursor is from another database. A viewer that is reading from the database isn't caught up
+    // until the last page, because events without a cursor come last.
     const isCaughtUp = last === undefined ? order <= 0 : !last.more;
     if (missed !== undefined && isCaughtUp) {
       for (const page of missed) viewer.sendChanges(page, page.cursor);
       viewer.at = laterCursor(at, now.cursor);
       for (const early of now.recent.early()) {
-        // Stop when the buffer fills up, since these events will be resent once they have cursors. Overfilling it would
-        // disconnect a slow viewer, which would then hit the same backlog on every reconnect.
+        // Stop when the viewer's buffer is full. Otherwise a slow viewer would be disconnected, and would hit the same backlog on
+        // every reconnect. Nothing is lost, because these events are sent again once they have cursors.
         if (!viewer.hasRoom) break;
         viewer.sendChanges(early, viewer.at);
       }
@@ -481,11 +491,12 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
       return;
     }
     try {
-      // Early events take up room in a page but don't advance the cursor, so pass `seen` to skip the ones already sent.
+      // Pass `seen` to skip the events that we already sent but that have no cursor yet. Otherwise every page would repeat them.
       const from: StartPosition = last?.more ? { cursor: at, seen: last.seen } : { cursor: at };
       const page = await source.page(from);
       last = page;
-      // This page was read after `now`, so if it is the last page, the viewer has everything up to `now.cursor`.
+      // The feed had already reached `now.cursor` when we read this page. So if this is the last page, the viewer has every event
+      // up to that cursor.
       const cursor = page.more ? page.cursor : laterCursor(page.cursor, now.cursor);
       viewer.sendChanges({ events: page.events.filter(isAfter(at)), jobs: page.jobs }, cursor);
     } catch (error) {
@@ -497,7 +508,7 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
 }
 
 interface CachedChanges extends LogChanges {
-  /** All stable events up to this cursor are in this page or an earlier one. */
+  /** Every event with a cursor up to this one is in this page or an earlier page. */
   readonly cursor: string;
 }
 
@@ -505,13 +516,13 @@ interface CachedChanges extends LogChanges {
  * Caches the feed's most recent pages, so that reconnecting viewers can catch up without a database query.
  */
 export class RecentChanges {
-  /** All stable events after this cursor are cached. */
+  /** The cache has every event whose cursor is after this one. */
   #from: string;
   readonly #pages: CachedChanges[] = [];
   #events = 0;
   /**
-   * The newest events that don't have a cursor yet, capped at the same number as stable events. Evicting them is safe, because
-   * they are read again once they have cursors.
+   * The newest events that don't have a cursor yet, up to `MAX_RECENT_EVENTS`. Evicting these events is safe, because the feed
+   * reads them again once they have cursors.
    */
   #early: LogChanges[] = [];
 
@@ -552,8 +563,8 @@ export class RecentChanges {
 }
 
 /**
- * Filters a page down to the events that still have no cursor, and their jobs. Other jobs can be dropped, because the page that
- * delivered their events' cursors has a newer version of them.
+ * Filters a page down to the events that still have no cursor, and their jobs. The remaining events arrived again in a later
+ * page, along with a newer state of their jobs, so these copies aren't needed.
  */
 function onlyEarly({ events, jobs }: LogChanges, stable: ReadonlySet<string>): LogChanges {
   const left = events.filter(({ cursor, id }) => cursor === null && !stable.has(id));
@@ -562,8 +573,8 @@ function onlyEarly({ events, jobs }: LogChanges, stable: ReadonlySet<string>): L
 }
 
 /**
- * Keeps only the newest early events, to limit memory use. An hour-long transaction would otherwise leave an hour's worth of
- * events in the cache, all waiting for cursors.
+ * Evicts the oldest events that are still waiting for a cursor, to limit memory use. No event gets a cursor until all older
+ * transactions have ended, so an hour-long transaction would otherwise leave an hour's worth of events in the cache.
  */
 function newestEarly(pages: readonly LogChanges[]): LogChanges[] {
   let events = 0;

@@ -54,9 +54,9 @@ export interface DefinedOptions<Payload> {
    */
   readonly fairShare?: (payload: Payload) => string;
   /**
-   * The limits from `defineLimit` that apply to this job: `api`, a list that is acquired all at once, or a function such as
-   * `({ tenant }) => plan.for(tenant)`. If a limit is used up, the job waits without spending an attempt. During a sleep or another
-   * wait, the job doesn't count towards a concurrency limit, and resuming doesn't count towards a rate.
+   * The limits from `defineLimit` that apply to this job. Pass one limit, a list of limits to acquire together, or a function
+   * such as `({ tenant }) => plan.for(tenant)`. If a limit is used up, the job waits without spending an attempt. During a sleep
+   * or another wait, the job doesn't count towards a concurrency limit, and resuming doesn't count towards a rate limit.
    */
   readonly limit?: LimitUses | ((payload: Payload) => LimitUses | undefined);
   /** Cancels the job when one of these events is published with a matching key. `key` computes the key from the job's payload. Up to 20 events. */

@@ -73,8 +73,9 @@ export function parseRef(given: unknown): Ref {
 /** Uses the app's job definitions to decide where a unique key applies. */
 export interface KeyScope {
   /**
-   * Returns the app's name if the app's code assigns the job's type to the job's queue. The database then also checks the unique
-   * key in the queue that the type used before. Returns undefined if the job has no unique key.
+   * Returns the app's name if the job has a unique key and is in the queue that the app defines for its type. Given that name,
+   * the database also looks for the key in the type's previous queue, so that moving a type to another queue doesn't allow
+   * duplicates. Returns undefined if the job has no unique key.
    */
   getApp?(job: Partial<Key>): string | undefined;
 }
@@ -85,8 +86,8 @@ export interface KeyPorts {
 }
 
 /**
- * Resolves a reference to job ids, newest first. A key matches two jobs while a replacement is waiting for a job that has already
- * started.
+ * Resolves a reference to job ids, newest first. A key can match two jobs: one that has already started, and a newer one that is
+ * waiting to replace it.
  */
 export async function findIds({ sql, declared }: KeyPorts, ref: Ref): Promise<string[]> {
   if (typeof ref === 'string') return isUuid(ref) ? [ref.toLowerCase()] : [];

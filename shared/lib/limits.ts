@@ -75,7 +75,10 @@ export const MAX_JOB_HEADERS_BYTES = 8 * 1024;
 
 export const MAX_SCHEMA_VERSION = 1_000_000;
 
-/** A worker stops this long before its lease expires. For short leases, the margin is capped at a tenth of the lease. */
+/**
+ * A worker that can't renew a job's lease stops the job this long before the lease expires. For short leases, the margin is
+ * capped at a tenth of the lease.
+ */
 export const LEASE_MARGIN_MS = 1000;
 /** Delay before retrying a heartbeat or report that got no response. */
 export const REPORT_RETRY_MS = 1000;
@@ -105,7 +108,10 @@ export const TIMER_GAP_MS = 50;
 export const MAX_TICK_MS = 5 * 60 * 1000;
 /** Initial backoff after a failed tick. It increases with each consecutive failure. */
 export const FAILED_TICK_MS = 2000;
-/** The dispatcher's maximum retry delay after any failure. Even if the timer fires 70 s late, it retries within two minutes. */
+/**
+ * The dispatcher's maximum retry delay after any failure. It is low enough that the retry happens within two minutes, even if the
+ * host's timer fires 70 s late.
+ */
 export const MAX_RETRY_MS = 40_000;
 export const MAX_SAFETY_SWEEP_MINUTES = 7 * 24 * 60;
 /** Minimum polling interval while work is due. The interval increases as long as nothing changes. */
@@ -224,7 +230,7 @@ export const STREAM_LINGER_MS = 15 * 1000;
 /** Viewers reconnect after a random delay in this range, to avoid a thundering herd. */
 export const MIN_RECONNECT_MS = 500;
 export const MAX_RECONNECT_MS = 3000;
-/** Maximum events per live feed read. The limit applies separately to events with and without a cursor. */
+/** Maximum events per live feed read. A read can also return this many events that don't have a cursor yet. */
 export const MAX_FEED_EVENTS = 200;
 /** How often the live feed polls while it has viewers, on platforms without change notifications. */
 export const FEED_PACE_MS = 2000;

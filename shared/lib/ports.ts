@@ -53,14 +53,17 @@ export interface SqlOptions {
    * @internal Lets the statement use a spare connection if the pool is exhausted, because a long wait would cost a job its lease.
    */
   readonly isUnderLease?: boolean;
-  /** @internal Checked before every attempt, including the first. Used on hosts that limit the number of outgoing requests. */
+  /**
+   * @internal Checked before the statement is sent, and before each retry. Used on hosts that limit the number of outgoing
+   * requests.
+   */
   readonly breaker?: CircuitBreaker;
 }
 
 export interface CircuitBreaker {
-  /** Waits until an attempt may be sent. Rejects if the signal aborts. */
+  /** Waits until a statement may be sent to the database. Rejects if the signal aborts. */
   admit(signal?: AbortSignal): Promise<void>;
-  /** Records an attempt's outcome. */
+  /** Records whether the database was up when a statement was sent. */
   record(isDatabaseUp: boolean): void;
 }
 

@@ -11,8 +11,8 @@ import type { LateCodeInput } from './late-code.ts';
 
 export class IdleTimer {
   /**
-   * Whether to wait for the handler when it hasn't yet called the next checkpointed step (a "replay gap"). If that wait times
-   * out, we assume that a deploy removed the step, and stop waiting at gaps for the rest of the attempt.
+   * Whether to give a replaying handler time to call the next checkpointed step. If the handler ever takes too long, we assume
+   * that a deploy removed the step, and set this to false for the rest of the attempt.
    */
   expectsReplay = true;
   /** How much of the idle timeout has elapsed. Any activity resets this to zero. */
@@ -75,16 +75,17 @@ export class IdleTimer {
   }
 
   /**
-   * Returns how long to wait for the handler to reach its next checkpointed step. This includes `suspendGrace`, because slow code
-   * had that much time to finish in the original run.
+   * Returns how long to wait for the handler to reach its next checkpointed step. This includes `suspendGrace`, because the code
+   * between steps may have taken that long in the original run.
    */
   #getReplayMs(): number {
     return this.getTimeoutMs(MIN_IDLE_MS + (this.#input.store.lateCode?.graceMs ?? 0));
   }
 
   /**
-   * Returns the idle timeout, which is at least as long as the timeout stored after an earlier `handler_late` warning. It is
-   * capped at half the attempt's remaining time, so that idling never makes the job time out.
+   * Returns how long to wait for an idle handler. This is `atLeastMs`, unless an earlier attempt gave up too soon
+   * (`handler_late`) and stored a longer timeout. The result is capped at half the attempt's remaining time, so that waiting
+   * never makes the job time out.
    */
   getTimeoutMs(atLeastMs: number): number {
     const { clock, deadlineAt } = this.#input;

@@ -68,7 +68,7 @@ export class WrapUp {
   async run(handled: Handled): Promise<ReportResult> {
     const { clock, timer, log, job, lease, store, complete, getUntil, stopping } = this.#input;
     const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
-    // A handler that hangs or returns on an abort doesn't throw an error, so pass `onError` the reason that we stopped it.
+    // If we aborted the handler and it hung or returned instead of throwing, pass the abort reason to `onError`.
     if (this.#tracking === undefined && handled.stopError) this.track(handled.stopError);
     if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
     const hooksEndAt = hooks && this.#getGraceEnd();
@@ -78,8 +78,8 @@ export class WrapUp {
       await this.#delayReport(finishing, graceMs);
     }
     const hooksDone = hooks?.seal();
-    // If a shutdown caused the pause, release the job instead. Pausing without finishing a step costs an attempt, but a release
-    // doesn't.
+    // If the workflow paused because the worker is shutting down, report a release instead. A pause costs an attempt if no step
+    // has finished, but a release never does.
     const final = result.kind === 'paused' && stopping.aborted ? SHUTTING_DOWN : result;
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
@@ -120,7 +120,7 @@ export class WrapUp {
     }
   }
 
-  /** Signals that time is running out. After this, each stage before the report can delay it by at most `graceMs`. */
+  /** Signals that time is running out. From then on, each cleanup stage may delay the job's report by at most `graceMs`. */
   hurry(): void {
     this.#isHurried = true;
     this.#onHurry?.();

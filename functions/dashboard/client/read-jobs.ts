@@ -4,8 +4,8 @@ import type { JobSearchPage } from '../../../shared/jobs/schemas.ts';
 import type { ApiCaller } from './problem.ts';
 
 /**
- * The maximum number of requests to make for one page of jobs. Each additional page in `wanted` allows one more request. Without
- * a limit, a filter that matches nothing would scan the entire history.
+ * The maximum number of requests to make to fill one page of jobs. A caller that wants several pages gets one more request per
+ * extra page. Without a limit, a filter that matches nothing would scan the entire history.
  */
 export const MAX_REQUESTS = 20;
 

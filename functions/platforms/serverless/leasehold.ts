@@ -102,8 +102,8 @@ export function createServerlessJobs<const List extends readonly Job[]>(
       "is required with waitUntil: set it to your host's function timeout, in seconds";
     throw settingError('maxDuration', message);
   }
-  // If the time limit applies to the whole process, jobs may start as late as the halfway point, so they can only count on half
-  // the time.
+  // Some hosts limit the lifetime of the whole process rather than each request. There, a job may start halfway through that
+  // lifetime, so it can only count on half the limit.
   const usable =
     seconds === undefined || host?.startedAt === undefined ? seconds : Math.floor(seconds / 2);
   if (usable !== undefined && usable <= OVERHEAD_SECONDS)
@@ -208,8 +208,8 @@ function accepts(
 
 /**
  * Returns true if a client is connected to a server in this process. Plain Node and Next's Pages Router have no request context,
- * so this is the only way to distinguish them from a script. A diagnostics channel wouldn't work, because it would miss the
- * request that first imports the app.
+ * so this is the only way to tell whether we are serving a request or running in a script. Subscribing to Node's diagnostics
+ * channel wouldn't work, because we would miss the request that first imports the app.
  */
 function hasClient(): boolean {
   const node = process as { _getActiveHandles?(): { server?: unknown }[] };

@@ -13,8 +13,8 @@ export interface Stack {
   /** The page that contains the recipe, relative to docs/. */
   readonly page: string;
   /**
-   * The sections whose files are used in addition to the files in the page's introduction. The last section provides the stack's
-   * name and its dev command.
+   * The headings of the docs sections to copy files from. Files in the page's introduction are always included. The last section
+   * provides the stack's name and its dev command.
    */
   readonly headings: readonly string[];
   /** The path to use instead of `src/jobs.js`, so that the framework compiles the file. */
@@ -120,7 +120,8 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
     packages.includes(sign) || (/[./]/.test(sign) && existsSync(join(folder, sign)));
   const fits = ({ sign }: Stack): boolean => sign === undefined || has(sign);
   const rows = FULL_STACKS.some(fits) ? FULL_STACKS : STACKS;
-  // Ignore Vercel if a plain server has a Dockerfile, because those projects often use Vercel only for their docs.
+  // If the app has a Dockerfile and no full-stack framework, assume that it runs on a server even if it has Vercel config. Such
+  // projects often use Vercel only for their docs.
   const isImage = rows === STACKS && has('./Dockerfile');
   const hosts = HOSTS.filter(([, , signs]) => signs.some(has));
   const [host, page] =

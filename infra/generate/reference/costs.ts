@@ -66,8 +66,8 @@ export const COST_TABLES = {
 };
 
 /**
- * Estimates how long Neon stays awake. Neon sleeps after 5 minutes without a job or the hourly sweep, and each job's watchdog
- * timer adds 32 s to that. Job arrivals are modeled as a Poisson process.
+ * Estimates how long Neon stays awake. Neon sleeps 5 minutes after the last job or hourly sweep. Each job keeps it awake for
+ * another 32 s, because of the wake-up that checks for a crashed worker. Job arrivals are modeled as a Poisson process.
  */
 function neonTable(): string {
   return markdownTable(

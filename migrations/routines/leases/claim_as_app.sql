@@ -1,7 +1,8 @@
 -- leasehold.claim_as_app: claims jobs for our own worker and for the API. It works like leasehold.claim, with extra arguments:
 --
 --   p_lease_at_most    caps the lease at the caller's remaining run time, 1 to 3600 seconds
---   p_launch_id        the id of this worker's launch record, which the claim deletes. See leasehold.add_launches
+--   p_launch_id        the id of the row that the dispatcher stored when it invoked this worker. The claim deletes that row. See
+--                      leasehold.add_launches
 --   p_recovered        which recovered jobs (jobs that had a lease expire) the caller accepts: "none", "not_last" (only those not
 --                      on their last attempt) or "any" (default). See leasehold.may_take
 --   p_worker_id        a UUID for a worker that runs one handler at a time, so that all its leases count as one slot (default:
@@ -11,9 +12,9 @@
 --   p_spare_only       if true, only takes slots that aren't needed by due jobs in other queues
 --   p_by_token         true if the worker is calling through the API. It is then an error to claim from a queue that has a
 --                      handler
---   p_prefetch         true if the claimed jobs may have to wait for a slot. The claim then stops before any job that couldn't
---                      survive another crash (see prefetch.sql). With either true or false, a final all-null row indicates that
---                      the claim found such a job (default: no check)
+--   p_prefetch         true if the worker is claiming jobs before it has slots for them. The claim then stops at the first job
+--                      that couldn't survive another crash (see prefetch.sql). Unless this argument is null (the default), the
+--                      result ends with an all-null row if the claim found such a job
 --   p_declared         the name of a setting that the caller declared for this queue. Raises LH001 if the setting is missing, for
 --                      example after a database reset, so that jobs never run without their limits
 --
@@ -81,7 +82,8 @@ begin
     elsif p_worker_id is null then
       p_limit := least(p_limit, v_slots);
     end if;
-    -- Reread the queue, because it may have been paused or had watermarks turned on while we were waiting for the slot lock.
+    -- Reread the queue, because it may have been paused, or started using claim_watermarks, while slots_left was waiting for its
+    -- lock.
     select * into q from leasehold.queues x where x.name = p_queue;
   end if;
 

@@ -119,9 +119,9 @@ begin
 end
 $$;
 
--- leasehold.apply_grants: lets each user execute the routines that its roles allow, and revokes all routines from "public". Users
--- that receive access through "alter default privileges", like anon on some hosts, lose everything except their roles. This runs
--- on every migrate, and only writes privileges that need to change. Internal.
+-- leasehold.apply_grants: lets each user execute the routines that its roles allow, and revokes all routines from "public". Some
+-- hosts use "alter default privileges" to give users such as anon access to every new object. Those users lose all access to this
+-- schema except for their Leasehold roles. This runs on every migrate, and only writes privileges that need to change. Internal.
 create or replace function leasehold.apply_grants() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp

@@ -112,10 +112,10 @@ begin
 end
 $$;
 
--- leasehold.check_deferred_tenants: assigns slots for the tenants that producers deferred to the next claim. A transaction holds
--- a key's lock until its commit is on disk, so if a tenant's producers waited for that lock, their commits would be serialized.
--- Instead, one claim waits on behalf of them all. If the claim can't process a key either, it leaves the key to the dispatcher,
--- so that later claims aren't delayed. Internal.
+-- leasehold.check_deferred_tenants: assigns tenants' slots to their jobs, where producers left that work to the next claim.
+-- Assigning slots takes the tenant's lock, which is held until the commit is on disk. If every producer waited for that lock,
+-- they would commit one at a time, so one claim waits on behalf of them all. If the claim can't process a tenant either, it
+-- leaves the tenant to the dispatcher, so that later claims aren't delayed. Internal.
 create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns void
 language plpgsql
 as $$
@@ -124,8 +124,8 @@ declare
   v_ids bigint[];
   v_keys text[];
 begin
-  -- Include keys that another claim is processing. That claim may give slots to more jobs than it takes, and we need to see the
-  -- remaining jobs.
+  -- Don't skip tenants that another claim is processing. That claim may unpark more jobs than it takes, and this claim needs to
+  -- see the leftover jobs.
   select array_agg(l.id), array_agg(l.key) into v_ids, v_keys
   from (
     select c.id, c.key from leasehold.keys_to_check c where c.xact_id = '0' and c.claim_follows and c.queue = p_queue
@@ -158,8 +158,8 @@ begin
 end
 $$;
 
--- leasehold.waits_for_key: returns true if a parked job is waiting for other jobs with the same key. In a fair-share queue, a job
--- that isn't due yet is only waiting for its due time. Internal.
+-- leasehold.waits_for_key: returns true if a parked job is waiting for other jobs with the same key. That is always the case,
+-- except that a fair-share queue also parks jobs that simply aren't due yet. Internal.
 create or replace function leasehold.waits_for_key(r leasehold.job_state) returns boolean
 language sql
 stable
