@@ -118,7 +118,9 @@ export async function list(
 ): Promise<JobList> {
   const job = '~options' in Object(first) ? (first as Job) : undefined;
   if (second !== undefined && (!job || 'type' in Object(second)))
-    throw invalid('Write list(filter), or list(definition, filter) without a "type".');
+    throw invalid(
+      'The arguments to list are not valid. Call list(filter), or list(definition, filter) without a "type".',
+    );
   const filter = checkFilter(job ? (second ?? {}) : first);
   const request = parse('list', listing, withNames(job ? { ...filter, type: job } : filter));
   // `askPerson` doesn't escalate the job that calls it, but a separate job of type `leasehold.question`. A type filter would hide

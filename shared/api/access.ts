@@ -203,7 +203,7 @@ export async function requireOperatorOrLease(
   if (job.state === 'cancelled' && job.finished_by === actor && !job.replaced_by) return;
   throw new LeaseholdError(
     'forbidden',
-    'Claim the job as a person first, or use the scope "operate".',
+    'You do not hold this job. Claim the job as a person first, or use the scope "operate".',
   );
 }
 

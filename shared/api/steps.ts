@@ -149,7 +149,10 @@ export const STEP_API = {
           // the step is a pivot (a point of no return).
           return { body: step, changed: { dispatch: true } };
         case 'running':
-          throw new LeaseholdError('job_running', 'The worker may still report this step itself.');
+          throw new LeaseholdError(
+            'job_running',
+            'This step cannot be resolved yet, because the worker may still report its outcome.',
+          );
         case 'known':
           throw new LeaseholdError('step_known', 'Only an uncertain step can be resolved.');
         case 'not_found':

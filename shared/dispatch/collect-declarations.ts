@@ -117,7 +117,10 @@ function withFairShare(queues: Queues, jobs: readonly Job[]) {
   for (const { queue, '~options': options } of jobs) {
     if (options.fairShare === undefined || !(options.run ?? options.runBatch)) continue;
     if (jobs.some((job) => job.queue === queue && !job['~options'].fairShare))
-      throw new LeaseholdError('config_invalid', `All jobs in queue "${queue}" need "fairShare".`);
+      throw new LeaseholdError(
+        'config_invalid',
+        `Only some jobs in queue "${queue}" have "fairShare". Set it on all of them, or use separate queues.`,
+      );
     limits[queue] = {
       keyMode: 'fair',
       keyConcurrency: 10,

@@ -122,7 +122,7 @@ export function checkList(
   if (!list.every((entry) => mark in Object(entry)))
     throw new LeaseholdError(
       'invalid_request',
-      'Write a list as enqueue([mail.job(payload)]) or publish([paid.event(data)]).',
+      'The list has an invalid item. Write a list as enqueue([mail.job(payload)]) or publish([paid.event(data)]).',
     );
 }
 

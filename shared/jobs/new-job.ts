@@ -23,7 +23,7 @@ export async function checkRequest(request: RequestFields): Promise<NewJob> {
   const [payload, enqueueOptions] = request['~args'];
   if (Object.hasOwn(enqueueOptions, 'timeout'))
     throw invalid(
-      'Set "timeout" in defineJob. To drop a job that starts too late, use "expiresIn".',
+      'A timeout is not an enqueue option. Set "timeout" in defineJob. To drop a job that starts too late, use "expiresIn".',
     );
   checkKnownOptions('enqueue', enqueueOptions, Object.keys(ENQUEUE_OPTIONS));
   const { value, ...stored } = await parseNewPayload(options, encodePayload(type, payload));

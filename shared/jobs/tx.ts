@@ -51,7 +51,9 @@ export function withoutTx(options: TxOption = {}, payload?: unknown, canJoin = t
   if (tx || tx === null) return rest;
   if ('tx' in options) throw fail(`"tx" is ${tx}. Pass the transaction, or null for none.`);
   if (isInCallback())
-    throw fail('Inside a transaction, pass { tx }, or { tx: null } to write outside of it.');
+    throw fail(
+      'This call is inside a transaction, but has no "tx". Pass { tx } to join the transaction, or { tx: null } to write outside of it.',
+    );
   return rest;
 }
 

@@ -143,9 +143,12 @@ function toError(row: Acquired, step: string, lease: HeldLease): Error {
 
 function describeRejection({ code, limit = '', held, wanted, most }: LimitNotice): Error {
   if (code === 'not_stored')
-    return new TransientError(`The app has not stored the limit "${limit}" yet. See its log.`, {
-      code: 'invalid_limit',
-    });
+    return new TransientError(
+      `The definition of the limit "${limit}" has not been saved to the database yet. If this persists, check your app's log for the cause.`,
+      {
+        code: 'invalid_limit',
+      },
+    );
   return invalidLimit(
     limit,
     code === 'never_fits'

@@ -16,7 +16,9 @@ export function collectLimits(
     const { name, ...rest } = limit?.['~options'] ?? {};
     try {
       if (!name || !/^[\w.-]{1,100}$/.test(name) || values.has(name))
-        throw new Error('Use defineLimit with a unique "name" of letters, digits and ".-_".');
+        throw new Error(
+          'The name is missing, invalid or already in use. Use defineLimit with a unique "name" of letters, digits and ".-_".',
+        );
       values.set(name, toStoredValues(rest));
     } catch (error) {
       throw new LeaseholdError('config_invalid', `Limit "${name}": ${(error as Error).message}`);

@@ -381,7 +381,10 @@ async function publishOne(
         ...errorFields(result.error),
       });
       // Don't store an unexpected error's message, because it may contain secrets.
-      return failed('publisher_failed', 'The publisher failed without an outcome.');
+      return failed(
+        'publisher_failed',
+        'Publishing the event failed with an unexpected error. See the log.',
+      );
     case 'timeout':
     case 'aborted':
       return { ...failed('timeout', 'The receiver did not respond in time.'), away: true };

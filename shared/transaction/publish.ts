@@ -70,7 +70,9 @@ export async function createPublication(
   const { id = webIds.uuidv7(), tags = [], headers, version, occurredAt } = options;
   checkKnownOptions('publish', options, ['id', 'tags', 'headers', 'version', 'occurredAt']);
   if (jobs === undefined)
-    throw invalid(`To find the listeners of "${type}", pass your jobs: { consumer, event, jobs }.`);
+    throw invalid(
+      `Cannot publish "${type}" without "jobs", which is needed to find the jobs that listen for this event. Pass { consumer, event, jobs }.`,
+    );
   if (!isValidName(type, MAX_TYPE_NAME_CHARS))
     throw invalid(`The type of an event ${TYPE_NAME_RULE}.`);
   checkStorable(options);

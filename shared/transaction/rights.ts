@@ -56,7 +56,7 @@ export function explainDenial(
   );
   return new LeaseholdError(
     'database_error',
-    `The database role of this transaction lacks a privilege. Nothing was written. As the owner, run: select ${grants.join(', ')}; If you use "set local role", you can also make this call before it.`,
+    `The database role of this transaction lacks a privilege. Nothing was written. As the owner, run: select ${grants.join(', ')}; If you use "set local role", you can instead make this call before switching roles.`,
     { cause: error, sqlState: DENIED },
   );
 }

@@ -101,7 +101,9 @@ export class Adders {
       // transaction open.
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
-          invalid(`Step "${first}": Inside a transaction, leave out the name, and pass { tx }.`),
+          invalid(
+            `Step "${first}": A name makes this call a step, which cannot run inside a transaction. Leave out the name, and pass { tx }.`,
+          ),
         );
       return context['~add'](first, {
         write: async (store) =>

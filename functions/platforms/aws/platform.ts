@@ -141,7 +141,7 @@ export function createLaunchers(
     const endChain = (time: number): Promise<void> => {
       log.warn('loop_limit_reached', {
         advice:
-          'Set RecursiveLoop and LEASEHOLD_RECURSIVE_LOOP to Allow. Otherwise, jobs have to wait for the timer.',
+          'Lambda limits how many times in a row a function can invoke itself, so jobs have to wait for the timer. Set RecursiveLoop and LEASEHOLD_RECURSIVE_LOOP to Allow.',
       });
       return askScheduler(time);
     };

@@ -152,7 +152,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     if (url === false) return false;
     if (!url || !secret) {
       warnOnce('cannot_call_itself', {
-        advice: `Set ${secret ? 'the option "url"' : 'CRON_SECRET'}. On your own server, call jobs.start() instead.`,
+        advice: `The function cannot call itself to start a worker. Set ${secret ? 'the option "url"' : 'CRON_SECRET'}. On your own server, call jobs.start() instead.`,
       });
       return false;
     }

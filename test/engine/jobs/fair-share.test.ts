@@ -74,5 +74,5 @@ test('a queue cannot mix jobs with and without fair share', () => {
     fairJob('mixed').implement(() => null),
     defineJob({ type: 'other', queue: 'mixed' }),
   ];
-  expect(() => leasehold({ ...app, jobs })).toThrow('All jobs in queue "mixed" need');
+  expect(() => leasehold({ ...app, jobs })).toThrow('Only some jobs in queue "mixed" have');
 });

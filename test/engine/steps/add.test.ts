@@ -133,7 +133,7 @@ test.each<[string, string, number, Script]>([
   ],
   [
     'a name in `finish`',
-    'leave out the name',
+    'Leave out the name',
     0,
     (ctx) => ctx.finish(pool, () => ctx.enqueue('a', mail, 'a')),
   ],

@@ -116,7 +116,7 @@ test.each<[string, (options: { tx?: null }) => Promise<unknown>]>([
   ['delete', (options) => jobs.schedules.delete('own', options)],
 ])('%s rejects an undefined `tx`, and in a callback a missing one', async (_, write) => {
   await expect(write({ tx: undefined as never })).rejects.toThrow('"tx" is undefined');
-  await expect(jobs.transaction(pool, () => write({}))).rejects.toThrow('pass { tx }');
+  await expect(jobs.transaction(pool, () => write({}))).rejects.toThrow('Pass { tx }');
   await jobs.transaction(pool, () => write({ tx: null }));
 });
 

@@ -181,7 +181,7 @@ describe('`jobs.enqueue` inside the callback of a transaction', () => {
     const { jobs } = createApp(pool);
     const receipt = { consumer: 'stock', event: { id: 'one' } };
     await expect(processOnce(pool, receipt, () => jobs.enqueue(send))).rejects.toThrow(
-      'pass { tx }',
+      'Pass { tx }',
     );
     expect(await jobIds()).toEqual([]);
   });
