@@ -93,6 +93,7 @@ test('retries: a job without retries survives a crash, and dies of an error', LO
       if (argument) process.exit();
       throw new Error('Broken.');
     }
+    const jobs = leasehold({ jobs: [convertDocument] });
     if (argument) await jobs.enqueue(convertDocument, { id: argument });`,
   ]);
   expect(await run('0 s', 0, '7')).toContain('converting');
