@@ -48,10 +48,10 @@ export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [unde
   : [payload: Input, options?: Options & NoTimeout];
 
 /** Other libraries accept a timeout when you add a job. This type makes the compiler's error say where to set it in Leasehold. */
-interface NoTimeout {
+type NoTimeout = {
   /** @deprecated You can't set a timeout when you add a job. Set it in `defineJob`. */
   readonly timeout?: 'Set `timeout` in defineJob. To drop a job that starts too late, use `expiresIn`';
-}
+};
 
 export type JobInput<J> = J extends { readonly '~input'?: infer Input } ? Input : never;
 
