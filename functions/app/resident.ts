@@ -162,7 +162,7 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
       else if (asked !== firstQueues)
         throw settingError(
           'queues',
-          'differs from the first call to start: list all queues in one call',
+          'differs from the value in your first start() call. List all queues in one call',
         );
       return await versions.newest.start(options);
     },

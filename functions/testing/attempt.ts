@@ -173,7 +173,9 @@ export async function runAttempt(
   const found = queue?.find(job.type);
   if (!queue || !found) throw invalid(`The job "${job.type}" has no \`run\` function.`);
   if (found.find && !given.undoes)
-    throw invalid(`The job "${job.type}" is an undo. Pass its step: { undoes: { result } }.`);
+    throw invalid(
+      `The job "${job.type}" is an undo. Pass the result of the step that it undoes, in the option { undoes: { result } }.`,
+    );
   const { run: runOne, runBatch } = found;
   const definition: RegisteredJob = {
     ...found,

@@ -172,7 +172,7 @@ export class MemoryJobs {
         );
       if (this.#ownKeys.has(keys[1]) && !(job.on_duplicate ?? job.debounce_key ?? job.origin))
         throw invalid(
-          "dedup_key: the running job already holds this key, so nothing would be added; pass onDuplicate: 'replace' to run the new job after it, or 'return' to add nothing",
+          "dedup_key: the running job already holds this key; pass onDuplicate: 'replace' to queue the new job behind it, or 'return' to skip the new job",
         );
       if (job.on_duplicate !== 'replace' && job.debounce_key === undefined)
         return ['duplicate', holder];

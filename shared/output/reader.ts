@@ -50,8 +50,8 @@ const SEEK_EVERY_MS = 2000;
 /** Limits concurrent reads at unexpected cursors ("seeks") across all jobs, so that they can't exhaust the connection pool. */
 const OPEN_SEEKS = { max: 4, ms: MAX_RESPONSE_MS };
 /**
- * Reads at the end of a job's output aren't rate-limited. The end keeps moving and readers can lag slightly behind it, so we
- * remember this many recent end positions.
+ * Reads at the end of a job's output aren't rate-limited. The end keeps moving and readers can lag slightly behind it, so the
+ * exemption covers this many of the most recent end positions.
  */
 const KNOWN_ENDS = 4;
 /** Pages above this size are cached for the full `MAX_SHARED_MS`, even if the next poll is due sooner. */

@@ -161,7 +161,7 @@ begin
   -- Child jobs and event listeners (origin is set) are exempt, because they can't use "replace" as the error suggests.
   -- shared/jobs/enqueue.ts matches this error by its text.
   if n.added_by in (r.job_id, r.after_job_id) and n.on_duplicate is null and n.origin is null then
-    return 'dedup_key: the running job already holds this key, so nothing would be added; pass onDuplicate: ''replace'' to run the new job after it, or ''return'' to add nothing';
+    return 'dedup_key: the running job already holds this key; pass onDuplicate: ''replace'' to queue the new job behind it, or ''return'' to skip the new job';
   end if;
   if n.by_token and n.on_duplicate = 'replace' then
     if exists (select from leasehold.children c where c.awaited_id = r.job_id) then

@@ -210,7 +210,7 @@ function BarRow(props: {
   const tone = step && holdsUpJob(job, step) ? 'dead' : getTone(entry);
   const outcome = step ? stepSummary(step) : attemptSummary(entry, Date.parse(props.now));
   const word = getWord(entry, outcome);
-  // Draw a step's tries on top of an idle bar, because the step is only waiting between tries.
+  // Draw a step's tries on top of an idle bar, so that the gaps between tries show as idle time.
   const parts = step?.kind === 'step' ? spans.flatMap((span) => span.bars) : [];
   const whole = toBar(parts.length > 0 ? 'idle' : tone, started_at, ended_at);
   // Only draw the handler's run time as work, because the time from claim to report includes waiting for the rest of the batch.
