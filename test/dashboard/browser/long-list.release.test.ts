@@ -87,7 +87,7 @@ withBrowser('a list of ten thousand jobs', () => {
     await page.keyboard.press('Enter');
     await page.getByRole('heading', { level: 1, name: 'job.9999' }).waitFor();
     await expect.poll(() => page.evaluate('document.activeElement.tagName')).toBe('H1');
-    expect(await page.title()).toBe('Job · Leasehold');
+    expect(await page.title()).toBe('Job · shop · Leasehold');
     await page.keyboard.press('g');
     await page.keyboard.press('e');
     await page.getByRole('heading', { level: 1, name: 'Errors' }).waitFor();
