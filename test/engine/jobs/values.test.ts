@@ -413,7 +413,7 @@ describe('annotations from outside do no harm', () => {
   test('they share the size limit of their value', async () => {
     const half = 'x'.repeat(600_000);
     await expect(addBySql('echo', `"${half}"`, `{"${half}": "Date"}`)).rejects.toThrow(
-      /payload_types: must have .* 1048576 bytes/,
+      /payload_types: must be at most .* 1048576 bytes/,
     );
     const { id } = await addBySql('by-sql', '1', 'null');
     await callSql(db.sql, 'claim', { queue: 'by-sql', owner: 'w', claim_id: uuidv7() });

@@ -137,7 +137,7 @@ describe('a watch token', () => {
 
   test('says what is wrong', async () => {
     const job = await finished('f');
-    await expect(jobs.watchToken(job, { expiresIn: '2 days' })).rejects.toThrow('at most 1 day');
+    await expect(jobs.watchToken(job, { expiresIn: '2 days' })).rejects.toThrow('within 1 day');
     await expect(jobs.watchToken(talk as never)).rejects.toThrow('the result of enqueue');
     await expect(
       last(await jobs.watchToken({ ...job, id: crypto.randomUUID() })),
