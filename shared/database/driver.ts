@@ -112,8 +112,11 @@ function checkBindable(values: readonly SqlValue[]): void {
   });
 }
 
-/** Large statements need more time, because one MiB can hold 10,000 jobs, and jobs with keys are inserted one at a time. */
-const EXTRA_MS_PER_MIB = 10_000;
+/**
+ * Large statements need more time. One MiB can hold 10,000 jobs, and a job with keys takes about 1 ms to insert. We allow three
+ * times that, for a busy database.
+ */
+const EXTRA_MS_PER_MIB = 30_000;
 
 /** Returns the extra time to add to each timeout, and to the retry budget, for a large statement. */
 function getExtraMs(values: readonly SqlValue[]): number {
