@@ -87,7 +87,7 @@ withBrowser('schedules and history', () => {
     await field('Name').fill('free');
     await field('When').fill('0 25 * * *');
     await press('Create schedule');
-    await page.getByRole('alert').getByText('wrong hour').waitFor();
+    await page.getByRole('alert').getByText('invalid hour').waitFor();
     await press('Hourly');
     await press('Create schedule');
     await see('free saved.');
