@@ -184,7 +184,7 @@ function watchUndos(
 
 /**
  * Makes the `jobs` property of a `publish` result throw when read, even if the result came back from a step. A test doesn't know
- * which jobs listen to an event, so it can't provide that list.
+ * which jobs an event starts, so it can't provide that list.
  */
 function hideListeners(context: JobContext, jobs: MemoryJobs): void {
   const { step, '~add': add } = context;

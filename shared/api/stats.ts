@@ -198,12 +198,9 @@ const comparison = z.object({
 const stepTotals = z.object({
   queue: z.string(),
   type: z.string(),
-  name: z
-    .string()
-    .nullable()
-    .meta({
-      description: 'has `*` in place of ids; null if the jobs that ran the step were deleted',
-    }),
+  name: z.string().nullable().meta({
+    description: 'has `*` in place of ids; null if the jobs that ran the step were deleted',
+  }),
   runs: count.meta({ description: 'counts the step attempts that returned or threw' }),
   failures: count,
   /** The run time percentiles include only successful runs of the step. */

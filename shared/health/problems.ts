@@ -200,7 +200,7 @@ export const PROBLEM_ADVICE: Readonly<Record<Problem['kind'], string>> = {
   stuck_relay: 'Check the relay and its receiver, and replay or skip quarantined events',
   inbox_gap:
     'Deliver the missing version, or pass a placeholder for it to processInOrder (docs/guides/outbox.md#missing-versions)',
-  quarantined: 'Repair the rows that "leasehold doctor" lists, or cancel the jobs',
+  quarantined: 'List the broken rows (npx leasehold doctor), and repair them or cancel the jobs',
   stuck_undo:
     'Retry any dead undos. If an undo does not start, check that it is listed in "jobs", and read the Postgres log',
   blocked_key: 'Retry, complete or cancel the blocking job',

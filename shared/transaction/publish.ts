@@ -71,7 +71,7 @@ export async function createPublication(
   checkKnownOptions('publish', options, ['id', 'tags', 'headers', 'version', 'occurredAt']);
   if (jobs === undefined)
     throw invalid(
-      `Cannot publish "${type}" without "jobs", which is needed to find the jobs that listen for this event. Pass { consumer, event, jobs }.`,
+      `Cannot publish "${type}" without "jobs", which is needed to find the jobs that this event starts. Pass { consumer, event, jobs }.`,
     );
   if (!isValidName(type, MAX_TYPE_NAME_CHARS))
     throw invalid(`The type of an event ${TYPE_NAME_RULE}.`);

@@ -23,7 +23,7 @@ const OPERATOR: readonly Scope[] = ['read', 'operate', 'enqueue', 'human', 'sign
 interface DashboardOptions {
   readonly connectionString: string;
   readonly schema?: string | undefined;
-  /** The port to listen on, or 0 to pick any free port. */
+  /** The server's port, or 0 to pick any free port. */
   readonly port: number;
   readonly isReadOnly: boolean;
   /** The URL and secret of the app that runs the jobs. If set, the dashboard wakes that app after each change. */

@@ -2,6 +2,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { useDatabase } from '../../support/fixture.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
 
 const db = await useDatabase();
 
@@ -13,8 +14,7 @@ test('without the name of the worker, it stores the job and warns, instead of in
   vi.stubEnv('AWS_LAMBDA_FUNCTION_NAME', 'nightly');
   vi.stubEnv('LEASEHOLD_WORKER_FUNCTION', '');
   onTestFinished(() => void vi.unstubAllEnvs());
-  const warn = vi.fn();
-  const logger = { debug: vi.fn(), info: vi.fn(), warn, error: vi.fn() };
+  const logger = new RecordingLog();
   const invoice = defineJob({ type: 'invoice', run: () => undefined });
   const jobs = leasehold({
     name: 'nightly',
@@ -25,5 +25,5 @@ test('without the name of the worker, it stores the job and warns, instead of in
   });
 
   expect(await jobs.enqueue(invoice)).toMatchObject({ outcome: 'created' });
-  expect(JSON.stringify(warn.mock.calls)).toContain('LEASEHOLD_WORKER_FUNCTION is not set');
+  expect(JSON.stringify(logger.lines)).toContain('LEASEHOLD_WORKER_FUNCTION is not set');
 });
