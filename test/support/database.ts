@@ -64,7 +64,9 @@ export async function createTestDatabase({
   else await startClock(pool, clock);
   const pooler = inject('pooled') ? await testPooler() : undefined;
   const sqlUrl =
-    pooler === undefined ? pgUrl : `postgres://${user}:-@${pooler.host}:${pooler.port}/${name}`;
+    pooler === undefined
+      ? pgUrl
+      : `postgres://${user}:any-password@${pooler.host}:${pooler.port}/${name}`;
   const sqlPool = pooler === undefined ? pool : createPool(sqlUrl);
   return {
     name,
