@@ -42,7 +42,7 @@ const STAYS = {
   'is deleted after a day': 'idempotency_keys(key)',
   'goes when the schedule is deleted':
     'schedules(name cron time_zone payload priority missed overlap options earlier_crons declared)',
-  'is under "What stays" in docs/guides/personal-data.md': `limits(id) alerts(problem told_errors errors)
+  'is under "Data that remains" in docs/guides/personal-data.md': `limits(id) alerts(problem told_errors errors)
     aggregates(aggregate_type aggregate_id) outbox_events(aggregate_type aggregate_id) outbox_pending(aggregate_type aggregate_id)
     outbox_holds(aggregate_type aggregate_id last_error) outbox_log(details) inbox_events(consumer sender event_id)
     inbox_versions(consumer sender aggregate_type aggregate_id) inbox_parked(consumer sender aggregate_type aggregate_id event_id event)`,
