@@ -85,7 +85,27 @@ describe('on Vercel', { timeout: 120_000 }, () => {
   const deploy = useHost(vercelHost('queues'));
 
   test('at one job a second, a job costs at most 1.2 messages', async () => {
-    const { messages } = await trickle(await deploy());
+    const shop = await deploy();
+    const { vercel } = shop.host;
+    // Deliver wake-ups only between jobs. A dispatcher that finds a job before its worker claims it sends several more messages:
+    // a standby wake-up, a second worker, and the wake-ups that follow from both. How often that happens depends on the machine's
+    // load, so we leave that cost to the `bill` benchmark.
+    const runJob = async (): Promise<void> => {
+      while (!vercel.isIdle()) await sleep(10);
+      const release = vercel.queues.hold();
+      await shop.add(MAIL);
+      await shop.finish();
+      release();
+    };
+    await runJob();
+    const used = await startMeter(shop.host);
+    const startedAt = performance.now();
+    for (let job = 1; job <= JOBS; job += 1) {
+      await runJob();
+      // Catch up after a slow job, because a longer run would need more watchdogs.
+      await sleep(Math.max(0, startedAt + job * 1000 - performance.now()));
+    }
+    const { messages } = await used();
     expect(messages / JOBS).toBeLessThanOrEqual(1.2);
   });
 });

@@ -28,6 +28,8 @@ export interface Queues {
   deliveries(): number;
   /** How many messages the app has sent, with repeats. */
   sends(): number;
+  /** Holds back the messages that are waiting now, until the returned function is called. */
+  hold(): () => void;
   /** Loses all delayed messages, with their idempotency keys. */
   lose(): void;
   serve(request: IncomingMessage, response: ServerResponse): Promise<void>;
@@ -138,6 +140,14 @@ export function createQueues(
       receipts.size === 0 && [...timers.keys()].every(({ runAt }) => runAt > Date.now()),
     deliveries: () => deliveries,
     sends: () => sends,
+    hold: () => {
+      const held = [...timers.keys()];
+      timers.forEach(clearTimeout);
+      timers.clear();
+      return () => {
+        for (const message of held) schedule(message, Math.max(0, message.runAt - Date.now()), 1);
+      };
+    },
     lose,
     serve: async (request, response) => {
       const [status, body] = await respond(request);
