@@ -149,7 +149,7 @@ $$;
 
 -- leasehold.is_draining: returns true if workers are catching up on a backlog, meaning that at least twice as many jobs finished
 -- as arrived in the last 3 minutes. A backlog counts as draining for at most 6 hours, so that a trickle of finished jobs can't
--- hide it forever.
+-- hide it forever. It isn't draining if workers are skipping its oldest job, for example because an open transaction has locked it.
 -- The result is also true if no jobs finished or arrived, because a long job may be running. That job could be hung, so don't
 -- rely on the result after the deadline from leasehold.critical_at. Internal.
 create or replace function leasehold.is_draining(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
@@ -159,6 +159,13 @@ as $$
   select f.since > statement_timestamp() - interval '6 hours' and count(*) < 1000 and 2 * count(*) <= (
     select coalesce(sum(s.done + s.waited), 0) from unnest(p_stats) s
     where s.queue = f.queue and s.step_kind = '' and s.at > statement_timestamp() - interval '3 minutes'
+  ) and (
+    -- Workers that are catching up claim old jobs, so look for a claimed job that had waited at least half as long as the oldest
+    -- job. Wait for claims in three different minutes, because an urgent job or two may have jumped the line. The histogram has
+    -- 12 digits per bin, so its length gives the longest wait.
+    select count(distinct s.at) < 3 or bool_or(2 * 2 ^ ((length(s.waits::text) - 1) / 12 / 4.0) >= 1000 * extract(epoch from s.at - f.since))
+    from unnest(p_stats) s
+    where s.queue = f.queue and s.waits > 0 and s.at > greatest(f.since + interval '1 minute', statement_timestamp() - interval '15 minutes')
   )
   -- Count newly due jobs in job_state. The stats would count a delayed job when it is enqueued, not when it becomes due.
   from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)

@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { processInOrder } from '../../../functions/inbox.ts';
 import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
@@ -425,6 +425,32 @@ describe('the severity of a backlog', () => {
     await pass('1 min');
     await complete(await claim());
     expect(await severities()).toEqual(['warning']);
+  });
+
+  test('a locked job that newer jobs overtake is a warning, until it runs', async () => {
+    await add();
+    const forgotten = await db.pool.connect();
+    onTestFinished(() => forgotten.release(true));
+    await forgotten.query('begin; select from leasehold.job_state for update');
+    for (let minute = 0; minute < 5; minute += 1) {
+      await pass('1 min');
+      await complete(await start());
+    }
+    expect((await read()).problems).toMatchObject([
+      { kind: 'late', severity: 'warning', count: 1 },
+    ]);
+    await forgotten.query('rollback');
+    await complete(await claim());
+    expect(await severities()).toEqual([]);
+  });
+
+  test('a batch that drains is no problem, even if urgent jobs overtake it', async () => {
+    await addMany(5);
+    for (let minute = 1; minute <= 6; minute += 1) {
+      await pass('1 min');
+      await complete(await (minute === 3 ? claim() : start({ priority: 'urgent' })));
+    }
+    expect(await severities()).toEqual([]);
   });
 
   test.each([
