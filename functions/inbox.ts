@@ -17,7 +17,7 @@ import { isOrdered, receiveSignedEvent as readSignedEvent } from '../shared/inbo
 import type { SignedEventOutcome } from '../shared/inbox/receive.ts';
 import { explainMissingTables } from '../shared/jobs/enqueue.ts';
 import { LeaseholdError } from '../shared/lib/errors.ts';
-import { MAX_BODY_BYTES } from '../shared/lib/limits.ts';
+import { ALERT_CHECK_MS, MAX_BODY_BYTES } from '../shared/lib/limits.ts';
 import { webClock } from '../shared/lib/web-ports.ts';
 import { explainDenial, forApp } from '../shared/transaction/rights.ts';
 import { runTransactionList, runTransaction } from '../shared/transaction/transaction.ts';
@@ -135,24 +135,32 @@ export async function processInOrder<Db, Event extends DeliveredEvent>(
   if (!isOrdered(first)) {
     throw new LeaseholdError('invalid_request', 'The event has no aggregate and version.');
   }
-  const { schema } = await getHooks(receipt);
+  const { schema, start } = await getHooks(receipt);
   const open = createOpener<Db>(db);
-  return await applyInOrder<Event & OrderedEvent>(
+  let hasClosedGap = false;
+  const result = await applyInOrder<Event & OrderedEvent>(
     {
       ...receipt,
       connection: {
         run: (statement) =>
           open(async (_tx, adapter) => await forApp(adapter, schema).run(statement)),
       },
-      apply: async (event) =>
-        await processOnce<Db, unknown>(
+      apply: async (event) => {
+        hasClosedGap ||= event !== first;
+        return await processOnce<Db, unknown>(
           db,
           { ...receipt, event, policy: 'strict' },
           async (tx) => await run(tx, event),
-        ),
+        );
+      },
     },
     first,
   );
+  // Wake the app for a health check, so that it raises or resolves the `inbox_gap` alert even if it is idle. An immediate wake-up
+  // could come too soon after the previous check to trigger a new one.
+  if (result.outcome === 'parked' || hasClosedGap)
+    await start({ runAt: [new Date(webClock.now() + 2 * ALERT_CHECK_MS)] });
+  return result;
 }
 
 export type ReceivedOutcome =

@@ -1,7 +1,7 @@
 /** `leasehold/inbox` as an app uses it. */
 import { randomBytes } from 'node:crypto';
 import { neon } from '@neondatabase/serverless';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { createJobs } from '../../../functions/app/jobs.ts';
@@ -115,4 +115,20 @@ describe('a signed request', () => {
     const large = new Request('https://stock.example/events', { method: 'POST', body });
     expect(await receiveSignedEvent(large, key)).toMatchObject({ status: 413 });
   });
+});
+
+test('processInOrder schedules a wake-up only when a gap opens or closes', async () => {
+  const deps = app.deps();
+  const wakeAt = vi.fn<(time: number) => Promise<void>>().mockResolvedValue();
+  const platform = { ...deps.platform, wakeAt };
+  const jobs = createJobs({ deps: async () => ({ ...deps, platform }) });
+  const events = orderEvents(3);
+  const wakeUps: number[] = [];
+  for (const version of [2, 1, 3]) {
+    wakeAt.mockClear();
+    const receipt = { consumer: 'stock', event: events[version - 1] as OrderedEvent, jobs };
+    await processInOrder(app.database.pool, receipt, async () => undefined);
+    wakeUps.push(wakeAt.mock.calls.length);
+  }
+  expect(wakeUps).toEqual([1, 1, 0]);
 });
