@@ -26,7 +26,7 @@ import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { readTogether } from '../jobs/read-together.ts';
 import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import {
   arrayOf,
   count,
@@ -50,6 +50,7 @@ import {
   typeName,
   uuidText,
 } from '../lib/fields.ts';
+import { formatJsonPath } from '../lib/json.ts';
 import type { JsonPath } from '../lib/json.ts';
 import {
   MAX_BATCH_JOBS,
@@ -100,14 +101,7 @@ export const enqueueRequest = named(
       path: ['run_at'],
       message: 'cannot be given together with "delay_seconds"',
     })
-    .refine((job) => job.on_duplicate === undefined || job.dedup_key !== undefined, {
-      path: ['on_duplicate'],
-      message: 'is only allowed together with "dedup_key"',
-    })
-    .meta({
-      not: { required: ['delay_seconds', 'run_at'] },
-      dependentRequired: { on_duplicate: ['dedup_key'] },
-    }),
+    .meta({ not: { required: ['delay_seconds', 'run_at'] } }),
 );
 
 /** A request to add several jobs atomically. Validation errors refer to fields as `jobs[i].field`. */
@@ -418,11 +412,18 @@ async function requireVisibleJob(call: CallContext, id: string): Promise<Job> {
 async function toNewJob(
   request: EnqueueRequest,
   call: CallContext,
-  inside?: JsonPath,
+  inside: JsonPath = [],
 ): Promise<NewJob> {
   const { delay_seconds: delay, slot_at, ...fields } = request;
   if (slot_at !== undefined) requireScope(call, 'operate');
   const { definition, queue, ...checked } = await checkNewJob(call, request, inside, fields);
+  if (
+    request.on_duplicate !== undefined &&
+    (request.dedup_key ?? checked.options.dedup_key) === undefined
+  ) {
+    const message = 'is only allowed with a "dedup_key" from the request or the job definition';
+    throw invalidRequest([{ path: formatJsonPath([...inside, 'on_duplicate']), message }]);
+  }
   if (queue !== definition?.queue) await requireKnownQueue(call, queue);
   return defined({
     ...checked.options,

@@ -15,7 +15,7 @@ import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { defined } from '../lib/collections.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import { named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
 import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
 import { cronProblem, zoneProblem } from '../schedules/cron.ts';
@@ -89,7 +89,7 @@ export const SCHEDULE_API = {
       route: 'PUT /v1/schedules/:name',
       summary: 'Create or replace a schedule',
       description:
-        'Send the whole schedule: fields that you leave out get their default. Check `next_slots` in the response for the next run times. A schedule adds jobs, so this also needs the scope `enqueue`.',
+        'Send the whole schedule: fields that you leave out get their default. The request is rejected if a schedule for a different job type has this name. Check `next_slots` in the response for the next run times. A schedule adds jobs, so this also needs the scope `enqueue`.',
       access: 'operate',
       queueCheck: 'handler',
       params,
@@ -100,7 +100,7 @@ export const SCHEDULE_API = {
     async ({ name, ...request }, call) => {
       requireScope(call, 'enqueue');
       const checked = await checkScheduledJob(call, request);
-      await requireOwnName(call, name);
+      await requireOwnName(call, name, request.type);
       return {
         body: withNextSlots(call, await storeSchedule(call, { ...request, ...checked, name })),
       };
@@ -209,10 +209,17 @@ function withNextSlots({ clock }: CallContext, schedule: Schedule) {
   return { ...schedule, next_slots: slots };
 }
 
-/** Stops the caller from overwriting a schedule whose queue is internal or isn't covered by the caller's token. */
-async function requireOwnName(call: CallContext, name: string): Promise<void> {
+/**
+ * Stops the caller from overwriting another job type's schedule, or a schedule whose queue is internal or isn't covered by the
+ * caller's token.
+ */
+async function requireOwnName(call: CallContext, name: string, type: string): Promise<void> {
   const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });
   if (existing === null) return;
   requireQueue(call, existing.queue, 'of the schedule that has this name');
   await requirePublicInDatabase(call, existing);
+  if (existing.type === type) return;
+  const message =
+    'is already a schedule for a different job type. Choose another name, or delete that schedule first';
+  throw invalidRequest([{ path: 'name', message }]);
 }

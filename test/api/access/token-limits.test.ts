@@ -116,6 +116,17 @@ test('a token may repeat a key or add one that the definition lacks, and the cod
   expect((await jobs.enqueue(bonus, '8', { uniqueKey: 'again' })).outcome).toBe('created');
 });
 
+test('on_duplicate needs a dedup key, which may come from the definition', async () => {
+  const { id } = await jobs.enqueue(mail, '5');
+  const job = { type: 'mail', payload: '5', on_duplicate: 'replace' };
+  expect(await send('POST jobs', job)).toBe('ok');
+  const { rows } = await pool.query('select job_id = $1 as is_old from leasehold.job_state', [id]);
+  expect(rows).toEqual([{ is_old: false }]);
+  expect(await send('POST jobs/batch', { jobs: [job, { ...job, type: 'listener' }] })).toContain(
+    'jobs[1].on_duplicate is only allowed',
+  );
+});
+
 test('neither a schedule nor a deployment without the definition drops a key', async () => {
   const job = { type: 'bonus', queue: 'bonus', payload: '9' };
   expect(await send('PUT schedules/new', { ...DAILY, ...job })).toContain('despite its uniqueKey');

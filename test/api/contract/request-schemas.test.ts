@@ -91,7 +91,6 @@ describe('S2.9 the document refuses these invalid requests too', () => {
     ['EnqueueRequest', { ...enqueue, priority: 'asap' }],
     ['EnqueueRequest', { ...enqueue, prioritty: 'high' }],
     ['EnqueueRequest', { ...enqueue, delay_seconds: 1, run_at: '2030-01-31T12:00:00Z' }],
-    ['EnqueueRequest', { ...enqueue, on_duplicate: 'replace' }],
     ['EnqueueRequest', { ...enqueue, dedup_key: 'a\u0000' }],
     ['EnqueueRequest', { ...enqueue, headers: { a: 1 } }],
     ['EnqueueRequest', { queue: 'q', type: 't' }],

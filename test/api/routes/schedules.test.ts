@@ -44,6 +44,15 @@ describe('PUT /v1/schedules/{name}', () => {
     expect(slots.every((slot) => /T0[23]:30:00\.000Z$/.test(slot))).toBe(true);
   });
 
+  test("does not replace another job type's schedule", async () => {
+    await put('nightly', NIGHTLY);
+    expect(await put('nightly', { ...NIGHTLY, type: 'other' })).toMatchObject({
+      status: 400,
+      body: { problems: [{ path: 'name' }] },
+    });
+    expect((await app.call('GET', '/v1/schedules/nightly')).body).toMatchObject(NIGHTLY);
+  });
+
   test('replaces the schedule with exactly the given settings', async () => {
     await put('nightly', { ...NIGHTLY, missed: 'all', missed_limit: 3, overlap: 'skip' });
     const { body } = await put('nightly', { ...NIGHTLY, cron: '@hourly', priority: 'low' });

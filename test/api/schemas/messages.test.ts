@@ -230,7 +230,6 @@ test('fields that exclude each other are refused by name', () => {
     return parsed.ok ? undefined : parsed.problems[0]?.path;
   };
   expect(path(completeRequest, { ...HELD, result: 1, result_problem: 'x' })).toBe('result_problem');
-  expect(path(enqueueRequest, { ...JOB, on_duplicate: 'replace' })).toBe('on_duplicate');
   expect(path(resolveStepRequest, { name: 'n', happened: false, result: 1 })).toBe('result');
   expect(path(rescheduleRequest, { job: ID })).toBe('$');
   expect(path(noteDeadJobRequest, {})).toBe('$');
