@@ -190,7 +190,7 @@ export function leasehold<const List extends readonly Job[]>(
         { ...runtime.ports, config: runtime.config },
         options.name,
       ),
-      hasWorkerVariable: Boolean(env['LEASEHOLD_WORKER_FUNCTION']),
+      hasWorkerVariable: settings.hasWorkerVariable,
       workerName: getWorkerName(instance, { version }, env),
     };
   });

@@ -14,6 +14,8 @@ type Schedule = (time: number, app?: string) => Promise<void>;
 export interface LambdaSettings {
   /** The name or ARN of the Lambda function with the `work` handler. */
   readonly workerFunction: string;
+  /** False if `LEASEHOLD_WORKER_FUNCTION` is unset, in which case `workerFunction` is the current function. */
+  readonly hasWorkerVariable: boolean;
   /** True if the worker function is configured with `RecursiveLoop: Allow`. */
   readonly allowsLoops: boolean;
   /** The account's Lambda concurrency quota, or Infinity if it is unknown. */
@@ -93,6 +95,7 @@ export async function readSettings(
   const createScheduler = use.find((part) => part.createScheduler)?.createScheduler;
   return {
     workerFunction,
+    hasWorkerVariable: values.workerFunction !== undefined,
     allowsLoops: values.recursiveLoop === 'Allow',
     quota: Number(values.quota ?? Infinity),
     schedule: createScheduler?.(withSecrets, workerFunction),

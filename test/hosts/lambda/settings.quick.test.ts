@@ -12,11 +12,20 @@ const read = (variables: Variables, ...use: LambdaExtension[]) =>
 test('all settings may be missing: then one function does everything, and its schedule wakes it', async () => {
   expect(await read({ LEASEHOLD_SECRETS: '' })).toEqual({
     workerFunction: 'app',
+    hasWorkerVariable: false,
     allowsLoops: false,
     quota: Infinity,
     schedule: undefined,
     env: LAMBDA,
   });
+});
+
+test('only the environment can specify the worker function, not a secret', async () => {
+  const worker = { LEASEHOLD_WORKER_FUNCTION: 'work' };
+  expect(await read(worker)).toMatchObject({ workerFunction: 'work', hasWorkerVariable: true });
+  expect(
+    await read({ LEASEHOLD_SECRETS: 'ssm:/shop' }, { secrets: { ssm: async () => worker } }),
+  ).toMatchObject({ workerFunction: 'app', hasWorkerVariable: false });
 });
 
 test('code that runs elsewhere must name the function that runs jobs', async () => {
