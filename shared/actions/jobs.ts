@@ -25,8 +25,8 @@ import type { Outcome, Result, Selection } from './select.ts';
  * - `error_handled`: the handler already reacted to the error that ended the job, for example by issuing a refund, or the job's
  *   parent may have undone its work. Use `jobs.rerun`, or pass `anyway`.
  * - `undo_pending`: the job's undos haven't finished. Wait for them, or retry any undo that is dead.
- * - `not_undone`: the retry would repeat a `pivot` step, or a step that hasn't been undone. Omit `fromStep`, or cancel the job
- *   and add a new one.
+ * - `not_undone`: the retry would repeat a `pivot` step, or a step or child job that hasn't been undone. Omit `fromStep`, or
+ *   cancel the job and add a new one.
  * - `dedup_key_taken`: another job with the same `dedupKey` is waiting or running.
  * - `not_dead`: the job isn't dead or escalated, is a question from `askPerson`, or has been claimed by a person.
  */

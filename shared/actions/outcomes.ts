@@ -7,7 +7,7 @@ export const OUTCOME_TEXTS: Readonly<Record<string, string>> = {
   dedup_key_taken: 'Another active job has the same dedup key.',
   undo_pending: 'An undo has not finished. Wait for it, or retry the undo if it is stuck.',
   not_undone:
-    'The retry would repeat a pivot, or a step whose undo has not run, or it would replace a called child that has a unique key or a check. Retry without going back that far, or cancel the job and add a new one.',
+    'The retry would repeat a pivot, a step whose undo has not run, or the work of a child job or a finished loop iteration. Retry without going back that far, or cancel the job and add a new one.',
   error_handled:
     'The job\'s parent may have already handled the error, for example with a refund or a fallback. Rerun the parent, or retry with "anyway".',
 };

@@ -58,15 +58,60 @@ describe('the end of a job', () => {
   test.for([
     ['a check', { check: () => undefined }, {}, 'not_undone'],
     ['a unique key', {}, { uniqueKey: 'order-1' }, 'not_undone'],
-    ['neither', {}, {}, 'retried'],
+    ['neither', {}, {}, 'not_undone'],
   ] as const)(
-    'a retry replaces a half-done child only if it may run twice: %s',
+    'a retry does not replace a half-done child: %s',
     async ([, ofStep, ofChild, outcome]) => {
       scripts.child = async (ctx) => [await ctx.step('wire', () => 1, ofStep), await refuse()];
       const id = await start(trip((ctx) => ctx.call('payout', child, undefined, ofChild)));
       expect([await run(), await retry(id)]).toEqual([UNDONE, outcome]);
     },
   );
+
+  type Script = (ctx: JobContext) => unknown;
+  const call: Script = (ctx) => ctx.call('payout', child);
+  const spawn =
+    (options = {}): Script =>
+    (ctx) =>
+      ctx.spawn('payout', [child.job(undefined, options)]);
+  const wire =
+    (options = {}): Script =>
+    (ctx) =>
+      ctx.step('wire', () => 1, options);
+  const once =
+    (body: Script): Script =>
+    (ctx) =>
+      ctx.loop('all', 0, async (_, one) => void (await body(one)), { keepUndos: true });
+
+  test.for<[string, string, Script, Script?]>([
+    ['a call that succeeded', 'not_undone', call],
+    ['a call that timed out', 'not_undone', call, timeOut],
+    ['a call that was declined', 'retried', call, refuse],
+    ['a call whose step timed out', 'not_undone', call, (ctx) => ctx.step('wire', timeOut)],
+    ['a call whose step was declined', 'retried', call, (ctx) => ctx.step('wire', refuse)],
+    ['a spawned child that is sleeping', 'not_undone', spawn(), rest],
+    ['a spawned child with a unique key', 'retried', spawn({ uniqueKey: 'payout' })],
+    ['a spawned saga that was undone', 'retried', spawn(), trip(refuse)],
+    ['an iteration with a call', 'not_undone', once(call)],
+    ['an iteration with a check', 'not_undone', once(wire({ check: () => undefined }))],
+    [
+      'an iteration with an undone check',
+      'retried',
+      once(wire({ check: 'find', undo: unbook.job() })),
+    ],
+    ['an iteration with an ordinary step', 'retried', once(wire())],
+  ])('a retry that goes back past %s is %s', async ([, outcome, work, ofChild = () => 1]) => {
+    scripts.child = ofChild;
+    const id = await start(trip(async (ctx) => [await work(ctx), await refuse()]));
+    await run();
+    expect(await retry(id)).toBe(outcome);
+  });
+
+  test('a spawned child can be retried after its parent was undone', async () => {
+    scripts.child = refuse;
+    await start(trip(async (ctx) => [await spawn()(ctx), await refuse()]));
+    expect(await retry(await findOne({ type: 'child', state: 'dead' }))).toBe('retried');
+  });
 
   test('a permanent error of the handler undoes, and a bug only after a cancel', async () => {
     await start(trip(refuse));

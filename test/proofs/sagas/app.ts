@@ -26,6 +26,8 @@ export interface Witness extends Pick<Recorder, 'fault'> {
   readonly failed: Set<string>;
   /** The place of the losing branch, by that of its race. */
   readonly losers: Map<string, string>;
+  /** The ids of the jobs that have called or spawned a child. */
+  readonly parents?: Set<string>;
   deploy?: Deploy | undefined;
   /** A person has corrected the careless loops. */
   keepsUndos?: true;
@@ -153,6 +155,7 @@ export function defineApp(world: Witness, services: Services, settings: Settings
         hasLost: () => (part.kind === 'race' && first === 1 - index) || hasLost?.() === true,
         place: `${place}.${index}${parts[index]?.kind ?? ''}`,
       }).finally(() => (first ??= index));
+    if (part.kind === 'call' || part.kind === 'spawn') world.parents?.add(jobId);
     switch (part.kind) {
       case 'sleep':
         await ctx.sleep(place, `${Math.round(part.ms / speed)} ms`);

@@ -84,6 +84,7 @@ export class Trial {
       nameTrip: (jobId) => `trip${[...trips.add(jobId)].indexOf(jobId)}`,
       receipts: new Set(),
       failed: new Set(),
+      parents: new Set(),
       losers: new Map(),
     };
     this.#world.bank.hasTies = twin === undefined;
@@ -297,7 +298,9 @@ export class Trial {
     const what = type === 'saga' ? (place === ROOT ? 'a saga' : 'a child') : 'an undo';
     world.count(`Retry of ${what}, ${kind}: ${outcome}`);
     if (type !== 'saga') return outcome;
-    if (outcome === 'not_undone' && state === 'dead' && !world.bank.hasSeenPivot)
+    // A rollback doesn't undo the work of children, so only a rerun may repeat it.
+    const mayHaveWork = world.bank.hasSeenPivot || (kind !== 'rerun' && world.parents?.has(id));
+    if (outcome === 'not_undone' && state === 'dead' && !mayHaveWork)
       world.fault('Retry refused: all is undone');
     if (outcome === 'retried' || outcome === 'added') {
       this.#refundsAtRetry = world.bank.refunds;

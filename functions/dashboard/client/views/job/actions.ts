@@ -269,7 +269,7 @@ function resultText(
       'the handler continued after the error, for example to undo a step. Choose Retry on the job’s page',
     ) +
     skipped(count('undo_pending'), 'the undos have not finished. The job’s page shows them') +
-    skipped(count('not_undone'), 'a retry would repeat a pivot, or a step that was not undone') +
+    skipped(count('not_undone'), 'a retry would repeat a pivot, or work that was not undone') +
     skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
     skipped(count('not_dead') + count('not_found'), 'no longer dead')
   );

@@ -34,10 +34,16 @@ export function withSteps(
   if (!job.retry) return plain;
   const { refused, undone, undone_by, on_dead, failed_step, runs_again, kept_errors } = job.retry;
   if (refused === 'not_undone') return explainNotUndone(job);
+  const received = (job.steps ?? [])
+    .filter(
+      ({ kind, state, name }) => kind === 'signal' && state === 'done' && runs_again.includes(name),
+    )
+    .map(({ name }) => name);
   const items = [
     undone.length > 0 && `Undone: ${listSteps(undone)}.`,
     runs_again.length > 0 && `Runs again: ${listSteps(runs_again)}.`,
     undone.length > 0 && 'An undone step gets a new idempotency key.',
+    received.length > 0 && `Waits for a new signal or event: ${listSteps(received)}.`,
     children.length > 0 && `Retried with it: ${listNames(children)}.`,
     kept_errors.length > 0 &&
       `Keeps its error, so that the job takes the same branch: ${listSteps(kept_errors)}.`,
@@ -123,7 +129,7 @@ function explainNotUndone(job: JobSummary & Partial<Job>): AskedAction {
   return {
     title: `${nameOfJob(job)} cannot be retried`,
     effect:
-      'A retry would repeat a pivot, or a step that was not undone. Finish the work by hand, and cancel this job. Or undo the rest by hand, and start over with “Copy and edit”.',
+      'A retry would repeat work that was not undone: a pivot, a step, a child job, or a finished loop iteration that had a child or a check. Finish the work by hand, and cancel this job. Or undo the rest by hand, and start over with “Copy and edit”.',
     warning: standing.length > 0 ? `Not undone: ${listSteps(standing)}.` : undefined,
     ...leadTo('See the undos', job.id),
   };
