@@ -110,10 +110,13 @@ function createTransactionSql(adapter: Transaction, xid?: string): Sql {
  * because `callSql` only casts `jsonb`, and Postgres doesn't implicitly convert text to other types.
  */
 function toType(parameter: string, value: unknown): string {
-  if (typeof value === 'boolean') return 'boolean';
-  if (typeof value === 'number') return 'int';
+  // Check the name first, because the app may pass a value of the wrong type. Casting by that value would match no routine, which
+  // looks like a missing migration.
+  if (/(?:^|_)key$|^(?:name|priority|queue|type)$/.test(parameter)) return 'text';
   if (/_id$|^before$/.test(parameter)) return 'uuid';
   if (/_at$|^(?:from|until)$/.test(parameter)) return 'timestamptz';
+  if (typeof value === 'boolean') return 'boolean';
+  if (typeof value === 'number') return 'int';
   return parameter === 'payload' ? 'json' : 'text';
 }
 

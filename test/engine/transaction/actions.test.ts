@@ -47,6 +47,15 @@ async function begin(): Promise<pg.PoolClient> {
   return tx;
 }
 
+test.for<[string, RegExp, (tx: object) => Promise<unknown>]>([
+  ['enqueue', /priority/, (tx) => jobs.enqueue(remind, undefined, { priority: 1 as never, tx })],
+  ['reschedule', /priority/, (tx) => jobs.reschedule(KEY, { priority: 1 as never, tx })],
+  ['sendSignal', /uuid/i, (tx) => jobs.sendSignal(KEY, 'paid', null, { id: 1 as never, tx })],
+])('%s reports an argument of the wrong type, not a missing migration', async ([, fault, call]) => {
+  await add();
+  await expect(jobs.transaction(pool, call)).rejects.toThrow(fault);
+});
+
 test.each(listLibraries())(
   'with %s, each write counts after a commit, and not after a rollback',
   async (library) => {
