@@ -17,6 +17,7 @@ import { LEFT_OPEN, MAX_DISCARDS } from './call-sql.ts';
 import { isInUse, isPoolTimeout, POOL_WAIT_MS, poolExhausted } from './pool.ts';
 import type { PoolClients } from './pool.ts';
 import { inSchema } from './in-schema.ts';
+import { rejectLateQueries, rolledBack } from './late-queries.ts';
 
 /**
  * A statement to run on your connection. Every value is a string or null, and is cast in the SQL (`$1::text::jsonb`), because
@@ -333,7 +334,18 @@ function detectLibrary(db: unknown, options: unknown): Library {
   // By default, don't check that the transaction is still unused (`REQUIRE_NEW`), because an ORM or its extensions may run their
   // own queries before the callback.
   const library = (begin: (run: unknown) => Promise<unknown>, first = ONLY_MARK): Library => ({
-    open: (run) => begin((tx: unknown) => run(tx, toAdapter(tx))) as never,
+    open: async (run) => {
+      let stopIgnoring: (() => void) | undefined;
+      try {
+        return (await begin((tx: { session?: { client?: unknown } }) => {
+          const client = tx.session?.client; // Drizzle
+          if (has<PoolClient>(client, 'on', 'off')) stopIgnoring = ignoreErrorEvents(client);
+          return rejectLateQueries(db, tx, (guarded) => run(guarded, toAdapter(tx)));
+        })) as never;
+      } finally {
+        stopIgnoring?.();
+      }
+    },
     first,
   });
   if (has<Methods<'$transaction'>>(db, '$transaction'))
@@ -466,14 +478,10 @@ async function withPool<Value>(
   run: (tx: unknown, adapter: Transaction) => Promise<Value>,
 ): Promise<Value> {
   const client = await pool.connect();
-  // An unhandled `error` event would crash the process. We can ignore the event, because the running query fails too.
-  const onError = (): void => undefined;
-  client.on('error', onError);
+  const stopIgnoring = ignoreErrorEvents(client);
   let isBroken = false;
   try {
-    let hasEnded = false;
-    const tx = createAlias(client, () => hasEnded);
-    const value = await run(tx, toAdapter(client)).finally(() => (hasEnded = true));
+    const value = await rejectLateQueries(pool, client, (tx) => run(tx, toAdapter(client)));
     const { command } = await client.query('commit');
     // The commit can still become a rollback, if a statement that the callback didn't await fails after `checkOpen`.
     if (command === 'ROLLBACK') throw rolledBack();
@@ -482,33 +490,19 @@ async function withPool<Value>(
     await client.query('rollback').catch(() => (isBroken = true));
     throw error;
   } finally {
-    client.off('error', onError);
+    stopIgnoring();
     client.release(isBroken);
   }
 }
 
 /**
- * Wraps the client in a per-transaction proxy that rejects queries once the callback has ended. Otherwise a leftover query, such
- * as the second branch of a failed `Promise.all`, would autocommit or run inside the next transaction on this pooled client.
+ * Ignores a `pg` client's `error` events until the returned function is called. An unhandled event would crash the process, and
+ * the transaction's next query reports the broken connection anyway.
  */
-function createAlias(client: PoolClient, hasEnded: () => boolean): object {
-  const query: PoolClient['query'] = (...args) =>
-    hasEnded() ? Promise.reject(rolledBack()) : client.query(...args);
-  return new Proxy(client, {
-    get: (_, name): unknown => {
-      if (name === 'query') return query;
-      const value: unknown = Reflect.get(client, name);
-      // Bind methods to the real client, because they can't access private fields through a proxy.
-      return typeof value === 'function' && name !== 'constructor' ? value.bind(client) : value;
-    },
-  });
-}
-
-function rolledBack(): LeaseholdError {
-  return new LeaseholdError(
-    'database_error',
-    'The transaction was rolled back or ended early. Inside its callback, do not catch database errors, commit, or exceed its timeout.',
-  );
+function ignoreErrorEvents(client: PoolClient): () => void {
+  const onError = (): void => undefined;
+  client.on('error', onError);
+  return () => void client.off('error', onError);
 }
 
 /** Returns true if `work` is a list of queries rather than a callback. */

@@ -1,6 +1,6 @@
 /** The same promises must hold with every supported database library. */
 import { inspect } from 'node:util';
-import type pg from 'pg';
+import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
@@ -56,15 +56,14 @@ await createNotes(app.database.pool);
 // The commit itself fails on two equal notes.
 await app.database.pool.query('alter table notes add unique (note) deferrable initially deferred');
 
-test('the tx of a pg pool rejects a query that comes after the rollback', async () => {
-  let late: Promise<unknown> | undefined;
-  const failed = jobs.transaction(app.database.pool, async (tx) => {
-    late = tx.query('select').then(() => tx.query(`insert into notes (note) values ('late')`));
-    await Promise.all([late, Promise.reject(new Error('The other branch failed.'))]);
-  });
-  await expect(failed).rejects.toThrow('The other branch failed.');
-  await expect(late).rejects.toThrow('rolled back or ended early');
-  expect(await notes(app.database.pool)).toEqual([]);
+test('the tx of a pg pool reports a late query to its callback or query object', async () => {
+  const tx = await jobs.transaction(app.database.pool, async (client) => client);
+  const errors = await Promise.all([
+    tx.query('select').catch((error: unknown) => error),
+    new Promise((resolve) => tx.query('select', resolve)),
+    new Promise((resolve) => tx.query(new pg.Query('select')).on('error', resolve)),
+  ]);
+  for (const error of errors) expect(String(error)).toContain('rolled back or ended early');
 });
 
 describe.each(listLibraries())('%s', (name) => {
@@ -233,6 +232,64 @@ describe.each(listLibraries())('%s', (name) => {
     expect(levels).toEqual(Array(3).fill('serializable'));
     expect(await readJob(id)).toMatchObject({ state: 'succeeded', result: null });
   });
+
+  test('queries that outlive a failed callback write nothing', async () => {
+    let branches: Promise<unknown> | undefined;
+    let writeLater: OpenForJobs['write'] | undefined;
+    const failing = driver.save(jobs, async ({ execute, write }) => {
+      writeLater = write;
+      branches = Promise.allSettled([
+        execute('select 1').then(() => write('during the rollback')),
+        ...['first', 'second', 'third'].map(write),
+      ]);
+      throw new Error('no stock');
+    });
+    await expect(failing).rejects.toThrow('no stock');
+    await branches;
+    await expect(writeLater?.('after the rollback')).rejects.toBeInstanceOf(Error);
+    expect(await notes(app.database.pool)).toEqual([]);
+  });
+
+  test.for([name].filter((one) => /postgres|Drizzle/.test(one)))(
+    'a nested transaction works, but cannot outlive the callback',
+    async () => {
+      const nest = (tx: unknown, note: string, before?: () => Promise<unknown>) =>
+        (tx as Record<string, (run: unknown) => Promise<void>>)[
+          /Drizzle/.test(name) ? 'transaction' : 'savepoint'
+        ]!(async (inner: unknown) => {
+          await before?.();
+          await toAdapter(inner).run({
+            text: 'insert into notes (note) values ($1)',
+            values: [note],
+          });
+        });
+      let late: Promise<void> | undefined;
+      const saving: Promise<void> = driver.save(jobs, async ({ tx }) => {
+        await nest(tx, 'kept');
+        await new Promise<void>((resolve) => {
+          late = nest(tx, 'late', () => {
+            resolve();
+            return saving;
+          });
+        });
+      });
+      await saving;
+      await expect(late).rejects.toBeInstanceOf(Error);
+      expect(await notes(app.database.pool)).toEqual(['kept']);
+    },
+  );
+
+  test.for([name].filter((one) => /Drizzle(?: over pg)?$/.test(one)))(
+    'a broken connection fails the transaction without crashing the process',
+    async () => {
+      const failing = driver.save(jobs, ({ execute }) =>
+        execute('select pg_terminate_backend(pg_backend_pid())'),
+      );
+      await expect(failing).rejects.toBeInstanceOf(Error);
+      await driver.save(jobs, ({ write }) => write('next'));
+      expect(await notes(app.database.pool)).toEqual(['next']);
+    },
+  );
 
   test('a call without await still belongs to the transaction', async () => {
     const [kept, lost] = [uuidv7(), uuidv7()];

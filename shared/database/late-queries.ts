@@ -1,0 +1,134 @@
+/**
+ * Makes a transaction's `tx` reject queries once the callback has ended. Otherwise a leftover query, such as the second branch of
+ * a failed `Promise.all`, would autocommit without the transaction's role, or run in the connection's next transaction.
+ *
+ * Prisma, Knex, Sequelize and MikroORM reject these queries themselves. The other libraries each need a different hook.
+ */
+import { LeaseholdError } from '../lib/errors.ts';
+
+type Method = (...args: unknown[]) => unknown;
+type HasEnded = () => boolean;
+
+/** The parts of each library's `tx` that we hook into. */
+interface Hooks {
+  readonly release?: Method; // pg
+  readonly unsafe?: Method; // postgres
+  readonly session?: { client?: Hooks }; // Drizzle
+  readonly withPlugin?: Method; // Kysely
+  readonly getExecutor?: () => { provideConnection: Method }; // Kysely
+  readonly queryRunner?: { query: Method; readonly isTransactionActive: boolean }; // TypeORM
+}
+
+/** Drizzle and TypeORM send these statements through `tx` after the callback has ended, so we must let them through. */
+const COMMIT_OR_ROLLBACK = /^(?:commit|rollback)\b(?! to)/i;
+
+/** Calls `run` with a guarded version of the transaction that `db` has just opened. */
+export async function rejectLateQueries<Value>(
+  db: unknown,
+  opened: unknown,
+  run: (tx: unknown) => Promise<Value>,
+): Promise<Value> {
+  const tx = opened as Hooks;
+  const { session, queryRunner } = tx;
+  let isOver = false;
+  const hasEnded = (): boolean => isOver;
+  // Never modify a session or query runner that `db` shares, because the app keeps using it after this transaction.
+  if (session?.client && session !== (db as Hooks).session)
+    session.client = guard(session.client, hasEnded, COMMIT_OR_ROLLBACK);
+  try {
+    return await run(guard(tx, hasEnded));
+  } catch (error) {
+    // TypeORM rejects queries after the rollback, but not while the rollback is in flight.
+    if (queryRunner && !(db as Hooks).queryRunner) {
+      const query = queryRunner.query.bind(queryRunner);
+      queryRunner.query = (...args) =>
+        queryRunner.isTransactionActive && !COMMIT_OR_ROLLBACK.test(String(args[0]))
+          ? Promise.reject(rolledBack())
+          : query(...args);
+    }
+    throw error;
+  } finally {
+    isOver = true;
+    // Wait for the queries in Kysely's queue, because its commit or rollback would overtake them.
+    if (tx.getExecutor) await tx.getExecutor().provideConnection(() => Promise.resolve());
+  }
+}
+
+function guard(tx: Hooks, hasEnded: HasEnded, allowed?: RegExp): Hooks {
+  if (typeof tx === 'function') return 'unsafe' in tx ? guardPostgres(tx, hasEnded) : tx;
+  if (tx.release && 'on' in tx) return guardPg(tx, hasEnded, allowed);
+  const plugin = {
+    transformQuery: ({ node }: { node: unknown }) => {
+      if (hasEnded()) throw rolledBack();
+      return node;
+    },
+    transformResult: ({ result }: { result: unknown }) => Promise.resolve(result),
+  };
+  return tx.withPlugin?.(plugin) ?? tx;
+}
+
+/** Reports the error in the way that the caller expects: to a cursor or stream, to a callback, or as a rejected promise. */
+function guardPg(client: object, hasEnded: HasEnded, allowed?: RegExp): object {
+  const query: Method = (...args) => {
+    const config = Object(args[0]) as { text?: string; callback?: Method; handleError?: Method };
+    if (!hasEnded() || allowed?.test(config.text ?? String(args[0])))
+      return (client as { query: Method }).query(...args);
+    const callback =
+      args.find((arg): arg is Method => typeof arg === 'function') ?? config.callback;
+    if (config.handleError) {
+      if (callback) config.callback ??= callback;
+      queueMicrotask(() => config.handleError?.(rolledBack()));
+      return config;
+    }
+    return callback ? queueMicrotask(() => callback(rolledBack())) : Promise.reject(rolledBack());
+  };
+  return new Proxy(client, {
+    get: (_, name): unknown => {
+      if (name === 'query') return query;
+      const value: unknown = Reflect.get(client, name);
+      // Bind methods to the real client, because they can't access private fields through a proxy.
+      return typeof value === 'function' && name !== 'constructor' ? value.bind(client) : value;
+    },
+  });
+}
+
+/** Queries in postgres are lazy, so the check goes in each query's `handler`, which sends the query when it is awaited. */
+function guardPostgres(sql: Method, hasEnded: HasEnded): object {
+  const apply = (create: Method, _this: unknown, args: unknown[]): unknown => {
+    const query = create(...args) as { handler?: Method; reject: Method };
+    query.handler &&= new Proxy(query.handler, {
+      apply: (send) => (hasEnded() ? query.reject(rolledBack()) : send(query)),
+    });
+    return query;
+  };
+  const savepoint = (begin: Method, _this: unknown, args: unknown[]) =>
+    new Promise((resolve, reject) => {
+      if (hasEnded()) throw rolledBack();
+      const wrap = (run: Method) => async (inner: Method) => {
+        try {
+          const value = run(guardPostgres(inner, hasEnded));
+          return await (Array.isArray(value) ? Promise.all(value) : value);
+        } finally {
+          // Reject the caller's promise but never settle this one, or postgres would send `rollback to` after the transaction.
+          if (hasEnded()) await new Promise(() => reject(rolledBack()));
+        }
+      };
+      const wrapped = args.map((arg) => (typeof arg === 'function' ? wrap(arg as Method) : arg));
+      (begin(...wrapped) as Promise<unknown>).then(resolve, reject);
+    });
+  return new Proxy(sql, {
+    apply,
+    get: (_, name): unknown => {
+      const value = Reflect.get(sql, name) as Method;
+      if (name === 'savepoint') return new Proxy(value, { apply: savepoint });
+      return name === 'unsafe' || name === 'file' ? new Proxy(value, { apply }) : value;
+    },
+  });
+}
+
+export function rolledBack(): LeaseholdError {
+  return new LeaseholdError(
+    'database_error',
+    'The transaction was rolled back or ended early. Inside its callback, do not catch database errors, commit, or exceed its timeout.',
+  );
+}
