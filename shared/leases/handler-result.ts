@@ -93,8 +93,8 @@ export function invalidPayload(problems: readonly FieldProblem[]): HandlerResult
  * Converts a value thrown by a handler to the attempt's result. Errors without a failure class are classified as `unknown`. Never
  * throws.
  *
- * @param nowMs the current time on the local clock, used to convert dates to delays
- * @example resultOfThrow(new PermanentError('no', { code: 'card_declined' }), clock.now()) // failed, permanent
+ * @param nowMs the current time on the wall clock, used to convert dates to delays
+ * @example resultOfThrow(new PermanentError('no', { code: 'card_declined' }), wallTime(clock)) // failed, permanent
  */
 export function resultOfThrow(thrown: unknown, nowMs: number): HandlerResult {
   try {

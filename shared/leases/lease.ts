@@ -29,13 +29,11 @@ import type { Heartbeat } from './store.ts';
 const MIN_BEAT_INTERVAL_MS = 200;
 /** How often the worker checks for new progress while it is withholding heartbeats from a stalled handler. */
 const RECHECK_MS = 1000;
-/** If a timer fires more than this much before its time on the local clock, that clock has been set back. */
-const CLOCK_STEP_MS = 500;
 
 /**
  * The worker's local copy of its lease. Only the database's clock determines who holds a lease. This copy always expires slightly
  * earlier, because we count the remaining time from when we *sent* the request. As a result, our clock doesn't have to be in sync
- * with the database's.
+ * with the database's. All times are on a `SteadyClock`, so setting the wall clock back doesn't extend the lease.
  */
 export class LocalLease {
   /** In-flight writes to the job's row. */
@@ -58,22 +56,6 @@ export class LocalLease {
   renew(sentAt: number, remainingMs: number): void {
     this.#grantedAt = sentAt;
     this.#remainingMs = remainingMs;
-  }
-
-  /**
-   * Keeps the lease accurate if the local clock is set back, for example by NTP. Timers aren't affected by that, so a timer that
-   * seems to fire early shows how far the clock moved. Call this when you set a timer for `wakeAt`.
-   *
-   * @returns a function to call when the timer fires. It returns how many milliseconds the clock lost, usually 0
-   */
-  watchClock(clock: Clock, wakeAt: number): () => number {
-    const grantedAt = this.#grantedAt;
-    return () => {
-      const lostMs = wakeAt - clock.now();
-      if (lostMs <= CLOCK_STEP_MS) return 0;
-      this.#grantedAt = grantedAt - lostMs;
-      return lostMs;
-    };
   }
 
   /**
@@ -166,9 +148,7 @@ export class Heartbeats {
     this.#deadlineAt = deadlineAt;
     if (this.#running !== undefined) this.stop();
     const firstCheckAt = Math.min(local.nextBeatAt, local.stopAt, deadlineAt);
-    const followClock = local.watchClock(clock, firstCheckAt);
     this.#cancelTimer ??= timer.after(Math.max(0, firstCheckAt - clock.now()), () => {
-      followClock();
       const { signal } = (this.#running = new AbortController());
       void keepLease({ ...this.#input, deadlineAt: this.#deadlineAt }, signal).then(
         (reason) => reason && !signal.aborted && onStop(reason),
@@ -205,9 +185,7 @@ async function keepLease(
 
   while (!ended.aborted) {
     const wakeAt = Math.min(beatAt, local.stopAt, input.deadlineAt);
-    const followClock = local.watchClock(clock, wakeAt);
     if (!(await pause(timer, wakeAt - clock.now(), ended))) return undefined;
-    beatAt -= followClock();
     const now = clock.now();
     if (now >= input.deadlineAt) return 'run_deadline_exceeded';
     if (now >= local.stopAt) return isWithheld ? 'no_progress' : 'lease_expired';
@@ -256,8 +234,7 @@ async function beat(
     if (response.kind === 'value') {
       if (response.value.outcome === 'lease_lost') return 'lease_lost';
       if (failed) log.info('heartbeat_recovered');
-      // The clock may have been set back while the heartbeat was in flight.
-      local.renew(Math.min(sentAt, clock.now()), Number(response.value.lease_remaining_ms));
+      local.renew(sentAt, Number(response.value.lease_remaining_ms));
       return response.value.cancel_requested ? 'cancelled' : 'held';
     }
     if (!failed) log.warn('heartbeat_failed', waitFields(response));

@@ -7,6 +7,8 @@
 export interface Clock {
   /** Milliseconds since the Unix epoch. */
   now(): number;
+  /** Milliseconds since an arbitrary start, unaffected by changes to the system time. Defaults to `now`. */
+  monotonic?(): number;
 }
 
 /** Cancellable sleeps and timeouts. */

@@ -7,7 +7,7 @@ export const MAX_TIMEOUT_MS = 2_147_483_647;
  * Port implementations for any runtime with the standard web APIs. Outside of tests and infra/, this is the only file that
  * accesses a clock or a random source.
  */
-export const webClock: Clock = { now: () => Date.now() };
+export const webClock: Clock = { now: () => Date.now(), monotonic: () => performance.now() };
 
 export const webRandom: Random = { next: () => Math.random() };
 

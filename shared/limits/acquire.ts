@@ -15,6 +15,7 @@ import type { Timer, WaitPorts } from '../lib/ports.ts';
 import { checkListed } from './declare.ts';
 import { invalidLimit, roundCost, toStoredUses } from '../jobs/define-limit.ts';
 import type { Limit, LimitUse, LimitUses } from '../jobs/define-limit.ts';
+import { wallTime } from '../lib/steady-clock.ts';
 import { warnOnce } from './warnings.ts';
 
 const LOCKED_PAUSE_MS = { first: 5, max: 500 };
@@ -87,7 +88,8 @@ export async function acquire(
   if (row.wait_ms > 0) await timer.sleep(row.wait_ms);
 
   const release: Release = async (end = {}) => {
-    const failure = end.thrown === undefined ? undefined : resultOfThrow(end.thrown, clock.now());
+    const failure =
+      end.thrown === undefined ? undefined : resultOfThrow(end.thrown, wallTime(clock));
     const paused = pausedByStep.get(lease) ?? new Set();
     const isOurs = step !== '' || !paused.has(end.thrown);
     const pause_ms = failure?.kind === 'failed' && isOurs ? failure.retryAfterMs : undefined;

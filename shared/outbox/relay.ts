@@ -28,6 +28,7 @@ import {
   REPORT_RETRY_MS,
 } from '../lib/limits.ts';
 import type { Ids, Sql, WaitPorts } from '../lib/ports.ts';
+import { SteadyClock } from '../lib/steady-clock.ts';
 import type { PublishedEvent } from './events.ts';
 import type { Publisher, PublishOutcome } from './publish.ts';
 
@@ -79,7 +80,7 @@ export interface RelayReport {
  */
 export async function relayPass(deps: RelayPassDeps, input: RelayPassInput): Promise<RelayReport> {
   try {
-    return await publishShards(deps, input);
+    return await publishShards({ ...deps, clock: new SteadyClock(deps.clock) }, input);
   } finally {
     await deps.publisher.close?.();
   }

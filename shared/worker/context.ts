@@ -36,7 +36,10 @@ export type WorkerContext = AttemptContext & Steps<JobContext>;
 
 interface ContextParts
   extends Pick<AttemptContext, 'lease' | 'note' | 'defer'>, Pick<AttemptControl, 'hold'> {
-  readonly ports: { readonly clock: Clock; readonly fetch: AttemptContext['fetch'] };
+  readonly ports: {
+    readonly clock: Clock & { readonly wall?: Clock };
+    readonly fetch: AttemptContext['fetch'];
+  };
   readonly signal: HandlerSignal;
   readonly progress: Progress;
   /** The handler's deadline, in milliseconds on the local clock. */
@@ -69,7 +72,7 @@ export function createContext(parts: ContextParts): WorkerContext {
     },
     defer: parts.defer,
     timeLeftMs: () => Math.max(0, endsAt - clock.now()),
-    '~clock': clock,
+    '~clock': clock.wall ?? clock,
     log,
     step: steps.step,
     sleep: steps.sleep,

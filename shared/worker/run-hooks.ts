@@ -20,6 +20,7 @@ import { CANCELLED, resultOfThrow } from '../leases/handler-result.ts';
 import type { HandlerResult } from '../leases/handler-result.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Clock } from '../lib/ports.ts';
+import { wallTime } from '../lib/steady-clock.ts';
 import type { JobLog } from '../output/writer.ts';
 
 /** An attempt's result, along with the thrown error that caused it, if any. */
@@ -119,7 +120,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
       if (inner === undefined) throw missingNext('run');
       return await inner;
     } catch (thrown) {
-      const own: Ended = { result: resultOfThrow(thrown, clock.now()), thrown };
+      const own: Ended = { result: resultOfThrow(thrown, wallTime(clock)), thrown };
       const before = await (inner ??= Promise.resolve(own)); // Makes a later `next` call a no-op.
       if (before === own) {
         input.onError(thrown);

@@ -26,6 +26,7 @@ import { inParallel, waitAtMost } from '../lib/async.ts';
 import { afterMicrotask } from '../lib/batcher.ts';
 import { HANDLER_GRACE_MS, MAX_CLAIM_BATCH, MIN_SECONDS_PER_JOB } from '../lib/limits.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
+import { SteadyClock } from '../lib/steady-clock.ts';
 import { createJobLog } from './attempt-output.ts';
 import { Attempt } from './attempt.ts';
 import type { AttemptDeps, AttemptInput } from './attempt.ts';
@@ -92,7 +93,7 @@ interface HandlerCall {
 export class Worker {
   readonly #options: WorkerOptions;
   readonly #ids: Ids;
-  readonly #deps: AttemptDeps;
+  readonly #deps: AttemptDeps & { readonly clock: SteadyClock };
   readonly #defer: (run: () => void) => void;
   readonly #stopping = new AbortController();
   readonly #ledger: Ledger;
@@ -126,7 +127,7 @@ export class Worker {
     };
     this.#options = options;
     this.#ids = ids;
-    this.#deps = { clock, timer, log, fetch, ...shared };
+    this.#deps = { clock: new SteadyClock(clock), timer, log, fetch, ...shared };
     this.#defer = options.defer ?? afterMicrotask;
     this.#complete = createCompleter(options.store, timer, this.#defer);
     this.#ledger = new Ledger(clock, options);
@@ -215,12 +216,15 @@ export class Worker {
       // skips that check.
       prefetch: isPrefetch || (queue.lastJobs === 'last_attempts' ? false : undefined),
     };
+    // The store reports `sentAt` on the wall clock. Read the difference now, because that clock may be set back during the claim.
+    const { aheadMs } = clock;
     const claimed = await store.claim(request, stopping).catch((error: unknown): undefined => {
       onClaimError(error, queue.name);
     });
     for (const job of claimed?.jobs ?? []) job.claim_id = request.claim_id;
-    const jobs = claimed?.jobs.filter((job) => !this.#holdBack(job, claimed.sentAt)) ?? [];
-    const calls = claimed && jobs.length > 0 ? toCalls(queue, jobs, claimed.sentAt) : [];
+    const sentAt = (claimed?.sentAt ?? 0) + aheadMs;
+    const jobs = claimed?.jobs.filter((job) => !this.#holdBack(job, sentAt)) ?? [];
+    const calls = claimed && jobs.length > 0 ? toCalls(queue, jobs, sentAt) : [];
     this.#ledger.endClaim(claim, claimed, calls.length, jobs);
     this.#accept(calls, isPrefetch);
   }

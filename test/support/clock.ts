@@ -17,7 +17,7 @@ import { uuidv7 } from 'uuidv7';
 import { replaceDate } from '../../functions/testing/replace-date.ts';
 import { delayMilliseconds } from '../../shared/lib/time.ts';
 import type { Duration } from '../../shared/lib/time.ts';
-import { webIds } from '../../shared/lib/web-ports.ts';
+import { webClock, webIds } from '../../shared/lib/web-ports.ts';
 import { START_MS } from './conditions.ts';
 
 type Database = Pick<pg.Pool, 'query'>;
@@ -187,6 +187,8 @@ function setDate(now?: () => number): void {
 /** Lets `Date` start at the fixed date. `file-setup.ts` calls it before each test file. */
 export function useFixedDate(): void {
   isDateFixed = true;
+  // Tests pause time by stopping `Date`. With the real monotonic clock, leases would keep running down.
+  delete webClock.monotonic;
   restartDate();
 }
 

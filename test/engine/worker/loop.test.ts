@@ -22,6 +22,11 @@ function setUp(
   runHooks?: Middleware[],
 ) {
   const time = new ManualClock();
+  const clock = {
+    behindMs: 0,
+    now: (): number => time.now() - clock.behindMs,
+    monotonic: () => time.now(),
+  };
   const log = new RecordingLog();
   const due: ClaimedJob[] = [];
   const calls = { claims: [] as number[], completes: [] as string[][], reports: [] as string[] };
@@ -31,7 +36,7 @@ function setUp(
   const store: Store = {
     owner: 'worker',
     claim: async ({ queue, limit }) => {
-      const sentAt = time.now();
+      const sentAt = clock.now();
       const jobs = due.filter((job) => job.queue === queue).slice(0, limit ?? 1);
       for (const job of jobs) due.splice(due.indexOf(job), 1);
       calls.claims.push(limit ?? 1);
@@ -62,7 +67,7 @@ function setUp(
   );
   const fetch = () => Promise.reject(new Error('There is no network here.'));
   const worker = new Worker(
-    { clock: time, timer: time.timer, log, ids: webIds, fetch },
+    { clock, timer: time.timer, log, ids: webIds, fetch },
     {
       concurrency,
       ...(budget !== undefined && { mode: 'invocation', maxCalls: budget }),
@@ -102,6 +107,7 @@ function setUp(
   };
   return {
     time,
+    clock,
     log,
     worker,
     calls,
@@ -116,6 +122,36 @@ function setUp(
 const never = () => new Promise<never>(() => undefined);
 const untilAborted = ({ signal }: Pick<JobContext, 'signal'>) =>
   new Promise((resolve) => signal.addEventListener('abort', resolve));
+
+test.for([
+  ['before the claim', 0],
+  ['during the claim', 1],
+  ['between heartbeats', 15_000],
+  ['while heartbeats are failing', 35_000],
+] as const)(
+  'heartbeats and the signal stay on time if the clock is set back %s',
+  async ([, stepAt]) => {
+    const seen: string[] = [];
+    const { add, clock, store, time } = setUp(1, {
+      a: {
+        run: (_, ctx) => untilAborted(ctx).then(() => void seen.push(`stopped at ${elapsed()}`)),
+      },
+    });
+    const startedAt = time.now();
+    const elapsed = (): number => time.now() - startedAt;
+    const renew = store.heartbeat.bind(store);
+    vi.spyOn(store, 'heartbeat').mockImplementation(async (...args) => {
+      if (elapsed() > 20_000) throw new Error('The database is down.');
+      seen.push(`renewed at ${elapsed()}`);
+      return await renew(...args);
+    });
+    add('a', 1);
+    if (stepAt > 0) await time.advance(stepAt);
+    clock.behindMs = 120_000;
+    await time.advance(60_000);
+    expect(seen).toEqual(['renewed at 10000', 'renewed at 20000', 'stopped at 49000']);
+  },
+);
 
 describe('claims and reports', () => {
   test('one claim fills all slots, and jobs that end together share a report', async () => {

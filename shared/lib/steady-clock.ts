@@ -1,0 +1,41 @@
+import type { Clock } from './ports.ts';
+
+/** Smaller differences between the two clocks are ignored, because the clocks are rounded and can't be read simultaneously. */
+const TOLERANCE_MS = 50;
+
+/**
+ * The clock for leases and time limits. It starts at the wall clock's time, but keeps running if the wall clock is set back, for
+ * example by NTP. It does follow the wall clock forward, because the monotonic clock stops while a machine is suspended, and
+ * leases expire in the meantime.
+ */
+export class SteadyClock implements Clock {
+  readonly wall: Clock;
+  #aheadMs = 0;
+  /** The wall clock's time minus the monotonic clock's time. This only decreases if the wall clock is set back. */
+  #offsetMs = -Infinity;
+
+  constructor(wall: Clock) {
+    this.wall = wall;
+    this.now();
+  }
+
+  /** How far this clock is ahead of the wall clock. */
+  get aheadMs(): number {
+    this.now();
+    return this.#aheadMs;
+  }
+
+  now(): number {
+    const now = this.wall.now();
+    const offsetMs = now - (this.wall.monotonic?.() ?? now);
+    const lostMs = this.#offsetMs - offsetMs;
+    if (lostMs > TOLERANCE_MS) this.#aheadMs += Math.round(lostMs);
+    if (lostMs > TOLERANCE_MS || lostMs < 0) this.#offsetMs = offsetMs;
+    return now + this.#aheadMs;
+  }
+}
+
+/** Returns the wall clock's time, even for a `SteadyClock`. Use this to compare with a date from the app or another system. */
+export function wallTime(clock: Clock & { readonly wall?: Clock }): number {
+  return (clock.wall ?? clock).now();
+}
