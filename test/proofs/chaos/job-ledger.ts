@@ -72,12 +72,16 @@ export class JobLedger {
     }
   }
 
-  /** Accepted jobs that neither ended nor exist. Call it after the last `look`. */
+  /**
+   * Accepted jobs that neither ended nor exist. Call it after the last `look`. If the run timed out, Workers may have finished
+   * more jobs since then, so this reads live and finished jobs in one snapshot.
+   */
   async missing(pool: pg.Pool): Promise<readonly string[]> {
     const ids = [...this.#open];
     const { rows } = await pool.query<{ id: string }>(
       `select x.id::text from unnest($1::uuid[]) x (id)
-       where not exists (select 1 from leasehold.job_state s where s.job_id = x.id)`,
+       where not exists (select 1 from leasehold.job_state s where s.job_id = x.id)
+         and not exists (select 1 from leasehold.finished_jobs f where f.job_id = x.id)`,
       [ids],
     );
     return rows.map(({ id }) => id);
