@@ -78,7 +78,9 @@ const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
  */
 export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
   const last = deps.dispatcher.tick;
-  if (last.state === 'due' || deps.clock.now() >= last.until) return await tick(deps, signal);
+  const leftMs = last.state === 'due' ? 0 : last.until - deps.clock.now();
+  // A successful tick postpones the next tick by at most `TICK_MS`, so a longer wait means that the clock was set back.
+  if (leftMs <= 0 || (last.state !== 'failed' && leftMs > TICK_MS)) return await tick(deps, signal);
   await dispatch(deps, signal);
 }
 

@@ -43,7 +43,9 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     next = time;
     cancel?.();
     if (stopping.signal.aborted || freeAt === Infinity) return;
-    const waitMs = Math.max(next, freeAt) - clock.now();
+    // Cap the gap, because `freeAt` is far in the future if the clock has been set back.
+    const now = clock.now();
+    const waitMs = Math.max(next - now, Math.min(freeAt - now, TIMER_GAP_MS));
     cancel = timer.after(Math.max(waitMs, 0), () => waitUntil(poll()));
   };
   const poll = async (): Promise<void> => {

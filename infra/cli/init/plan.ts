@@ -169,7 +169,7 @@ function checkTypeScript(draft: Draft): void {
   const config = readText(join(draft.folder, 'tsconfig.json'));
   if (config === '') return;
   // Suggest the oldest TypeScript version that works, because 5.7 and later can reject the app's own `Buffer` code if its
-  // @types/node is old.
+  // `@types/node` is old.
   if (isOlder(draft, 'typescript', '5.4'))
     throw rejected(
       'no_recipe',

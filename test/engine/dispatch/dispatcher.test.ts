@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { defineJob } from '../../../functions/package/index.ts';
 import { describeRoutines, ROUTINES_FILE } from '../../../infra/generate/routines.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
-import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
+import { dispatch, wake } from '../../../shared/dispatch/dispatcher.ts';
 import { createLoop } from '../../../shared/dispatch/loop.ts';
 import { createDispatchState } from '../../../shared/dispatch/platform.ts';
 import { afterCommit } from '../../../shared/dispatch/wake-ups.ts';
@@ -18,6 +18,7 @@ import { useApp } from '../../support/app.ts';
 import { advanceClock, advanceClockTo } from '../../support/clock.ts';
 
 const SLOTS = 8;
+const HOUR_MS = 3_600_000;
 const jobs = [
   ...['a', 'b'].map((type) => defineJob({ type, run: () => undefined })),
   defineJob({ type: 'batched', batchSize: 10, runBatch: () => undefined }),
@@ -75,6 +76,32 @@ describe('the dispatcher', () => {
     expect(await pauseAfter(50, 2)).toBe(20);
     expect(await pauseAfter(50, 40)).toBe(400);
     expect(await pauseAfter(101, 2)).toBe(520);
+  });
+
+  test('keeps polling after the clock is set back', async () => {
+    let now = Date.now();
+    let polled = Promise.withResolvers<void>();
+    const loop = createLoop(app.deps({ clock: { now: () => now }, timer: webTimer }), {
+      concurrency: 1,
+      poll: async () => {
+        polled.resolve();
+        return now + HOUR_MS;
+      },
+    });
+    await loop.drain();
+    polled = Promise.withResolvers();
+    now -= HOUR_MS;
+    await loop.platform.wakeAt(now);
+    await expect(polled.promise).resolves.toBeUndefined();
+    await loop.stop(0);
+  });
+
+  test('keeps ticking after the clock is set back', async () => {
+    const deps = app.deps();
+    const until = deps.clock.now() + HOUR_MS;
+    deps.dispatcher.tick = { state: 'done', until };
+    await wake(deps);
+    expect(deps.dispatcher.tick.until).toBeLessThan(until);
   });
 
   test('launches what is missing, counting running workers and launches on their way', async () => {

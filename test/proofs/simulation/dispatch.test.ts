@@ -237,7 +237,13 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       outbound: webOutbound,
       use: [],
     };
-    deps.dispatcher.tick = { state: 'done', until: Infinity };
+    // The next tick is always still to come, because this simulation only covers dispatching.
+    deps.dispatcher.tick = {
+      state: 'done',
+      get until() {
+        return now + 1;
+      },
+    };
     return main(deps, jobs).catch((error: unknown) => {
       if (!(error instanceof LeaseholdError && error.code === 'database_unavailable'))
         broken.add(String(error));
