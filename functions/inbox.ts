@@ -156,8 +156,9 @@ export async function processInOrder<Db, Event extends DeliveredEvent>(
     },
     first,
   );
-  // Wake the app for a health check, so that it raises or resolves the `inbox_gap` alert even if it is idle. An immediate wake-up
-  // could come too soon after the previous check to trigger a new one.
+  // An event is missing from the sequence, or a missing event has now arrived. Schedule a health check, so that even an idle app
+  // raises or resolves the `inbox_gap` alert. The wake-up is delayed, because the app skips a check that comes too soon after the
+  // previous one.
   if (result.outcome === 'parked' || hasClosedGap)
     await start({ runAt: [new Date(webClock.now() + 2 * ALERT_CHECK_MS)] });
   return result;

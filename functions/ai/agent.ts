@@ -52,12 +52,15 @@ export class Agent {
     [];
   /** The total size of the stored tool results. */
   resultBytes = 0;
-  /** The number of readers of the SDK's output stream. If there are none, the steps stream the provider's raw text. */
+  /**
+   * How many consumers are reading the AI SDK's output stream. If nobody is, each model step streams the provider's raw text
+   * itself.
+   */
   readers = 0;
   partsRead = 0;
   /**
-   * Resolves once the reader has received the last replayed answer. Tools wait for this so that their data parts arrive after
-   * that answer.
+   * On replay, resolves once the stream's reader has received the model's stored response. Tools wait for this, so that their
+   * output doesn't appear before the response that requested them.
    */
   replayRead: Promise<void> | undefined;
   hasSpoken = false;

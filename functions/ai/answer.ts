@@ -3,8 +3,8 @@
  * overview.
  *
  * Every attempt collects all the chunks, because the final attempt has to save the whole answer. The browser, however, must
- * receive each chunk only once, and must drop the chunks of any work that is rerun. So the step that a chunk is streamed under
- * depends on where the chunk came from:
+ * receive each chunk only once, and must drop the chunks of any work that is rerun. Rerunning a step deletes the lines that it
+ * streamed, so we assign each chunk's line to a step as follows:
  *
  *     origin               its line belongs to   a later attempt
  *     the model            the model's step      reads the chunk from the stored answer, and doesn't stream it
@@ -89,8 +89,8 @@ export class AnswerWriter {
       replay: (parts) => this.#replayed.push(...parts),
       showError: (error, step) => this.showError(error, step),
     });
-    // Register as a reader now, before the app's `answer` callback returns. A model call that has no reader streams the
-    // provider's raw text, which must never reach the browser.
+    // If nothing is reading the SDK's output, a model call streams the provider's raw text itself. That text must never reach the
+    // browser. So register as a reader now, without waiting for the app's `answer` callback to return.
     this.agent.readers += 1;
   }
 
@@ -125,9 +125,9 @@ export class AnswerWriter {
     if (!isTransient(chunk)) this.#keep(chunk, key, tool);
     if (tool)
       this.#show(tool.step, this.#toSource(`${tool.step.name} ${key ?? chunk.type}`), chunk, true);
-    // The browser skips a line if it has already seen the same source name and line number. That could lose updates to a part,
-    // because a replay may write fewer of them. So each attempt sends updates under a new source name. Applying an update twice
-    // is harmless.
+    // Send a part's updates under a `source` name that is unique to this attempt. The browser deduplicates lines by source and
+    // number. With a shared name, if one attempt sent three updates and its retry sent two, the browser would skip both new ones.
+    // Applying an update twice is harmless.
     else this.#show(this.#ctx, key ? this.#toSource(key) : chunk.type, chunk);
   }
 
@@ -218,7 +218,8 @@ export class AnswerWriter {
 
   #limit(chunk: UIMessageChunk): UIMessageChunk {
     if (chunk.type !== 'tool-output-available') return chunk;
-    // Encode twice, because the database measures the line as a JSON string.
+    // Measure the chunk the way the database will. It treats the chunk's JSON as a string, so the size includes a second round of
+    // escaping.
     const bytes = this.#resultBytes + jsonTextBytes(JSON.stringify(chunk));
     if (bytes > MAX_SHOWN_RESULT_BYTES)
       return { type: 'tool-output-error', toolCallId: chunk.toolCallId, errorText: NOT_SHOWN };
@@ -255,8 +256,8 @@ export class AnswerWriter {
   }
 
   /**
-   * Masks tokens across deltas. A model may spread a signal URL over many deltas, and each delta is a separate line, so the
-   * stream's reader couldn't recognize the URL and mask it later.
+   * Masks secret tokens, such as those in signal URLs, before they are written to the stream. A model may spread a token over
+   * many deltas. Once each delta is on its own line, a reader could no longer recognize the token and mask it.
    */
   #maskDelta(chunk: UIMessageChunk): UIMessageChunk {
     const mask = this.#mask;
@@ -269,8 +270,8 @@ export class AnswerWriter {
 }
 
 /**
- * Merges this attempt's chunks with the parts that tools wrote in earlier attempts. To match what the browser shows, the earlier
- * parts keep their original order, and go before the parts that the same model call's tools wrote in this attempt.
+ * Merges this attempt's chunks with the parts that tools wrote in earlier attempts, in the order that the browser shows them. The
+ * old parts keep their original order. Within each model call, they come before any new parts from tools.
  */
 function withReplayed(
   entries: readonly Entry[],

@@ -121,9 +121,11 @@ export interface Chat {
   /** The job that produces the answers. Add it to the `jobs` option of `leasehold()`. */
   readonly job: Job<string, TurnPayload, TurnPayload>;
   /**
-   * Handles the GET, POST and DELETE requests from `openChat`. It responds with 403 if `access` denies the request, 413 if a size
-   * limit is exceeded, and 409 if the page is out of date. It responds with 400 if the input isn't text, an allowed file or an
-   * approval, or doesn't match the `body` schema.
+   * Handles the GET, POST and DELETE requests from `openChat`. The error statuses are:
+   * - 400 if the input isn't text, an allowed file or an approval, or doesn't match the `body` schema
+   * - 403 if `access` denies the request
+   * - 409 if the page is out of date
+   * - 413 if a size limit is exceeded
    *
    * @param chatId 1 to 200 characters
    * @param env passed to `access`, `load` and `save`. Default: `process.env`

@@ -56,7 +56,7 @@ export interface Durable {
   tools<Tools extends ToolSet>(tools: Tools, options?: DurableToolOptions<NoInfer<Tools>>): Tools;
   /**
    * Reads a `streamText` result to the end and returns it. Clients watching the job see the text with your transforms applied,
-   * instead of the model's raw text. While this method is running, they don't see text from any result that you haven't passed to
+   * instead of the model's raw text. While this method is running, they only see text from the results that you have passed to
    * it.
    *
    * @throws the first error in the stream. An abort doesn't count as an error

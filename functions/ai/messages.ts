@@ -1,4 +1,7 @@
-/** Applies a turn to the chat's messages, and converts the messages into a prompt. See `chat.ts` for an overview. */
+/**
+ * Adds the user's input and the model's answer to a chat's messages, and converts the messages into a prompt. See `chat.ts` for
+ * an overview.
+ */
 import * as sdk from 'ai';
 import type { ModelMessage, ToolSet, UIMessage, UIMessageChunk } from 'ai';
 
@@ -8,8 +11,8 @@ import type { ChatMetadata } from './turn.ts';
 type Part = UIMessage['parts'][number];
 
 /**
- * If a chat turn's job died, later prompts truncate that turn's message parts to this length, because their size may have caused
- * the failure.
+ * If the job that answers a message dies, an oversized message part may be the cause. Later prompts therefore truncate each part
+ * of that message and its answer to this length.
  */
 const MAX_DEAD_PART_CHARS = 20_000;
 
@@ -29,7 +32,7 @@ export type TurnInput =
 /** The payload of the job that answers one chat request. */
 export interface TurnPayload {
   readonly chatId: string;
-  /** The chat's version before this turn. */
+  /** The chat's version number before this request's input was saved. */
   readonly version: number;
   readonly input: TurnInput;
   /** The `context` that `access` returned. */
@@ -37,14 +40,14 @@ export interface TurnPayload {
 }
 
 /**
- * A turn saves the chat twice: with the user's input, and then with the answer. Each save's version number is the chat's version
- * before the turn plus this offset.
+ * Each request saves the chat twice, and these are the offsets for the two version numbers. For example, a chat at version 4 is
+ * saved as version 5 with the user's input, and then as version 6 with the answer.
  */
 export const VERSION = { withInput: 1, withAnswer: 2 };
 
 /**
- * Returns the id of the assistant message that this turn writes. If the user is replying to tool approval requests, the turn
- * continues the message that made those requests.
+ * Returns the id of the assistant message that the job writes its answer to. This is normally a new message with the job's id. If
+ * the user is approving or denying tool calls, the job continues the message that asked for approval.
  */
 export function getMessageId(jobId: string, input: TurnInput): string {
   return 'approvals' in input ? input.id : jobId;
@@ -93,9 +96,10 @@ export function toPrompt(
   history: readonly UIMessage[],
   tools: ToolSet = {},
 ): Promise<ModelMessage[]> {
-  // An expired attachment URL would make every later chat turn fail. So after a turn's job dies, we omit the older URL
-  // attachments for one turn, and then try including them again. If the turn succeeds without them and the next one dies with
-  // them, we drop them for good.
+  // An expired attachment URL in the history would make every later answer fail. We detect that by trial:
+  // - After an answer fails, the next prompt omits the older URL attachments.
+  // - If that prompt succeeds, the one after it includes them again.
+  // - If that brings the failure back, we omit them for good.
   const death = history
     .filter(({ role }) => role === 'assistant')
     .findLast(

@@ -15,8 +15,8 @@ import { generateAnswer, streamAnswer } from './provider.ts';
 import type { CallOptions, GenerateResult, Model, StreamPart } from './provider.ts';
 
 /**
- * `#waitForReader` gives up if no part has come out of the SDK for this long. It needs a timeout because the app's stream
- * transforms may buffer or drop the ping that it is waiting for.
+ * `#waitForReader` sends a ping through the SDK's stream and waits for it to come out. The app's transforms may buffer or drop
+ * the ping, so we give up once the stream has been silent for this long.
  */
 const READER_IDLE_MS = 1000;
 /**
@@ -37,10 +37,12 @@ export interface DurableModelOptions {
   /** A second model that is called immediately if the first fails before producing any output. Don't wrap it in `ai.model`. */
   readonly fallback?: LanguageModel;
   /**
-   * Limits that each model call waits for, unless the call is made inside a tool. A limit without a `cost` counts calls. A `cost`
-   * is an estimate in tokens, which is later replaced by the real number of input and output tokens, or by the value that
-   * `actual` returns. A 429 with `Retry-After` pauses the first limit's key, unless the `fallback` model succeeds. If you set a
-   * limit, a failed call is repeated only when the job is retried.
+   * Rate or concurrency limits that each model call waits for. Calls made inside a tool are exempt.
+   * - Without a `cost`, a limit counts calls.
+   * - With a `cost`, it counts tokens. The `cost` is your estimate. After the call, it is replaced by the real number of input
+   * and output tokens, or by the value that `actual` returns.
+   * - A 429 with `Retry-After` pauses the first limit's key, unless the `fallback` model succeeds.
+   * - If you set a limit, a failed call is repeated only when the job is retried.
    *
    * @example ai.model(model, { limit: llm.for('large-model', { cost: 2000 }) })
    */
@@ -78,8 +80,8 @@ export function wrapModel(
     model: first,
     middleware: {
       specificationVersion: 'v4',
-      // A model call inside a tool doesn't become a step. Model steps are numbered in order, and a replay skips finished tools,
-      // so the later calls would get different numbers.
+      // Don't create a step for a model call made inside a tool. Model steps are named by a counter (`model 1`, `model 2`). A
+      // replay skips finished tools, so it wouldn't count this call, and every later step would get the wrong name.
       wrapGenerate: async ({ params, doGenerate }) => {
         if (agent.tool) return await doGenerate();
         return await runStep(agent, name, limits, params, (step) =>
@@ -195,8 +197,8 @@ class StreamCall {
     this.step = step;
     this.#agent.modelSteps.add(step.name);
     const content: StreamPart[] = [];
-    // Stream the model's raw text only if none of our code is reading the SDK's output. Check just once, because otherwise a
-    // reader that failed mid-answer would let the remaining text bypass the app's transforms.
+    // If `readResult` is reading the SDK's output, the text is streamed from there, after the app's transforms. Otherwise stream
+    // the model's raw text here. Decide this once, up front, so that we don't switch to raw text if the reader fails mid-answer.
     const showsWords = this.#agent.readers === 0;
     try {
       const request = {
@@ -233,7 +235,8 @@ class StreamCall {
       if (isReplay || part.type === 'finish') this.#pass(part, true);
     }
     if (abort === undefined || !isReplay) return this.#sdk?.close();
-    // The app's abort signal does not fire in a replay, so repeat the stored abort to keep the handler deterministic.
+    // The app aborted the original call, but its abort signal won't fire again in a replay. Raise the stored abort error, so that
+    // the handler takes the same path as before.
     await this.#waitForReader();
     this.abort = new DOMException(abort.message, abort.name);
     this.#sdk?.error(this.abort);
@@ -246,8 +249,9 @@ class StreamCall {
   }
 
   /**
-   * Waits until `readResult` has handled all parts so far, because a replay won't stream any that it missed. We send a ping
-   * through the SDK after the last part, and wait for the ping to come out.
+   * Waits until `readResult` has handled all parts so far. A replay doesn't stream the parts again, so clients would never see
+   * any that were missed. To tell when `readResult` has caught up, we send a ping through the SDK's stream and wait for it to
+   * come out.
    */
   async #waitForReader(): Promise<void> {
     if (this.#agent.readers === 0 || this.#sdk === undefined) return;
@@ -260,7 +264,10 @@ class StreamCall {
   }
 }
 
-/** Makes a limit correct its estimated cost from the model's token usage. Keeps the estimate if the provider reports no usage. */
+/**
+ * Adds an `actual` callback to a limit, which replaces the call's estimated cost with the tokens that the model really used. The
+ * estimate stands if the provider reports no usage.
+ */
 function withUsage(use: LimitUse): LimitUse<{ answer: StreamedAnswer | GenerateResult }> {
   if ((use.cost ?? use.actual) === undefined) return { ...use, actual: undefined };
   return {

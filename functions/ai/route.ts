@@ -1,4 +1,7 @@
-/** A chat's HTTP endpoint: GET loads the chat, POST starts a turn, and DELETE stops it. See `chat.ts` for an overview. */
+/**
+ * A chat's HTTP endpoint: GET loads the chat, POST starts generating an answer, and DELETE stops the answer. See `chat.ts` for an
+ * overview.
+ */
 import * as sdk from 'ai';
 import type { UIMessage } from 'ai';
 
@@ -26,7 +29,7 @@ const TOKEN_LIFE = '1 min';
 const CANCEL_AGAIN_MS = 3000;
 /**
  * Limits concurrent requests per chat, so that one user can't exhaust the connection pool. Every request loads the whole history,
- * and a stop request also polls the turn's job.
+ * and a stop request also polls the job that is generating the answer.
  */
 const OPEN_PER_CHAT = { max: 5, ms: 30_000 };
 const HEADERS = { 'cache-control': 'no-store' };
@@ -102,7 +105,10 @@ interface Route extends ChatKey {
 interface ChatState extends StoredChat {
   /** The id of the chat's latest job, if that job hasn't ended yet. */
   readonly activeJobId?: string | undefined;
-  /** The latest turn, if its answer hasn't been saved yet. `messages` already includes the turn's input. */
+  /**
+   * The id and payload of the job for the user's latest input. Set only if the job's answer hasn't been saved yet. `messages`
+   * already includes the input.
+   */
   readonly turn?: TurnPayload & { readonly id: string };
 }
 
@@ -160,7 +166,10 @@ async function runMethod(route: Route, request: Request): Promise<object> {
   }
 }
 
-/** Issues a new watch token. This works even after the turn ends, because a browser that was offline still has to read the rest. */
+/**
+ * Issues a new token for streaming an answer. This works even after the answer is complete, because a browser that was offline
+ * still has to read the rest.
+ */
 async function renewToken({ jobs, job, chatId }: Route, id: string): Promise<Turn['token']> {
   const found = isUuid(id) ? await jobs.get(id) : undefined;
   const isTurn = found?.type === job.type && found.queue === job.queue;
@@ -178,8 +187,8 @@ async function readChat(route: Route): Promise<ChatState> {
   const { id, payload, state } = last;
   const activeJobId = state === 'dead' || state === 'cancelled' ? undefined : id;
   const isOpen = version === payload.version || version === payload.version + VERSION.withInput;
-  // Version 0 means that no chat is stored, possibly because the app deleted it. In that case, ignore a job that has ended,
-  // because saving its messages would bring the chat back.
+  // If no chat is stored (version 0) and its last job has ended, the app may have deleted the chat. Don't recover the messages
+  // from that job, because saving them would bring the chat back.
   if (!isOpen || (version === 0 && activeJobId === undefined))
     return { messages, version, activeJobId };
   const chat = {
@@ -191,13 +200,13 @@ async function readChat(route: Route): Promise<ChatState> {
   return activeJobId === undefined ? await endTurn(route, chat) : chat;
 }
 
-/** Stops the current turn and saves its partial answer. If this crashes partway, the next request finishes the work. */
+/** Stops the answer in progress and saves the text so far. If this crashes partway, the next request finishes the work. */
 async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Promise<StoredChat> {
   const { turn, activeJobId } = chat;
   if (turn === undefined) {
     if (activeJobId === undefined) return chat;
-    // The chat can't start a new job until this one ends, because they would share a dedup key. If the job has already saved its
-    // answer, give it a moment to finish before cancelling it.
+    // The previous job is still active, and must end before the next can start, because a chat's jobs all share one dedup key. If
+    // the job has already saved its answer, give it a moment to finish before cancelling it.
     const { turn: savedBy } = Object(chat.messages.at(-1)?.metadata) as { turn?: string };
     if (savedBy !== activeJobId || !(await endsSoon(jobs, activeJobId)))
       await stopJob(jobs, activeJobId, 'The chat has changed.');
@@ -214,8 +223,8 @@ async function endTurn({ store, jobs, chatId, env }: Route, chat: ChatState): Pr
 }
 
 /**
- * Cancels the job repeatedly until it ends. If its worker has died, a cancel can only end the job once the lease has expired.
- * Repeating the cancel avoids a long wait for the host's next tick.
+ * Cancels the job repeatedly until it ends. If the job's worker has died, a cancel can't end the job until the lease expires.
+ * Cancelling again at that point ends the job immediately, instead of at the dispatcher's next scheduled run.
  */
 async function stopJob(jobs: ChatJobs, id: string, reason: string): Promise<void> {
   do await jobs.cancel(id, { reason });
@@ -258,9 +267,11 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
 }
 
 /**
- * True if the input can be applied to the history. A message that reuses an id is an edit, and only user messages can be edited.
- * An edit deletes all later messages, so it isn't allowed from a stale tab or a duplicate request. If the input contains tool
- * approvals, they must answer every approval request in the last message.
+ * True if the user's input can be applied to the chat's history.
+ * - A message with a new id is always allowed.
+ * - A message with an existing id is an edit, and only user messages can be edited. An edit deletes all later messages, so we
+ * reject it if it comes from a stale tab or a duplicate request.
+ * - Tool approvals must answer every approval request in the last message.
  */
 export function fits(
   history: readonly UIMessage[],

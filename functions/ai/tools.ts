@@ -25,9 +25,9 @@ type OnResult = (result: unknown) => void;
 /** @experimental */
 export interface DurableToolOptions<Tools> {
   /**
-   * The tools that run only after a person approves the call on the dashboard. If the person declines, the model is told so. To
-   * write the question yourself, pass a function that returns it, or that returns undefined if the call needs no approval. The
-   * function must return the same value in each attempt.
+   * The tools that need a person's approval on the dashboard before each call. If the person declines, the model is told so.
+   * To write the question yourself, map the tool's name to a function. It returns the question, or undefined to skip approval for
+   * this call. It must return the same value in every attempt.
    *
    * @example ask: { refund: ({ cents }) => (cents > 500 ? `Refund ${cents / 100} euros?` : undefined) }
    */
@@ -74,8 +74,8 @@ export function wrapTools<Tools extends ToolSet>(
         getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })), onResult),
       );
     };
-    // Detect generators without calling the tool. The SDK needs to know synchronously whether to expect preliminary results, but
-    // the tool only runs later, if at all.
+    // If a tool streams preliminary results, the SDK expects `execute` to return an async iterable immediately. We only call the
+    // tool later, or not at all on replay, so check the function's type rather than its return value.
     const isGenerator = Object.prototype.toString.call(run) === '[object AsyncGeneratorFunction]';
     const execute: Execute = (input, call) =>
       isGenerator
@@ -105,8 +105,8 @@ export function getStep(call: { readonly toolCallId: string }): StepContext {
 }
 
 /**
- * Names a tool call after the model answer that requested it. We can't rely on the call's id, because some providers reuse ids
- * across answers. Parallel conversations could then get each other's results and approvals in the next attempt.
+ * Returns a name for a tool call, based on the model response that requested it. The call's id isn't enough, because some
+ * providers reuse ids. If two parallel conversations shared an id, a replay could swap their results and approvals.
  */
 function takeCallName({ openToolCalls }: Agent, id: string, input: unknown): string {
   const candidates = openToolCalls.filter((call) => call.id === id);

@@ -61,8 +61,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
   type State = { messages: Message[]; version: number; turn?: Turn };
   const call = createCaller(url, options);
   /**
-   * The latest chat version for which this page has all the user messages. If the server has a newer version, it won't let this
-   * page edit a message.
+   * The chat's version when this page last had all of the user's messages. The server rejects an edit from this page if the chat
+   * has changed since then.
    */
   let version = 0;
   /** The chat version of the last answer that this page received in full. */
@@ -137,7 +137,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
         const state = await call<State>('GET', { headers: request.headers, query: 'resume' });
         // Don't resume if this page sent a message in the meantime, because it is already streaming that answer.
         if (sending !== before) return null;
-        // If the server has our last message, only the response was lost. Update the version as if the request had succeeded.
+        // Our last send may have appeared to fail. If the server has that message anyway, only the response was lost, so update
+        // the version as if the send had succeeded.
         if (state.messages.some(({ id }) => id === sentId))
           [version, sentId] = [(state.turn ?? state).version, undefined];
         const hasMissed =

@@ -1,10 +1,10 @@
 /**
  * Reads a turn's answer from its job. Used both in the browser and on the server. See `chat.ts` for an overview.
  *
- * The job writes the SDK's chunks to its `ui` stream, one per line (`answer.ts`). A retry removes the lines of any work that it
- * reruns, and may repeat other lines. We skip the repeats, because `useChat` must receive each chunk only once. It can't remove a
- * single chunk either, only everything since the last `start-step`. So if one of those lines disappears, we have it remove them
- * all, and resend the ones that remain.
+ * The job writes the SDK's chunks to its `ui` stream, one per line (`answer.ts`). A retry can change that stream in two ways:
+ * - It may repeat lines. We skip the repeats, because `useChat` must receive each chunk only once.
+ * - It deletes the lines of any work that it reruns. `useChat` can't drop individual chunks, so we tell it to drop everything
+ * since the last `start-step`, and then resend the lines that still exist.
  */
 import type { DynamicToolUIPart, FinishReason, ToolUIPart, UIMessage, UIMessageChunk } from 'ai';
 
@@ -46,8 +46,10 @@ export interface TurnResult {
 }
 
 /**
- * One line of the stream. `call` is the number of the model call. `source` names a series of related lines, such as the updates
- * to one data part, and `count` is the line's number in that series. Together, those two identify the line. Numbers start at 1.
+ * One line of the stream. `source` and `count` together identify the line, and numbers start at 1.
+ * - `call` says which model call the line belongs to.
+ * - `source` names a series of related lines, such as the updates to one data part.
+ * - `count` is the line's position in that series.
  */
 export type Line = [call: number, source: string, count: number, chunk: UIMessageChunk | Patch];
 
@@ -117,8 +119,8 @@ class LineReader {
   /** The text that the app's `onError` returned for the latest error. */
   errorText: string | undefined;
   /**
-   * If this turn continues an existing message, these are that message's parts after its last `step-start`. We keep them to
-   * resend, because `useChat` drops them if we reset its last step before this turn's first model call.
+   * If this job continues an existing chat message, these are the parts in that message's last step. A retry may force us to send
+   * `reset-step` before our first model call. `useChat` then drops these parts too, so we keep them to resend.
    */
   readonly #earlier: readonly Part[];
   /** The complete lines received so far. */
@@ -127,7 +129,10 @@ class LineReader {
   /** The ids of all lines passed to `useChat`. `#inLastStep` holds only the lines since the last `start-step`. */
   readonly #passed = new Set<string>();
   readonly #inLastStep = new Set<string>();
-  /** The latest chunk's JSON for each `source` (see `Line`). The next patch with that `source` is applied to this JSON. */
+  /**
+   * The JSON of the latest chunk in each series of lines, keyed by the line's `source`. The next line in the series may be a diff
+   * against this JSON.
+   */
   readonly #bases = new Map<string, { readonly count: number; readonly json: string }>();
 
   constructor(parts: readonly Part[]) {

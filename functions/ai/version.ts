@@ -3,9 +3,10 @@ import * as sdk from 'ai';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 
 /**
- * Throws unless the installed version of `ai` is supported. We don't restrict the peer dependency's range, because that would
- * block apps that never import `leasehold/ai`. The files in this folder import `ai` as a namespace, since a missing named import
- * would fail at load time, before this check runs.
+ * Throws unless the installed version of `ai` is supported. We check at runtime, because a strict peer dependency range would
+ * also block apps that never import `leasehold/ai`.
+ * Files in this folder must load `ai` with `import * as`. If an old version lacked a named import, the app would crash before
+ * reaching this check.
  */
 export function checkSdkVersion(): void {
   if (typeof sdk.toUIMessageChunk === 'function') return;

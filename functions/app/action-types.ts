@@ -132,9 +132,9 @@ export interface RetryOptions extends ReasonOption {
    */
   readonly fromStep?: string;
   /**
-   * Reruns the step that caused the job to fail, even if the handler has already acted on the error. If that step is unknown, for
-   * example after a crash, the last failed step is rerun. Later steps aren't undone, so you could end up shipping an order that
-   * was already refunded. Prefer `jobs.rerun`.
+   * Reruns the step that made the job fail, even if the handler has already reacted to the error, for example with a refund.
+   * Later steps aren't undone, so you could ship an order that was already refunded. Prefer `jobs.rerun`.
+   * If it isn't known which step made the job fail, as after a crash, the last failed step is rerun.
    */
   readonly anyway?: boolean;
   /** Spreads out the retries, so that only this many jobs become due per second. By default, all are due immediately. */

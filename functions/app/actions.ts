@@ -123,8 +123,9 @@ export async function list(
     );
   const filter = checkFilter(job ? (second ?? {}) : first);
   const request = parse('list', listing, withNames(job ? { ...filter, type: job } : filter));
-  // `askPerson` doesn't escalate the job that calls it, but a separate job of type `leasehold.question`. A type filter would hide
-  // those questions, so also list jobs of the requested type that are waiting for an answer.
+  // A list of escalated jobs should include jobs that are waiting in `askPerson`. But what gets escalated there is a separate
+  // `leasehold.question` job, which a filter by type would miss. So with a type filter, we also list the jobs of that type that
+  // are waiting for an answer.
   const orAsking =
     getStates(request).includes('escalated') &&
     ![undefined, 'leasehold.question'].includes(request.type);

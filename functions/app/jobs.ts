@@ -367,8 +367,8 @@ export function createJobs<List extends readonly Job[]>(ports: JobsPorts): Jobs<
 }
 
 /**
- * Returns the dependencies for a call that may cancel or replace a job. First stores the app's `onCancel` declarations, because
- * the database only enqueues an `onCancel` job if the hook has been declared.
+ * Returns the dependencies for a call that may cancel or replace a job. It first tells the database which job types have an
+ * `onCancel` hook. Otherwise the database would cancel the job without enqueuing its hook.
  */
 async function depsToWrite(ports: JobsPorts): Promise<DispatchDeps> {
   const deps = await ports.deps();
@@ -446,7 +446,10 @@ function createAdders(
   return { enqueue: toMethod(addJobs), publish: toMethod(addEvents) };
 }
 
-/** Returns the app's enqueue middleware. If `added_by` is set, each new job also records that running job's id as its origin. */
+/**
+ * Returns the app's enqueue middleware. When a running job is enqueuing other jobs, pass its id as `added_by`, so that each new
+ * job records which job added it.
+ */
 function getChain({ enqueueHooks: chain }: DispatchDeps, added_by?: string): Chain | undefined {
   return added_by
     ? {
@@ -467,8 +470,9 @@ async function addJobs(
   const jobs = await createNewJobs(what, payload, options);
   if (jobs.length === 0) return [];
   const { enqueueTogether } = deps.platform;
-  // Batch this enqueue with those of other callers only if it uses the app's shared connection, rather than a `tx` or a running
-  // job's wrapper. Don't batch a job with a caller-supplied id, because a lock on that id would block the whole batch.
+  // Where possible, combine concurrent enqueues into one statement. A job is sent on its own in two cases:
+  // - It doesn't use the app's shared connection directly, because it is added with `tx` or from a running job.
+  // - The caller chose its id. Another transaction could be holding a lock on that id, which would block the whole batch.
   const addOne = async (job: NewJob) => [
     await (enqueueTogether && sql === deps.sql && options.id === undefined
       ? enqueueTogether(job)
@@ -635,8 +639,8 @@ function extendContext(app: App): NonNullable<Hooks['extendContext']> {
   const { schedules } = createManagement(app);
   const toHolder = async (attempt: AttemptControl, timeLeftMs: () => number, options: unknown) => {
     const ports = await app.deps();
-    // If the pool is exhausted, a job waits for a connection indefinitely while heartbeats renew its lease. Timing out would fail
-    // the attempt, and its work would have to be redone.
+    // Don't limit how long a job waits for a pool connection. Waiting is safe, because heartbeats keep renewing the lease. A
+    // timeout would fail the attempt, and its work would have to be redone.
     const hooks = {
       ...createHooks(app, ports, attempt.lease.jobId),
       poolLimit: undefined,

@@ -383,8 +383,8 @@ const watchProblems: DispatchDeps['watchProblems'] = async (deps, poll) =>
   (await loadAlerts()).watchProblems(deps, poll);
 
 /**
- * Wraps the platform's live feed, so that its `changed` method also notifies this process's metrics. This is skipped if the
- * platform shares metrics between processes, because the host notifies those itself.
+ * Wraps the platform's live feed, so that each change also notifies `ownMetrics`, this process's metrics source. If the platform
+ * provides a shared metrics source, we skip that, because the host notifies the shared source itself.
  */
 export function connectFeed({ feed, metrics }: Platform, ownMetrics: MetricsSource): LiveFeed {
   return {

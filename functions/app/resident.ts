@@ -234,25 +234,25 @@ async function createProcessWorker(
   const tickMs = TICK_MS + (pollMs ?? config.safetySweepMs ?? DAY_MS);
   const declarer = {
     process: idle.ids.uuidv7(),
-    // How long this process's declared schedules and settings stay in effect without a heartbeat. Use 0 in a dev server, which
-    // kills the process after each edit before it can sign off, so that the edited code takes over immediately.
+    // How long this process's schedules and settings stay in effect without a heartbeat. A dev server kills the process after
+    // each edit, with no chance to deregister. Use 0 there, so that the edited code takes over immediately.
     seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
   };
-  // Look up the queues that have due jobs now, so that the worker can claim them before the first tick. Simply waking every queue
-  // would reserve slots for empty queues.
+  // Find the queues that already have due jobs, so that the worker can start on them without waiting for the dispatcher. We don't
+  // simply wake every queue, because empty queues would tie up worker slots.
   const finding = callSql(idle.sql, 'due_queues', {
     limit: served.length,
     per_queue: 1,
     served,
   }).catch(() => []);
-  // The worker ignores direct wake-ups (pokes) until the schema has been checked and the app's limits have been stored. Until
-  // then, only the dispatcher wakes it.
+  // Enqueuing a job normally wakes the worker directly. That stays off until we have checked the schema and stored the app's
+  // limits. Until then, only the dispatcher wakes the worker.
   let isPrepared = await prepare(idle, declarer);
 
   const { nextPassAt, wake } = await import('../../shared/dispatch/dispatcher.ts');
   const poll = async (deps: DispatchDeps, stopping: AbortSignal): Promise<number> => {
-    // Polling continues after a failure, so logging every error would flood the log. While a failed tick is waiting to be
-    // retried, don't log further errors. Skip database outages too, because the driver logs those.
+    // Polling continues after a failure, so avoid logging the same error over and over. Stay quiet while the dispatcher is
+    // backing off from an earlier failure, and during a database outage, which the driver already logs.
     const isLogged = dispatcher.tick.state === 'failed' && clock.now() < dispatcher.tick.until;
     await wake(deps, stopping).then(
       () => (isPrepared = true),

@@ -70,8 +70,8 @@ export const sendSignal: Route = {
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
     const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
-    // If the URL has hit its rate limit, respond with 429. We can't assume that the wait has ended without asking the database,
-    // because retrying the job can reopen the wait.
+    // Respond with 429 if this URL has been used too often. We can't just reply that the job is no longer waiting for the signal,
+    // because the job may have been retried and be waiting again.
     if (!giveBack) {
       if (isPerson) return await showPage(context, 'Already used', html`<p>${USED}</p>`, 429);
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
@@ -124,9 +124,11 @@ async function readPayload(context: RouteContext): Promise<string | undefined> {
 const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"?|-?\d[-+.\deE]*/gs;
 
 /**
- * Parses a callback's body. It never rejects a body, because the app can't control what a vendor sends. Form data becomes an
- * object. In JSON, numbers that would be rounded become strings. Any other body that can't be stored exactly is kept as plain
- * text.
+ * Parses the body that a third party posted to a signal URL. Any body is accepted, because the app can't control what a vendor
+ * sends.
+ * - Form data becomes an object.
+ * - JSON is parsed, but numbers that would lose precision become strings.
+ * - Anything else, including JSON that can't be stored exactly, is kept as plain text.
  */
 function parseCallback(text: string, type: string): unknown {
   if (type.toLowerCase().startsWith('application/x-www-form-urlencoded'))

@@ -132,8 +132,8 @@ function authoriseVisitor(
 }
 
 /**
- * Validates the return value of `access` at run time, so that a mistake can never grant a permission. Types aren't enough,
- * because an undefined `RIGHTS[user.role]` compiles, and so does returning the app's own user object.
+ * Validates what the app's `access` function returned, so that a mistake can never grant a permission. TypeScript can't catch
+ * every mistake. For example, `RIGHTS[user.role]` may be undefined at run time, or the app may return its own user object.
  */
 function findVisitorProblem(visitor: object): string | undefined {
   const { name, scopes, queues, ...others } = visitor as Readonly<Record<string, unknown>>;
@@ -160,8 +160,10 @@ function isListOf(value: unknown, isItem: (item: unknown) => boolean): boolean {
 const PLAIN_NAME = 'leasehold_session';
 
 /**
- * Returns the session cookie's name and attributes. The `__Host-` prefix stops other hosts in the domain from setting the cookie,
- * but browsers only allow it with the path `/`, so other paths use `__Secure-`. Over plain http, browsers reject both prefixes.
+ * Returns the session cookie's name and attributes. The name gets the strongest prefix that browsers accept:
+ * - `__Host-` over https with the path `/`. This stops other hosts in the domain from setting the cookie.
+ * - `__Secure-` over https with any other path.
+ * - No prefix over plain http.
  *
  * We also detect https from the `Origin` header, which browsers send on sign-in and sign-out. That works behind any proxy.
  */
@@ -179,8 +181,9 @@ function readSessionToken(context: RouteContext): string | undefined {
 }
 
 /**
- * Returns an empty path if Leasehold is mounted inside an app. The browser then defaults to the sign-in page's directory, which
- * is correct behind any proxy. Apps on the same host have different paths, so they don't see each other's sessions.
+ * Returns the session cookie's path, which is empty if Leasehold is mounted inside an app. The browser then scopes the cookie to
+ * the sign-in page's directory, which is correct behind any proxy. This also keeps apps on the same host from seeing each other's
+ * sessions.
  */
 function getCookiePath({ env }: RouteContext): string {
   return env.mount?.api ? '' : '/';
@@ -197,8 +200,9 @@ function secureName(path: string): string {
 const SAFE_METHODS = new Set(['GET', 'HEAD', 'OPTIONS']);
 
 /**
- * Rejects cross-origin browser requests (CSRF). Use this for credentials that the browser attaches automatically. Reads are
- * allowed unless the browser reports that another site sent them, since that site could learn something by timing a search.
+ * Rejects cross-origin browser requests (CSRF). Use this for credentials that the browser attaches automatically.
+ * - A write must come from our own origin.
+ * - A read is rejected only if the browser says that another site sent it. That site could learn something by timing a search.
  *
  * @throws {LeaseholdError} `csrf_rejected`
  */
@@ -221,8 +225,9 @@ export function requireSameOrigin(context: RouteContext): void {
   const same =
     site === undefined ? origin === own || origin === `https://${host}` : site === 'same-origin';
   if (same) return;
-  // Over plain http, browsers send only `Origin`, which won't match if a proxy rewrites `Host`. We can't trust `X-Forwarded-Host`
-  // instead, because CORS could let a cross-origin page set it.
+  // A legitimate request can end up here if it uses plain http and a proxy rewrites `Host`. Browsers don't send `Sec-Fetch-Site`
+  // over http, and `Origin` no longer matches the host. We can't compare with `X-Forwarded-Host` instead, because CORS could let
+  // a cross-origin page set it.
   const remedy =
     site === undefined ? ' Behind a proxy, use https, or forward the Host header.' : '';
   const message = `The request did not come from a page on this origin.${remedy}`;

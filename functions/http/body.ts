@@ -78,8 +78,8 @@ function parseBody(bytes: Uint8Array): JsonTextOutcome {
   if (!json.ok) return json;
   for (const path of spoiled.values()) {
     const report = valueAt(json.value, path) as Record<string, unknown>;
-    // Without a fencing token, this isn't a worker's report (it could be a step result entered by a person). Parse again
-    // strictly, so that it is rejected like any other invalid input.
+    // Only workers may send a result that can't be stored, and they always include a fencing token. For anyone else, such as a
+    // person entering a step's result, parse the body again strictly so that it is rejected.
     if (report['fencing_token'] === undefined) return parseJsonBytes(bytes);
     delete report['result'];
     report['result_problem'] =

@@ -61,8 +61,8 @@ export async function withIdempotencyKey(
   });
   const stored = await toStored(response);
   await callSql(deps.sql, 'end_request', { actor, key, status: null, ...stored }).catch(
-    // Only log this error, because the route has already run. A retry will see the key as in flight for a while, and after that
-    // will run the route again with the same seed.
+    // The route has already run, so failing to save its response shouldn't fail the request. If the client retries, it gets
+    // `idempotency_key_in_flight` for a while. After that, a retry runs the route again and generates the same ids.
     (error: unknown) =>
       deps.log.warn('idempotent_response_not_saved', {
         status: stored?.status ?? null,
@@ -137,10 +137,11 @@ async function toStored(response: Response | undefined): Promise<StoredResponse 
 }
 
 /**
- * Returns a SHA-256 hash of the method, path, allowed queues and raw body. The parts are joined with line breaks, which is
- * unambiguous because only the last part can contain one. The allowed queues are included because a replay skips the route's
- * queue check, so a restricted token could otherwise read a response meant for a broader token. For the same reason, the hash
- * covers whether the caller's responses are masked.
+ * Returns a SHA-256 hash that identifies a request by its method, path, raw body and the caller's access. Access means which
+ * queues the caller may see, and whether its responses are masked.
+ * A stored response is returned without the route's access checks. If the hash left out access, a restricted token could read a
+ * response meant for a broader token.
+ * The parts are joined with line breaks. This is unambiguous, because only the body can contain one, and it comes last.
  */
 async function fingerprint(context: RouteContext): Promise<string> {
   const { pathname, search } = new URL(context.req.url);

@@ -91,8 +91,8 @@ async function readInput(
   const parts = Object.fromEntries(
     Object.entries(params).map(([name, schema]) => [name, readParam(context, name, schema)]),
   );
-  // Reserve this actor name. Job expiry is logged under it, which is how `onCancel` distinguishes an expiry from a caller's
-  // cancel.
+  // Callers can't be named "leasehold". An expired job is recorded as cancelled by "leasehold", and `onCancel` relies on that
+  // name to tell an expiry from a caller's cancellation.
   if (call.actor === 'leasehold')
     throw new LeaseholdError(
       'forbidden',
@@ -105,11 +105,12 @@ async function readInput(
     ...(body === undefined ? {} : ((await readJson(context, body, bodyOptional)) as object)),
     ...parts,
   });
-  // Skip this check for calls made under a lease, because a worker's report must never be rejected for its content.
+  // Reject input that contains masked tokens, except from a lease holder. A worker's report must never be rejected because of its
+  // content.
   if (!isUnderLease && context.get('bodyBytes')?.includes(ASTERISK)) rejectMasked(input);
   if (queueCheck === 'job') await requireJob(call, String(parts['id']));
-  // An API caller could impersonate one of the app's own workers by using its name, so check that the caller may report on these
-  // jobs. Our workers' names always contain a slash, so names without one need no check.
+  // An API caller could use the name of one of the app's own workers to report on that worker's jobs, so check each job. This is
+  // only needed if the caller's name contains a slash, as all our workers' names do.
   if (isUnderLease && access !== 'human' && call.actor.includes('/'))
     for (const { id } of (input as { reports?: { id: string }[] }).reports ?? [parts])
       await requireReportable(call, String(id));
@@ -117,12 +118,15 @@ async function readInput(
 }
 
 const ASTERISK = 0x2a;
-/** Fields that may contain masked tokens, because a person might be quoting text that they saw. */
+/**
+ * Request fields that may contain a masked signal URL or watch token. We allow it here, because a person may have pasted text
+ * from a response.
+ */
 const QUOTING = new Set(['reason', 'note', 'filter']);
 
 /**
- * Rejects input that contains a masked token. Otherwise a form that resubmits data from a masked response would store a broken
- * link.
+ * Rejects input that contains a masked signal URL or watch token. Responses hide these secrets with asterisks, so a form that
+ * sent the data back would store a broken link.
  */
 function rejectMasked(input: object): void {
   for (const [path, value] of Object.entries(input)) {
@@ -152,9 +156,12 @@ function createCall(context: RouteContext, deps: HttpDeps): AppCall {
 /** JSON escaping can triple the size of text: `é` grows from 2 bytes to 6, and an emoji from 4 bytes to 12. */
 const ESCAPED = 3;
 const MAX_CHAR_BYTES = 12;
-/** The byte allowance for a number, an enum value, or a string with a pattern or format, such as an id. */
+/**
+ * The bytes to allow per short value when computing a request body's size limit. Short values are numbers, enum values, and
+ * strings with a pattern or format, such as ids.
+ */
 const SHORT = 64;
-/** The byte allowance for whitespace and punctuation. */
+/** The bytes to add for whitespace and punctuation when computing a request body's size limit. */
 const SLACK = 1024;
 
 /** Computes the maximum size of a valid request body, in bytes, from the limits in its schema. */

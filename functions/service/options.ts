@@ -15,8 +15,8 @@ const eventTarget = relay((env) => {
   if (!url) return undefined;
   const allowHttp = isLoopback(plainUrl(url)?.hostname ?? '');
   const secrets = env['EVENTS_SECRETS']?.split(' ') ?? [];
-  // Reject shared keys. Anyone who can add an `http.request` job can get arbitrary content signed with the webhook keys, and
-  // could use that to forge an event.
+  // Events and webhooks must use different signing keys. Anyone who can add an `http.request` job can get any content signed with
+  // the webhook keys, so a shared key would let them forge an event.
   if (env['WEBHOOK_SECRETS']?.split(' ').some((key) => secrets.includes(key)))
     throw settingError('EVENTS_SECRETS', 'must share no key with WEBHOOK_SECRETS');
   return { url, secrets, allowHttp };

@@ -69,8 +69,8 @@ export interface TestRun {
 
 export interface Watch {
   /**
-   * Resolves when the test stops checking for handler code that outlives its attempt. The handler's abort signal is delayed until
-   * then, because the abort could itself cause such code to run.
+   * After an attempt ends, the test watches for handler code that is still running. This promise resolves when it stops watching.
+   * We don't abort the handler until then, because code that reacts to the abort would be flagged.
    */
   readonly ended: Promise<void>;
   /** Called when handler code runs after its attempt has ended. Receives the fields of the `handler_late` warning. */
@@ -239,8 +239,9 @@ export async function runAttempt(
 }
 
 /**
- * Creates the timer for tests that check whether handler code outlives its attempt. The timer yields to the real event loop, so
- * that a long promise chain isn't flagged by mistake. It also extends the handler's grace period until that check ends.
+ * Creates the timer for tests that check whether a handler keeps running after its attempt has ended.
+ * - It yields to the real event loop, so that a long promise chain can finish and isn't flagged by mistake.
+ * - It extends the grace period before the handler is aborted, until the test has finished checking.
  */
 function createWatchTimer(watch: Watch, isHandled: () => boolean): Timer {
   return {
@@ -352,8 +353,8 @@ function createStore(
       },
       wait: async (lease, waits, suspend, known) => {
         const rows = await steps.wait(lease, waits, suspend, known);
-        // Suspend the job even though the simulated wait is already over. This matches production, where only a later attempt
-        // sees a wait's result.
+        // In tests, a wait ends instantly, but we suspend the job anyway. This matches production, where the handler only gets
+        // the wait's result in its next attempt.
         if (suspend && !isUnbroken && rows.length > 0 && !undos.isCancelled)
           return [{ outcome: 'suspended', run_at: new Date(world.now()) }];
         return rows.map((row) => ({ ...row, ...held }));

@@ -1,6 +1,7 @@
 /**
- * Builds the app-level part of the handler's context for a job under test, and applies the test's overrides. `watchErrors` is
- * deliberately stricter than production, so that tests catch `instanceof` checks on stored errors.
+ * Builds the parts of a handler's context that the app normally provides, such as `ctx.enqueue`, and applies the test's
+ * overrides. Unlike in production, using `instanceof` on a step's stored error throws, so that tests catch this mistake (see
+ * `watchErrors`).
  */
 import { checkOpen, createOpener, isList, sendList } from '../../shared/database/adapters.ts';
 import type { NeonHttp } from '../../shared/database/adapters.ts';
@@ -69,7 +70,10 @@ interface Surroundings {
   readonly knowsTime: boolean;
 }
 
-/** These test overrides don't replace the context's properties, because the real implementations are already connected to them. */
+/**
+ * A test's overrides normally replace the context properties of the same name. These four don't, because they are passed to the
+ * real implementations instead.
+ */
 const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 
 export function extendInTest(
@@ -146,8 +150,9 @@ const SAGA_OPTION =
   /\bundo: *[\w$.]+\.job\(|\bpivot: *true\b[^{}]*\bcheck\b|\bcheck\b[^;]*\bpivot: *true\b/;
 
 /**
- * Fails the test if `ctx.call` starts a child that has undos or a `pivot` step, because in production that child would be
- * escalated. Tests don't run the child, so we guess by searching its handler's source code.
+ * Fails the test if `ctx.call` starts a child that has an undo or a `pivot` step. Neither is allowed in such a child, so in
+ * production it would be escalated to a person. Tests don't run the child, so we search its handler's source code for these
+ * options instead.
  */
 function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
   const { call } = context;
@@ -162,8 +167,9 @@ function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
 }
 
 /**
- * Wraps `ctx.step` to record each undo's job definition, and whether the step to be undone is still running. The test needs both
- * to run undos, and checkpoints contain neither.
+ * Wraps `ctx.step` to record two things that the test needs for running undos, and that checkpoints don't contain:
+ * - the job definition of each step's undo
+ * - whether the step itself is still running
  */
 function watchUndos(
   step: JobContext['step'],
@@ -183,8 +189,8 @@ function watchUndos(
 }
 
 /**
- * Makes the `jobs` property of a `publish` result throw when read, even if the result came back from a step. A test doesn't know
- * which jobs an event starts, so it can't provide that list.
+ * In production, the result of `publish` has a `jobs` property that lists the jobs started by the event. A test can't know those
+ * jobs, so this makes reading the property throw. That also applies when a step returns the `publish` result.
  */
 function hideListeners(context: JobContext, jobs: MemoryJobs): void {
   const { step, '~add': add } = context;
@@ -328,8 +334,8 @@ function watchErrors(
 }
 
 /**
- * Makes `instanceof` throw when the stored error (`recorded`) is tested against its original class (`lost`). Returns a function
- * that restores the normal behavior.
+ * Makes `recorded instanceof lost` throw instead of returning false. `recorded` is a step's error as read back from storage, and
+ * `lost` is a class that the error had before it was stored. Returns a function that restores the normal behavior.
  */
 function rejectInstanceof(
   lost: object & { readonly name: string },

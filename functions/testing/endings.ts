@@ -36,7 +36,10 @@ type Play = (
   faults: readonly Fault[],
 ) => Promise<{ readonly ending: Omit<Ending, 'name'>; readonly possible: readonly Fault[] }>;
 
-/** Injects each possible fault once, along with any faults needed to reach its step, and calls `verify` on every ending. */
+/**
+ * Runs the saga once for each possible fault, and calls `verify` on each outcome. If a step only runs after another step fails,
+ * as a fallback does, that earlier fault is injected too.
+ */
 export async function verifyEndings(
   play: Play,
   verify: (ending: Ending) => unknown,

@@ -112,8 +112,8 @@ export class MemoryJobs {
   }
 
   /**
-   * Finds the `publish` results nested in a value, including stored copies, and makes their `jobs` property throw when read,
-   * because a test doesn't know an event's listeners.
+   * Makes the `jobs` property of a `publish` result throw when it is read, because the test kit doesn't know which jobs subscribe
+   * to an event. Applies to every such result nested in `value`, including stored copies.
    */
   hideListeners<Value>(value: Value): Value {
     // This walks the whole value, because iterating over a Set also visits the items added along the way.

@@ -19,7 +19,10 @@ let installed: { users: number; readonly now: () => number; undo(): void } | und
 
 /** The simulated environment for one job, shared by all its attempts. */
 export class World {
-  /** How far the clock has jumped ahead to skip waits and backoffs. `waits` is the number that were skipped. */
+  /**
+   * A test skips waits and backoffs by moving the clock forward. These fields count the total time skipped and the number of
+   * skips.
+   */
   skippedMs = 0;
   waits = 0;
   /** Set by `rehearse`. Outside steps, `Date` is ahead by `skewMs`, and `Math.random` returns `chance`. */

@@ -270,8 +270,8 @@ export const ERROR_HELP =
   'a fingerprint from "leasehold api list-errors", or a few words from the error message';
 
 /**
- * Resolves the value of `--error` to a fingerprint. A single word is never matched against error messages. Otherwise, on a day
- * when no job has the code `timeout`, a script that filters by that code could act on unrelated errors.
+ * Resolves the value of `--error` to a fingerprint. A phrase is searched for in error messages, but a single word is returned
+ * unchanged. Otherwise a script that filters by the code `timeout` could act on unrelated errors that merely mention that word.
  *
  * @throws {CliError} unless the words match exactly one kind of error
  */

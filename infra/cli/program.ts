@@ -135,8 +135,8 @@ function apiCommand(program: CliCommand): void {
     if (command !== api) return;
     const { addCalls, listCalls } = await import('./commands/api.ts');
     addCalls(api);
-    // List the API calls if `leasehold api` has no arguments. Register this action only in that case, or Commander would report a
-    // misspelled subcommand as an extra argument instead of suggesting the right name.
+    // A bare `leasehold api` lists the API calls. We don't register that action if there are more arguments. Commander would then
+    // treat a misspelled subcommand as an extra argument, and wouldn't suggest the right name.
     if (program.args.length === 1) api.runs(async (cli) => listCalls(cli, api));
   });
 }

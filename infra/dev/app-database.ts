@@ -70,8 +70,8 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
   const usual = candidates.filter(({ name, binding }) =>
     binding ? bindings.length === 1 : USUAL_NAME.test(name),
   );
-  // If no variable has a conventional name, fall back to custom names, provided that they all point to the same database. Ignore
-  // custom names from the shell, because they may belong to other apps.
+  // If no variable has a conventional name such as DATABASE_URL, use the other database URLs in the app's files, but only if they
+  // all point to the same database. Ignore the shell's variables here, because they may belong to other apps.
   const own = candidates.filter(({ name, label }) => label !== name);
   const known =
     usual.length === 0 && new Set(own.map(({ url }) => identify(url))).size === 1 ? own : usual;
@@ -92,8 +92,8 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
     ),
   ];
   const local = names[0] && isLocal(names[0].url) ? names[0] : undefined;
-  // If the app has a local database URL, assume that a local DB_HOST or similar variable refers to the same database. Having both
-  // is normal, because we ask apps that use such variables to add an equivalent URL.
+  // An app may have both a database URL and a variable such as DB_HOST, because we ask apps that use DB_HOST to add a URL. If
+  // both point to this machine, assume that they refer to the same database.
   const isPartOfUrl = ({ name, url }: Setting): boolean =>
     local !== undefined && HOST_NAME.test(name) && isLoopback(url);
   return {

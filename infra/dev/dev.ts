@@ -132,8 +132,8 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
         const watches = (options.schemas ?? [undefined]).map((schema) =>
           watchDueWork({ ...app, schema }, ended),
         );
-        // Skip the token check with --fresh. Those runs often start no server, so the check would reach the developer's regular
-        // dev server, which has a different token.
+        // `checkVariables` tests whether the app's server accepts our token. Skip it with --fresh, because those runs often start
+        // no server. The request would then reach the developer's regular dev server, which has a different token.
         await Promise.all([...watches, !isFresh && checkVariables(app, ended)]);
       },
     };
@@ -496,8 +496,8 @@ async function runCommand(
 }
 
 /**
- * Calls `whenGone` if the parent process exits. npm may signal only the shell that it spawned, so a change of parent is the only
- * sign that we should stop.
+ * Calls `whenGone` if the parent process exits. npm runs us through a shell, and when npm is stopped, it may signal only that
+ * shell. We get no signal in that case, so we watch for our parent pid to change.
  */
 function watchParent(whenGone: () => void): NodeJS.Timeout | undefined {
   if (process.env['npm_lifecycle_event'] === undefined) return undefined;

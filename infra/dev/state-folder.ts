@@ -38,8 +38,8 @@ export function findWorkspace(app: string): string {
 }
 
 /**
- * True if the app is a member of the workspace, rather than just located inside its folder. As an approximation, only the first
- * segment of the app's relative path is compared with the workspace's patterns.
+ * True if the workspace's package patterns include the app. Being inside the workspace's folder isn't enough. The check is
+ * approximate: for an app in `apps/shop`, it only compares `apps` with the patterns.
  */
 function listsMember(top: string, app: string): boolean {
   const file = ['pnpm-workspace.yaml', 'package.json'].find((name) => existsSync(join(top, name)));
@@ -120,7 +120,7 @@ export interface RunLock {
   /** Adds details about this run to the lock file. */
   note(facts: Pick<Holder, 'url' | 'server' | 'databaseUrl'>): void;
   release(): void;
-  /** The run that holds the lock. Only set if the current run joined that run instead of taking the lock. */
+  /** The other `leasehold dev` process whose database we are sharing. Only set if that process holds the lock instead of us. */
   readonly first?: {
     readonly pid: number;
     readonly databaseUrl: string;
@@ -138,7 +138,8 @@ export async function joinOrLock(file: string, print: (line: string) => void): P
     try {
       return takeRunLock(file, print);
     } catch (error) {
-      // Fail if the holder is `npm start` (which sets `url`), because it doesn't share its database.
+      // If `npm start` holds the lock, fail instead of waiting, because it doesn't share its database. We can tell because only
+      // `npm start` writes a `url` to the lock file.
       if (!(error instanceof LockedError) || readJsonFile<Holder>(file)?.url !== undefined)
         throw error;
     }

@@ -8,8 +8,8 @@
  *
  * The build also generates the docs that aren't checked into git: `docs/openapi.json` and `docs/reference/typescript/`.
  *
- * All bundles are two folders deep, like `infra/dev/state-folder.ts`, so that file's `ROOT` still resolves to the package root
- * after bundling.
+ * `infra/dev/state-folder.ts` finds the package root (`ROOT`) by going up two folders. All bundles are also two folders deep, so
+ * that this still works after bundling.
  */
 import { globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';

@@ -37,8 +37,8 @@ export function buildTypes(entries: readonly { in: string; out: string }[]): voi
   copyWithImports(entries.map((entry) => findDeclaration(entry.in)));
   writeFileSync(join(TYPES, 'package.json'), '{ "type": "commonjs" }\n');
   for (const entry of entries) {
-    // Import the entry points that export shared types. When an app emits declarations, its compiler can only refer to a type
-    // through an entry point that it has loaded.
+    // Make this entry point import the ones that export our shared types. An app that emits `.d.ts` files needs an import path
+    // for each type, and TypeScript only considers entry points that it has already loaded.
     const lines = [
       entry.out === 'index' ? readHeader(entry.in) : "import './index.js';\n",
       USES_CLIENT.has(entry.out) ? "import './client.js';\n" : '',

@@ -85,8 +85,8 @@ export async function cancel(
       skip_undos,
     };
     try {
-      // Keys and filters return the newest job first, and we cancel in that order. Cancelling an older job first would let the
-      // job waiting behind it start.
+      // Cancel the newest job first, which is the order that a lookup by key or filter returns. If we cancelled an older job
+      // first, the job waiting behind it could start before we got to it.
       for (const id of ids)
         results.push({ id, outcome: await cancelJob(context, { ...args, job_id: id }) });
     } finally {
@@ -134,7 +134,7 @@ async function readEffects(
   // With `unless_started`, only jobs that haven't started are cancelled, so there is nothing to undo.
   if (unless_started) return null;
   const effects: Effects = await callValue(sql, 'cancel_effects', { ...jobs, only });
-  // This cancel starts no undos: either they are being skipped, or they already started when the job died.
+  // Report zero undos if the caller asked to skip them. Do the same for dead jobs, whose undos already started when they died.
   if (effects && (skip_undos || state === 'dead'))
     for (const effect of [effects, ...Object.values(effects.jobs)]) effect.undos = 0;
   return effects;
@@ -225,8 +225,8 @@ async function cancelAtOnce(
   );
   if (count === 0) await checkQueue(context, filter);
   await context.changed({ dispatch: true });
-  // The cursor holds no position, because the database tracks where to resume. It only tells the next call that `expected_count`
-  // has already been checked.
+  // The cursor that we return is only a flag, which tells the next call that `expected_count` has already been checked. It needs
+  // no position, because the database remembers where to resume.
   return {
     count,
     results: [],

@@ -33,7 +33,7 @@ export interface ActionContext extends WaitPorts, KeyPorts {
   readonly actor: string;
   /** The queues that the caller may use, or undefined if it may use all of them. */
   readonly onlyQueues?: readonly string[] | undefined;
-  /** Sends the wake-ups that a write requires, after the write has committed. */
+  /** Called after a write has committed, to wake workers for any jobs that can now run. */
   readonly changed: (changed: Changed) => Promise<void> | void;
   /**
    * Stores what the request is about to change, such as the selected job ids. If the request is a retry, returns what was stored

@@ -126,8 +126,8 @@ type RerunRow =
 interface DeleteInput extends Selection {
   readonly reason: string;
   /**
-   * The queues whose jobs the app has marked `internal`. Set for API requests, which skip those jobs and report the outcome
-   * `internal`.
+   * The queues that hold the app's `internal` jobs. This is set only for HTTP API requests, which aren't allowed to delete those
+   * jobs and get the outcome `internal` instead.
    */
   readonly internal?: readonly string[];
 }
@@ -161,8 +161,8 @@ export async function deleteJobs(
     await context.changed({ dispatch: page.deleted > 0 });
     return page;
   };
-  // When deleting by tag, let the database go through the jobs oldest first. That way a dead parent is deleted before its
-  // children, which would otherwise still be in use.
+  // When deleting by tag, let the database go through the jobs oldest first, so that parents are deleted before their children. A
+  // child can't be deleted while its dead parent still exists.
   if (filter && hasOnly(filter, ['tag']) && !input.dry_run && input.expected_count === undefined) {
     const page = await send({ tag: filter.tag, cursor: parseCursor(input.cursor).id });
     return {
@@ -269,7 +269,8 @@ export async function sendSignal(
     sent = await callRow<'signal', SignalRow>(sql, 'signal', { ...args, job_id });
   }
   if (sent.outcome === 'not_found') return notFound(job);
-  // Inside the app's transaction, sending a signal doesn't lock the job, so the dispatcher has to make the job due.
+  // A signal normally makes the waiting job due, so we only have to wake its queue. Inside the app's transaction it can't,
+  // because we don't lock the job there. In that case, wake the dispatcher to make the job due.
   await context.changed(
     context.isInTransaction ? { dispatch: true } : { queues: sent.is_due ? [sent.queue] : [] },
   );

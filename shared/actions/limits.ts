@@ -59,7 +59,10 @@ export async function listLimitKeys(
   return page ?? throwUnknown(name);
 }
 
-/** Returns a limit's values as declared in code, because the database doesn't have them until the app's first dispatch. */
+/**
+ * Returns a limit's values as declared in the app's code. They are needed as a fallback, because the database doesn't have them
+ * until the dispatcher first runs.
+ */
 function findDeclared({ handlers }: ActionContext, name: string): object | undefined {
   const listed = handlers.limits?.filter((limit) => limit.name === name);
   return collectLimits(listed ?? [], [])?.values[name];

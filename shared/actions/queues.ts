@@ -54,7 +54,8 @@ export async function setQueuePaused(
     actor,
     request_id: ids.uuidv7(),
   });
-  // Even a pause may need the dispatcher, because jobs from other queues can now move up in a limit's wait list.
+  // Pausing a queue can unblock other queues' jobs that were behind its jobs in a limit's wait list. So even a pause may need to
+  // wake the dispatcher.
   await context.changed(
     paused
       ? { dispatch: (await callValue(sql, 'has_deferred_work', {})) === true }

@@ -28,9 +28,8 @@ export async function getAllowedSchedule(call: ActionContext, name: string): Pro
 }
 
 /**
- * Stores a schedule along with its next slot (run time). We compute the slot from our own clock, but the database's clock is
- * authoritative. If the stored row shows that our clock was ahead and we skipped a slot, we store the schedule again with the
- * correct slot.
+ * Stores a schedule along with its next run time. We compute that time from our own clock, so we may skip a run if our clock is
+ * ahead of the database's. If the stored row shows that this happened, we store the schedule again with the correct time.
  */
 export async function storeSchedule<
   Fields extends { readonly cron: string; readonly time_zone: string },

@@ -99,8 +99,8 @@ export const jobFilter = listRequest
   .meta({ minProperties: 1, description: FILTER_RULE });
 
 /**
- * `cancellable` restricts the filter to jobs that `leasehold.cancel_matching` would cancel. With `state: 'dead'`, its only effect
- * is to exclude the internal jobs that undo steps.
+ * A job filter. If `cancellable` is set, it only matches jobs that `leasehold.cancel_matching` would cancel. Among dead jobs,
+ * that means all except the internal jobs that undo steps.
  */
 export type Filter = z.infer<typeof jobFilter> & { readonly cancellable?: true };
 
@@ -114,8 +114,8 @@ export interface Selection {
 }
 
 /**
- * An action's result for one job. `id` is null if no job has the given key. `clash` is the id of the active job that now holds a
- * dead job's dedup key.
+ * An action's result for one job. `id` is null if the caller passed a key that matches no job. `clash` is set if the job is dead
+ * and an active job has since taken its dedup key. It holds the active job's id.
  */
 export type Outcome<Name> = {
   id: string | null;
@@ -150,8 +150,8 @@ export interface Write<Name> {
    */
   readonly apply: (ids: readonly string[], ahead: number) => Promise<Outcome<Name>[]>;
   /**
-   * Called instead of `apply` during a dry run, with the ids of all counted jobs. It isn't called for a search of just the
-   * dead-letter queue, which doesn't collect those ids.
+   * In a dry run, this is called instead of `apply`, with the ids of the matching jobs. It is skipped if the search only covers
+   * the dead-letter queue, because that search doesn't return all the ids.
    */
   readonly preview?: (ids: readonly string[]) => Promise<unknown>;
 }
@@ -208,7 +208,8 @@ async function changeReferenced<Name>(
 ): Promise<Result<Name>> {
   const found: string[][] = [];
   for (const ref of refs) found.push(await (find ?? findLive)(context, ref));
-  // A retried request reuses the ids that it found the first time, in case a newer job has since taken over one of the keys.
+  // If this request is a retry, reuse the job ids from the first try. A key may belong to a newer job by now, and the retry must
+  // not change that job.
   const hasKeys = refs.some((ref) => typeof ref !== 'string');
   const plan = hasKeys && context.keepPlan ? await context.keepPlan({ found }) : { found };
   const ids = await allowedJobs(context, [...new Set(plan.found.flat())]);
@@ -220,8 +221,8 @@ async function changeReferenced<Name>(
     results: refs
       .map((ref, at) => {
         const ofRef = plan.found[at]?.flatMap((id) => byId.get(id) ?? []) ?? [];
-        // A key can match two jobs, but gets only one result. Prefer a job that hasn't ended yet, so that the caller doesn't
-        // assume that both have stopped.
+        // A key can match two jobs, but we report only one outcome per key. If either job hasn't ended, report that job's
+        // outcome. Otherwise the caller would assume that both have stopped.
         const going = ofRef.find(
           ({ outcome }) => outcome === 'cancel_requested' || outcome === 'already_started',
         );
@@ -236,8 +237,8 @@ export function notFound(ref: Ref): Outcome<never> {
 }
 
 /**
- * Resolves a reference to job ids. Inside a transaction, it locks the key first, so that it doesn't miss a job that another
- * transaction is still adding.
+ * Returns the ids of the jobs that `ref`, a job id or a key, refers to. In the app's transaction, a key is locked before the
+ * lookup. Otherwise we could miss a job that another transaction is still adding with that key.
  */
 export async function findLive(context: ActionContext, ref: Ref): Promise<string[]> {
   const { sql, isInTransaction } = context;
@@ -246,8 +247,8 @@ export async function findLive(context: ActionContext, ref: Ref): Promise<string
 }
 
 /**
- * Resolves a reference to a single job, preferring a dead or escalated one. `findIds` alone would miss those jobs, because they
- * have released their dedup keys.
+ * Looks up one job by id or key, preferring a dead or escalated job. Such a job no longer holds its dedup key, so `findIds` can't
+ * find it by that key, and we search the job listing first.
  */
 export async function findStopped(context: ActionContext, ref: Ref): Promise<string[]> {
   if (typeof ref !== 'string' && ref.unique_key === undefined) {
@@ -307,7 +308,7 @@ interface Matches {
   page: { ids: string[]; count: number; rest: string | null };
   errors: { fingerprint: string; count: number; job_id: string }[];
   messages: string[];
-  /** The ids of all counted jobs, including those on later pages. Only `findListed` sets this. */
+  /** The ids of all the matching jobs included in `page.count`, even those on later pages. Only `findListed` sets this. */
   all?: string[];
 }
 
@@ -365,8 +366,8 @@ const MATCHING_JOBS = `with found as (
   from found`;
 
 /**
- * Searches the dead-letter queue in one statement, oldest first. Later pages stop at the newest job that matched when the first
- * page was read, so a job that is retried and dies again isn't returned twice.
+ * Searches the dead-letter queue in one statement, oldest first. Later pages exclude jobs that died after the first page was
+ * read. Otherwise a job that the caller retried could die again and be returned twice.
  */
 async function findDead(
   { sql }: ActionContext,

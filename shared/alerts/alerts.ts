@@ -8,8 +8,9 @@
  *
  * Each check also makes a test write. If writes keep failing, `outage.ts` calls `onAlert` directly, without a job.
  *
- * We only set the timer for another check if there has been activity since the last check, or if a problem could start or end
- * just because time passes. This lets an idle database sleep, even while a problem is unresolved.
+ * An idle database should be able to sleep, even while a problem is unresolved. So we only schedule another check in two cases:
+ * - There has been activity since the last check.
+ * - A problem could start or end just because time passes.
  */
 import { callRow, underLease } from '../database/call-sql.ts';
 import { POOL_EXHAUSTED } from '../database/pool.ts';
@@ -31,7 +32,7 @@ const MIN_CHECK_MS = 15_000;
 const SLOT_WAIT_MS = 10_000;
 /** Maximum number of queues listed in an alert message, one per line. */
 const MAX_LINES = 20;
-/** If the connection pool stays exhausted for this long, we report an outage, as we do for a queue with no worker. */
+/** How long the connection pool must stay exhausted before we raise a `no_worker` alert. */
 const FULL_POOL_MS = 120_000;
 const DELIVERY = { task: 'work', queue: ALERT_TYPE } as const;
 
@@ -59,7 +60,8 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
     const since = (state.poolFullSince ??= now);
     if (now >= Math.max(since + FULL_POOL_MS, state.checkedAt + ALERT_CHECK_MS)) {
       Object.assign(state, { checkedAt: now, activity: '' });
-      // The pool is exhausted, so run the check and deliver the alert on the spare connections reserved for lease holders.
+      // The pool is exhausted, so use the spare connections to run the check and deliver the alert. They are normally reserved
+      // for running jobs.
       const spare = { ...deps, sql: underLease(deps.sql) };
       platform.waitUntil(check(spare, state, now - since).then(() => runTask(spare, DELIVERY)));
     }
@@ -76,7 +78,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
     platform.waitUntil(starting.catch((error: unknown) => logFailure(deps, error)));
   }
 
-  // Poll again when the alert job will have waited `SLOT_WAIT_MS`, because nothing else triggers a poll while all slots are busy.
+  // Schedule a poll for the end of the alert job's `SLOT_WAIT_MS` wait. While all slots are busy, nothing else would trigger one.
   const pushAt = waiting ? Math.max(now - waitedMs, state.pushedAt) + SLOT_WAIT_MS : Infinity;
 
   const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
@@ -84,8 +86,8 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
   const outage = deps.writes?.outage;
   const isQuiet = activity === state.activity && !outage;
   if (now < dueAt) return Math.min(pushAt, isQuiet ? state.nextAt : dueAt);
-  // Jobs can't start during a database outage. Give workers a minute to catch up before checking the queues again, or the backlog
-  // would be reported as a worker problem.
+  // During or just after a database outage, only test a write, and postpone the queue check by a minute. Workers need that time
+  // to catch up. Otherwise the outage's backlog would be reported as a worker problem.
   const onlyWrites = outage?.sent && outage.failedAt >= state.checkedAt;
   const nextAt = onlyWrites ? now + ALERT_CHECK_MS : Infinity;
   Object.assign(state, { activity, checkedAt: now, nextAt });
@@ -173,8 +175,8 @@ export async function readAlert(
 export function toAlert({ id, payload }: AlertJob, deps: AlertDeps): Alert {
   const { config, handlers, declared } = deps;
   const { status, problems, is_repeat: isRepeat, seconds, outcomes } = payload as Payload;
-  // Only quote names that are defined in the app's code. The message may be posted to a chat, and a producer could inject
-  // mentions or links through any other name.
+  // Only show queue names and job types that the app's code defines. Any other name was chosen by a producer, who could use it to
+  // inject mentions or links when the alert is posted to a chat.
   const isOurs = (name: string | null | undefined) =>
     handlers.jobs.some(({ type, queue }) => name === type || name === queue) ||
     declared?.hasSettings?.(name ?? '');

@@ -23,15 +23,16 @@ import { ALERT_CHECK_MS } from '../lib/limits.ts';
 import type { Alert, OnAlert } from './types.ts';
 
 /**
- * How many failures trigger the alert, counting at most one per `ROUND_MS`. This means that an alert takes at least a minute, and
- * two brief bursts of failures aren't enough.
+ * The number of failures that triggers the alert. Failures only count if they are at least `ROUND_MS` apart. So an outage must
+ * last at least a minute, and two brief bursts of failures aren't enough.
  */
 const ROUNDS = 3;
 const ROUND_MS = 30_000;
 const QUIET_MS = 120_000;
 /**
- * How often the alert is resent during an outage. All processes share one alert key, so another process may have closed the
- * incident in the meantime. Failures that are further apart than this count as separate outages.
+ * How often the alert is resent during an outage. We resend it because all processes share one pager incident, and another
+ * process may have closed it too early.
+ * This is also the longest gap between two failures that still count as the same outage.
  */
 const REPEAT_MS = 15 * 60_000;
 const SEND_MS = 10_000;
@@ -39,9 +40,10 @@ const SEND_MS = 10_000;
 const GIVE_UP_MS = 60 * 60_000;
 
 /**
- * How much a successful statement proves about the database: that it responds, accepts writes, or can store jobs. A lower level
- * doesn't imply a higher one. A read-only database still responds, and our health check's write succeeds even while the jobs
- * table is locked.
+ * What a successful statement proves about the database, from weakest to strongest:
+ * - `answers`: it responds, but may be read-only.
+ * - `writes`: it accepts a write, such as our health check's, but the jobs table may be locked.
+ * - `storesJobs`: it can store jobs.
  */
 const PROOF = { answers: 0, writes: 1, storesJobs: 2 };
 
@@ -69,8 +71,8 @@ export async function record(
   if (failure && !cause) return;
   const deps = await app.getDeps();
   const proof = getProof(text);
-  // Count an exhausted pool as an outage only if it keeps a process with no worker from storing jobs. In other cases, the
-  // dispatcher reports it using a spare connection (`alerts.ts`).
+  // An exhausted connection pool usually doesn't count as an outage, because the dispatcher sends a separate alert for it over a
+  // spare connection (`alerts.ts`). It only counts if this process runs no worker and was trying to store jobs.
   if (cause === POOL_EXHAUSTED && (deps.platform.worker || proof < PROOF.storesJobs)) return;
   await (cause ? onFailure(watch, app, deps, proof, cause) : onSuccess(watch, app, deps, proof));
 }
@@ -145,7 +147,8 @@ async function onSuccess(watch: WriteWatch, app: App, deps: DispatchDeps, proof:
  * also require a failure-free period as long as the outage itself, capped at `ROUND_MS`.
  */
 function wasBlip({ since, failedAt, cause, hasSucceeded, sent }: Outage, now: number): boolean {
-  // A full disk never counts as a blip, because some writes still succeed by fitting into existing pages.
+  // If the disk was full, a successful write doesn't prove that the outage is over, because some writes still fit into existing
+  // pages.
   if (!hasSucceeded || sent || cause === getRemedy({ sqlState: DISK_FULL })) return false;
   return now - failedAt >= Math.min(failedAt - since, ROUND_MS);
 }

@@ -72,10 +72,10 @@ export function listedQueue(
 }
 
 /**
- * Stops API callers from adding, copying, editing or claiming jobs in an internal queue, because internal handlers trust their
- * input. Even a job of another type is rejected there, since it could take a key that an internal job needs.
- * This function runs no query, so it only knows the jobs defined in this deployment's code. The database checks the rest (see
- * `migrations/routines/queues/internal.sql`).
+ * Stops API callers from adding, copying, editing or claiming internal jobs, such as alerts, because their handlers trust their
+ * input. The whole queue is off limits, since any job in it could take a key that an internal job needs.
+ * This function runs no query, so it only knows the jobs defined in this deployment's code. The database checks for other
+ * deployments' jobs (see `migrations/routines/queues/internal.sql`).
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -105,8 +105,9 @@ export function requireClaimable(call: CallContext, queue: string): void {
 }
 
 /**
- * Rejects internal queues as `requirePublic` does, but also asks the database, which knows about other deployments' internal
- * jobs. Use this if the endpoint's SQL function doesn't run that check itself.
+ * Throws if the queue is internal, which means that only the app's code may use it. `requirePublic` only knows this deployment's
+ * jobs, so this function also asks the database, to cover other deployments. Use it if the endpoint's SQL function doesn't run
+ * that check itself.
  */
 export async function requirePublicInDatabase(call: CallContext, target: Target): Promise<void> {
   requirePublic(call, target);
@@ -114,8 +115,9 @@ export async function requirePublicInDatabase(call: CallContext, target: Target)
 }
 
 /**
- * Loads a job, and throws if it is internal (see `requirePublicInDatabase`). Returns undefined if the job doesn't exist, or if it
- * is a question for a person, which has no handler to protect.
+ * Loads a job, and throws if it is internal and therefore off limits to API callers. Returns undefined if the job doesn't exist.
+ * Also returns undefined for a job that represents a question to a person. The check exists to protect handlers, and a question
+ * has none.
  */
 export async function requirePublicJob(
   call: CallContext,
@@ -129,8 +131,9 @@ export async function requirePublicJob(
 }
 
 /**
- * Like `requirePublicJob`, but also stops a caller from reporting on a lease held by one of the app's own workers. People can
- * still report on escalated jobs.
+ * Checks that an API caller may report this job's outcome. Throws if the job is internal (see `requirePublicJob`), or if the
+ * app's own workers handle its queue. Escalated jobs are exempt from the second rule, because people resolve them through the
+ * API.
  */
 export async function requireReportable(call: CallContext, jobId: string): Promise<void> {
   const job = await requirePublicJob(call, jobId);
@@ -208,8 +211,8 @@ export async function requireOperatorOrLease(
 }
 
 /**
- * True if it is safe to show signal URLs and watch tokens to the caller, because they would grant no additional access. The
- * caller needs access to all queues, since a URL or token could be for any job.
+ * True if the caller may see signal URLs and watch tokens. Both are credentials, so we show them only to a caller that already
+ * has the access they grant. They could be for any job, so the caller must have access to all queues.
  */
 export function maySeeTokens(
   scopes: ReadonlySet<string>,

@@ -449,8 +449,8 @@ export const ACTION_API = {
 };
 
 /**
- * @param needsOneQueue true if a token that is limited to several queues must specify one in the filter, as when listing dead
- * jobs
+ * @param needsOneQueue if true, a caller whose token is restricted to several queues must pick one in `filter.queue`. Listing
+ * dead jobs has the same rule
  * @throws {LeaseholdError} `forbidden` if a key or the filter refers to a queue that the caller can't access
  */
 function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue: boolean) {
@@ -469,8 +469,8 @@ export function toRef(call: CallContext, job: JobRef): Ref {
   if (typeof job === 'string') return job;
   const { type = '', queue = call.handlers.definition(type)?.queue ?? type } = job;
   requireQueue(call, queue);
-  // Restrict unique key lookups to the token's queues. If a job type has moved, its unique keys also match jobs in the old queue,
-  // which the token may not cover.
+  // If a job type has moved to another queue, a lookup by unique key also searches its old queue. The caller's token may not
+  // cover that queue, so restrict the lookup to the token's queues.
   const { onlyQueues } = call;
   return { ...job, queue, ...(job.unique_key && onlyQueues && { only_queues: onlyQueues }) };
 }

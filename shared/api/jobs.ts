@@ -449,10 +449,10 @@ async function toNewJob(
 const FOUND_QUEUES = new WeakMap<CallContext['handlers'], Set<string>>();
 
 /**
- * Checks that the queue exists or that the caller may create it. Adding a job implicitly creates its queue, so callers could
- * otherwise exhaust the maximum number of queues.
- * When the API is mounted in an app, creating a queue requires the `operate` scope or a token for that queue. A standalone
- * service skips the check, because it has no job definitions to tell it which queues to expect.
+ * Throws if the queue doesn't exist and the caller may not create it. Adding a job creates its queue, so without this check any
+ * caller could use up the maximum number of queues.
+ * - If the API is mounted in an app, creating a queue requires the `operate` scope or a token for that queue.
+ * - A standalone service allows any queue, because it has no job definitions to tell it which queues to expect.
  */
 async function requireKnownQueue(call: CallContext, queue: string): Promise<void> {
   const { mount, scopes, onlyQueues, handlers, sql } = call;

@@ -167,8 +167,9 @@ const WINDOW_MS = 5 * 60_000;
 type Labels = Readonly<Record<string, string>>;
 
 /**
- * Converts possibly cached metrics into samples as of `nowMs`, so ages keep increasing between reads. Rates and latencies are
- * dropped once the cache is five minutes old, because any activity in that time would have refreshed it.
+ * Converts metrics into samples. The metrics may be cached, so ages are computed from `nowMs` and keep increasing. If the metrics
+ * are five minutes old, nothing has happened since, or the cache would have been refreshed. Their rates and latencies are then
+ * out of date, so we drop them.
  */
 export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
   const readMs = Date.parse(metrics.at);

@@ -2,9 +2,10 @@
  * Restricts what an API caller can set on a new job, whether the job is added directly or through a schedule.
  *
  * The keys in a job definition enforce business rules, such as one bonus per user. The app's own code can override them, but API
- * callers can't. Callers also can't bypass them by choosing another queue (keys are scoped to a queue) or an unknown schema
- * version (for which keys can't be computed). A deployment that lacks the definition can't compute the keys either, and
- * `leasehold.definition_problem` checks for that case.
+ * callers can't. We also block these ways of bypassing the keys:
+ * - Choosing another queue, because keys are scoped to a queue.
+ * - Sending an unknown schema version, for which we can't compute the keys.
+ * - Calling a deployment that lacks the definition. `leasehold.definition_problem` checks for this.
  */
 import { requirePublic, requireQueue } from './access.ts';
 import type { CallContext } from './operation.ts';
@@ -56,8 +57,8 @@ export async function checkNewJob(
     call.handlers.definition(type);
   const { queue = definition?.queue ?? type } = job;
   requireQueue(call, queue);
-  // Also require access to the queue in the job's definition. If the caller specifies a queue that this job type used to have,
-  // the job will be moved to the definition's queue.
+  // The caller may have specified a queue that this job type no longer uses. The job will then be moved to the queue in its
+  // definition, so require access to that queue too.
   if (definition) requireQueue(call, definition.queue);
   requirePublic(call, { queue, type });
 

@@ -145,8 +145,8 @@ export const STEP_API = {
       const outcome: Resolution = await callValue(call.sql, 'resolve_step', args);
       switch (outcome) {
         case 'resolved':
-          // Wake the dispatcher, because a rollback may have been waiting to learn whether this step took effect. That happens if
-          // the step is a pivot (a point of no return).
+          // Wake the dispatcher. If this step is a point of no return, a rollback may have been waiting to learn whether it took
+          // effect.
           return { body: step, changed: { dispatch: true } };
         case 'running':
           throw new LeaseholdError(
@@ -163,15 +163,16 @@ export const STEP_API = {
 };
 
 /**
- * Reads a job as the caller is allowed to see it. Returns undefined if the job isn't in one of the caller's queues. A join step's
- * result contains its children's results and errors, so it is omitted unless the caller can access all of those children.
+ * Reads a job, leaving out anything that the caller may not see. Returns undefined if the caller can't access the job's queue.
+ * A step that waits for child jobs (a join) stores their results and errors. We only include that data if the caller can access
+ * all of those children.
  */
 export async function getVisibleJob(call: CallContext, jobId: string): Promise<Job | undefined> {
   const job = (await readTogether(call, 'get_job', { job_id: jobId, explain: true })) as Job | null;
   if (job === null || call.onlyQueues === undefined) return job ?? undefined;
   if (!allowsQueue(call, job.queue)) return undefined;
-  // `holders` lists the jobs that are using the limit this job is waiting for. Limits span queues, so hide any holders that the
-  // caller can't access.
+  // If the job is waiting for a limit, `holders` lists the jobs that are using it up. They can be in any queue, so hide those
+  // that the caller can't access.
   if (job.line) job.line.holders = [...(await allowedJobs(call, job.line.holders))];
   for (const step of job.steps) {
     if (step.kind !== 'join' || step.result_json === null) continue;

@@ -14,8 +14,9 @@ export interface FollowOptions {
   readonly cursor?: string | undefined;
   readonly signal?: AbortSignal | undefined;
   /**
-   * Called after you have handled each part of the stream, including heartbeats. Pass `cursor` to a later `followLog` call to continue
-   * from here. `polls` is true if the open stream queries the database even when nothing changes.
+   * Called after you have handled each part of the stream, including heartbeats.
+   * - `cursor` is your current position. Pass it to a later `followLog` call to resume from here.
+   * - `polls` is true if keeping the stream open makes the server query the database even when nothing changes.
    */
   readonly onProgress?: (progress: { readonly cursor: string; readonly polls: boolean }) => unknown;
 }
@@ -32,7 +33,10 @@ export type Followed =
 
 /** The connection is considered lost after this long without data. This is three times the server's heartbeat interval. */
 export const SILENCE_MS = 45_000;
-/** An event can arrive early, without a cursor, and again later. We keep up to this many ids to deduplicate those events. */
+/**
+ * The server can send an event twice: first without a cursor, and again once it has one. We remember up to this many event ids,
+ * so that we can drop the second copy.
+ */
 const MAX_EARLY_IDS = 10_000;
 
 /**

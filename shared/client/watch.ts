@@ -131,7 +131,8 @@ export async function* watch<J>(
           }
         }
       } catch (error) {
-        // Ignore lost connections, which have no status. The next request resumes from the cursor.
+        // An error without an HTTP status means that the connection was lost. Ignore it, because the next request resumes from
+        // the cursor.
         if ((error as Partial<WatchError>).status) throw error;
       } finally {
         request.abort();

@@ -26,7 +26,7 @@ import type { LeaseName } from './leases.ts';
 const LONG_PAUSE_MS = 5000;
 /** How long to pause after a long poll comes back empty. */
 const SHORT_PAUSE_MS = 250;
-/** A shutdown aborts a claim only after the claim has been in flight for this long. */
+/** On shutdown, a claim request gets at least this long to finish before we abort it, counted from when it was sent. */
 const CLAIM_GRACE_MS = 1000;
 /** The minimum time allowed for reporting and releasing jobs during shutdown, even if `stopTimeout` is shorter. */
 const MIN_STOP_MS = 5000;
@@ -119,7 +119,8 @@ export async function work(
     timeoutSeconds: toSeconds(timeout),
     batchSize,
   };
-  // All claims share one wake-up timer. A wake-up can start several claims, so per-claim timers would keep multiplying.
+  // Keep a single timer for the next poll. One poll can start several claims, so if each claim set its own timer, the number of
+  // timers would keep growing.
   let cancelWake: (() => void) | undefined;
   const wakeAfter = (pauseMs: number): void => {
     cancelWake?.();
@@ -183,11 +184,12 @@ function createStore(
     claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
       const fields = { claim_id, limit, lease_seconds, seconds_per_job, recovered };
       const request = fields as { claim_id: string };
-      // Unless `recovered` is 'any', this claim may skip jobs whose previous lease expired. Keep the poll short in that case,
-      // because the next claim may be able to take those jobs.
+      // Unless `recovered` is 'any', this claim may skip jobs that are being retried after a crash. A full long poll would keep
+      // those jobs waiting, so use a short one. The next claim may be allowed to take them.
       const waitMs = recovered === 'any' ? fullWaitMs : Math.min(fullWaitMs, SHORT_PAUSE_MS);
-      // On shutdown, give a just-sent claim time to finish before aborting it. Otherwise it could reach the server after the
-      // retry below, and lease jobs that we would never release.
+      // On shutdown, we abort the claim and then resend it, to find and release any jobs that it leased. If the original was only
+      // just sent, it could reach the server second, and lease jobs that we never learn about. So give it `CLAIM_GRACE_MS` to
+      // arrive before aborting it.
       const aborted = new AbortController();
       const { signal } = aborted;
       const abort = (): void => aborted.abort(stop.reason);
@@ -210,8 +212,8 @@ function createStore(
           const again = claimBatch(client, queue, { ...request, wait: 0 });
           return await again.catch(() => ({ jobs: [], sentAt: 0 }));
         });
-      // If too many claims are long polling, the service responds immediately. Make up for that with a pause here, so that the
-      // worker doesn't spin.
+      // If too many workers are long polling, the service returns an empty response without waiting. In that case, wait here
+      // instead, so that the worker doesn't poll in a tight loop.
       const wantedMs = Math.min(waitMs || LONG_PAUSE_MS, LONG_PAUSE_MS);
       if (jobs.length === 0) wakeAfter(Math.max(SHORT_PAUSE_MS, wantedMs - (clock.now() - sentAt)));
       else if (jobs.length !== limit) wakeAfter(0);
@@ -247,8 +249,8 @@ function createStore(
         snooze: () => snooze(client, lease, { delay_seconds: row.delay_ms / 1000, reason }, ONCE),
         release: () => release(client, lease, { reason }),
       };
-      // The cast is safe, because `send` covers every report that a pull worker can make. This worker handles every job type and
-      // has no steps, so it never declines or pauses a job.
+      // The cast is safe, because `name` is always a key of `send`. The two missing reports can't occur here: this worker never
+      // declines a job, since it accepts every type, and never pauses one, since it has no steps.
       return (await toRow(send[name as keyof typeof send]())) as Reported;
     },
   };

@@ -42,11 +42,11 @@ export interface Transaction {
 /** Makes a write part of an open transaction (docs/guides/transactions.md). */
 export interface TxOption {
   /**
-   * An open transaction from postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after
-   * `begin`. For any other library, pass a function that runs SQL with `$1`, `$2`, … in the transaction and returns the rows. The
-   * write takes effect only if the transaction commits.
-   * To write outside of any transaction, pass `null` or omit `tx`. You can't omit it inside a `transaction`, `finish` or
-   * `processOnce` callback.
+   * Your open transaction. The write takes effect only if it commits. You can pass:
+   * - A transaction from postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.
+   * - For any other library, a function that runs SQL with `$1`, `$2`, … in the transaction and returns the rows.
+   * - `null`, to write outside of any transaction. Omitting `tx` does the same, but isn't allowed inside a `transaction`,
+   * `finish` or `processOnce` callback.
    * If you pass an explicit `undefined`, or a transaction that isn't open, the call throws and writes nothing.
    */
   readonly tx?: RunSql | object | null;
@@ -145,9 +145,9 @@ interface Library {
 }
 
 /**
- * A no-op that fails if the transaction has already run a query. We use it to detect a transaction that the app left open on the
- * connection, because a second `begin` only produces a warning. Like our other setup statements, it takes no snapshot, so the
- * callback can still choose the isolation level.
+ * Detects a transaction that the app left open on the connection. Our `begin` would only produce a warning in that case, but this
+ * statement fails if the transaction has already run a query. Otherwise it does nothing. Like our other setup statements, it
+ * takes no snapshot, so the callback can still choose the isolation level.
  */
 const REQUIRE_NEW = 'set transaction not deferrable';
 const ACTIVE_TRANSACTION = '25001';
@@ -189,8 +189,8 @@ export function createOpener<Db>(
       let isUnusable = false;
       try {
         return await open(async (tx, adapter) => {
-          // Identify the transaction by the smallest unused number. The number becomes part of the SQL text, because `set`
-          // doesn't accept parameters, so unique numbers would flood pg_stat_statements.
+          // Identify the transaction by a number, and reuse numbers as much as possible. `set` doesn't accept parameters, so the
+          // number is part of the SQL text. A new number for every transaction would flood pg_stat_statements.
           let mark = 1;
           while (MARKS.has(mark)) mark += 1;
           MARKS.add(mark);
@@ -331,8 +331,8 @@ function detectLibrary(db: unknown, options: unknown): Library {
     );
   }
   const given = options === undefined ? [] : [options];
-  // By default, don't check that the transaction is still unused (`REQUIRE_NEW`), because an ORM or its extensions may run their
-  // own queries before the callback.
+  // By default, skip the check for a transaction that the app left open (`REQUIRE_NEW`). An ORM or its extensions may run their
+  // own queries before our callback, which would cause a false alarm.
   const library = (begin: (run: unknown) => Promise<unknown>, first = ONLY_MARK): Library => ({
     open: async (run) => {
       let stopIgnoring: (() => void) | undefined;
@@ -369,8 +369,8 @@ function detectLibrary(db: unknown, options: unknown): Library {
     if (hasMethods(db, 'raw') || (hasMethods(db, 'execute') && !hasMethods(db, 'batch')))
       return library(
         (run) => db.transaction(run, ...given),
-        // Only check that the transaction is still unused (`REQUIRE_NEW`) if the client is a pool. On a single connection, the
-        // app's other queries can run right after our `begin`. The check would then fail, and roll them back.
+        // Check for a transaction that the app left open (`REQUIRE_NEW`) only if the client is a pool. On a single connection,
+        // the app's other queries can slip in right after our `begin`. They would fail the check, and be rolled back.
         isPool(db.$client) || hasMethods(db.$client, 'begin') ? CHECK_AND_MARK : ONLY_MARK,
       );
   }

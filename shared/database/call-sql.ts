@@ -21,8 +21,8 @@ import type { Routines } from './routines.ts';
 const MAX_CLAIM_RECOVERIES = 3;
 
 /**
- * The maximum number of connections that one call discards because they were left in an open transaction. This prevents an
- * infinite loop if the app starts a transaction on every new connection.
+ * If the pool returns a connection that is still in a transaction, we discard it and try another, up to this many times per call.
+ * Without a limit, we would loop forever if the app starts a transaction on every new connection.
  */
 export const MAX_DISCARDS = 32;
 export const LEFT_OPEN =

@@ -165,8 +165,9 @@ function outOfSubrequests(cause: DatabaseFailure): LeaseholdError {
 /** During an outage, log at most one line per interval, no matter how many calls fail. */
 const LOG_INTERVAL_MS = 10_000;
 /**
- * Matches statements that enqueue or complete jobs. Once a write has failed, the outage only counts as over when one of these
- * statements succeeds, because a read-only or full database can still serve reads.
+ * Matches statements that enqueue or complete jobs. A read-only or full database can still serve reads, so a successful read
+ * doesn't prove that it has recovered. After a write fails, we only consider the outage over when one of these statements
+ * succeeds.
  */
 const WRITE = /\.(?:enqueue|complete)\w*\(/;
 
@@ -329,9 +330,10 @@ function watchTransaction(client: SqlClient): () => Promise<boolean> {
   }
   return async () => {
     if (seen.status !== undefined) return seen.status !== 'I';
-    // Send a query if the status isn't known yet. This happens because `pg` reports errors before the status arrives, and
-    // `pg-native` never exposes it. For `pg-native`, we compare two timestamps that are only equal during a transaction's first
-    // protocol message.
+    // We don't know the transaction status yet, so send an extra query.
+    // - `pg` reports an error before the status arrives. By the time this query returns, we have the status.
+    // - `pg-native` never exposes the status, so we use the query's result. The two timestamps only differ if a transaction was
+    // already open.
     const text = 'select where pg_catalog.now() <> pg_catalog.statement_timestamp()';
     const { rows } = await client.query({ text, values: [], types: client });
     return client.connection ? seen.status !== 'I' : rows.length > 0;
@@ -339,9 +341,9 @@ function watchTransaction(client: SqlClient): () => Promise<boolean> {
 }
 
 /**
- * Returns an idempotent function that releases the client, and ignores the client's `error` events until then. A broken
- * connection both fails the statement and emits `error`. The pool only listens to idle clients, so without our listener the event
- * would crash the process.
+ * Returns a function that releases the client, and that is safe to call twice. Until then, we swallow the client's `error`
+ * events. The pool only handles them for idle clients, so a broken connection would otherwise crash the process. The running
+ * statement still reports the failure.
  */
 function releaseOnce(client: SqlClient): (close: boolean) => void {
   const ignore = (): void => undefined;

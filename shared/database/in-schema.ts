@@ -8,9 +8,11 @@ import type { Sql } from '../lib/ports.ts';
 import { settingError } from '../lib/settings.ts';
 
 /**
- * Matches the `leasehold.` prefix of database objects and advisory lock names, which must be separate for each app. It skips
- * lookalikes that must not be renamed: built-in job types such as `leasehold.alert`, the strings `'leasehold.'` and
- * `'leasehold.%'` that match those types, and settings such as `leasehold.role`.
+ * Matches the `leasehold.` prefix in the names of database objects and advisory locks, so that it can be replaced with the app's
+ * schema. It skips text that has the same prefix but must not change:
+ * - built-in job types, such as `leasehold.alert`
+ * - the strings `'leasehold.'` and `'leasehold.%'`, which are used to match those types
+ * - settings, such as `leasehold.role`
  */
 const QUALIFIER =
   /\bleasehold(?=\.(?!(?:alert|question|test|role|transaction|subtransactions)\b|%?'(?! \|\|)))/g;

@@ -1,6 +1,7 @@
 /**
- * Makes a transaction's `tx` reject queries once the callback has ended. Otherwise a leftover query, such as the second branch of
- * a failed `Promise.all`, would autocommit without the transaction's role, or run in the connection's next transaction.
+ * Makes `tx` reject queries once the transaction's callback has ended. For example, when one branch of a `Promise.all` fails, the
+ * transaction rolls back while the other branch keeps sending queries. Those would either autocommit without the transaction's
+ * database role, or run inside the next transaction on that connection.
  *
  * Prisma, Knex, Sequelize and MikroORM reject these queries themselves. The other libraries each need a different hook.
  */
@@ -32,7 +33,8 @@ export async function rejectLateQueries<Value>(
   const { session, queryRunner } = tx;
   let isOver = false;
   const hasEnded = (): boolean => isOver;
-  // Never modify a session or query runner that `db` shares, because the app keeps using it after this transaction.
+  // Only patch a Drizzle session or TypeORM query runner that belongs to this transaction alone. If it is also `db`'s, the patch
+  // would reject the app's later queries.
   if (session?.client && session !== (db as Hooks).session)
     session.client = guard(session.client, hasEnded, COMMIT_OR_ROLLBACK);
   try {
@@ -49,7 +51,8 @@ export async function rejectLateQueries<Value>(
     throw error;
   } finally {
     isOver = true;
-    // Wait for the queries in Kysely's queue, because its commit or rollback would overtake them.
+    // Kysely queues a transaction's queries, but its commit or rollback skips that queue. Wait for the queue to drain, so that no
+    // query runs after the transaction.
     if (tx.getExecutor) await tx.getExecutor().provideConnection(() => Promise.resolve());
   }
 }
@@ -67,7 +70,10 @@ function guard(tx: Hooks, hasEnded: HasEnded, allowed?: RegExp): Hooks {
   return tx.withPlugin?.(plugin) ?? tx;
 }
 
-/** Reports the error in the way that the caller expects: to a cursor or stream, to a callback, or as a rejected promise. */
+/**
+ * Wraps a `pg` client so that its queries fail once the transaction has ended. The error is delivered the way `pg` would deliver
+ * it: to a cursor or stream, to a callback, or as a rejected promise.
+ */
 function guardPg(client: object, hasEnded: HasEnded, allowed?: RegExp): object {
   const query: Method = (...args) => {
     const config = Object(args[0]) as { text?: string; callback?: Method; handleError?: Method };
@@ -92,7 +98,10 @@ function guardPg(client: object, hasEnded: HasEnded, allowed?: RegExp): object {
   });
 }
 
-/** Queries in postgres are lazy, so the check goes in each query's `handler`, which sends the query when it is awaited. */
+/**
+ * Wraps a postgres.js transaction so that it rejects queries after it has ended. postgres.js doesn't send a query until it is
+ * awaited, so checking at creation would be too early. We check in the query's `handler`, which does the sending.
+ */
 function guardPostgres(sql: Method, hasEnded: HasEnded): object {
   const apply = (create: Method, _this: unknown, args: unknown[]): unknown => {
     const query = create(...args) as { handler?: Method; reject: Method };
@@ -109,7 +118,9 @@ function guardPostgres(sql: Method, hasEnded: HasEnded): object {
           const value = run(guardPostgres(inner, hasEnded));
           return await (Array.isArray(value) ? Promise.all(value) : value);
         } finally {
-          // Reject the caller's promise but never settle this one, or postgres would send `rollback to` after the transaction.
+          // The transaction may have ended while this savepoint's callback was running. If the callback then threw, postgres.js
+          // would send `rollback to` outside the transaction. So make the callback hang forever, and reject the caller's promise
+          // directly.
           if (hasEnded()) await new Promise(() => reject(rolledBack()));
         }
       };

@@ -100,10 +100,10 @@ function hasOwnEndpoint(host: string, port: string): boolean {
 }
 
 /**
- * Parses the HTTP status out of the driver's error message, which is the only place that has it. Status 400 is never included,
- * but it wouldn't tell us the statement's outcome anyway.
- * Also replaces the JSON response body in the error with the body's `message` field. Otherwise the logger would redact the whole
- * body, including the provider's explanation.
+ * Extracts the HTTP status from the driver's error message, because the driver doesn't expose it anywhere else. The driver omits
+ * status 400, but that status wouldn't tell us the statement's outcome anyway.
+ * The message may also contain a JSON response body, which our logger would redact completely. To preserve the provider's
+ * explanation, we replace the body with its `message` field.
  */
 function parseHttpError(thrown: unknown): {
   readonly httpStatus?: number;

@@ -23,8 +23,8 @@ interface AlarmTimerOptions extends WaitPorts {
   /** Runs a dispatcher tick. Before it returns, the tick schedules its next wake-up on this timer. */
   readonly tick: (signal: AbortSignal) => Promise<void>;
   /**
-   * Returns the milliseconds until the safety sweep, a tick that runs even if nothing requests it, or undefined if there is no
-   * sweep.
+   * Returns how many milliseconds to wait before running the dispatcher as a safety net, even if no wake-up was requested.
+   * Returns undefined if there is no such interval.
    */
   readonly sweepMs: () => number | undefined;
 }
@@ -36,7 +36,9 @@ interface State {
    * Cloudflare bills for.
    */
   readonly isSet: boolean;
-  /** Wake-up times that must still fire even if another tick runs before them. */
+  /**
+   * The wake-up times that were requested with `keep`. Unlike other requests, they aren't discarded when the timer fires earlier.
+   */
   readonly kept: readonly number[];
 }
 
@@ -44,12 +46,12 @@ const STATE = 'timer';
 
 /**
  * Implements the wake-up timer on storage that has a single alarm. The alarm is set to the earliest requested time. When it
- * fires, this class runs the tick, and ensures that ticks don't overlap.
+ * fires, this class runs the dispatcher once, which we call a tick. Ticks never overlap.
  *
- * A tick discards all wake-up times that were requested before it started. This is safe because the work behind them is already
- * committed, so the tick finds it in the database and schedules the next wake-up itself. But a tick can't see a claim that hasn't
- * committed yet. So the wake-up that recovers a claimed job if its worker dies is requested with `keep`, which protects it from
- * being discarded.
+ * Each tick discards the wake-ups that were requested before it started. That is normally safe, because the tick finds the same
+ * work in the database and sets the timer again.
+ * The exception is a wake-up that recovers a job in case its worker dies. The worker's claim may not have committed yet, so the
+ * tick could miss it. These wake-ups are requested with `keep`, and aren't discarded.
  *
  * Cloudflare retries an alarm whose handler fails or crashes, but only six times. So each retry starts by setting a new alarm as
  * a backup. The first try skips this to save a write. If the alarm still gets lost or stuck, the next call to the timer triggers
@@ -67,8 +69,8 @@ export class AlarmTimer {
   }
 
   /**
-   * @param keep fire at this time even if another tick runs first, which would normally discard the request. The time is rounded
-   * down to the second, so that many requests share one stored entry
+   * @param keep if true, the timer fires at this time even if it also fires earlier. Normally, firing discards all pending
+   * requests. A kept time is rounded down to the second, so that many requests share one stored entry
    */
   async wakeAt(time: number, keep = false): Promise<void> {
     const at = keep ? time - (time % 1000) : time;

@@ -4,8 +4,9 @@
  *
  * If the app opened the transaction, its database library doesn't notify us of the commit. We detect it in two ways:
  * - The producer polls the transaction's status on another connection for about a second. This is the fast path.
- * - Each statement announces the upcoming commit to the dispatcher (`announce_commit.sql`), and the timer is set before the call
- *   returns. This lets the dispatcher find the jobs if the transaction takes longer, or if the producer dies or is frozen.
+ * - Each write also tells the dispatcher to expect a commit (`announce_commit.sql`), and we set the dispatcher's wake-up timer
+ *   before the call returns. The dispatcher then finds the jobs even if the transaction is slow, or the producer dies or is
+ *   frozen.
  */
 import { errorWithState, readText, selectJson, toAdapter } from '../database/adapters.ts';
 import type { Transaction } from '../database/adapters.ts';
@@ -29,8 +30,8 @@ const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
 /** Maximum time that we hold up the app's transaction while waiting for an operation outside it. */
 const WAIT_MS = 1000;
 /**
- * Delay before the deployment at `wakeUrl` checks for the new jobs. A host with an imprecise timer can't schedule a shorter
- * delay, and would have to keep a function running instead.
+ * In case this process dies after the commit, we ask the deployment at `wakeUrl` to check for new jobs after this delay. A host
+ * with an imprecise timer can't schedule anything sooner without keeping a function running.
  */
 const FORWARDED_WATCHDOG_MS = 40_000;
 
@@ -110,8 +111,8 @@ function createTransactionSql(adapter: Transaction, xid?: string): Sql {
  * because `callSql` only casts `jsonb`, and Postgres doesn't implicitly convert text to other types.
  */
 function toType(parameter: string, value: unknown): string {
-  // Check the name first, because the app may pass a value of the wrong type. Casting by that value would match no routine, which
-  // looks like a missing migration.
+  // Prefer the parameter's name over its value, because the app may pass the wrong type, such as a number for a key. If we cast
+  // that to `int`, Postgres would find no matching function, and the error would look like a missing migration.
   if (/(?:^|_)key$|^(?:name|priority|queue|type)$/.test(parameter)) return 'text';
   if (/_id$|^before$/.test(parameter)) return 'uuid';
   if (/_at$|^(?:from|until)$/.test(parameter)) return 'timestamptz';
@@ -170,7 +171,8 @@ async function armBeforeCommit(deps: DispatchDeps): Promise<void> {
     const sending = platform.forward({ queues: [], time, relay: false });
     await waitAtMost(timer, WAIT_MS, () => sending);
   } else if (!platform.worker) {
-    // Pass an empty queue name, so that the crash recovery timer is based on the default lease duration.
+    // Set the timer that wakes the dispatcher if this process crashes. Its delay depends on a queue's lease duration, and the
+    // empty queue name selects the default.
     await armBeforeClaim(deps, '');
   }
 }

@@ -39,7 +39,8 @@ export function collectDeclarations(app: App) {
   const settings = new Map<string, object>(
     Object.entries(limits).map(([queue, options]) => [queue, toSettings(queue, options)]),
   );
-  // Put each job type's options in with its queue's limits, so that the same code stores, merges and removes both.
+  // Store options that belong to a job type, such as `onDead` and `sla`, as settings of the job's queue. That way, they need no
+  // separate code to be saved, merged and removed.
   for (const { type, queue, '~options': options } of own) {
     const { onDead, onCancel, internal } = options;
     const toPeriod = (option: 'sla' | 'expectSuccessEvery', sla = options[option]) =>
@@ -109,8 +110,9 @@ function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
 }
 
 /**
- * Adds the queue settings that `fairShare` needs. Throws if only some of a queue's job types use the option. Jobs of the other
- * types would either bypass the round robin between tenants, or no longer run in order per key.
+ * Adds the queue settings that `fairShare` needs. These settings affect the whole queue, so this throws unless all of the queue's
+ * job types use `fairShare`. A job without the option would either bypass the round robin between tenants, or lose its per-key
+ * ordering.
  */
 function withFairShare(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };

@@ -1,8 +1,8 @@
 /**
- * *Declarations* are the job types, schedules and queue settings defined in an app's code. A process reports them to the database
- * before its first claim and on every tick. There, `resolve_declarations` merges the code versions that are running during a
- * deploy, and rejects an app that declares a type owned by another app. The process only remembers whether its declarations were
- * accepted.
+ * *Declarations* are the job types, schedules and queue settings defined in an app's code. Each process sends them to the
+ * database before its first claim, and periodically after that.
+ * During a deploy, old and new code run side by side, so the SQL function `resolve_declarations` merges their declarations. It
+ * also rejects an app that declares another app's job type. The process only remembers whether its declarations were accepted.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
@@ -11,11 +11,14 @@ import { collectDeclarations } from './collect-declarations.ts';
 import type { App } from './collect-declarations.ts';
 import type { DeclareDeps, Declared, Declarer } from './platform.ts';
 
-/** We assume that a code version has stopped running once its next tick is overdue by this long. */
+/**
+ * Each running version of the app's code checks in with the database periodically. If a check-in is overdue by this long, we
+ * assume that the version has stopped.
+ */
 export const GONE_AFTER_SECONDS = 120;
 /**
- * A serverless function can't report that it has stopped. So we expect a tick every minute, and assume that its code is running
- * until a tick is overdue.
+ * A serverless function can't report that it has stopped. So we expect it to check in every minute, and assume that its code is
+ * still deployed until a check-in is overdue.
  */
 const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
 /** Delay between batches when moving jobs to another queue. */
@@ -51,8 +54,8 @@ export function createDeclared(app: App): Declared {
     if_new = false,
   ) => {
     const { sql, log, environment, build } = deps;
-    // `check_stored` restores declared queues and schedules that are missing from the database. Turn it off after the first
-    // accepted report, so that a manually deleted schedule stays deleted until the process restarts.
+    // With `check_stored`, the database recreates any declared queues and schedules that are missing. We only ask for this until
+    // it has accepted our declarations once. That way, a manually deleted schedule stays deleted until the process restarts.
     const caller = {
       process,
       seconds,
@@ -81,8 +84,8 @@ export function createDeclared(app: App): Declared {
     getApp: ({ type = '', queue, unique_key }) => {
       if (!unique_key) return undefined;
       if (types[type] === queue) return app.name ?? '';
-      // Unique keys are scoped to an app. An unnamed app with no handler for this type may be enqueuing for another service, so
-      // we can't tell which app the key belongs to, and return undefined.
+      // This app has no handler for the job type. Unique keys are scoped to an app, so use this app's name if it declares that it
+      // enqueues the type. If the app has no name, return undefined, because the key may belong to another service.
       return details.only_added[type] === queue ? app.name : undefined;
     },
     forJobs: new Map(
@@ -96,8 +99,9 @@ export function createDeclared(app: App): Declared {
           // Wake the dispatcher, because changed settings may unblock ordering keys, and new schedules need their first run time.
           if (row?.changed || row?.recheck_ms) wake();
         } catch (error) {
-          // Rethrow if the queue has settings, because it must not run without its limits. Also rethrow an environment mismatch,
-          // which the caller logs at most once a minute.
+          // We failed to store the app's declarations. Log the error and claim anyway, except in two cases:
+          // - The app declares settings for this queue, so its jobs could run without their limits.
+          // - The database belongs to another environment. The caller logs that error at most once a minute.
           if (hasSettings(queue) || getErrorCode(error) === 'environment_mismatch') throw error;
           logFailure(deps, error);
         }
@@ -115,7 +119,8 @@ export function createDeclared(app: App): Declared {
       await deps.sql
         .query(APPLY_ON_CANCEL, [keys, deps.environment ?? null])
         .catch((error: unknown) => {
-          // Fail immediately during an outage. Otherwise the caller's statement would go through the same retries all over again.
+          // If the database is down, throw now. This query has already used up its retries, and the caller's next statement would
+          // only wait through the same retries again.
           if (getErrorCode(error) === 'database_unavailable') throw error;
           logFailure(deps, error);
         });

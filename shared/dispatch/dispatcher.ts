@@ -5,7 +5,8 @@
  * what is due.
  *
  * **As long as anything has a due time, a wake-up is scheduled for it.** Every run ends by setting the timer, even if the run
- * fails. The host's safety sweep is only needed if jobs were added without a poke, or if the host loses a timer.
+ * fails. The host also polls periodically as a safety net. That only matters if a job was added without waking anything, or if
+ * the host loses a timer.
  *
  * Each pass classifies the current `Load` as one of these:
  * - `idle`: no work can start. The dispatcher sets the timer to the next due time, and the database can sleep until then.
@@ -46,33 +47,43 @@ import { runMaintenance } from './maintenance.ts';
 import { askTimer, handOver } from './wake-timer.ts';
 import { afterCommit } from './wake-ups.ts';
 
-/** A wake-up runs a full tick if this process's last tick was at least this long ago. */
+/**
+ * How often `wake` runs a full `tick`, including maintenance, instead of only starting due work. Each process tracks this
+ * separately.
+ */
 const TICK_MS = 60_000;
-/** Maximum delay between dispatcher passes, for each kind of load. */
+/**
+ * The maximum delay between polls while workers are starting (`backlog`), and while the dispatcher only has its own housekeeping
+ * to do (`maintenance`).
+ */
 const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_RETRY_MS };
 /**
- * How long the leading dispatcher's lease lasts, and its maximum delay between passes. While there is a leader, a dispatcher that
- * is woken for a new job just exits. The job then waits for the leader's next pass, so the delay must be short.
+ * On hosts with an imprecise timer, one dispatcher is elected leader and polls in a loop. These are the length of its lease and
+ * its longest pause between polls. The pause must be short, because other dispatchers just exit and leave new jobs for the
+ * leader's next poll.
  */
 const LEADER_SECONDS = 5;
 const LEADER_PAUSE_MS = 500;
 /**
- * On hosts with an imprecise timer, such as a cron, the dispatcher's retry times are rounded up to a multiple of this, so that
- * failed runs share a single wake-up.
+ * When a dispatcher run fails, its retry time is rounded up to a multiple of this, so that several failed runs share one wake-up.
+ * This only applies on hosts with an imprecise timer, such as a cron.
  */
 const RETRY_GRID_MS = 20_000;
 /** If a run hasn't completed a poll after this long, we assume that it may hang until the host kills it. */
 const SLOW_MS = 5000;
 /**
- * Limits for one dispatcher pass: the number of queues to read, the number of queues to maintain (by reaping expired leases or
- * unblocking ordering keys), and the number of rows per maintenance call.
+ * Limits on the dispatcher's work per poll:
+ * - how many queues it reads
+ * - how many maintenance calls it makes, for example to reap a queue's expired leases or unblock its ordering keys
+ * - how many rows each of those calls handles
  */
 const MAX_QUEUES = 1000;
 const MAX_MAINTAINED = 20;
 const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
 
 /**
- * Entry point for the wake-up timer. Runs a full tick at most once a minute, and otherwise only dispatches due work.
+ * Starts any due work when the wake-up timer fires. At most once a minute, it runs a full `tick`, which also stores the app's
+ * schedules and limits and starts maintenance.
  *
  * @throws {Error} in the same cases as `tick`
  */
@@ -102,7 +113,10 @@ export async function tick(
   await runAndSetTimer(deps, signal, () => runTick(deps, signal, onPolled));
 }
 
-/** Runs one pass, or several if this dispatcher becomes the leader, and then sets the timer for the next pass. */
+/**
+ * Polls for due work, starts it, and sets the timer for the next poll. If this dispatcher is elected leader, it may poll many
+ * times before it returns.
+ */
 export async function dispatch(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
   await runAndSetTimer(deps, signal, async () => {
     await ensureSchema(deps.sql, deps.schema);
@@ -127,8 +141,8 @@ async function runAndSetTimer(
 ): Promise<void> {
   const { clock, timer, dispatcher, platform, log } = deps;
   const { tick: before, activity } = dispatcher;
-  // A slow run may be killed by the host. Hosts with a precise timer then fire it again, but the others (which set
-  // `leaderWaitMs`) don't. So on those hosts, schedule the retry in advance.
+  // If this run hangs, the host may kill it before it sets the next wake-up. Hosts with a precise timer retry the run
+  // automatically. Hosts that set `leaderWaitMs` don't, so schedule a retry there as soon as the run looks slow.
   const cancel = timer.after(SLOW_MS, () => {
     if (platform.leaderWaitMs !== undefined && dispatcher.activity === activity)
       platform.waitUntil(askTimer(deps, getRetryAt(deps, clock.now())));
@@ -138,8 +152,8 @@ async function runAndSetTimer(
     .catch((error: unknown): RunResult => ({ nextAt: Infinity, failure: { error } }))
     .finally(cancel);
   if (failure) {
-    // Base the backoff on how long ticks have been failing, not on the number of failures. Otherwise each new job would trigger
-    // another failure and lengthen the backoff.
+    // Base the backoff on how long the dispatcher has been failing, not on the number of failures. Every new job can wake the
+    // dispatcher, so in a busy app even a short outage would otherwise cause a long backoff.
     const last = before.state === 'failed' ? before : { since: clock.now(), until: 0 };
     const until = last.until > clock.now() ? last.until : getRetryAt(deps, last.since);
     dispatcher.tick = { state: 'failed', since: last.since, until };
@@ -148,8 +162,9 @@ async function runAndSetTimer(
   const wakeAt = Math.min(nextAt, getNextTickAt(deps));
   const successor = wakeAt < Infinity ? await handOver(deps, wakeAt, signal) : undefined;
   if (failure === undefined) return;
-  // Don't throw if `handOver` invoked another dispatcher. The host retries an invocation that throws, and each retry would invoke
-  // yet another dispatcher. If `handOver` only set the timer, throwing is safe because the timer merges duplicate wake-ups.
+  // Throwing makes the host retry this invocation, which calls `handOver` again. That is harmless if `handOver` only set the
+  // timer, because duplicate wake-ups are merged. But if it invoked a new dispatcher, every retry would invoke one more, so only
+  // log the error in that case.
   if (successor !== 'dispatcher') throw failure.error;
   log.error('poll_failed', errorFields(failure.error));
 }
@@ -163,9 +178,10 @@ function getRetryAt({ clock, platform }: DispatchDeps, since: number): number {
 }
 
 /**
- * Returns when to retry a failed tick or recheck a deploy in progress, or Infinity if neither is needed. The time is always more
- * than `leaderWaitMs` away. For anything sooner, a host with an imprecise timer starts a dispatcher immediately, which would
- * request the same time again and cause a busy loop.
+ * Returns when to run `tick` again, either to retry after a failure or to check on a deploy in progress. Returns Infinity if
+ * neither is needed.
+ * On hosts with an imprecise timer, a wake-up within `leaderWaitMs` fires immediately. The new dispatcher would request the same
+ * wake-up again, causing a busy loop. So on those hosts, we always return a later time.
  */
 function getNextTickAt(deps: DispatchDeps): number {
   const { clock, dispatcher, platform } = deps;
@@ -211,14 +227,17 @@ async function declare(deps: DispatchDeps): Promise<void> {
   dispatcher.tick = { state: 'deploying', until: Math.min(until, recheckAt), recheckAt };
 }
 
-/** Finishes the current pass, and runs more passes if this dispatcher becomes the leader. Returns when the next pass should run. */
+/**
+ * Starts the work that a poll found, and returns when to poll next. On hosts with an imprecise timer, the dispatcher must first
+ * be elected leader, and then keeps polling in a loop.
+ */
 async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<number> {
   const { leaderWaitMs } = deps.platform;
   if (leaderWaitMs === undefined) return await startWork(deps, work, signal);
   const needsLeader = work.load !== 'idle' || work.nextAt <= deps.clock.now() + leaderWaitMs;
   const dueAt = work.ours.filter(isDue).map(({ oldest_due_at: at }) => Number(at));
-  // Log how long jobs have been waiting, so that monitoring can alert on it. This is logged repeatedly while jobs are due,
-  // because the timer keeps waking a dispatcher to check for a dead leader or an expired lease.
+  // Log how long the oldest due job has been waiting, so that monitoring can alert on it. The log line keeps appearing even if
+  // the queue is stuck, because the timer still wakes us to check for crashed dispatchers and workers.
   if (needsLeader || dueAt.length > 0) {
     const waitedMs = Number(work.now) - Math.min(Number(work.now), ...dueAt);
     deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
@@ -227,8 +246,8 @@ async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
 }
 
 /**
- * Tries to become the leader, and runs passes while it holds the lease. Returns when the next pass should run, or Infinity if
- * another dispatcher is the leader and will take care of that.
+ * Tries to become the leader, the only dispatcher that may start workers. If elected, it polls and starts work in a loop. Returns
+ * when to poll next, or Infinity if another dispatcher is already the leader.
  */
 async function lead(
   deps: DispatchDeps,
@@ -245,12 +264,12 @@ async function lead(
   do {
     if (clock.now() >= renewedAt + (LEADER_SECONDS * 1000) / 3) {
       renewedAt = clock.now();
-      // Keep a standby wake-up scheduled, because nothing else would run the next pass if the leader died.
+      // Schedule a backup wake-up, so that another dispatcher takes over if the leading dispatcher dies.
       const standby = askTimer(deps, renewedAt + 2 * leaderWaitMs);
       const [isLeader] = await Promise.all([elect(LEADER_SECONDS), standby]);
       if (!isLeader) return Infinity;
     }
-    // Poll again even on the first iteration, because the previous leader may have launched workers since our earlier poll.
+    // Don't reuse the poll from before we became the leader, because the previous leader may have started workers since then.
     work = await findWork(deps);
     nextAt = await startWork(deps, work, signal);
   } while (
@@ -258,8 +277,8 @@ async function lead(
     (await pause(timer, Math.min(nextAt - clock.now(), LEADER_PAUSE_MS), signal))
   );
   await elect(0);
-  // Poll once more after releasing the lease. Another dispatcher may have found new work since our last pass, and exited because
-  // we were still the leader.
+  // A job may have arrived between our last poll and giving up the leader's lease. The dispatcher that was woken for that job
+  // would have exited, expecting us to handle it. So poll once more.
   const last = await findWork(deps);
   return last.load !== 'idle' && last.load !== work.load
     ? clock.now()
@@ -277,9 +296,9 @@ interface Work extends Poll {
 }
 
 /**
- * Runs the first half of a pass, which polls the database and decides which workers to start. It also runs the work that earlier
- * transactions left for the dispatcher, such as unfinished cancels, because we can't tell in advance whether that work will make
- * any jobs due.
+ * Polls the database and decides which workers `startWork` should start. It also finishes work that earlier transactions left for
+ * the dispatcher, such as large cancels. That happens here because the work may make more jobs due, and the only way to find out
+ * is to run it.
  */
 async function findWork(deps: DispatchDeps): Promise<Work> {
   const { sql, clock, log, dispatcher } = deps;
@@ -295,8 +314,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   });
   const readAt = clock.now();
   const deferred = poll.has_deferred_work ? await runDeferredWork(sql) : { failed: [] };
-  // These jobs became due after the poll. An in-process worker allocates its own slots, so we can wake it now instead of waiting
-  // for the next poll.
+  // `runDeferredWork` may have made jobs due that the poll above didn't see. If the worker is in-process, wake it for them now.
+  // It enforces its own concurrency limit, so it doesn't need to wait for the next poll.
   if (deferred.woken && deps.platform.worker) afterCommit(deps, { queues: deferred.woken });
   const failed = [...poll.failed, ...deferred.failed];
   for (const part of failed) log.error('poll_query_failed', part);
@@ -324,9 +343,10 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const isActive =
     hasChanged || logEnd !== before.logEnd || (load !== 'idle' && before.load === 'idle');
   const changedAt = isActive ? readAt : before.changedAt;
-  // We poll less often when polls are slow, but network latency shouldn't count as slowness. Estimate the latency from the time
-  // spent outside Postgres. That time also spikes when we have to wait for a connection, which is real load. So the estimate can
-  // drop immediately, but only rises by one millisecond per poll.
+  // A slow poll suggests that the database is busy, so we pause longer after it. Network latency says nothing about load, so
+  // subtract it first.
+  // We estimate the latency as the time that the poll spent outside Postgres. But that includes any wait for a connection, which
+  // is real load. To keep such spikes out, the estimate may rise by only 1 ms per poll.
   const outsideMs = Math.max(0, readAt - sentAt - (Number(poll.ended_at) - Number(poll.now)));
   const networkMs = Math.min(outsideMs, (before.networkMs ?? Infinity) + 1);
   const minPauseMs = (readAt - sentAt - networkMs) * slots.pauseFactor;
@@ -347,14 +367,14 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
 }
 
 /**
- * Runs the second half of a pass, which launches workers and does maintenance. Returns when the next pass should run, in
- * milliseconds on the local clock.
+ * Starts the workers that `findWork` planned, and does any maintenance that it found. Returns when to poll next, in milliseconds
+ * on the local clock.
  */
 async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<number> {
   const { clock, log, platform, dispatcher } = deps;
   if (work.load === 'idle') return work.nextAt;
-  // If a worker can't be started, just log the error so that the rest of the pass continues. A later pass will try again once the
-  // database record of this launch has expired.
+  // If a worker can't be started, log the error and carry on with the other work. The database lists the worker as starting until
+  // that record expires, and then a later poll tries again.
   const logLaunch = (error: unknown): void => log.warn('worker_start_failed', errorFields(error));
   const started = await Promise.all(work.plans.map((plan) => plan.start().catch(logLaunch)));
   const tasks = started.flatMap((ofPlan) => ofPlan ?? []);
@@ -366,8 +386,8 @@ async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
 
 async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<void> {
   const { sql, clock, log, dispatcher } = deps;
-  // Reap the queues that this deployment's workers don't claim from. Otherwise nothing would clean up their expired leases, or
-  // the jobs left in a deleted queue.
+  // Claiming from a queue also cleans up its expired leases, and any jobs left behind if the queue was deleted. Our workers never
+  // claim from these queues, so the dispatcher has to do that cleanup.
   const toReap = work.queues.filter((queue) => isDue(queue) && !work.ours.includes(queue));
   const fire = async () => (await fireSchedules(deps, signal)).decided;
   const free = async (queue: string) =>
@@ -391,8 +411,8 @@ async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): P
 }
 
 /**
- * Returns the time of the next pass. The delay is a tenth of the time since the last activity, so polling slows down while long
- * jobs are running. When a job ends, its slot is refilled within about a tenth of the time that the job took.
+ * Returns when the dispatcher should poll next. The longer nothing has changed, the longer it waits: after 5 quiet seconds, it
+ * waits 0.5 seconds. So when a job ends, the dispatcher notices the free slot within about a tenth of the job's run time.
  */
 export function nextPassAt(
   { changedAt, minPauseMs }: Activity,

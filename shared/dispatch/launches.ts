@@ -1,14 +1,15 @@
 /**
- * On a serverless host, each slot is a separate invocation. This file decides how many invocations to start for which queues, and
- * whether the dispatcher must keep polling. A queue with due jobs is in one of three states:
+ * On a serverless host, each worker is a separate invocation, and takes one slot of the concurrency limit. This file decides how
+ * many workers to start for each queue, and whether the dispatcher must keep polling. A queue with due jobs is in one of three
+ * states:
  *
- * - Its workers are starting. The dispatcher polls frequently, because their claims create new due times: when a lease expires,
- *   and when a rate limit allows the next start.
+ * - Its workers are starting. The dispatcher polls frequently, because each claim gives it new times to wake up for: the lease's
+ *   expiry, and the next start that a rate limit allows.
  * - Its jobs are waiting for a slot. The dispatcher exits, and the next worker to free a slot wakes it. If that fails, the timer
  *   wakes it at the end of that worker's lease.
- * - It is *stalled*: launches aren't leading to claims, because the host is throttling or dropping them, or because the workers
- *   find no job. The dispatcher then sends one launch at a time, called a *probe*, with increasing delays. As long as probes
- *   claim jobs promptly, it doubles their number each round.
+ * - It is *stalled*: we invoke workers, but no jobs get claimed. Either the host is throttling or dropping the invocations, or
+ *   the workers find no job. The dispatcher then starts one trial worker (a *probe*) at a time, with increasing delays. As long
+ *   as probes claim jobs promptly, it doubles their number each round.
  */
 import { callSql } from '../database/call-sql.ts';
 import { weightedOrder } from '../lib/collections.ts';
@@ -21,8 +22,8 @@ import {
 import type { DispatchDeps, DueQueue, Launched, LaunchPlan, PollFacts, Slots } from './platform.ts';
 
 /**
- * How long a poke counts against `MAX_POKED_WORKERS`. It is a fixed time because the producer can't tell when a worker in another
- * process finishes.
+ * When a producer starts a worker directly, that worker counts against `MAX_POKED_WORKERS` for this long. We use a fixed time
+ * because the producer can't tell when a worker in another process finishes.
  */
 const POKE_MS = 1000;
 /** A launched worker is overdue if it hasn't made a claim within this time. */
@@ -33,8 +34,8 @@ const LAUNCH_MS = 10_000;
  */
 const PROBE_MS = 3000;
 /**
- * After it last started a worker, the lead dispatcher waits this long for a slot to free up, because exiting and starting again
- * would cost an invocation. The wait grows with the number of running workers.
+ * When jobs are waiting for a worker to finish, the dispatcher keeps polling for a while, because exiting and restarting would
+ * cost an invocation. It stays for `perWorker` ms per running worker, up to `max`, counted from when it last started one.
  */
 const LINGER_MS = { perWorker: 1000, max: 5000 };
 /** Minimum interval between launches of the outbox relay. */
@@ -59,21 +60,21 @@ const INVOCATIONS: Slots = {
     sent.pokes.push(...pokes.map(() => ({ until: now + POKE_MS })));
     return pokes;
   },
-  // Count enough due jobs to fill every slot, even if each slot takes a full `runBatch` batch.
+  // How many due jobs the poll needs to count. This is enough to give every possible worker a full `runBatch` batch.
   countWanted: ({ config, handlers }) =>
     (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY) * handlers.maxJobsPerCall,
   plan: planLaunches,
 };
 
 /**
- * Counts a poke against `MAX_POKED_WORKERS` while its worker is running in this process. Returns a function to call when the
- * worker finishes.
+ * Called when a worker that a producer started directly runs in this process. Counts the worker against `MAX_POKED_WORKERS` until
+ * the returned function is called.
  */
 export function trackPoke({ sent, platform }: DispatchDeps): () => void {
   const poke = sent.pokes.find(({ isRunning }) => !isRunning) ?? { until: 0 };
   poke.isRunning = true;
-  // Stop counting this worker at the invocation's deadline at the latest. If the host cancels the invocation, the returned
-  // function is never called.
+  // If the host cancels the invocation, the function that we return is never called. So also stop counting this worker once the
+  // invocation's deadline has passed.
   poke.until = platform.deadline();
   return () => void (poke.until = 0);
 }
@@ -91,8 +92,9 @@ function planLaunches(
   const isFull = slots >= (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY);
   const lingerMs =
     platform.leaderWaitMs === undefined ? 0 : Math.min(slots * LINGER_MS.perWorker, LINGER_MS.max);
-  // On hosts with a lead dispatcher, wait longer for a trial worker (a probe) to start, because Lambda retries a throttled
-  // invocation after 1, 3 and 7 seconds. If the dispatcher had exited by then, each delayed worker would invoke a new dispatcher.
+  // How long to keep polling after starting a trial worker for a stalled queue. Wait longer on hosts that keep a dispatcher
+  // running, because Lambda retries a throttled invocation after 1, 3 and 7 seconds. If we had exited by then, each delayed
+  // worker would invoke a new dispatcher.
   const probeMs = platform.leaderWaitMs === undefined ? PROBE_MS : LAUNCH_MS;
   const mustPoll = slots > (platform.maxWakingWorkers ?? Infinity);
   const isWatched = ({ isDue, launching, stalledMs, last }: Demand): boolean => {
@@ -100,8 +102,8 @@ function planLaunches(
     if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < probeMs;
     return launching > 0 || (isDue && (mustPoll || sinceLaunchMs < lingerMs));
   };
-  // If any job is due, keep track of starting workers in all queues, because any of them may be holding the slot that the job
-  // needs. If no job is due, we can ignore those workers.
+  // The concurrency limit spans all queues, so a worker that is starting in one queue can hold up a job in another. Keep watching
+  // every queue as long as any job is due. If none is, there is nothing to watch.
   const relevant = demands.some(({ isDue }) => isDue) ? demands : [];
 
   const start: LaunchPlan['start'] = async () => {
@@ -203,8 +205,8 @@ export function planRelay({ clock, dispatcher }: DispatchDeps, poll: PollFacts):
 }
 
 /**
- * Returns one queue name for each worker to launch. Each free slot goes to the queue with the fewest slots relative to its
- * weight. Ties are broken by a weighted random draw.
+ * Divides the free concurrency among the queues, and returns one queue name for each worker to start. Each new worker goes to the
+ * queue with the fewest workers relative to its weight. Ties are broken by a weighted random draw.
  */
 function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]) {
   const { maxConcurrency = DEFAULT_MAX_CONCURRENCY } = config;
@@ -215,8 +217,9 @@ function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]
   );
   let free = shares.reduce((left, { slots }) => left - slots, maxConcurrency);
   if (free < 0 && config.maxConcurrency === undefined) {
-    // Claims don't enforce the default concurrency limit, so workers that producers start directly can keep a busy queue above it
-    // indefinitely. To keep other queues from starving, pick a few that have no worker, and start one for each anyway.
+    // More workers are running than the default concurrency limit allows. This can last indefinitely, because producers start
+    // workers directly and claims don't enforce the default limit. To keep a busy queue from starving the others, pick a few
+    // queues that have no worker, and start one for each anyway.
     const served = shares.filter(({ slots, canStart }) => slots > 0 && canStart).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)

@@ -1,7 +1,7 @@
 /**
- * The loop behind `start` and `runDue`, which runs the dispatcher and one worker in the same process. It swaps the host's
- * platform for one that never starts an invocation. Instead, tasks run in this process, a poke wakes the local worker, and the
- * wake-up timer is a `setTimeout`.
+ * The loop behind `start` and `runDue`, which runs the dispatcher and one worker in the same process. It overrides the host's
+ * `Platform` so that no serverless function is ever invoked. Background tasks run in this process, a new job wakes the local
+ * worker, and the wake-up timer is a `setTimeout`.
  */
 import { waitAtMost } from '../lib/async.ts';
 import { MIN_POLL_MS, TIMER_GAP_MS } from '../lib/limits.ts';
@@ -12,7 +12,7 @@ import type { SqlWorkerOptions } from './tasks.ts';
 interface LoopOptions extends SqlWorkerOptions {
   /** Runs the dispatcher. Returns the time by which the next poll must run, in milliseconds on the local clock. Must not reject. */
   readonly poll: (deps: DispatchDeps, stopping: AbortSignal) => Promise<number>;
-  /** If this returns false, the worker ignores pokes, and only the dispatcher can wake it. */
+  /** Whether adding a job may wake the worker directly. If this returns false, the job waits for the dispatcher's next poll. */
   readonly takesPokes?: () => boolean;
   /** Called with the requested time whenever the dispatcher or a job sets the timer. */
   readonly onWakeAt?: (time: number) => void;
@@ -75,7 +75,8 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
       if (task.task !== 'work') waitUntil(runAlone(task));
       else if (options.takesPokes?.() !== false) worker.wake(task.queue);
     }
-    // Schedule a poll too. If a rate limit blocks the claim, the worker isn't told when to retry, but the poll finds that time.
+    // Also schedule a poll, in case a rate limit keeps the worker from claiming the job. The worker wouldn't know when to try
+    // again, but the poll finds out when the limit allows the next job.
     wakeAt(clock.now() + MIN_POLL_MS);
   };
 
@@ -84,8 +85,8 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     isProducerOnly: false,
     forward: undefined,
     waitUntil,
-    // Once woken, the in-process worker claims as many jobs as it has room for. So each queue needs only one poke, and a poll
-    // only has to find one due job in it. `pauseFactor` keeps the loop from spending more than a tenth of its time polling.
+    // Once woken, the in-process worker claims as many jobs as it has room for. So one wake-up per queue is enough, and a poll
+    // can stop counting at a queue's first due job. `pauseFactor` limits polling to a tenth of the loop's time.
     worker: {
       pauseFactor: 10,
       countPokes: () => 1,

@@ -17,16 +17,16 @@ import type { SqlStoreDeps } from '../worker/sql-store.ts';
 /** The work that an invocation is started to do. Delivery is best effort, so a task may be lost or arrive twice. */
 export type Task =
   /**
-   * Runs a queue's jobs in one slot. `launch_id` is set if the dispatcher sent the task, and absent if it is a poke from a
-   * producer.
+   * Runs a queue's jobs, one handler call at a time. `launch_id` is set if the dispatcher started this worker, and absent if a
+   * producer started it directly after enqueuing a job.
    */
   | {
       readonly task: 'work';
       readonly queue: string;
       readonly launch_id?: string | undefined;
       /**
-       * The time of the crash-recovery wake-up that the producer already scheduled, in epoch milliseconds. This saves the worker
-       * from scheduling another one.
+       * Set if the producer has already scheduled a wake-up to check whether this worker crashed, so the worker doesn't have to.
+       * The time is in epoch milliseconds.
        */
       readonly watchdog_at?: number | undefined;
     }
@@ -65,24 +65,29 @@ export interface Platform {
    * Schedules a call to `wake` at `time`, in milliseconds on the local clock. The timer only has to remember the earliest
    * requested time, because the dispatcher schedules its next wake-up whenever it runs.
    *
-   * @param keep true if the timer must remember this time even after an earlier wake-up. Used for the expiry of a lease that the
-   * dispatcher can't see in the database yet
+   * @param keep true if the timer must fire at this time even if an earlier wake-up comes first. Used to check on a lease that
+   * isn't in the database yet, because the dispatcher wouldn't know to schedule that check again
    * @throws {Error} if it isn't certain that the timer was set
    */
   wakeAt(time: number, keep?: boolean): Promise<void>;
   /**
-   * Set this only if the host's timer is too coarse for short delays. For a delay of up to this many milliseconds, `wakeAt`
-   * immediately starts a dispatcher, which takes over dispatching and waits out the delay itself. Leave this undefined if the
-   * timer is exact and runs one dispatcher at a time.
+   * Set this only if the host's timer is too coarse for short delays, as a cron is. For a delay of up to this many milliseconds,
+   * `wakeAt` bypasses the timer. It starts a dispatcher immediately, which stays alive until the work is due.
+   * Leave this undefined if the timer is exact and runs one dispatcher at a time.
    */
   readonly leaderWaitMs?: number;
-  /** The host's cron runs a tick at least this often, even if the timer fails. Undefined if the host has no cron. */
+  /**
+   * The host's cron runs the dispatcher at least this often, even if the wake-up timer fails. Undefined if the host has no cron.
+   */
   readonly sweepMs?: number | undefined;
-  /** Asks a backup timer to keep trying to set the main timer. Called after `wakeAt` fails. Only for hosts with an exact timer. */
+  /**
+   * The fallback for when `wakeAt` fails. It asks a backup timer to keep trying to set the main wake-up timer. Only provided by
+   * hosts whose timer fires at the exact time requested.
+   */
   readonly wakeByBackup?: () => Promise<unknown>;
   /**
-   * A worker normally invokes a dispatcher when it finishes, so that its slot is refilled. If more than this many workers are
-   * running, the current dispatcher keeps polling for free slots instead. Default: no limit.
+   * Normally, a worker that finishes invokes a dispatcher to start the next worker. When more than this many workers are running,
+   * one dispatcher stays alive and polls for free slots instead. Default: no limit.
    */
   readonly maxWakingWorkers?: number;
   /**
@@ -103,8 +108,8 @@ export interface Platform {
   /** Forwards all of a commit's wake-ups to the separate deployment that runs the jobs. Never rejects. */
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
   /**
-   * Tracks the running jobs that were recovered after a crash, across all workers in the process. Omit it if the host can cancel
-   * a single invocation, because that invocation's jobs would be counted forever.
+   * Counts the jobs that this process is rerunning after a crash, across all its workers. Omit it if the host can cancel an
+   * invocation while the process lives on, because that invocation's jobs would never be subtracted.
    */
   readonly recovered?: RecoveredJobs;
   /**
@@ -118,15 +123,15 @@ export interface Platform {
    */
   readonly detach?: <Value>(run: () => Value) => Value;
   /**
-   * Each tick tells the database that this code version is running, and `declarer` says how long that report is valid. The
-   * default assumes a serverless function that ticks every minute.
+   * The dispatcher periodically tells the database that this code version is running. This identifies the process, and says how
+   * long to consider it alive. The default suits a serverless function that reports every minute.
    */
   readonly declarer?: Declarer;
   /** The live feed that delivers the event log to dashboard viewers. */
   readonly feed: LiveFeed;
   /**
-   * Delegates a watched job's stream to another part of the deployment, on hosts where requests can't share a database read.
-   * Resolves to undefined if the job doesn't exist.
+   * Opens a stream of a job's updates for a client that is watching the job. On hosts where requests can't share a database read,
+   * this lets another part of the deployment do the reading for them. Resolves to undefined if the job doesn't exist.
    */
   readonly openWatch?: (request: WatchRequest) => Promise<ReadableStream<Uint8Array> | undefined>;
   /** True if the host buffers the whole response instead of streaming it. */
@@ -140,13 +145,25 @@ export interface Platform {
   readonly rateLimit?: RateLimit | undefined;
 }
 
-/** The dispatcher's interface to the slots that run jobs. The slots are either invocations or part of an in-process worker. */
+/**
+ * How the dispatcher starts work. A slot is the capacity to run one handler call. Either each slot is a separate serverless
+ * invocation, or one worker in this process provides all the slots.
+ */
 export interface Slots {
-  /** Minimum delay after a poll, as a multiple of the poll's duration excluding network latency. */
+  /**
+   * Limits the database load from polling. With a factor of 10, a poll that took 5 ms is followed by a pause of at least 50 ms.
+   * Network latency doesn't count towards the poll's duration.
+   */
   readonly pauseFactor: number;
-  /** Returns how many pokes (requests to start a worker) to send for new jobs that need `calls` handler calls. */
+  /**
+   * Returns how many requests to start a worker a producer should send. `calls` is the number of handler calls that its new jobs
+   * need.
+   */
   countPokes(calls: number): number;
-  /** Returns the subset of `wanted` that a producer may send now. The remaining work is left to the dispatcher. */
+  /**
+   * Limits how many workers a producer starts directly. Returns the tasks in `wanted` that it may send now. The dispatcher starts
+   * the remaining work.
+   */
   admitPokes(deps: Pick<DispatchDeps, 'clock' | 'sent'>, wanted: Task[]): Task[];
   /** Returns the maximum number of due jobs that a poll should count per queue. */
   countWanted(deps: DispatchDeps): number;
@@ -222,7 +239,7 @@ export interface Outage {
   /** The time of the last failure, and a human-readable explanation of it. */
   failedAt: number;
   cause: string;
-  /** How many 30-second periods have had a failure, and when the latest period began. */
+  /** Failures are grouped into 30-second rounds. `rounds` counts the rounds so far, and `roundAt` is when the latest one began. */
   rounds: number;
   roundAt: number;
   /**
@@ -230,7 +247,7 @@ export interface Outage {
    * jobs. See `PROOF` in `shared/alerts/outage.ts`.
    */
   proof: number;
-  /** True if the kind of statement that `proof` requires has succeeded since the last failure. */
+  /** True if a statement that shows recovery (see `proof`) has succeeded since the last failure. */
   hasSucceeded?: boolean;
   /**
    * True if the failures have lasted long enough to raise an alert, and there has been no sign of recovery since the last
@@ -248,11 +265,11 @@ export interface Outage {
 export interface DispatchState {
   tick:
     | { readonly state: 'due' }
-    /** A tick ran recently. If the dispatcher wakes before `until`, it skips the tick and only starts due work. */
+    /** The dispatcher's periodic housekeeping (a tick) ran recently. A wake-up before `until` skips it and only starts due work. */
     | { readonly state: 'done'; readonly until: number }
     /**
-     * A deploy is in progress. Another code version may have stopped by `recheckAt`, so a tick must run then even if no jobs are
-     * due.
+     * A deploy is in progress. The dispatcher must run at `recheckAt`, even if no jobs are due, to see whether the other code
+     * version has stopped.
      */
     | { readonly state: 'deploying'; readonly until: number; readonly recheckAt: number }
     /** Ticks started failing at `since`. The next retry is due at `until`. */
@@ -281,14 +298,17 @@ export interface Launched {
   readonly at: number;
   readonly count: number;
   /**
-   * `seen` is a fingerprint of the poll result that led to this batch, and `since` is when we first invoked workers for that
-   * fingerprint. If the fingerprint stays the same, the workers have made no progress since then.
+   * Used to detect workers that make no progress. `seen` is a fingerprint of the poll result that made us start them, and stays
+   * the same while nothing progresses. `since` is when we first started workers for this fingerprint.
    */
   readonly seen: string;
   readonly since: number;
 }
 
-/** How busy the system was at the dispatcher's last poll. The values are explained at the top of `dispatcher.ts`. */
+/**
+ * What the dispatcher found in its last poll: no work that can start (`idle`), work for the dispatcher itself, such as firing a
+ * schedule (`maintenance`), or workers that are starting (`backlog`). See `dispatcher.ts`.
+ */
 export type Load = 'idle' | 'maintenance' | 'backlog';
 
 /** The activity that the dispatcher saw in its last poll, which determines the delay before the next poll. */
@@ -305,11 +325,14 @@ export interface Activity {
 /** The wake-ups that this process sent recently, tracked to avoid resending them for every job. This state is safe to lose. */
 export interface SentHints {
   /**
-   * The workers that this process started directly after a commit. Each counts against `MAX_POKED_WORKERS` until its entry
-   * expires. `isRunning` is set if the worker is running in this process.
+   * One entry for each worker that this process started directly after a commit, bypassing the dispatcher. An entry counts
+   * against `MAX_POKED_WORKERS`, and expires at `until`. `isRunning` is set if the worker is running in this process.
    */
   pokes: { until: number; isRunning?: true }[];
-  /** The times of the crash-recovery wake-ups that the timer has confirmed. */
+  /**
+   * The times at which the dispatcher will wake up to check for crashed workers. Only includes times that the host's timer has
+   * accepted.
+   */
   watchdogs: readonly number[];
 }
 
@@ -318,8 +341,8 @@ export interface Declarer {
   /** Identifies the process. By default, all serverless functions share one name, because they can't report when they stop. */
   readonly process?: string;
   /**
-   * How long the database should assume that this process is still running, or null if the process is stopping now. Defaults to
-   * 0, which lets the next code version take over immediately.
+   * How many seconds the database should consider this process alive without hearing from it again, or null if the process is
+   * stopping. Defaults to 0, so that a new deploy's schedules and limits can take over immediately.
    */
   readonly seconds?: number | null;
 }
@@ -328,10 +351,16 @@ export type DeclareDeps = Pick<DispatchDeps, 'sql' | 'log' | 'environment' | 'bu
 
 /** The schedules and limits that the app's code declares (`declarations.ts`). */
 export interface Declared extends KeyScope {
-  /** A hash of the declarations, which lets the wake-up timer detect a deploy without querying the database. */
+  /**
+   * A hash of the declared schedules and limits. When it changes, the wake-up timer knows that there was a deploy without
+   * querying the database.
+   */
   readonly hash: number;
   hasSettings?(queue: string): boolean;
-  /** Returns true if this app is barred from running the queue because another app owns one of its job types. */
+  /**
+   * Returns true if this app may not run the queue's jobs. An app that declares another app's job type is barred from all queues
+   * except Leasehold's built-in ones.
+   */
   isRefused?(queue: string): boolean;
   /** The queue settings that are copied to a job when it is enqueued, keyed by queue name. */
   readonly forJobs?: ReadonlyMap<string | undefined, object>;
@@ -354,10 +383,11 @@ export interface Declared extends KeyScope {
    */
   applyOnCancel?(deps: DeclareDeps): Promise<void>;
   /**
-   * Tells the database that this code version is running, and stores any changed declarations. Called on every tick.
+   * Tells the database that this code version is running, and stores any changes to its schedules and limits. The dispatcher
+   * calls this periodically.
    *
-   * @param declarer defaults to a serverless function that ticks every minute
-   * @returns the milliseconds until it should be called again, to check whether another code version has stopped
+   * @param declarer the calling process. Defaults to a serverless function that makes this call every minute
+   * @returns how many milliseconds to wait before calling again to see whether another code version has stopped
    */
   apply(deps: DeclareDeps, declarer?: Declarer): Promise<number | null | undefined>;
 }

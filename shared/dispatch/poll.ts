@@ -68,9 +68,12 @@ type Deferred = {
   readonly cancelled?: number;
   /** Number of expired jobs and leases that were ended. This can also make other jobs due. */
   readonly expired?: number;
-  /** Number of shared-limit wait lists that were advanced. */
+  /** Jobs wait in line for shared rate and concurrency limits. This is the number of lines that were moved forward. */
   readonly promoted?: number;
-  /** The queues that need a call to `leasehold.free_keys`. That function takes locks, so each call needs a separate transaction. */
+  /**
+   * The queues where jobs blocked on a key may now be able to start. Call `leasehold.free_keys` for each queue in a separate
+   * transaction, because it takes locks.
+   */
   readonly keys_to_free?: readonly string[] | null;
 };
 

@@ -76,8 +76,8 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   );
   while (quietPolls < QUIET_POLLS && errors.length === 0) {
     quietPolls += 1;
-    // After a deploy, the dispatcher schedules an extra tick. Drop it, or `nextRunAt` would report that tick's time even if no
-    // job is due then.
+    // After a deploy, the dispatcher schedules an extra wake-up for itself. Cancel it, or `nextRunAt` would return that time even
+    // though no job may be due then.
     if (dispatcher.tick.state === 'deploying')
       dispatcher.tick = { ...dispatcher.tick, state: 'done' };
     dispatcher.relay = undefined;

@@ -1,10 +1,12 @@
 /**
- * When a job ends, other jobs such as its parent may be able to start. We call these its *successors*. The worker that reported
- * the outcome starts them, so that they don't have to wait for a poll. This is best effort: if it fails, the wake-up scheduled
- * for the end of the job's lease finds them. `migrations/routines/dispatch/wake_successors.sql` decides what to wake. This file
- * calls that function, unless the result is known in advance, and sends the wake-ups.
+ * When a job ends, other jobs may be able to start, such as its parent. We call these its *successors*. The job's worker wakes
+ * them right away, so that they don't have to wait for a poll. If that fails, they only start late, because the dispatcher wakes
+ * up anyway when the job's lease would have expired.
+ * `migrations/routines/dispatch/wake_successors.sql` decides what to wake, and this file sends the wake-ups. We skip the query
+ * when we can predict its result.
  *
- * The call is a separate statement from the report, so that another job can't make a report fail or hold its locks longer.
+ * The query is separate from the statement that saves the job's outcome. Otherwise a problem with a successor could make that
+ * statement fail, or hold its locks longer.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -21,7 +23,10 @@ interface Ended {
   readonly needsPoll: boolean;
 }
 
-/** Creates the callback that a worker calls after each report to wake the job's successors. The callback never throws. */
+/**
+ * Creates the callback that a worker calls after it saves a job's outcome. The callback wakes any jobs that can now start, such
+ * as the job's parent. It never throws.
+ */
 export function createSuccessorWaker(
   deps: DispatchDeps,
 ): (job: ClaimedJob, end: ReportResult) => void {
@@ -36,8 +41,8 @@ export function createSuccessorWaker(
     }
   };
   /**
-   * True if other jobs may be waiting for this invocation's slot. The flag only arrives with the first claim after the dispatcher
-   * starts a worker, so we remember it for later jobs.
+   * True if workers are scarce, so other jobs may be waiting for this worker to finish. The database only reports this with the
+   * worker's first claim, so we remember it for later jobs.
    */
   let isLimited = false;
   return (job, end) => {
@@ -45,17 +50,19 @@ export function createSuccessorWaker(
     const isSuccess = end.outcome === 'succeeded';
     const hasSuccessors = makesOthersDue(job, end);
     const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(end.outcome);
-    // We may start a worker directly (a poke) if a parent job may be waiting, or after a success. A success alone isn't enough if
-    // the worker is in-process, because it claims the next job itself. Nor is it enough if other jobs are waiting for this slot,
-    // because the dispatcher decides which of them gets it.
+    // Decide whether we may start a worker for the next job without going through the dispatcher. We always may if a parent job
+    // could be waiting. We also may after a success, with two exceptions:
+    // - The worker is in-process, so it will claim the next job itself.
+    // - Other jobs are waiting for a free slot, so the dispatcher must choose among them.
     const mayPoke = mayHaveParent || (isSuccess && !platform.worker && !isLimited);
-    // If we may not start a worker directly, wake the dispatcher without calling `wake_successors`, which could only tell us to
-    // do the same. Hosts that elect a lead dispatcher still need the call.
+    // If other jobs can now start but we may not start a worker ourselves, wake the dispatcher. Skip the `wake_successors` query,
+    // which would only tell us to do just that. This shortcut doesn't apply on hosts that elect a lead dispatcher.
     const dispatch = hasSuccessors && !mayPoke && platform.leaderWaitMs === undefined;
     if (dispatch || end.runAt) afterCommit(deps, { dispatch, runAt: end.runAt ? [end.runAt] : [] });
-    // If slots are scarce, ask the database whether another job is waiting for this one. That isn't needed after a success,
-    // because the report already checked. Nor is it needed for a paused job, which is due again immediately and so wakes the
-    // dispatcher.
+    // If workers are scarce, ask the database whether another job is waiting for the slot that this job just freed. There are two
+    // exceptions:
+    // - The job succeeded. The statement that saved its result has already checked.
+    // - The job paused between steps. It is due again immediately, which wakes the dispatcher anyway.
     const mayFreeSlot = isLimited && !isSuccess && !end.isPaused;
     if (dispatch || !(hasSuccessors || mayFreeSlot)) return;
     // Any outcome other than success may indicate a problem, so have the dispatcher poll and run its health check right away.
@@ -64,7 +71,10 @@ export function createSuccessorWaker(
   };
 }
 
-/** Returns true if the job's end may have unblocked its ordering key, woken its parent, or added an `onDead` or `onCancel` job. */
+/**
+ * Returns true if other jobs may be able to start now that this job has ended: the next job with its ordering key, its parent, or
+ * its `onDead` or `onCancel` job.
+ */
 function makesOthersDue(job: ClaimedJob, { moreDue, outcome }: ReportResult): boolean {
   return (
     moreDue === true ||

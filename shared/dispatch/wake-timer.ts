@@ -1,10 +1,10 @@
 /**
  * Sets the wake-up timer, with a fallback in case the host rejects the request.
  *
- * A host with an imprecise timer has two ways to deliver a wake-up. If it is due soon, we start a dispatcher immediately, which
- * reads the due time from the database and waits until then. Otherwise we schedule the wake-up with the host. Each is the other's
- * fallback: if starting a dispatcher fails, we schedule the earliest possible wake-up, and if scheduling fails, we start a
- * dispatcher.
+ * On a host with an imprecise timer, we have two ways to deliver a wake-up, and each is the other's fallback:
+ * - If the wake-up is due soon, we start a dispatcher now. It reads the due time from the database and waits. If it can't be
+ * started, we set the host's timer as early as possible.
+ * - Otherwise we set the host's timer. If that fails, we start a dispatcher.
  */
 import { callValue } from '../database/call-sql.ts';
 import { pause, waitAtMost, waitFields } from '../lib/async.ts';
@@ -12,8 +12,8 @@ import { REPORT_MARGIN_MS, WAKE_TIMEOUT_MS } from '../lib/limits.ts';
 import type { DispatchDeps, Platform } from './platform.ts';
 
 /**
- * How often a dispatcher that is standing in for a failed timer tries to set the timer again. Its lease is long enough for two of
- * these rounds.
+ * If the wake-up timer can't be set, the dispatcher stays alive and retries at this interval. Meanwhile it holds a lease
+ * (`STAND_IN_SECONDS`), which is long enough to cover two intervals.
  */
 const ROUND_MS = 10_000;
 const STAND_IN_SECONDS = 30;
@@ -52,9 +52,9 @@ export async function handOver(
   if (platform.leaderWaitMs === undefined) return await platform.wakeAt(time).then(() => 'timer');
   if (!isNear(deps, time)) {
     if (await askTimer(deps, time)) return 'timer';
-    // The timer couldn't be set, so this function would have to stay alive until `time`. Give up if that is far off, because a
-    // cron tick will retry the timer well before then. Otherwise, lacking permission to set timers would keep a function running
-    // forever.
+    // The timer couldn't be set, so our fallback is to keep this invocation alive until `time`. If that is more than two cron
+    // intervals away, give up and let the cron retry the timer. Otherwise an app that isn't permitted to set timers would keep a
+    // function running forever.
     if (time > clock.now() + 2 * (platform.sweepMs ?? Infinity)) throw new Error(REFUSED);
     const successor = await standIn(deps, time, platform.leaderWaitMs / 2, signal);
     if (successor) return successor;
@@ -65,9 +65,10 @@ export async function handOver(
 }
 
 /**
- * Stands in for a failed timer by waiting until `earlyMs` before `time`, or until this invocation has to end. Returns early if
- * the timer or another dispatcher can take over. If several dispatchers are waiting for about the same time, all but one exit so
- * that they don't use up the host's quota.
+ * Keeps this dispatcher alive as a substitute for a timer that couldn't be set. Waits until `earlyMs` before `time`, or until the
+ * invocation has to end. Returns early in two cases:
+ * - `timer`: a retry managed to set the timer.
+ * - `dispatcher`: another dispatcher is already waiting for about the same time, and a second would waste the host's quota.
  */
 async function standIn(
   deps: DispatchDeps,

@@ -43,8 +43,8 @@ export type WakeDeps = Pick<
 >;
 
 /**
- * Sends the wake-ups for a commit in the background. Pokes workers for a few of the jobs that are due now, and sets the timer for
- * everything else. Never throws.
+ * Makes sure that newly committed work gets run. Starts workers directly for a few of the jobs that are due now, and schedules a
+ * dispatcher wake-up for the rest. Runs in the background and never throws.
  *
  * @example afterCommit(deps, { queues: ['emails'] });
  */
@@ -54,13 +54,13 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const isOurs = (queue: string): boolean =>
     handlers.serves(queue) || platform.forward !== undefined;
   const added = (changed.added ?? []).filter(({ queue }) => isOurs(queue));
-  // `run_at` must be compared with the database's clock, so use `created_at` as the current time. Take the latest value, because
-  // a deduplicated job has an older `created_at`.
+  // To tell whether a job is due, we need the current time on the database's clock. Use the newest job's `created_at`, because
+  // other entries may be older jobs that deduplication returned.
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
-  // If another deployment runs a job's queue, schedule a wake-up for when the job expires. Our own queues don't need this,
-  // because a job that can't start causes a dispatcher poll, which finds the expiry time.
+  // The dispatcher must wake up when a job expires, so schedule that for jobs that another deployment runs. Our own jobs don't
+  // need it. If one of them can't start, the dispatcher polls anyway and learns its expiry time.
   const expiries = (changed.added ?? []).flatMap((job) =>
     job.expires_at && !handlers.serves(job.queue) ? [job.expires_at] : [],
   );
@@ -68,7 +68,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     (first, time) => Math.min(first, time.getTime()),
     Infinity,
   );
-  // Also poke for a delayed job whose type has an `onCancel`. If it replaced another job, that job's `onCancel` is due now.
+  // Start a worker for each job that is due now. Also start one for a delayed job whose type has an `onCancel` hook. That job may
+  // have replaced an older one, whose hook must run now.
   const needsPoke = (job: EnqueuedJob): boolean =>
     isDue(job) || Boolean(handlers.getQueue(job.queue)?.find(job.type)?.onCancel);
   const due = [...(changed.queues ?? []), ...added.filter(needsPoke).map(({ queue }) => queue)];
@@ -80,9 +81,9 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     return;
   }
 
-  // Schedule a health check for alerts, because any commit can cause or resolve a problem, even in a queue whose jobs run
-  // elsewhere. Normally, a wake-up that is already scheduled will do. With an in-process worker, always set a new one, because
-  // the timer in `loop.ts` ignores `keep` and may have dropped the earlier one.
+  // Any commit can cause or resolve an alert, even in a queue whose jobs run elsewhere. So make sure that the dispatcher wakes up
+  // soon to check. We normally reuse a wake-up that is already scheduled. With an in-process worker, we always set a new one,
+  // because its timer (`loop.ts`) ignores the `keep` flag and may have discarded the earlier wake-up.
   if (deps.watchProblems && platform.worker)
     platform.waitUntil(setWakeTimer(deps, now + ALERT_CHECK_MS, true));
   else if (deps.watchProblems && takePermit(sent, 'alerts', now, ONE_PER_BURST))
@@ -116,24 +117,27 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
 }
 
 const DEFAULT_LEASE_SECONDS = 30;
-/** Maximum time that we delay a claim while its watchdog timer is being set. */
+/**
+ * Before a claim, we schedule a wake-up in case the worker dies. If scheduling takes longer than this, the claim goes ahead
+ * anyway.
+ */
 const WAIT_MS = 1000;
 /**
- * Lets only one request per second set a watchdog (a wake-up in case a worker dies). A watchdog can't be shared until it has been
- * set, so otherwise every request in a burst would set its own.
+ * Allows only one request per second to schedule a wake-up in case a worker dies. Requests can share such a wake-up, but only
+ * after the call that schedules it has returned. Without this limit, every request in a burst would schedule its own.
  */
 const ONE_PER_BURST = { max: 1, ms: WAIT_MS };
 /** A timer may fire up to this many milliseconds early. */
 const EARLY_MS = 2000;
 /**
- * A claim relies on an existing wake-up for crash recovery only if that wake-up is at least this far away. If it fired before the
- * claim committed, the dispatcher wouldn't see the lease.
+ * Each claim needs a later wake-up, in case its worker crashes. It can reuse a wake-up that is at least this far in the future.
+ * An earlier one might fire before the claim commits, and the dispatcher wouldn't see the lease.
  */
 const CLAIM_MS = 10_000;
 
 /**
- * Sets the watchdog timer in parallel with the enqueue, so that the workers don't have to set it before they claim. Pass the
- * result to `afterCommit`. Never rejects.
+ * Schedules the wake-up that recovers a job if its worker dies. Doing this in parallel with the enqueue saves the worker from
+ * doing it before its claim. Pass the result to `afterCommit`. Never rejects.
  */
 export function armDuringEnqueue(
   deps: WakeDeps,
@@ -152,8 +156,8 @@ export function armDuringEnqueue(
 }
 
 /**
- * Ensures that a watchdog timer is set for the claim that is about to run. Never rejects, because the job should run even if the
- * timer fails.
+ * Ensures that a wake-up (a watchdog) is scheduled before a claim, so that the job is recovered if its worker dies. Never
+ * rejects, because the job should run even if scheduling fails.
  *
  * @param ofProducer the time of the watchdog that the producer already set, if any
  */
@@ -181,8 +185,8 @@ export function armWithin(deps: WakeDeps, ms: number): void {
 }
 
 /**
- * Returns the `time` at which a new watchdog for this claim would fire. If an existing watchdog can be reused instead, its time
- * is returned as `shared`.
+ * Plans the wake-up that recovers a job if its worker dies. `time` is when a new wake-up should fire. `shared` is the time of an
+ * existing wake-up that can be used instead, if there is one.
  */
 function planWatchdog(deps: WakeDeps, queue: string) {
   const leaseSeconds = deps.handlers.getQueue(queue)?.leaseSeconds ?? DEFAULT_LEASE_SECONDS;
@@ -192,8 +196,8 @@ function planWatchdog(deps: WakeDeps, queue: string) {
 }
 
 /**
- * Returns when to wake up to check for a crashed worker, which is always more than `leaderWaitMs` from now. For an earlier time,
- * the host would keep a dispatcher running until then, which is too costly to do for every job.
+ * Returns when to wake up to check for a crashed worker. For a wake-up within `leaderWaitMs`, the host keeps a dispatcher running
+ * instead of setting a timer. That is too costly to do for every job, so we always pick a later time.
  */
 function toWatchdogTime({ clock, platform }: WakeDeps, inMs: number): number {
   return clock.now() + Math.max(inMs, 2 * (platform.leaderWaitMs ?? 0));

@@ -161,9 +161,10 @@ export interface JobContext extends AttemptContext, Steps<JobContext> {
   /** Your app's bindings and environment variables. */
   readonly env: Env;
   /**
-   * Adds a job or a list of jobs. If you pass a name as the first argument, the call runs as a step and adds up to 10,000 jobs
-   * exactly once. Without a name, each retry adds the jobs again. A handler that uses steps must pass a name, unless the call is
-   * inside a step or uses the `tx` from `finish`. If the current job has been cancelled, nothing is added.
+   * Adds a job or a list of jobs. If the current job has been cancelled, nothing is added.
+   * - With a name as the first argument, the call runs as a step, and adds up to 10,000 jobs exactly once.
+   * - Without a name, each retry adds the jobs again.
+   * A handler that uses steps must pass a name, unless the call is inside a step or uses the `tx` from `finish`.
    *
    * @example await ctx.enqueue('welcome', sendMail, { to });
    */
@@ -309,8 +310,8 @@ export interface Middleware extends EnqueueMiddleware {
    * Wraps each attempt. You must call `next`, which validates the payload and runs the handler. Otherwise the attempt fails.
    * - `next` rejects only if the attempt failed. Catching the error doesn't undo the failure.
    * - Once `next` settles, your hook has 5 seconds to finish.
-   * - If your hook throws before calling `next`, or after the handler failed outside a step, the attempt fails with your
-   *   error. Any other error from your hook is only logged.
+   * - An error from your hook is normally only logged. It becomes the attempt's error in two cases: you haven't called `next`
+   *   yet, or the handler has failed outside a step.
    *
    * @param job the job with its stored payload, which hasn't been validated yet
    */
@@ -387,9 +388,10 @@ export interface AttemptControl {
   /** Sends a heartbeat immediately. */
   readonly heartbeat: (signal: AbortSignal) => Promise<Heartbeat>;
   /**
-   * Stores the job's buffered output. Call this before the app's transaction records a step or completes the job. When completing
-   * the job, set `isEnd` to first wait until the job is allowed to end (see `shared/steps/branch-guard.ts`). Throws if the
-   * handler may have stopped early because its signal fired.
+   * Stores the job's buffered output. Call this before the app's transaction records a step or completes the job.
+   * Pass `isEnd` when completing the job. The call then first waits for the check that the replay took the same path as earlier
+   * attempts (see `shared/steps/branch-guard.ts`).
+   * Throws if the abort signal may have cut the handler's work short.
    */
   readonly flush: (isEnd?: true) => Promise<void> | undefined;
   /**

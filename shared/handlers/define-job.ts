@@ -18,8 +18,8 @@ export const JOB_FORMAT = 1;
 /**
  * A job's handler. Its return value is stored if it serializes to at most 256 KiB of JSON.
  *
- * A job carries its result type as `() => Result`, so the compiler doesn't infer that type from the handler's body until it is
- * needed (see `JobResult`). This lets a handler use `jobs`, or enqueue its own job, without causing a circular type.
+ * A handler may use `jobs` or enqueue its own job, which would normally make its type circular. To avoid that, a job stores its
+ * result type as `() => Result`, which the compiler only resolves when it is needed (see `JobResult`).
  */
 // oxlint-disable-next-line typescript/no-explicit-any -- with any other type, the compiler would read the body at once
 export type Run<Output, Result = any, Seen = HandlerJob<Output>> = (
@@ -41,12 +41,15 @@ type RunAs<Seen> = Run<unknown, AnyValue, Seen>;
 type JobFor<Output, Undone> = unknown extends Undone ? HandlerJob<Output> : UndoJob<Undone, Output>;
 
 /**
- * Stands in for the result type of `find` until the compiler has seen that option. Options are inferred in order, so `find` must
- * come before `run`. If it doesn't, the type error shows this string as a hint.
+ * A placeholder for the result type of `find`. TypeScript infers options in order, so if `run` is written before `find`, it gets
+ * this placeholder. The resulting type error then shows this string, which tells the user what to fix.
  */
 type NoFind = 'Write `find` before `run`';
 
-/** Picks `Else` only if `Found` is exactly `NoFind`. A simple `extends` check would also match `any` and `never`. */
+/**
+ * Resolves to `Then` if the job has a `find` option, and to `Else` if `Found` is still the `NoFind` placeholder. A simple
+ * `extends` check would mistake `any` and `never` for the placeholder.
+ */
 type IfFind<Found, Then, Else> = 0 extends 1 & Found
   ? Then
   : [Found, NoFind] extends [NoFind, Found]

@@ -66,7 +66,10 @@ export type OnCancel<Output> = (
   // oxlint-disable-next-line typescript/no-explicit-any -- as for `OnDead`
 ) => any;
 
-/** Describes the job that ended. It is stored as `dead_job` or `cancelled_job` in the hook job's origin. */
+/**
+ * Describes the job that died or was cancelled. The job that runs the hook gets this data in its `origin` field, as `dead_job` or
+ * `cancelled_job`.
+ */
 type End = {
   readonly id: string;
   readonly attempt: number;

@@ -55,9 +55,9 @@ export interface RegisteredJob extends JobDefinition {
 }
 
 /**
- * Returns how many seconds an invocation must have left to start this job, which is normally the job's timeout. If the timeout
- * was lowered to the platform's limit, it is nearly a whole invocation, so we only require half of it. Otherwise the job could
- * never start after a slow startup, or in an invocation that ran the dispatcher first.
+ * Returns how many seconds an invocation must have left to start this job. Normally, that is the job's timeout.
+ * If the timeout was capped at the platform's limit, we only require half of it. An invocation that started slowly or ran the
+ * dispatcher first would never have the full time left.
  */
 export function getNeededSeconds({ timeout, isCapped }: RegisteredJob): number | undefined {
   const seconds = toSeconds(timeout);
@@ -68,8 +68,8 @@ export const CAP_ADVICE =
   "Split the work into shorter steps, raise the function's time limit, or run the job in a Node process.";
 
 /**
- * The job types that a worker can run in one queue. Their limits are combined here, because a worker doesn't know a job's type
- * until after it has claimed the job.
+ * The job types that a worker can run in one queue, and the settings for claiming them. The lease and timeout must suit every
+ * type, because a worker only learns a job's type after claiming it.
  */
 export interface QueueJobs {
   find(type: string): RegisteredJob | undefined;
@@ -81,8 +81,8 @@ export interface QueueJobs {
   /** The maximum number of jobs per claim. Default: 100. */
   readonly batchSize?: number | undefined;
   /**
-   * How many jobs to claim per slot. Only set for queues that use `runBatch`. Workers lower it when the claimed jobs don't fit
-   * into a single call.
+   * How many jobs to claim for one `runBatch` call. Undefined if the queue doesn't use `runBatch`. A worker lowers this number if
+   * it had to split a claim across several calls, for example because the jobs had different types.
    */
   jobsPerCall?: number | undefined;
 }
@@ -201,8 +201,8 @@ function withDefaultTimeout(definition: JobDefinition, seconds: number | undefin
 }
 
 /**
- * Builds the definition for the hook job that `leasehold.add_on_end_job` adds. It has no schema, because the hook must run even
- * if the payload is invalid.
+ * Builds the definition of the separate job that runs `onDead` or `onCancel` (enqueued by `leasehold.add_on_end_job`). It has no
+ * schema, because these callbacks must run even if the payload is invalid.
  */
 function toOnEndJob(definition: JobDefinition, handler: 'onDead' | 'onCancel'): JobDefinition {
   const { type, timeout, lease, schemaVersions } = definition;

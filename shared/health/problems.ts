@@ -28,8 +28,10 @@ export const PROBLEM_KINDS = [
 ] as const;
 
 /**
- * More specific causes for three kinds of problems: a `failing` job type, a job type that is `late` even though no jobs are
- * waiting for a worker, and a stuck undo. The cause `pool` only appears in alerts.
+ * The specific causes that a problem can have. `pool` only appears in alerts. The others explain why:
+ * - a job type is `failing`
+ * - a job type is `late`, even though no jobs are waiting for a worker
+ * - an undo is stuck
  */
 export const PROBLEM_CAUSES = [
   'attempts',
@@ -93,8 +95,8 @@ export interface Problems {
   readonly at: string;
   readonly problems: readonly Problem[];
   /**
-   * When to check again, because a problem could start or end by then just from time passing. Null if that would take a database
-   * write.
+   * The next time that a problem could start or end on its own, for example because a deadline passes. Check again then. Null if
+   * nothing can change without a database write.
    */
   readonly check_at: string | null;
 }
@@ -116,8 +118,8 @@ export function describeProblem(problem: Problem, nowMs: number): string {
     `${count.toLocaleString('en-US')}${problem.capped ? '+' : ''} ${count === 1 ? one : many}`;
   const jobsAre = some('job is', 'jobs are');
   const typeInQueue = type === queue ? type : `${type} in ${queue}`;
-  // Say "started failing" when the evidence comes from finished jobs. They don't prove that the failure is ongoing, because
-  // traffic may have stopped since then.
+  // For problems that were detected from finished jobs, say "started failing" rather than "has been failing". Traffic may have
+  // stopped since then, so we don't know whether the failure is ongoing.
   const began = `${typeInQueue} started failing ${age} ago`;
   const share = `${count.toLocaleString('en-US')} of ${total?.toLocaleString('en-US')}`;
   const whose =

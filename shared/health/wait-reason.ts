@@ -93,8 +93,8 @@ export const NO_WORKER_ADVICE =
   'Check that a worker is running, and that its code defines this job type';
 
 /**
- * Describes what went wrong with a job that appears to be just waiting, with no trailing period. Returns undefined if nothing is
- * wrong.
+ * Describes a problem that a pending job's state doesn't reveal: the job lost its worker, or it is waiting for dead children. The
+ * text has no trailing period. Returns undefined if neither applies.
  *
  * @param timeText formats a time, such as `at 21:14` or `5 min ago`
  */
@@ -128,7 +128,10 @@ export function roughly(ms: number): string {
     : `${Math.floor(seconds / 86_400)} days`;
 }
 
-/** Explanations of why an ordinary retry is rejected, keyed by `retry.undone_by`. */
+/**
+ * Messages that tell the user why a job can't simply be retried from where it stopped. The keys are the values of the job's
+ * `retry.undone_by` field.
+ */
 export const UNDONE_BY = {
   handler: 'its handler took a different branch than before',
   parent: 'its parent already received its error, and may have refunded or fallen back',

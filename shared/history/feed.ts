@@ -139,8 +139,8 @@ export interface LogPosition {
   /** The latest event cursor that the reader has received. */
   readonly cursor: string;
   /**
-   * The database snapshot of the last read. The next read uses it to skip events that were already returned but still have no
-   * cursor.
+   * The Postgres snapshot of the last read, which the next read uses to avoid repeating events. `cursor` isn't enough for that,
+   * because some events are returned before they have a cursor.
    */
   readonly seen: string;
 }
@@ -151,7 +151,10 @@ type StartPosition = { readonly cursor: string; readonly seen?: string | undefin
 export interface LogChangesPage extends LogChanges, LogPosition {
   /** True if there are more events, so the caller should read again immediately. */
   readonly more: boolean;
-  /** True if some events don't have a cursor yet. The caller should read again soon to get them with their cursors. */
+  /**
+   * True if some events have no cursor yet, because an older transaction is still open. The caller should read again soon to get
+   * their cursors.
+   */
   readonly has_early: boolean;
 }
 
@@ -181,9 +184,9 @@ export interface FeedHubOptions extends WaitPorts {
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * Reads the event log once on behalf of all viewers. The hub reads when it is notified of a change, and again shortly afterwards
- * if an open transaction is keeping events from getting their cursors. It is idle when there are no viewers. Its state is safe to
- * lose, because viewers reconnect and resume from their cursors.
+ * Reads the event log once on behalf of all viewers, whenever it is notified of a change. An event has no cursor until all older
+ * transactions have ended, so the hub also polls while any event is waiting for one.
+ * The hub is idle when there are no viewers. Its state is safe to lose, because viewers reconnect and resume from their cursors.
  */
 export class FeedHub implements LiveFeed {
   readonly #options: FeedHubOptions;
@@ -246,8 +249,9 @@ export class FeedHub implements LiveFeed {
       endReason: endsAt < boundAt ? 'token' : 'time',
       onGone: (gone) => this.#forget(gone),
     });
-    // If anything may have changed since the last viewer left, discard the old position and look up the end of the log. Otherwise
-    // skip that query, so that a single viewer reconnecting every few minutes doesn't keep the database awake.
+    // When the first viewer connects, our saved position may be stale. Discarding it makes us query the end of the log, so only
+    // do that if something may have changed. Otherwise one viewer that reconnects every few minutes would keep the database
+    // awake.
     if (this.#viewers.size === 0 && (this.#isBehind || this.polls)) {
       this.#position = undefined;
       this.#isBehind = false;
@@ -273,7 +277,7 @@ export class FeedHub implements LiveFeed {
     this.#viewers.delete(viewer);
     this.#wakeWaiting();
     if (this.#viewers.size > 0) return;
-    // If another read was scheduled, the log still has changes that this feed hasn't seen.
+    // The last viewer has left, so any scheduled read won't happen. In that case, remember that the log may have unread changes.
     if (this.#readAt !== NEVER) this.#isBehind = true;
     this.#readPause?.abort();
     this.#beatPause?.abort();
@@ -358,7 +362,8 @@ export class FeedHub implements LiveFeed {
       log.warn('live_feed_failed', errorFields(error));
       this.#failures += 1;
       this.#readBy(clock.now() + Math.min(FEED_GAP_MS * 2 ** this.#failures, MAX_FEED_RETRY_MS));
-      // An unknown cursor means that the database was replaced. Make the viewers reconnect so that they find out.
+      // If the database doesn't recognize our cursor, it has been replaced with a different database. Make the viewers reconnect,
+      // so that they learn that their cursors are invalid too.
       if (isUnknownCursor(error)) {
         for (const viewer of this.#viewers) viewer.handOver(MIN_RECONNECT_MS);
         this.#position = undefined;
@@ -426,8 +431,9 @@ export class FeedHub implements LiveFeed {
 }
 
 /**
- * Returns the polling delay while an open transaction is keeping events from getting their cursors. The delay grows
- * exponentially, so that an hour-long transaction doesn't cause an hour of rapid polling.
+ * Returns the delay before checking again whether events have their cursors. An event only gets its cursor once all older
+ * transactions have ended. The delay grows exponentially, so that an hour-long transaction doesn't cause an hour of rapid
+ * polling.
  */
 function earlyPollMs(polls: number): number {
   return Math.min(MIN_EARLY_POLL_MS * 2 ** Math.min(polls - 1, 20), MAX_EARLY_POLL_MS);
@@ -452,9 +458,9 @@ interface CatchUpSource {
 }
 
 /**
- * Sends a viewer everything between its cursor and the feed's position, one page at a time with backpressure, and then switches
- * the viewer to live changes. Recent pages come from an in-memory cache. No events are missed, because pages that the feed reads
- * in the meantime are added to the same cache.
+ * Sends a viewer the events it missed, and then switches it to live changes. Pages come from the in-memory cache if possible.
+ * Otherwise they are read from the database, only as fast as the viewer consumes them. Events that arrive in the meantime aren't
+ * lost, because the feed adds them to the cache.
  */
 export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<void> {
   const firstCursor = viewer.at;
@@ -472,16 +478,17 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
     }
     const order = compareCursors(at, now.cursor);
     const missed = order < 0 ? now.recent.after(at) : [];
-    // A viewer whose cursor is ahead of the feed isn't caught up until we have checked the database, because either the feed
-    // missed a notification or the cursor is from another database. A viewer that is reading from the database isn't caught up
-    // until the last page, because events without a cursor come last.
+    // Decide whether the viewer still needs a database read. Besides a cache miss, there are two reasons:
+    // - Its cursor is ahead of the feed. Either the feed missed a notification, or the cursor is from another database.
+    // - Its last read had more pages. It must read them all, because events without a cursor come last.
     const isCaughtUp = last === undefined ? order <= 0 : !last.more;
     if (missed !== undefined && isCaughtUp) {
       for (const page of missed) viewer.sendChanges(page, page.cursor);
       viewer.at = laterCursor(at, now.cursor);
       for (const early of now.recent.early()) {
-        // Stop when the viewer's buffer is full. Otherwise a slow viewer would be disconnected, and would hit the same backlog on
-        // every reconnect. Nothing is lost, because these events are sent again once they have cursors.
+        // Stop when the viewer's buffer is full. Sending more would get a slow viewer disconnected, and the same would happen on
+        // every reconnect. The viewer still gets the remaining events, because they have no cursor yet and the feed sends them
+        // again once they have one.
         if (!viewer.hasRoom) break;
         viewer.sendChanges(early, viewer.at);
       }
@@ -491,12 +498,13 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
       return;
     }
     try {
-      // Pass `seen` to skip the events that we already sent but that have no cursor yet. Otherwise every page would repeat them.
+      // Some events are sent before they have a cursor, so `cursor` can't exclude them from the next page. Pass the last read's
+      // snapshot (`seen`), so that they aren't repeated.
       const from: StartPosition = last?.more ? { cursor: at, seen: last.seen } : { cursor: at };
       const page = await source.page(from);
       last = page;
-      // The feed had already reached `now.cursor` when we read this page. So if this is the last page, the viewer has every event
-      // up to that cursor.
+      // On the last page, advance the viewer to at least the feed's cursor. No event is skipped, because the feed had reached
+      // that cursor before we read the page.
       const cursor = page.more ? page.cursor : laterCursor(page.cursor, now.cursor);
       viewer.sendChanges({ events: page.events.filter(isAfter(at)), jobs: page.jobs }, cursor);
     } catch (error) {
@@ -563,8 +571,8 @@ export class RecentChanges {
 }
 
 /**
- * Filters a page down to the events that still have no cursor, and their jobs. The remaining events arrived again in a later
- * page, along with a newer state of their jobs, so these copies aren't needed.
+ * Filters a page down to the events that are still waiting for a cursor, and their jobs. `stable` holds the ids of the events
+ * that have now received one. We drop those, because the latest page has them along with their jobs' newer state.
  */
 function onlyEarly({ events, jobs }: LogChanges, stable: ReadonlySet<string>): LogChanges {
   const left = events.filter(({ cursor, id }) => cursor === null && !stable.has(id));

@@ -189,7 +189,10 @@ export async function processInOrder<Event extends OrderedEvent>(
   }
 }
 
-/** Applies parked events in order until it reaches a missing version. Returns the versions that it applied. */
+/**
+ * Applies the stored events that arrived too early, in version order, and stops at the first missing version. Returns the
+ * versions that it applied.
+ */
 async function applyParked<Event extends OrderedEvent>(
   { connection, consumer, sender = '', apply }: OrderedConsumer<Event>,
   { aggregateType, aggregateId }: Event,

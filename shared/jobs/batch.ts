@@ -28,8 +28,9 @@ export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
 }
 
 /**
- * Serializes jobs with a nonce, which lets the database distinguish a driver retry (outcome `created`) from a second call with
- * the same job id (outcome `exists`).
+ * Serializes jobs, adding a random nonce. If a job's id already exists, the database compares nonces. The same nonce means that
+ * the driver retried this call, so the outcome is still `created`. A different nonce means a separate call, so the outcome is
+ * `exists`.
  */
 export function toJobsJson(jobs: readonly object[]): string {
   if (jobs.length < SHARED_FROM)

@@ -2,7 +2,10 @@ import type { EnqueuedJob } from './enqueue.ts';
 
 /** The changes in a committed transaction that may require a wake-up. */
 export interface Changed {
-  /** The jobs that were added. Includes jobs from retried requests, because the original wake-up may have been lost. */
+  /**
+   * The jobs that were added. If an enqueue is retried, its jobs are listed even though they already exist, because the first try
+   * may not have woken a worker.
+   */
   readonly added?: readonly EnqueuedJob[];
   /** Queues that now have a job ready to start. */
   readonly queues?: Iterable<string>;
@@ -13,8 +16,8 @@ export interface Changed {
   /** True if the outbox has new events to relay. */
   readonly relay?: boolean;
   /**
-   * Resolves to the time when the crash recovery timer from `armDuringEnqueue` will fire. We pass that time to the workers that
-   * we poke, so that they don't have to set the timer themselves.
+   * Resolves to the time when the crash recovery timer will fire. `armDuringEnqueue` sets this timer while the jobs are being
+   * added. We tell the workers that we start about it, so that they don't have to set it themselves.
    */
   readonly watchdog?: Promise<number | undefined> | undefined;
 }

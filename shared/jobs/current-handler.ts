@@ -6,12 +6,16 @@ import { createAsyncScope } from '../lib/web-ports.ts';
 import { pickChain } from './middleware.ts';
 import type { Chain } from './middleware.ts';
 
-/** Returns undefined if the call may proceed. Otherwise it returns a promise to give the caller in place of the result. */
+/**
+ * Checks a handler's call to `enqueue` or `publish`. Returns undefined to allow the call. To block it, returns a promise for the
+ * handler that either rejects or never settles.
+ */
 type Check = (verb: 'enqueue' | 'publish', args: unknown[]) => Promise<never> | undefined;
 
 /**
- * The async context of the running handler. `check` catches `enqueue` and `publish` calls that a replay would repeat. It is unset
- * inside a step, because a replay skips finished steps. Hooks and other jobs use `exit` to run outside this context.
+ * The async context of the running handler. Its `check` function detects `enqueue` and `publish` calls that a replay would
+ * repeat. Inside a step there is no `check`, because a replay skips finished steps. Hooks and other jobs run outside this
+ * context, through `currentHandler.exit`.
  */
 export const currentHandler = /* @__PURE__ */ createAsyncScope<{
   readonly jobId: string;
@@ -19,16 +23,16 @@ export const currentHandler = /* @__PURE__ */ createAsyncScope<{
 }>();
 
 /**
- * If a handler is calling `jobs.enqueue` or `jobs.publish`, checks that a replay wouldn't repeat the call. This is disabled on
- * Deno, where a handler's async context leaks into incoming requests once the handler imports a module. The check would then hang
- * an unrelated request and fail the job.
+ * Blocks a handler's call to `jobs.enqueue` or `jobs.publish` if a replay would repeat it.
+ * The check is disabled on Deno. There, once a handler imports a module, its async context leaks into incoming requests. We would
+ * mistake an unrelated request for the handler, which would hang that request and fail the job.
  */
 export const checkCaller: Check = (verb, args) =>
   'Deno' in globalThis ? undefined : currentHandler.get()?.check?.(verb, args);
 
 /**
- * Returns the app's `enqueue` hooks, wrapped to run outside the handler's context. This lets a hook add jobs no matter what code
- * triggered it.
+ * Returns the app's `enqueue` hooks, wrapped to run outside the handler's async context. Otherwise, if a hook added a job,
+ * `checkCaller` would take that for a call from the handler, and might block it.
  */
 export function pickEnqueueHooks(use: Chain['hooks']): Chain['hooks'] {
   return pickChain(use, 'enqueue')?.map((one) => ({

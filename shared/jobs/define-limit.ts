@@ -20,8 +20,9 @@ export interface LimitValues {
     /** The length of the period, from 10 ms to 31 days. */
     readonly per: Duration;
     /**
-     * How many units can be spent at once after an idle period. If you set this, a single run can't cost more than `burst`. By
-     * default, work is spread evenly: only 200 ms worth of units can be spent at once, although a single run may cost up to
+     * The size of the token bucket: how many units can be spent at once after an idle period.
+     * - If you set it, no single run may cost more than `burst`.
+     * - By default, the bucket holds 200 ms worth of units, which spreads the work evenly. A single run may still cost up to
      * `units`.
      */
     readonly burst?: number;
@@ -58,8 +59,8 @@ export interface LimitUse<Result = any> extends LimitCost<Result> {
 }
 
 /**
- * One limit, or a list of up to 10 that are acquired together. If the job or step throws `RetryAfter`, the first limit in the
- * list is paused for the key that was used.
+ * One limit, or a list of up to 10 that are acquired together. If the job or step throws `RetryAfter`, only the first limit is
+ * paused. For example, `[api.for('acme'), db]` pauses `api` for the key 'acme'.
  */
 // oxlint-disable-next-line typescript/no-explicit-any -- with `unknown`, a job could not take a use whose `actual` has a typed result
 export type LimitUses<Result = any> = LimitUse<Result> | readonly LimitUse<Result>[];
@@ -96,10 +97,11 @@ export function defineLimit(options: LimitOptions): Limit {
   return {
     name,
     key: '',
-    // Only a call with no arguments gets the empty key. An undefined key, such as a missing tenant, is kept so that it fails
-    // validation.
+    // Check the argument count, so that `for()` uses the shared empty key but `for(undefined)` fails validation. An undefined key
+    // is probably a bug, such as a missing tenant id.
     for: (...args) => ({
-      // Spreading would silently drop a cost passed as a bare number, so keep it for `toStoredUses` to reject.
+      // A caller may write `for(key, 5)` instead of `for(key, { cost: 5 })`. Spreading the number would silently drop it, so save
+      // it as `bare`, which `toStoredUses` rejects.
       ...(typeof args[1] === 'number' ? { bare: args[1] } : args[1]),
       name,
       key: args.length > 0 ? (args[0] as string) : '',

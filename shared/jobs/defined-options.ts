@@ -108,8 +108,8 @@ export function withDefinedOptions(
     const message = `The ${option} of "${definition.type}" must return a string without control characters.`;
     throw new LeaseholdError('invalid_request', message, { cause });
   };
-  // A job can't have both a debounce key and a dedup key, because they're stored in the same column. If the caller sets either
-  // one, ignore the other one in the definition.
+  // A job can't have both a debounce key and a dedup key, because they share a column. So the caller's dedup key overrides the
+  // definition's debounce key, and the caller's debounce key overrides the definition's dedup key.
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;
@@ -151,7 +151,10 @@ export function withDefinedOptions(
   >);
 }
 
-/** Computes a new job's limits, so that the job can join their wait lists when it's added. The worker recomputes them later. */
+/**
+ * Computes which rate and concurrency limits apply to a new job, so that the job can get in line for them as soon as it's added.
+ * The worker recomputes them later.
+ */
 function getLimits({ limit, fairShare }: DefinedOptions<never>, payload: unknown) {
   if (!limit) return undefined;
   try {

@@ -28,8 +28,8 @@ export function createEnqueueTogether(
   defer: (run: () => void) => void,
 ): EnqueueTogether {
   /**
-   * Each queue is batched separately, because a new queue's first job blocks while another open transaction is creating the same
-   * queue.
+   * Keep one batcher per queue, so that a blocked queue doesn't delay the others. An enqueue can block if its queue is new and
+   * another open transaction is also creating it.
    */
   const batchers = new Map<string, Batcher<NewJob, EnqueuedJob>>();
   const endTurn = (flush: () => void): void =>

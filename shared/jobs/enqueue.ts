@@ -40,8 +40,8 @@ export interface Enqueued<J = unknown> {
 
 /**
  * The payload and options arguments. The payload is optional if the job doesn't take one.
- * The optional payload is typed as `Input` rather than `undefined`, because an `Input` of `any` also satisfies the condition.
- * With `undefined`, jobs from another copy of the package wouldn't be assignable.
+ * The first branch must use `payload?: Input`, not `payload?: undefined`, because it is also chosen when `Input` is `any`.
+ * Otherwise, jobs defined with another copy of this package would fail to type-check.
  */
 export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [undefined]
   ? [payload?: Input, options?: Options & NoTimeout]
@@ -244,9 +244,10 @@ const toIso = (time: string) => `(to_json(${time} at time zone 'UTC') #>> '{}') 
 export const UNGROUPED = `select job_id, outcome, queue, type, priority, max_attempts, ${toIso('run_at')}, ${toIso('created_at')} from ${CALL}`;
 
 /**
- * Batches with at least this many jobs use the `GROUPED` statement. Most rows in a large batch differ only in id and timestamps,
- * and parsing them takes a fifth of the total time, so we group them by the other columns. This also keeps 100,000 jobs within
- * Neon's response size limit. For a small batch, the extra planning time would outweigh the savings.
+ * The minimum batch size for using the `GROUPED` statement, which returns one row per group of similar jobs instead of one per
+ * job.
+ * In a large batch, most rows differ only in id and timestamps, and parsing them all takes a fifth of the total time. Grouping
+ * also keeps 100,000 jobs within Neon's response size limit. For a small batch, it isn't worth the extra planning time.
  */
 const GROUPED_FROM = 20;
 const toMs = (time: string) =>

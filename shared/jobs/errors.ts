@@ -71,8 +71,8 @@ export function isErrorCode(code: unknown): code is string {
 export const RECORDED_CODE = Symbol.for('leasehold.v1.recordedCode');
 
 /**
- * A property on a step's recorded error. It lists the `PermanentError` subclasses that the original error was an instance of, by
- * name, so that `instanceof` works on replay.
+ * The property where a step's stored error keeps its original class names, so that `instanceof` works on replay. Only
+ * `PermanentError` classes are listed.
  */
 export const RECORDED_CLASSES = Symbol.for('leasehold.v1.recordedClasses');
 
@@ -88,8 +88,9 @@ export class PermanentError extends ClassedError {
   readonly failureClass = 'permanent';
 
   /**
-   * Makes `instanceof` work for replayed errors, which are rebuilt from JSON and have only their class names. This method also
-   * restores the error's prototype, because an `instanceof` check is our first access to the app's subclass.
+   * Makes `instanceof` work for a step's error on replay. That error is rebuilt from JSON, so it has lost its class, and we
+   * compare class names instead. On a match, we also restore its prototype. We can't do that earlier, because we have no
+   * reference to the app's subclass until now.
    */
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (super[Symbol.hasInstance](value)) return true;

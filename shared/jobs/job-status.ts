@@ -77,14 +77,18 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
     readonly step: string;
     readonly isPivot: boolean;
     /**
-     * An undo starts as `held`. It becomes `owed` when it has to run, or `dropped` when the job passes a pivot. It's `stuck` if
-     * the undo job is dead or needs a person, and `not_needed` if the step never took effect. If it's `skipped`, the step's
-     * effect may remain. A pivot is `open`, `passed`, or `asked` while a person is deciding.
+     * An undo starts as `held`, and may become:
+     * - `owed`: it has to run.
+     * - `dropped`: the job passed a pivot (a point of no return).
+     * - `stuck`: the undo job is dead or needs a person.
+     * - `not_needed`: the step never took effect.
+     * - `skipped`: the step's effect may remain.
+     * A pivot is `open`, `passed`, or `asked` while a person is deciding.
      */
     readonly state: Job['undos'][number]['state'];
     /**
-     * The id of the job that runs the undo. For a pivot, it's the job that asks a person whether the step happened. Undefined
-     * until that job exists.
+     * The id of the job that runs the undo, or undefined until that job exists. For a pivot step (a point of no return), this is
+     * the job that asks a person whether the step took effect.
      */
     readonly undoJobId: string | undefined;
   }[];
@@ -104,7 +108,10 @@ export interface JobOutcome<Outcome> {
   readonly outcome: Outcome;
   /** The number of undos started by cancelling this saga, including undos in its descendants. */
   readonly undos?: number | undefined;
-  /** The pivot step that the cancelled saga had already passed. Steps before the pivot aren't undone. */
+  /**
+   * The name of the pivot step (a point of no return) that the saga passed before it was cancelled. Steps before the pivot aren't
+   * undone.
+   */
   readonly pivot?: string | undefined;
 }
 
@@ -160,9 +167,9 @@ export type CancelOutcome =
   | 'not_found';
 
 /**
- * Returns true if an object refers to a job by `id` alone. Extra fields are allowed only on objects that Leasehold returned: a
- * full job, a finished child, or a write's result. Something like `{ id, tag }` is rejected, because `tag` looks like a condition
- * but would never be checked.
+ * Returns true if an object selects one job by its id. It can be a plain `{ id }`, or an object that Leasehold returned, such as
+ * a job, a finished child or the result of `enqueue`. Something like `{ id, tag }` doesn't qualify, because the caller would
+ * expect `tag` to be checked, and it wouldn't be.
  */
 export function isIdRef(ref: object): ref is { readonly id: string } {
   const isJob =

@@ -73,9 +73,9 @@ export function parseRef(given: unknown): Ref {
 /** Uses the app's job definitions to decide where a unique key applies. */
 export interface KeyScope {
   /**
-   * Returns the app's name if the job has a unique key and is in the queue that the app defines for its type. Given that name,
-   * the database also looks for the key in the type's previous queue, so that moving a type to another queue doesn't allow
-   * duplicates. Returns undefined if the job has no unique key.
+   * Returns the app name to use when looking up a job's unique key. With the name, the database also searches the job type's
+   * previous queue, so that moving a type to another queue doesn't allow duplicates. Returns undefined if the job has no unique
+   * key, or isn't in the queue that this app defines for its type.
    */
   getApp?(job: Partial<Key>): string | undefined;
 }

@@ -11,9 +11,10 @@ import type { Logger } from '../lib/ports.ts';
 /** The part of a `Middleware` that runs when a job is added. */
 export interface EnqueueMiddleware {
   /**
-   * Called for each job that your code adds. Set headers, then call `next` to store the job. If you throw before calling `next`,
-   * or never call it, the job isn't added. If you throw after the job is stored, the error is only logged.
-   * A list of jobs is stored all or nothing, once the hook has called `next` for every job in it.
+   * Called for each job that your code adds. Set headers, then call `next` to store the job.
+   * - If you throw before calling `next`, or never call it, the job isn't added.
+   * - If you throw after the job is stored, the error is only logged.
+   * - A list of jobs is stored atomically, once you have called `next` for every job in it.
    */
   enqueue?(job: AddingJob, next: () => Promise<void>): unknown;
 }

@@ -53,9 +53,10 @@ export async function findDefaults({
   });
   if (all.length > 0 && (await runWith(all)) === first) return stored(all);
 
-  // Fall back to storing only the defaults that the schema accepts as input. Some aren't valid input, such as the 0 in
-  // `z.string().transform(Number).default(0)`. Constant defaults wouldn't need to be stored, but we can't detect them by running
-  // the schema twice, because a default that reads the clock may also return the same value twice.
+  // Store only the defaults that the schema accepts as input. For example, `z.string().transform(Number).default(0)` would reject
+  // its own default.
+  // We store even defaults that look constant, because a default that reads the clock can also return the same value twice in a
+  // row.
   const valid: Default[] = [];
   for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
     let named = all.filter(({ path }) => path.at(-1) === name);
@@ -77,8 +78,9 @@ export async function findDefaults({
   }
   if (valid.length > 0 && (await runWith(valid)) === first) return stored(valid);
   const second = await runAgain(copy());
-  // Storing the defaults isn't enough to give every attempt the same payload, so check that the schema itself is deterministic.
-  // If two runs differ, try a third, because the clock may just have ticked between them.
+  // Every attempt must get the same payload, and storing defaults didn't achieve that. So accept the schema only if it returns
+  // the same output twice in a row. Allow a third run, in case the schema reads the clock and the time changed between the first
+  // two.
   if (second === first || second === (await runAgain(copy()))) return undefined;
   throw reject({
     path: formatJsonPath(inside),
@@ -88,9 +90,10 @@ export async function findDefaults({
 }
 
 /**
- * Detects which fields the schema adds as defaults. `probe` is a copy of the input, and gets a getter for each field that appears
- * only in the output. When the schema then runs on `probe`, each getter that it reads is a default, and is added to `found`. The
- * other fields come from a transform, and we don't store them because they may be large or secret.
+ * Prepares `probe`, a copy of the input, for telling schema defaults apart from fields that a transform adds. We store only
+ * defaults, because a transform's fields may be large or secret.
+ * A schema tries to read a field before it applies that field's default. So for each field that appears only in the output, we
+ * add a getter to `probe`. The caller then runs the schema on `probe`, and each getter that is called adds its field to `found`.
  *
  * @returns true if the output contains a value that isn't in the input
  */

@@ -126,8 +126,10 @@ export async function parseNewPayload(
 }
 
 /**
- * Validates a job that arrived as JSON, for example over HTTP, and applies its definition's options. The payload isn't validated
- * if the type has no definition, or if its schema version is newer than the definition's, since only newer code has that schema.
+ * Validates a job that arrived as JSON, for example over HTTP, and applies its definition's options. We skip payload validation
+ * if we don't have the schema, which happens in two cases:
+ * - The job's type has no definition.
+ * - The job's schema version is newer than this code's.
  *
  * @param inside the job's path within the request, for error messages
  * @param call the caller's options, which override the definition's

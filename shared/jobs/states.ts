@@ -56,7 +56,10 @@ export function getState(
   return isPending(job.state) && Date.parse(job.run_at) <= nowMs ? 'queued' : job.state;
 }
 
-/** Strips the step suffix that `leasehold.error_fingerprint` appends for errors with a custom code. */
+/**
+ * Removes the suffix, such as `@1a2b3c4d`, that identifies the failed step in an error fingerprint. `leasehold.error_fingerprint`
+ * adds this suffix if the error has a custom code.
+ */
 export function withoutStep(fingerprint: string): string {
   return fingerprint.replace(/@[0-9a-f]{8}$/, '');
 }

@@ -73,8 +73,8 @@ export function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
 }
 
 /**
- * Runs an attempt outside any transaction callback's async context. A worker that was woken from a callback inherits that
- * context, even though it isn't part of the transaction.
+ * Runs a job attempt with `isInCallback` reset to false. If a transaction's callback wakes a worker, the worker inherits its
+ * async context, and would otherwise appear to be inside that transaction.
  */
 export function outsideCallback<Value>(run: () => Promise<Value>): Promise<Value> {
   return callbacks.exit(run);

@@ -6,9 +6,9 @@ type Claim = Pick<
 >;
 
 /**
- * The worker's handle on an attempt's lease. Steps, output, transactions and the report are all written under this lease. It
- * tracks the writes that the database has acknowledged, so that each new write can specify the earlier writes it depends on
- * (`leases/fence.sql`).
+ * The lease that a worker holds during one attempt. Every write needs it: steps, output, transactions and the final outcome. It
+ * also remembers which writes the database has acknowledged. Each new write sends that record, so that the database can detect
+ * writes that were lost in a failover (`leases/fence.sql`).
  *
  * Handlers see the three public fields as `ctx.lease`. The getters provide the SQL arguments for each write.
  */
@@ -40,8 +40,9 @@ export class HeldLease implements Lease, LeaseArgs {
   }
 
   /**
-   * The writes acknowledged so far. Each new write sends this, and the database rejects it if any of them are missing. After
-   * `giveUp`, we deliberately include a step that can't exist, so that every write fails even if the lease is still valid.
+   * A record of the writes that the database has acknowledged. We send it with each new write, which the database rejects if a
+   * failover has lost an earlier one. After `giveUp`, the record includes a step that can't exist. That makes every write fail,
+   * even if the lease is still valid.
    */
   get seen(): Seen | undefined {
     return this.#state === 'given_up' ? { ...this.#seen, position: 0, name: '' } : this.#seen;
@@ -53,8 +54,8 @@ export class HeldLease implements Lease, LeaseArgs {
   }
 
   /**
-   * True if the job may already have stored steps or output. They usually come from an earlier attempt, but an undo job is
-   * created with a step.
+   * True if the job may already have stored steps or output, usually from an earlier attempt. An undo job has a stored step even
+   * on its first attempt, because it is created with one.
    */
   get mayReplay(): boolean {
     return this.#claim.is_first_lease !== true || this.#claim.has_steps === true;

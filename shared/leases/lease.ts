@@ -288,7 +288,8 @@ interface ConfirmLeaseInput extends WaitPorts {
  */
 export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
   const { clock, timer, log, local } = input;
-  // This is an upper bound on the lease's expiry, because the database measured the remaining time before we got its response.
+  // Keep trying until the lease must have expired. It had `lengthMs` left when the database responded, so it can't have more than
+  // that left now.
   let endsAt = Math.min(clock.now() + local.lengthMs, input.until);
   while (clock.now() < endsAt) {
     const sentAt = clock.now();

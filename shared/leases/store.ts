@@ -166,7 +166,7 @@ export interface Store {
    */
   complete(successes: readonly Success[], mayWait: boolean): Promise<readonly Completed[]>;
   report<Name extends ReportName>(name: Name, request: Request<Name>): Promise<Reported>;
-  /** Stores job output. Undefined if the jobs don't have their own handler, in which case no output is stored. */
+  /** Stores a job's logs, streams and progress. If this is undefined, no output is stored. */
   readonly output?:
     | {
         readonly append: (lease: LeaseArgs, chunks: readonly Chunk[]) => Promise<OutputStored>;
@@ -215,8 +215,9 @@ export interface StepStore {
   /** Records that the handler has acted on these steps' errors. Returns false if the lease was lost. */
   keepErrors?(lease: LeaseArgs, names: readonly string[]): Promise<boolean>;
   /**
-   * Wakes the dispatcher so that it starts any undos that now need to run. If a race's losing steps were waiting for a limit, the
-   * dispatcher also advances the work that was waiting behind them.
+   * Wakes the dispatcher, which has to act in two cases:
+   * - An undo now needs to run.
+   * - A step lost a race and left a limit's wait list, so the work behind it may be able to start.
    */
   wakeDispatcher?(): void;
   /** Support for handler code that keeps running after its job is suspended (`shared/steps/late-code.ts`). */
@@ -227,7 +228,7 @@ export interface StepStore {
     readonly graceMs: number;
     /** Keeps the invocation alive until the task finishes. The task doesn't occupy a slot. */
     keepAlive(task: Promise<unknown>): void;
-    /** Makes a job due again because it was suspended too early. See `leasehold.resume`. */
+    /** Makes a suspended job due again, because its handler turned out to still be working. See `leasehold.resume`. */
     resume(lease: LeaseArgs, idleMs: number): void;
     /** Records that the job is stalled, for cases where another attempt wouldn't help. See `leasehold.record_stall`. */
     recordStall(lease: LeaseArgs): Promise<unknown>;
@@ -361,16 +362,17 @@ export type LoadedStep = StepRecord & {
    */
   readonly is_used_up?: boolean | null;
   /**
-   * True if the job was retried from an earlier step after a rollback, and this step's row was kept only so that its `check`
-   * callback can run. The handler is then expected to do new work before it reaches this step.
+   * True if this row is left over from before a rollback, after which the job was retried from an earlier step. The row is only
+   * kept so that the step's `check` callback can run. The handler will redo the earlier steps first, so that work doesn't mean
+   * that the replay has diverged.
    */
   readonly is_redone?: boolean | null;
   readonly is_built_on?: boolean | null;
   /** The job type of the undo that is stored for this step, if any. */
   readonly undo_type?: string | null;
   /**
-   * The job type of the step's undo, if that undo was discarded when the saga passed a pivot (a point of no return). It is '' if
-   * the step is itself a completed pivot.
+   * Once a saga passes a pivot (a point of no return), its earlier steps can no longer be undone. For those steps, this is the
+   * job type of the discarded undo. For the completed pivot itself, it is ''.
    */
   readonly kept_type?: string | null;
 };

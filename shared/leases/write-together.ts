@@ -2,8 +2,8 @@
  * Batches heartbeats and output writes across a worker's jobs. With one statement per write, 1,000 jobs would need more round
  * trips than a connection pool can handle.
  *
- * If a job's row is locked, the batch skips it, and the write is retried in a later batch. A write only waits for the lock if it
- * is sent on its own. This way, any number of locked jobs tie up at most one connection.
+ * A batch never waits for a lock. It skips a locked job, and that job's write is retried in a later batch. Only a write that is
+ * sent alone waits for the lock. As a result, locked jobs tie up at most one connection, no matter how many there are.
  */
 import { callSql } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';
@@ -14,7 +14,10 @@ import type { Sql, Timer } from '../lib/ports.ts';
 import { LEASE_LOST } from './store.ts';
 
 const LOCKED_PAUSE_MS = 50;
-/** These retries add up to about as long as a single statement would wait for the lock. */
+/**
+ * How many times to try a write while the job's row is locked. In total, this takes about as long as a single statement would
+ * wait for the lock.
+ */
 const MAX_LOCKED_TRIES = 300;
 
 type Routine = 'heartbeat' | 'append_output';

@@ -74,7 +74,7 @@ export interface EventRetention {
 export interface Switches {
   /** If false, enqueuing a job doesn't start a worker, so the job waits for the timer. */
   readonly insertPokes?: boolean;
-  /** If false, no wake-up timer is set, so the dispatcher only runs on a tick. */
+  /** If false, the dispatcher doesn't set a timer for the next due job, and only runs when its periodic tick is triggered. */
   readonly timedWakes?: boolean;
 }
 

@@ -96,7 +96,10 @@ export function keyText(max: number): z.ZodType<string, string> {
   return checkedText(rule, isValid, { minLength: 1, maxLength: max, pattern: '^\\P{Cc}*$' });
 }
 
-/** A filter on text that a worker reported. It accepts every character that `reportedText` preserves. */
+/**
+ * A filter for searching text that workers report. It accepts every character that `reportedText` can store, so that any stored
+ * value can be searched for.
+ */
 export function reportedTextFilter(max: number): z.ZodType<string, string> {
   const rule = `must be a string of 1 to ${max} characters`;
   const isValid = (value: string) => value !== '' && value === safeText(value, max);

@@ -57,7 +57,10 @@ export const MAX_PAGE_SIZE = 200;
 /** The default and maximum number of workers that the dispatcher runs concurrently. */
 export const DEFAULT_MAX_CONCURRENCY = 100;
 export const MAX_CONCURRENCY = 10_000;
-/** How many workers a producer can start directly after one commit, and how many of those a process can have running at a time. */
+/**
+ * A producer can start workers directly, without waiting for the dispatcher. These limit how many it starts per commit, and how
+ * many such workers can be running per process.
+ */
 export const MAX_POKES_PER_COMMIT = 5;
 export const MAX_POKED_WORKERS = 50;
 /** Maximum number of jobs that one invocation runs in sequence. */
@@ -95,7 +98,10 @@ export const REPORT_MARGIN_MS = 2000;
 export const MAX_WAKE_QUEUES = 32;
 /** Minimum interval between an isolate's messages to the wake-up timer. Each message carries only the earliest due time. */
 export const WAKE_BATCH_MS = 50;
-/** Timeout for sending a due time to the wake-up timer. If the call times out, the periodic safety sweep finds the job. */
+/**
+ * Timeout for telling the wake-up timer when a job is due. If the call times out, the job is still found the next time the host's
+ * cron runs.
+ */
 export const WAKE_TIMEOUT_MS = 10_000;
 /**
  * An alarm that is overdue by more than this is considered lost. An alarm can fire a minute late when the platform moves its
@@ -106,7 +112,9 @@ export const WAKE_STUCK_MS = 90_000;
 export const TIMER_GAP_MS = 50;
 /** Timeout for a tick started by the wake-up timer. It is well below Cloudflare's 15-minute limit for alarms. */
 export const MAX_TICK_MS = 5 * 60 * 1000;
-/** Initial backoff after a failed tick. It increases with each consecutive failure. */
+/**
+ * How long to wait before retrying a failed tick (the dispatcher's periodic run). The delay grows with each consecutive failure.
+ */
 export const FAILED_TICK_MS = 2000;
 /**
  * The dispatcher's maximum retry delay after any failure. It is low enough that the retry happens within two minutes, even if the
@@ -188,7 +196,10 @@ export const MAX_FAILED_RESPONSE_CHARS = 1000;
 /** Maximum number of queues, types or workers in a stats response, and of error groups in each section of the response. */
 export const MAX_STATS_GROUPS = 200;
 
-/** A scheduled run counts as missed once it is this late. This allows for ticks that run once a minute, with some delay. */
+/**
+ * A scheduled run counts as missed once it is this late. It is more than a minute, because a host's cron may run only once a
+ * minute, and can itself be late.
+ */
 export const ON_TIME_SECONDS = 90;
 
 /** Maximum number of missed runs that a schedule can catch up on. */
@@ -230,13 +241,16 @@ export const STREAM_LINGER_MS = 15 * 1000;
 /** Viewers reconnect after a random delay in this range, to avoid a thundering herd. */
 export const MIN_RECONNECT_MS = 500;
 export const MAX_RECONNECT_MS = 3000;
-/** Maximum events per live feed read. A read can also return this many events that don't have a cursor yet. */
+/** Maximum events per live feed read. Events with a cursor and events still waiting for one are counted separately. */
 export const MAX_FEED_EVENTS = 200;
 /** How often the live feed polls while it has viewers, on platforms without change notifications. */
 export const FEED_PACE_MS = 2000;
 /** How many recent events the live feed caches for reconnecting viewers. */
 export const MAX_RECENT_EVENTS = 2000;
-/** The minimum and maximum time that metrics are cached. The maximum only applies if the cache isn't notified of every change. */
+/**
+ * Metrics are cached until something changes, but at least for `METRICS_CACHE_MS`. A cache that isn't notified of every change
+ * also expires after `MAX_METRICS_CACHE_MS`.
+ */
 export const METRICS_CACHE_MS = 10_000;
 export const MAX_METRICS_CACHE_MS = 60 * 60 * 1000;
 /** Minimum interval between an isolate's change notifications to the live feed. */

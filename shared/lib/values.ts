@@ -68,9 +68,10 @@ type Opaque =
   | FormData;
 
 /**
- * Resolves to `unknown` if the first four levels of `Value` can be stored, and otherwise to a type that causes a compile error.
- * An ordinary conditional type would also reject every generic `Value`. We avoid that by using `any` in one branch, which the
- * compiler ignores for generics.
+ * Causes a compile error if `Value` contains something that can't be stored, looking up to four levels deep. Otherwise it
+ * resolves to `unknown`.
+ * The `any` is needed when `Value` is a type parameter. The compiler can't pick a branch then, so it would normally reject the
+ * value. But it ignores a branch of type `any`, which leaves only 'yes'.
  */
 export type IfStorable<Value> = ({ yes: unknown } & Record<
   string,
@@ -94,8 +95,10 @@ type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
             : false;
 
 /**
- * How to handle an object whose contents JSON would lose, such as a `RegExp`. `ignore` serializes it as `JSON.stringify` does,
- * and also stops escaping the characters that `jsonb` can't store. Use `ignore` if the type annotations will be discarded.
+ * What to do with an object whose contents JSON would lose, such as a `RegExp`.
+ * - `reject` throws an error.
+ * - `ignore` serializes it as `JSON.stringify` does. This mode also doesn't escape the characters that `jsonb` can't store. Use
+ * it if you are going to discard the type annotations.
  */
 export type OnOpaque = 'reject' | 'ignore';
 

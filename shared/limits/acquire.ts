@@ -63,8 +63,8 @@ export async function acquire(
   const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
   const send = async (): Promise<Acquired> => {
     checkListed(store.declareLimits?.(uses) ?? hooks?.limits, limits);
-    // A step returns its result without waiting for its limit to be released. Wait for that release here, because we may need the
-    // same capacity.
+    // Limits are released in the background, so this job's previous step may still hold the capacity that we need. Wait for its
+    // release to finish.
     await lastRelease.get(lease);
     for (let pauseMs = LOCKED_PAUSE_MS.first; ; pauseMs *= 2) {
       const row = await sendUntilKnown(input, getUntil, () =>
@@ -99,8 +99,9 @@ export async function acquire(
       cost: ('value' in end ? getActual(input, uses[index], end.value) : undefined) ?? cost,
       ...(index === 0 && { pause_ms }),
     }));
-    // For a job's limit, skip the query if there is no concurrency slot to free, no pause to set and no cost to correct. The
-    // permit row is deleted along with the job. Steps always send the query, or their rows would pile up in a long loop.
+    // A job can skip the release query if it has no concurrency slot to free, no pause to set and no cost to correct. That leaves
+    // a row in `permits`, which is deleted with the job. A step never skips the query, because those rows would pile up in a long
+    // loop.
     const hasChanged = ended.some(({ cost }, index) => cost !== limits[index]?.cost);
     if (!(step !== '' || row.has_permit || pause_ms || hasChanged)) return;
     await sendUntilKnown(input, getUntil, () =>

@@ -9,8 +9,8 @@ type CloudEventAttributes = Readonly<Record<string, string | number>>;
 /** Matches extension attribute names that follow the spec's recommended characters and length. */
 const EXTENSION_NAME = /^[a-z0-9]{1,20}$/;
 /**
- * Standard CloudEvents names that a header must not set. Attributes that we always send aren't listed, because they overwrite any
- * header with the same name.
+ * An event's headers become CloudEvents attributes, except for headers with these reserved names. Attributes that we always send
+ * don't need to be listed, because our value overwrites the header's.
  */
 const RESERVED = new Set(['data', 'datacontenttype', 'dataschema']);
 

@@ -5,8 +5,9 @@ import type { JsonValue } from '../lib/json.ts';
 import { toComparable } from '../lib/values.ts';
 
 /**
- * Returns `sent` without the fields that the schema strips. Otherwise the relay would sign data that was never validated. We
- * can't simply send the schema's output, because a receiver that uses the same schema would apply its transforms a second time.
+ * Removes the fields that the schema doesn't know from `sent`, so that the outbox never signs and delivers unvalidated data.
+ * The schema's output has no unknown fields either, but we can't send that. It is already transformed, and a receiver with the
+ * same schema would transform it again.
  *
  * @param sent the validated payload as JSON, with or without its defaults
  */

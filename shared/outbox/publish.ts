@@ -56,8 +56,8 @@ export type PublishOutcome =
       readonly outcome: 'failed';
       readonly error: PublishError;
       /**
-       * True if the receiver was unavailable, meaning that the event itself isn't at fault. As long as no other events are
-       * getting through either, this event keeps being retried instead of being quarantined.
+       * True if the receiver was unavailable, so the event itself isn't at fault. While all deliveries are failing, such an event
+       * keeps being retried and is never quarantined.
        */
       readonly away?: true;
       /** The minimum retry delay that the receiver asked for, in milliseconds. */

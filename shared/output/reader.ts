@@ -42,16 +42,19 @@ const MAX_SHARED_MS = 1000;
 const MAX_OPEN = 2000;
 const BUSY_RETRY_MS = 1000;
 /**
- * The size of each job's token bucket for seeks (reads at an unexpected cursor). It gains a token every `SEEK_EVERY_MS`, and
- * whenever the output grows.
+ * How many reads from arbitrary positions ("seeks") a job's output allows in a burst. The allowance refills by one every
+ * `SEEK_EVERY_MS`, and by one whenever the output grows.
  */
 const MAX_SEEKS = 5;
 const SEEK_EVERY_MS = 2000;
-/** Limits concurrent reads at unexpected cursors ("seeks") across all jobs, so that they can't exhaust the connection pool. */
+/**
+ * A "seek" is a read from an arbitrary position in a job's output, which other readers are unlikely to share. This limits how
+ * many seeks run at a time across all jobs, so that they can't exhaust the connection pool.
+ */
 const OPEN_SEEKS = { max: 4, ms: MAX_RESPONSE_MS };
 /**
- * Reads at the end of a job's output aren't rate-limited. The end keeps moving and readers can lag slightly behind it, so the
- * exemption covers this many of the most recent end positions.
+ * How many recent end positions we remember for each job's output. Reads from these positions aren't rate-limited. We keep
+ * several, because the output keeps growing and a reader may be slightly behind.
  */
 const KNOWN_ENDS = 4;
 /** Pages above this size are cached for the full `MAX_SHARED_MS`, even if the next poll is due sooner. */
@@ -67,9 +70,9 @@ export interface WatchRequest {
   /** The deadline for ending the response, in milliseconds on the local clock. */
   readonly endsAt: number;
   /**
-   * The maximum number of database reads per response, for hosts that limit subrequests. It is 1 on hosts that buffer responses,
-   * because further reads would delay the first result. That result may be news to the client even if it has no output, since we
-   * don't know which job state the client last saw.
+   * The maximum number of database reads per response, for hosts that limit subrequests.
+   * It is 1 on hosts that buffer responses, because there the client sees nothing until the response ends. We send that first
+   * read even if it found no output, because the job's state may have changed since the client last saw it.
    */
   readonly maxReads?: number | undefined;
 }
@@ -197,8 +200,8 @@ async function* follow(
 }
 
 /**
- * @param plannedAt the time that this read was scheduled for. A cached page that expires by then counts as stale, so that a poll
- * that fires slightly early doesn't get the same page again
+ * @param plannedAt the time that this poll was scheduled for. If the timer fires slightly early, we check the cache's expiry
+ * against this time. Otherwise the poll would get the previous poll's cached page
  */
 async function readShared(
   ports: ReaderPorts,
@@ -251,8 +254,9 @@ function getBudget(budgets: Shared['budgets'], jobId: string, now: number): Budg
 }
 
 /**
- * Exempts the cursor that a read returned from rate limiting, if other readers are likely to use it too. That is the case if it
- * is at the end of the output, or was reached by paging from the start.
+ * Takes the cursor that a read returned, and exempts it from rate limiting if normal readers will use it too. That applies to:
+ * - a cursor at the end of the output
+ * - a cursor that was reached by paging from the start
  */
 function addCursor(budget: Budget, from: string, { cursor, update }: Read): void {
   if (update.more) {

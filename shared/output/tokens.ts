@@ -100,8 +100,8 @@ export async function createSignalUrl(
 
 /**
  * Verifies a token and returns its claims and expiry time in milliseconds. Returns undefined if the token is forged, expired or
- * meant for another purpose. This doesn't query the database, so the caller must check its rate limit and then compare `app` with
- * its own app id.
+ * meant for another purpose.
+ * The caller must still check that `app` is this app's id. That check may query the database, so apply the rate limit first.
  */
 export async function readToken<Purpose extends keyof Claims>(
   deps: TokenDeps,

@@ -174,8 +174,8 @@ export class OutputWriter {
   }
 
   /**
-   * Tells the database to expect these chunks, by sending their sequence numbers with the attempt's next write. If the chunks
-   * haven't arrived by then, the database marks the output as truncated.
+   * Lets the database detect lost output. The attempt's next write will include these chunks' sequence numbers. If the chunks
+   * themselves haven't arrived by then, the database marks the output as truncated.
    */
   expect(chunks = this.#buffer): void {
     for (const chunk of chunks) {

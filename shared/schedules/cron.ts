@@ -123,8 +123,8 @@ export function splitFields(expression: string): string[] {
 }
 
 /**
- * Returns the numbers that a field matches, or undefined if the field is invalid. `L` and `LW` (the last day or weekday) are
- * returned as day 1, because the caller only needs to know that every month has such a day.
+ * Returns the numbers that a cron field matches, or undefined if the field is invalid. `L` (last day) and `LW` (last weekday) are
+ * treated as day 1. That is good enough, because the caller only checks whether the day exists in a month.
  */
 function readField(text: string, { min, max, names = '', simplify }: Field): number[] | undefined {
   if (!FIELD_CHARS.test(text)) return undefined;
@@ -137,8 +137,8 @@ function readField(text: string, { min, max, names = '', simplify }: Field): num
     if (match === null) return undefined;
     const [, only, from = only, to = only, step = '1'] = match;
     const [first, last] = from && to ? [toNumber(from), toNumber(to)] : [min, max];
-    // If the field's values have names, count the names. The numeric range would give eight weekdays, because Sunday is both 0
-    // and 7.
+    // A step such as `/2` can't exceed the field's number of values. For months and weekdays, get that number by counting the
+    // names. The range 0-7 would give eight weekdays, because Sunday is both 0 and 7.
     const count = names ? names.split(' ').length : max - min + 1;
     if (first < min || first > last || Number(step) < 1 || Number(step) > count) return undefined;
     for (let value = first; value <= last; value += Number(step)) {

@@ -32,8 +32,8 @@ const MAX_TICK_READS = 5;
 const MAX_CONCURRENT_FIRINGS = 5;
 
 /**
- * How many times to try firing with fresh job ids. A few tries are enough, because ids only collide if someone reuses one
- * deliberately.
+ * If a schedule's new job gets an id that is already taken, we try again with fresh ids, up to this many tries in total. A few
+ * are enough, because ids only collide if someone reuses one deliberately.
  */
 const MAX_ID_ROUNDS = 3;
 
@@ -62,7 +62,10 @@ export interface SchedulesReport {
 
 /** A row of `leasehold.due_schedules`. */
 export type DueSchedule = {
-  /** The schedule, including any past pauses and previous cron expressions that haven't been processed yet (oldest first). */
+  /**
+   * The schedule. It may have been paused, or had its cron expression changed, since it was last processed. `pauses` and
+   * `earlier_crons` list those changes, oldest first.
+   */
   readonly schedule: ScheduleSummary & {
     readonly pauses: readonly SchedulePause[];
     readonly earlier_crons: readonly EarlierCron[];
@@ -125,8 +128,8 @@ function isFaultOfSchedule(error: unknown): boolean {
 }
 
 /**
- * Quarantines the schedule until its next retry, which the dispatcher learns about through `next_wake`. Returns false if the
- * write failed.
+ * Records that the schedule failed to fire, and suspends it until its retry time. The dispatcher gets that time from `next_wake`.
+ * Returns false if the failure couldn't be recorded.
  */
 async function tryQuarantine(
   sql: Sql,
@@ -183,9 +186,10 @@ async function fireOne(
 }
 
 /**
- * Applies the job definition separately to each job, so that each gets fresh defaults and keys. The job is added even if its
- * payload no longer matches the schema. Another version of the code may accept the payload, and if not, the failed attempt makes
- * the problem visible.
+ * Computes the defaults and keys for the jobs that a schedule is about to add. They are computed once per job, so that each job
+ * gets fresh values.
+ * If the payload no longer matches the schema, the job is still added, because another deployed version may accept it. Otherwise
+ * the job fails, which makes the problem visible.
  */
 async function defaultsPerJob(
   sql: Sql,

@@ -17,11 +17,11 @@ export const OVERLAP_POLICIES = ['allow', 'skip'] as const;
 
 /** Computes a schedule's run times (slots) in milliseconds since the epoch. Slots always fall on a whole minute. */
 export interface SlotTimes {
-  /** Returns the first slot after the given time, or null if there is none before the year 10000. */
+  /** Returns the first run time after the given time, or null if there is none before the year 10000. */
   nextAfter(instantMs: number): number | null;
   /**
-   * Returns the last `limit` slots between `afterMs` (exclusive) and `untilMs` (inclusive), oldest first. It searches backwards,
-   * so the cost doesn't depend on the length of the interval.
+   * Returns the last `limit` run times between `afterMs` (exclusive) and `untilMs` (inclusive), oldest first. It searches
+   * backwards, so a long interval costs nothing extra.
    */
   between(afterMs: number, untilMs: number, limit: number): number[];
 }
@@ -29,10 +29,11 @@ export interface SlotTimes {
 /**
  * Computes the run times for a cron expression in a given time zone.
  *
- * **Daylight saving time.** If the minute and hour fields are simple numbers, lists or ranges, they are treated as local times,
- * and each fires exactly once per day. A time that is skipped when the clocks go forward fires at the first minute after the gap.
- * A time that is repeated when they go back only fires the first time. An expression is instead treated as an interval if its
- * minute or hour has a `*` or a step, or if its hours are 0-23. Intervals follow elapsed time and ignore clock changes.
+ * **Daylight saving time.** An expression is treated as either an interval or a set of local times:
+ * - It is an interval if its minute or hour has a `*` or a step, or if its hours are 0-23. Intervals follow elapsed time and
+ * ignore clock changes.
+ * - Otherwise, as in `30 2 * * *`, each local time fires exactly once per day. If the clocks skip that time, it fires at the
+ * first minute after the gap. If they repeat it, only the first occurrence fires.
  *
  * @throws {LeaseholdError} `invalid_request` if `cron` or `time_zone` is invalid, with the message from `cronProblem` or
  * `zoneProblem`
@@ -97,8 +98,8 @@ export interface EarlierCron {
 }
 
 /**
- * Computes the slots for a schedule whose cron expression has changed. Each period uses the expression that was in effect at the
- * time.
+ * Computes the run times for a schedule whose cron expression has changed. Each period uses the expression that was in effect at
+ * the time.
  *
  * @param sinceMs when `current` took effect
  * @param earlier the previous expressions, oldest first
@@ -130,7 +131,7 @@ export function withEarlierCrons(
 interface SlotsToFire {
   /** Scheduled times in milliseconds, oldest first. */
   readonly slots: readonly number[];
-  /** True if any slots were permanently skipped, either by the `missed` policy or because the schedule was paused. */
+  /** True if any runs were permanently skipped, either by the `missed` policy or because the schedule was paused. */
   readonly dropped: boolean;
 }
 
@@ -187,8 +188,8 @@ export function slotsToFire(
 }
 
 /**
- * Returns the last `limit` slots in a span that don't fall within a pause, oldest first. The search jumps over pauses, so their
- * length doesn't affect the cost.
+ * Returns the last `limit` run times in a time span, oldest first, leaving out any when the schedule was paused. The search jumps
+ * over pauses, so a long pause costs nothing extra.
  */
 function newestOutside(
   times: Pick<SlotTimes, 'between'>,
@@ -206,8 +207,8 @@ function newestOutside(
 }
 
 /**
- * A scheduled job's id contains its scheduled time, unless that time is older than this. The database only accepts ids with a
- * timestamp within a day of its clock, and we leave an hour for clock skew.
+ * A scheduled job's id is a UUIDv7 built from its scheduled time. If that time is more than this far in the past, we use the
+ * current time instead. The database rejects ids that are more than a day old, and we leave an hour for clock skew.
  */
 const OWN_TIME_MS = 23 * 60 * 60 * 1000;
 

@@ -135,8 +135,8 @@ export async function parseSchedule(
 }
 
 /**
- * The fields that a schedule copies from the job's definition. Keys and other options aren't copied. Instead, `fire.ts` reads
- * them from the definition for each job, so that changes take effect with the next deploy.
+ * The fields that are copied from the job's definition when a schedule is saved. All other options, such as keys, are read from
+ * the definition each time the schedule fires (`fire.ts`), so that a deploy can change them.
  */
 const FROM_DEFINITION = ['type', 'queue', 'priority', 'schema_version', 'payload_types'];
 

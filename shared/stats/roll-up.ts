@@ -9,7 +9,10 @@ import type { Sql } from '../lib/ports.ts';
 export const MAX_ROLL_UP_EVENTS = 10_000;
 export const MAX_ROLL_UP_CALLS_PER_PASS = 10;
 export const MAX_ROLL_UP_CALLS_PER_READ = 5;
-/** If there are fewer new events than this, a stats read counts them on the fly instead of storing a roll-up. */
+/**
+ * A stats request only writes new events to the `stats` table if there are at least this many. Fewer events are counted on the
+ * fly.
+ */
 export const MIN_ROLL_UP_EVENTS_PER_READ = 1000;
 
 /**

@@ -48,8 +48,9 @@ export const WITH_PERIOD = `with period as (
 const NOTHING = { done: 0, retried: 0, dead: 0, expired: 0, caught: 0, waits: '0', runs: '0' };
 type Sums = typeof NOTHING;
 
-// `done_before` is the previous period's total, for comparison with the current period. The current period's last time bucket is
-// only partly over, so we count the same fraction of the previous period's last bucket (step -1).
+// `done_before` is the previous period's total, for comparison. The current period's last time bucket is still in progress, so we
+// prorate the previous period to match. For example, if that bucket is a third over, we count a third of the previous period's
+// last bucket (step -1).
 const READ_STATS = `${WITH_PERIOD},
   found as (
     select s.step, s.name, s.done, s.retried, s.dead, s.expired, s.caught, s.waits, s.runs, s.retried + s.dead + s.expired + s.caught as failed

@@ -15,8 +15,10 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 86_400_000;
 
 /**
- * The time bucket sizes (`stepMs`) for comparing stats before and after a point in time. Each size can be used if that point is
- * at most `maxAgeMs` ago. `beforeMs` is the length of the "before" period.
+ * The resolutions for comparing stats before and after a point in time, such as a deploy. Older points use larger time buckets.
+ * - `stepMs`: the bucket size
+ * - `maxAgeMs`: how long ago the point may be
+ * - `beforeMs`: the length of the "before" period
  */
 const SCALES = [
   { stepMs: MINUTE_MS, maxAgeMs: HOUR_MS, beforeMs: 2 * HOUR_MS - MINUTE_MS },
@@ -145,10 +147,10 @@ function compareSuccess(before: Side, after: Side): Change | undefined {
 }
 
 /**
- * Detects jobs that keep arriving but don't finish. The success rate misses these, because jobs that are hanging, retrying or
- * waiting for a worker have no outcome yet.
- * We only report this if, judging by `before`, at least three time buckets in `after` should have had a success. Otherwise we
- * would flag a healthy type whose jobs all wait until the top of the hour.
+ * Detects a job type whose jobs keep arriving but don't finish. The success rate misses this, because jobs that are hanging,
+ * retrying or waiting for a worker have no outcome yet.
+ * Some healthy types finish in bursts, for example once an hour. To avoid flagging them, we use `before` to predict how many time
+ * buckets in `after` should contain a success, and require at least three.
  */
 function compareFinishing(before: Side, after: Side): Change | undefined {
   const share = Math.min(after.steps_with_arrivals / before.steps_with_arrivals, 1);
@@ -159,8 +161,10 @@ function compareFinishing(before: Side, after: Side): Change | undefined {
 }
 
 /**
- * Detects a large change in the median run time. With a mix of short and long jobs, the median can jump by chance. So we also
- * require three quarters of the jobs to take at least twice the old median, or at most half of it for a speedup.
+ * Detects a large change in the median run time. With a mix of short and long jobs, the median can jump by chance, so the change
+ * must also show in three quarters of the jobs:
+ * - For a slowdown, they must take at least twice the old median.
+ * - For a speedup, they must take at most half the old median.
  */
 function compareRunTime(before: Side, after: Side): Change | undefined {
   const old = percentileMs(before.runs, 50);
@@ -172,8 +176,9 @@ function compareRunTime(before: Side, after: Side): Change | undefined {
 }
 
 /**
- * Detects a change in the rate at which jobs are added. To avoid reporting the end of a one-off batch, it requires steady
- * traffic: judging by `before`, at least four time buckets in `after` should have had new jobs.
+ * Detects a change in the rate at which jobs are added. It only considers steady traffic, so that the end of a one-off batch
+ * isn't reported. Traffic is steady if, at the old rate, we would expect new jobs in at least four of the time buckets in
+ * `after`.
  */
 function compareArrivals(before: Side, after: Side, stepMs: number): Change | undefined {
   const share = after.ms / before.ms;

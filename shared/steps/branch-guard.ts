@@ -1,10 +1,10 @@
 /**
- * Detects a replay that takes a different branch than the earlier attempt did. Errors thrown outside of steps aren't
- * checkpointed, so they may not recur on replay. For example, if a `catch` block refunded an order, the replay could get through
- * the `try` block and ship the order anyway.
- * So after such an error, or after a manual retry, the handler must reach its checkpointed steps before it can start new work or
- * end the job. It may skip a step as long as it reaches a later one. That can happen if it loops over a list that has become
- * shorter.
+ * Detects a replay that takes a different branch than the earlier attempt did. Suppose that code outside a step throws, and the
+ * `catch` block refunds an order. That error isn't checkpointed, so the replay might not throw, and would ship the refunded
+ * order.
+ * The guard is used after an error outside a step, and after a manual retry. It blocks new work, and keeps the job from ending,
+ * until the handler has reached its checkpointed steps. The handler may skip a step if it reaches a later one, as when it loops
+ * over a list that has become shorter.
  *
  * All other attempts run without a guard, because if they diverge, it is usually because a deploy added or renamed a step.
  */
@@ -16,7 +16,7 @@ export class BranchGuard {
    * stored.
    */
   readonly #ahead = new Map<string, number>();
-  /** Callbacks that unblock new work once the handler has reached or skipped all the steps in `#ahead`. */
+  /** New work is blocked until the replay has passed every stored step in `#ahead`. These callbacks then unblock it. */
   readonly #held: (() => void)[] = [];
 
   constructor(steps: Iterable<LoadedStep>) {

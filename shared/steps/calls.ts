@@ -9,28 +9,36 @@ export type StepKey = Pick<LoadedStep, 'name' | 'kind'>;
 export interface Task {
   readonly wait?: Wait | undefined;
   /**
-   * Runs after `wait`, and either checkpoints the result or returns a pending retry. Errors thrown here never reach the handler.
-   * If it returns `throttled`, it is called again when the step reaches the front of the limit's wait list.
+   * Runs the step, after `wait` is over if there is one. It does one of the following:
+   * - checkpoints the step's result
+   * - returns a `PendingRetry` if the step must run again later
+   * - returns `throttled` if a limit is holding the step back. It is called again when the step is first in line
+   * Errors thrown here never reach the handler.
    */
   readonly work?: (running: Running) => Promise<PendingRetry | 'throttled' | void>;
   /** True if the step has a `limit`. */
   readonly isLimited?: boolean;
   /**
-   * True if `work` only checkpoints the end of a loop iteration or a race. This bookkeeping runs even while the job is pausing
-   * between steps. Unlike a new step, it isn't taken as a sign that the handler has handled an earlier step's error.
+   * True if `work` only records the end of a loop iteration or a race. This bookkeeping differs from a real step in two ways:
+   * - It runs even if the job is pausing and no longer starts new steps.
+   * - After a step fails, it doesn't count as evidence that the handler caught the error and moved on.
    */
   readonly isInternal?: true;
   /**
-   * True if we make this call to finish something that the handler started earlier, such as the wait for a `ctx.call` child.
-   * Normally, a new call after a step's error means that the handler has handled the error (see `trail.ts`), but this call
-   * doesn't.
+   * True if Leasehold makes this call to finish something that the handler started earlier, such as waiting for a `ctx.call`
+   * child.
+   * When a new call follows a failed step, we normally conclude that the handler caught the error (see `trail.ts`). A
+   * continuation doesn't count, because the handler didn't make it.
    */
   readonly isContinuation?: boolean;
   /** True if the step has an undo or is a pivot (a saga's point of no return). */
   readonly isOfSaga?: boolean;
   /** Converts the stored result to the value that the handler receives, or throws the error that it should see. */
   readonly read: (result: StepResult) => unknown;
-  /** Returns how many milliseconds to wait before `checkLoser`, if the step may still have a request in flight. */
+  /**
+   * Returns how many milliseconds to wait before calling `checkLoser`. A step that lost a race may still have a request in
+   * flight, which needs time to arrive before we check whether it took effect.
+   */
   readonly getSettleMs?: () => Promise<number> | undefined;
   /** Throws if the step may have taken effect even though its branch lost a race. */
   readonly checkLoser?: () => Promise<void>;
@@ -62,9 +70,12 @@ export interface Running {
 export interface Branch {
   readonly outer: Branch | undefined;
   hasLost: boolean;
-  /** True if the branch has called a step with an undo, or a loop that holds an undo. */
+  /** True if the branch has called a step that has an undo, either directly or inside a loop. */
   hasUndos?: true;
-  /** The prefix that step names get at the point where `ctx.race` was called, for example inside a loop iteration. */
+  /**
+   * The step name prefix that was in effect when `ctx.race` was called. For example, a loop adds a prefix to the names of the
+   * steps inside it.
+   */
   readonly prefix: string;
   /** The names of the branch's calls, including finished ones. Steps inside a loop are represented by the loop's name. */
   readonly names: Set<string>;
@@ -104,8 +115,8 @@ export class Calls {
   }
 
   /**
-   * Moves a call to a new state, unless it has been withdrawn or removed. A call may already be removed because its result can be
-   * delivered before its `work` function returns.
+   * Moves a call to a new state. This is a no-op if the call was withdrawn because it lost a race, or if it was already removed.
+   * A call is removed when the handler receives its result, which can happen before its `work` function returns.
    */
   move(call: StepCall, state: CallState): void {
     if (call.state === 'withdrawn' || !this.byState[call.state].delete(call)) return;

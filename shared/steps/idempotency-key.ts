@@ -1,7 +1,9 @@
 /**
- * Returns a step's initial idempotency key. Every byte of the step's name other than letters, digits and `-` is escaped as `_`
- * plus two hex digits. This keeps the key safe in URLs, where a slash or percent sign could make the step's `check` callback look
- * up the wrong resource. After the step is undone, the database appends `__` and a counter to the key.
+ * Returns a step's idempotency key, which is built from the job's key and the step's name. If the step is later undone, the
+ * database appends `__` and a counter.
+ * The key must be safe in a URL, because a step's `check` callback may use it to look up a resource. A slash or percent sign
+ * could lead to the wrong resource. So every byte of the name other than letters, digits and `-` is escaped as `_` plus two hex
+ * digits.
  */
 export function getStepKey(jobKey: string, name: string): string {
   const encoded = encodeURIComponent(name).replace(/[^A-Za-z0-9-]/g, (sign) =>

@@ -1,7 +1,7 @@
 /**
- * Decides how long the scheduler waits for the handler. Unlike a Temporal workflow, a handler isn't sandboxed, so it can await
- * I/O outside of steps. To us, that looks the same as a handler that is only awaiting its steps and waits. Where the difference
- * matters, the scheduler waits for an idle timeout before moving on (see also `late-code.ts`).
+ * Decides how long the scheduler waits for an inactive handler. Such a handler may be blocked on its steps and waits. But it may
+ * also be awaiting its own I/O, such as a `fetch`, because it isn't sandboxed like a Temporal workflow. We can't tell these cases
+ * apart. So where it matters, the scheduler gives the handler some time to continue before moving on (see also `late-code.ts`).
  */
 import { pause, waitAtMost } from '../lib/async.ts';
 import { misuse } from './errors.ts';
@@ -11,8 +11,8 @@ import type { LateCodeInput } from './late-code.ts';
 
 export class IdleTimer {
   /**
-   * Whether to give a replaying handler time to call the next checkpointed step. If the handler ever takes too long, we assume
-   * that a deploy removed the step, and set this to false for the rest of the attempt.
+   * True while we still expect the replaying handler to call the steps that earlier attempts saved. If it takes too long to reach
+   * one, we assume that a deploy removed that step. This then stays false for the rest of the attempt.
    */
   expectsReplay = true;
   /** How much of the idle timeout has elapsed. Any activity resets this to zero. */
@@ -64,8 +64,8 @@ export class IdleTimer {
   }
 
   /**
-   * Fails the job if the replay doesn't catch up in time. This failure is permanent, so we extend the timeout by twice the
-   * duration of the longest previous attempt.
+   * Fails the job with `branch_changed` if the replay takes too long to reach a step that an earlier attempt called. The failure
+   * is permanent, so we wait generously: the usual timeout plus twice the longest previous attempt.
    */
   async failIfDiverged(): Promise<void> {
     const { guard, longestRunMs } = this.#journal;
@@ -83,9 +83,10 @@ export class IdleTimer {
   }
 
   /**
-   * Returns how long to wait for an idle handler. This is `atLeastMs`, unless an earlier attempt gave up too soon
-   * (`handler_late`) and stored a longer timeout. The result is capped at half the attempt's remaining time, so that waiting
-   * never makes the job time out.
+   * Returns how long the handler must be inactive before we treat it as idle.
+   * - Normally, this is `atLeastMs`.
+   * - If an earlier attempt gave up too soon (`handler_late`), we use the longer timeout that it stored.
+   * - It is never more than half of the attempt's remaining time, so that waiting can't make the job time out.
    */
   getTimeoutMs(atLeastMs: number): number {
     const { clock, deadlineAt } = this.#input;

@@ -2,18 +2,17 @@
  * Recovers from an attempt that ended too early. In `Promise.all([ctx.sleep(…), query().then(…)])`, the scheduler only sees the
  * sleep, so it suspends the job while the query is still pending. We call the code that runs after the query "late code".
  *
- * To detect late code, the invocation stays alive for `suspendGrace` after a suspension, a step's backoff or a pause. It doesn't
- * use a concurrency slot during that time. If the handler continues, we make the job due again. The next attempt then waits more
- * than twice the observed delay before it treats the handler as idle. A long-lived process can also detect code that continues
- * after the grace period.
+ * To detect late code, the invocation stays alive for `suspendGrace` after the job is suspended, is paused or starts a step's
+ * backoff. It doesn't use a concurrency slot during that time. A long-lived process keeps watching even after that.
+ * If the handler continues, we make the job due again, and the next attempt is more patient. For example, if the query took 2
+ * seconds, that attempt waits more than 4 seconds before it suspends the job.
  */
 import type { JobStopped } from '../jobs/errors.ts';
 import { waitAtMost } from '../lib/async.ts';
 import type { JournalInput, StepJournal } from './journal.ts';
 
 /**
- * If a handler is probably doing work outside of steps, wait at least this long before treating it as idle and suspending the
- * job.
+ * The minimum time to wait before suspending a job whose handler looks idle, but is probably awaiting something outside a step.
  */
 export const MIN_IDLE_MS = 1000;
 const BRIEF_TRIES = 10;
@@ -46,15 +45,16 @@ export class LateCode {
     this.#input = input;
     this.#journal = journal;
     const since = input.clock.now() - silentMs;
-    // Measure how long the handler was inactive as soon as it continues. `#resume` only runs after the attempt is reported, so
-    // measuring there would add the time spent reporting, which could keep the job from being resumed.
+    // Record how long the handler was inactive at the moment it continues. Measuring later, in `#resume`, would add the time it
+    // takes to report the attempt. That inflated delay could make us give up on resuming the job.
     this.#activity = new Promise((resolve) => {
       this.note = (activity) => resolve({ ...activity, after_ms: input.clock.now() - since });
     });
   }
 
   /**
-   * Starts the grace period. Call this after reporting the attempt, because a job can't be resumed while it is still leased.
+   * Keeps the invocation alive for a grace period, and resumes the job if its handler continues. Call this after reporting the
+   * attempt, because a job can't be resumed while it is still leased.
    *
    * @param leftMs how much longer the invocation can stay alive
    * @param fireSignal called when the grace period ends or the handler continues
@@ -75,15 +75,16 @@ export class LateCode {
     const { log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
     const { idleMs, hasProgress } = this.#journal;
     const fields = { ...activity, advice: ADVICE };
-    // Shortly after suspending a job, we abort its handler's signal with `interrupted`. Don't resume the job if the handler may
-    // just be reacting to that abort, because every attempt would do the same and the job would loop forever. Other abort reasons
-    // don't prevent a resume, because a timeout may simply have coincided with the suspension.
+    // Shortly after suspending a job, we abort its handler's signal with the reason `interrupted`. That abort can itself make the
+    // handler continue. If we resumed the job then, every attempt would repeat the cycle, forever. An abort for another reason,
+    // such as a timeout, may be a coincidence, so it doesn't prevent a resume.
     const mayBeDueToAbort =
       hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
-    // Each resume raises `idleMs`, the time we wait for an inactive handler before suspending its job. If the job isn't making
-    // progress, give up once `idleMs` exceeds half the attempt's time limit, because we never wait longer than that.
-    // With a short time limit, a single slow query could make us give up. So a handler that continued within `MIN_IDLE_MS` gets
-    // `BRIEF_TRIES` resumes, each of which adds `MIN_IDLE_MS` to `idleMs`.
+    // Decide whether resuming the job again is pointless. `idleMs` is how long we let a handler be inactive before we suspend its
+    // job. It grows with each resume, but the actual wait is capped at half the attempt's time limit. So we give up if `idleMs`
+    // has passed that cap and the job still isn't making progress.
+    // With a short time limit, one slow query could be enough to pass the cap. So if the handler was inactive for less than
+    // `MIN_IDLE_MS`, we allow about `BRIEF_TRIES` resumes anyway. Each of them adds `MIN_IDLE_MS` to `idleMs`.
     const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
     if (mayBeDueToAbort || fitsNoAttempt) {

@@ -43,23 +43,27 @@ export interface Situation {
   readonly calls: Readonly<Record<CallState, number>>;
   /** True if the handler caught a step's error and continued, and we haven't recorded that in the database yet (see `trail.ts`). */
   readonly hasHandledErrors: boolean;
-  /** True if `branch-guard.ts` is blocking new work that the handler requested before it finished replaying its checkpoints. */
+  /**
+   * True if the replay may have taken a different branch than the earlier attempt. The handler requested new work before it
+   * reached its checkpointed steps, so `branch-guard.ts` is holding that work back.
+   */
   readonly mayHaveDiverged: boolean;
   /**
-   * Whether a step result can be delivered to the handler, given that results are delivered in commit order. `none` means that no
-   * call has a result to deliver, and `next` means that one can be delivered now. The other values say why an earlier result is
-   * holding it up.
+   * Whether we can give the handler a step's result. Results must be delivered in the order they were committed.
+   * - `none`: no result is waiting.
+   * - `next`: a result can be delivered now.
+   * - Any other value: a result is waiting, but an earlier result has to go first.
    */
   readonly result:
     | 'none'
     | 'next'
     /**
-     * The result that must be delivered first was checkpointed by a previous attempt, and the handler hasn't called its step yet.
+     * The next result in commit order is from an earlier attempt, and the replaying handler hasn't reached that step yet.
      */
     | 'replay_gap'
-    /** We don't have the result that must be delivered first, but it may arrive in the response to an in-flight write. */
+    /** The next result in commit order is missing, but a write that is still in flight may return it. */
     | 'awaits_write'
-    /** We don't have the result that must be delivered first, and no in-flight write could return it, so we have to fetch it. */
+    /** The next result in commit order is missing, and no write in flight will return it. We have to fetch it from the database. */
     | 'needs_fetch';
   /** What the handler appears to be doing outside of steps. */
   readonly handler:
@@ -70,7 +74,10 @@ export interface Situation {
     /** The handler shows no activity, but the idle timeout hasn't expired yet. */
     | 'maybe_idle'
     | 'idle';
-  /** When to poll the open waits. `repoll` means that the last poll ended one wait, and others may be ready to end as well. */
+  /**
+   * When to ask the database whether any of the job's waits have ended. `repoll` means that the last check resolved a wait, so we
+   * should check again for others.
+   */
   readonly poll: 'due' | 'repoll' | 'scheduled';
 }
 
@@ -94,17 +101,17 @@ export type Action =
    */
   | 'await_replay'
   /**
-   * Like `await_replay`, but a timeout fails the job with `branch_changed`. Used when the replay must take the same path as the
-   * earlier attempt (see `branch-guard.ts`).
+   * Waits for the replaying handler to reach its next checkpointed step. If it doesn't get there in time, the job fails with
+   * `branch_changed`. Used when the replay must take the same path as the earlier attempt (see `branch-guard.ts`).
    */
   | 'await_strict_replay'
   /** Waits until the handler does something or the idle timeout expires. */
   | 'await_idle'
-  /** Like `poll`, but gives up the lease if all waits are still open. */
+  /** Stores new waits and checks whether any have ended. If none has, gives up the lease so that the job waits without a worker. */
   | 'suspend'
   /**
-   * Ends the attempt. If its outcome is still undecided, it ends with the first blocked call's error, or pauses if no call is
-   * blocked.
+   * Ends the attempt. If the outcome hasn't been decided yet, the first step that failed, snoozed or escalated decides it. If
+   * there is no such step, the job pauses and continues in a new attempt.
    */
   | 'end';
 
@@ -122,8 +129,9 @@ const FOR_RESULT = {
 export function nextAction(situation: Situation): Action {
   const { phase, calls, hasHandledErrors, mayHaveDiverged, result, handler, poll } = situation;
   const { recorded, waiting, ready, running, blocked, deferred } = calls;
-  // Record caught errors before the `catch` block starts any compensating work. Otherwise a manual retry after a crash could
-  // discard the error and rerun a step that has already been compensated.
+  // If the handler caught a step's error, record that before its `catch` block starts any steps. Suppose that shipping fails, the
+  // `catch` block refunds the order, and the worker crashes. Without the record, a manual retry could rerun the failed step and
+  // ship a refunded order.
   if (hasHandledErrors) return 'keep_errors';
   if (phase === 'draining') return running > 0 ? 'await_change' : 'end';
   if (mayHaveDiverged && phase !== 'active') return running > 0 ? 'await_change' : 'end';
@@ -134,8 +142,8 @@ export function nextAction(situation: Situation): Action {
   if (phase === 'aborted') return running > 0 ? 'await_change' : 'end';
 
   const isBusy = ready + running > 0 || handler === 'busy';
-  // The handler may not need a step that failed or was left for the next attempt, because the step may have lost a
-  // `Promise.race`. So before ending the attempt, give the handler until the idle timeout to continue.
+  // A step that failed or was postponed normally ends the attempt. But if the step is part of a `Promise.race`, the handler may
+  // carry on without it. So wait for the idle timeout first.
   const awaitOrEnd = handler === 'maybe_idle' ? 'await_idle' : 'end';
   if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : awaitOrEnd;
 

@@ -3,10 +3,10 @@
  *
  * 1. Output is dropped until the handler has called all checkpointed steps and waits, because up to that point it is repeating an
  *    earlier attempt.
- * 2. Code that runs concurrently with a step or wait can also write output after the last checkpointed call. This "concurrent
- *    output" is stored with `after_call`, the name of the preceding call in the same scope. A replay loads the stored chunks and
- *    skips one repeat of each. After a pause or a release, ordinary log lines are matched the same way, because the step that
- *    follows them has no checkpoint.
+ * 2. Code that runs in parallel with a step or wait can write output after the last checkpointed call, so rule 1 misses it. We
+ *    store this "concurrent output" with `after_call`, the name of the preceding call in the same scope. A replay loads these
+ *    chunks, and drops the first repeat of each. The same is done for ordinary log lines if the job was paused or released before
+ *    its next step was checkpointed.
  *
  * `leasehold.drop_unfinished_streams` deletes any stored chunks that neither rule covers.
  *
@@ -29,13 +29,14 @@ export class Replay {
    */
   readonly #concurrent: (ConcurrentOutput & { text: string })[];
   /**
-   * Warnings and errors logged during the replay. We buffer them until the next step is reached instead of dropping them, because
-   * they may explain why a replay fails.
+   * Warnings and errors that the handler logged while replaying. Replayed output is normally dropped, but these lines may explain
+   * why a replay fails. So we hold them, and only drop them once the handler reaches its next checkpoint.
    */
   #held: Output[] = [];
   /**
-   * Maps each scope's step name prefix to the last step or wait called in that scope. Output is stored with this name, which
-   * includes the loop iteration, so that a replay can leave out the output of finished iterations.
+   * The name of the last step or wait called in each scope, such as a loop iteration. The key is the prefix that the scope's step
+   * names share. Stored output is tagged with this name, so that a replay can tell which output belongs to finished iterations
+   * and leave it out.
    */
   readonly #lastCalls = new Map<string, string>();
   #isOver = false;
@@ -97,16 +98,16 @@ export class Replay {
   }
 
   /**
-   * Returns the part of the output that isn't already stored. Streamed text is matched by prefix, because the writer merges and
-   * splits chunks.
+   * Returns the part of the output that no earlier attempt has stored. Streamed text may have been stored in different chunks, so
+   * a partial match counts. For example, if "Hel" is stored and the handler writes "Hello", only "lo" is left.
    */
   #skipStored(output: Output, lastCall: string): Output | undefined {
     const { kind, name, value } = output;
     if (this.#concurrent.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
-    // A stored chunk normally only matches output that follows the same step or wait (`after_call`). But concurrent branches may
-    // replay their calls in a different order. So match on content alone once the handler has reached every checkpoint, until it
-    // receives its first new result.
+    // Output normally counts as a repeat only if it follows the same step or wait as the stored chunk did. But parallel branches
+    // may replay in a different order, so the last call can differ. We therefore ignore `after_call` at the very end of the
+    // replay, when the handler has reached every checkpoint but has no new result yet.
     const fitsAnyCall = !this.isBehind && !this.#isOver;
     let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
     do {

@@ -54,7 +54,10 @@ type Phase =
    */
   | { readonly is: 'stopping'; readonly reason: JobStopped; readonly error?: Error }
   | { readonly is: 'returned' | 'threw' }
-  /** The function ran out of time, so anything it does is ignored. It is `abandoned` while still running, then `discarded`. */
+  /**
+   * The function ran out of time, so anything it does is ignored. The phase is `abandoned` while the function is still running,
+   * and `discarded` once it has finished.
+   */
   | { readonly is: 'abandoned' | 'discarded' };
 
 export class StepFunction {
@@ -113,8 +116,8 @@ export class StepFunction {
   }
 
   /**
-   * Aborts the function's signal. If this is called again, the signal keeps its first reason, but a call for a time limit still
-   * starts the timer that abandons the function.
+   * Aborts the step function's signal. If the reason is a time limit, we also give up on the function after `overtimeMs`. That
+   * happens even if the signal was already aborted, although the signal keeps its first reason.
    */
   stop(reason: JobStopped): void {
     if (this.#phase.is === 'running') this.#phase = { is: 'stopping', reason };
@@ -134,8 +137,8 @@ export class StepFunction {
   }
 
   /**
-   * Whether the function finishes within its grace period after losing a race. The result is cached, so only the first call
-   * waits.
+   * Gives a step that lost a race `LOSER_GRACE_MS` to finish, and returns true if it does. Later calls reuse the first call's
+   * result.
    */
   endsSoon(): Promise<boolean> {
     const wait = () => waitAtMost(this.#input.timer, LOSER_GRACE_MS, () => this.ended);

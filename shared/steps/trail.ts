@@ -2,10 +2,11 @@
  * Tracks which step results the handler has acted on ("built on"). A result counts as acted on once the handler makes another
  * call after receiving it.
  *
- * A checkpoint can be discarded in two ways. A manual retry discards step errors, and a handler that throws discards the results
- * of steps with the `provisional` option. In both cases, we must keep any checkpoint that the handler has acted on. For example,
- * if a card was declined and the `catch` block charged a wallet instead, discarding the error would let the replay charge the
- * card too.
+ * This matters because checkpoints are sometimes discarded, so that their steps run again:
+ * - A manual retry discards step errors.
+ * - When a handler throws, the results of `provisional` steps are discarded.
+ * A checkpoint that the handler has acted on must be kept. Suppose a card was declined, and the `catch` block charged a wallet
+ * instead. If we discarded the error, the replay could charge the card too.
  */
 import type { StepCall, Task } from './calls.ts';
 import type { StepJournal } from './journal.ts';
@@ -21,12 +22,15 @@ export class Trail {
    * still reject their results by throwing.
    */
   provisional: StepCall[] = [];
-  /** True if the handler hasn't called a step or wait since its last result or side effect. */
+  /** Set when the handler receives a step's result or has a side effect. Cleared when it calls its next step or wait. */
   hasNoNewCall = false;
-  /** The steps whose errors the handler has acted on. They are queued here until `keep_errors` records them in the database. */
+  /**
+   * The names of failed steps whose errors the handler caught and then acted on, for example by running another step. The names
+   * wait here until `keep_errors` records them in the database.
+   */
   readonly handledErrors: string[] = [];
   readonly #journal: StepJournal;
-  /** The steps whose errors the handler has received since its last call. */
+  /** The names of steps that have thrown an error to the handler since it last called a step or wait, or had a side effect. */
   #newErrors: string[] = [];
   /** Maps each checkpointed error that the handler has received to the name of its step. */
   #errors: WeakMap<object, string> | undefined;
@@ -55,8 +59,8 @@ export class Trail {
   noteValue(call: StepCall, position: number): void {
     const journal = this.#journal;
     this.#noteResult(position);
-    // The handler can reject a `provisional` step's result by throwing. Don't allow that for a replayed result with more
-    // checkpoints after it, because an earlier attempt has already acted on that result.
+    // A handler can reject a `provisional` step's result by throwing before its next step. But don't allow that if there are more
+    // checkpoints left to replay, because then an earlier attempt has already accepted this result and moved on.
     if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasReplayedAll))
       this.provisional.push(call);
   }

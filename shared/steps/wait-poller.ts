@@ -14,7 +14,7 @@ import type { Situation } from './next-action.ts';
  */
 const POLL_MS = { first: 500, max: 2000, maxWithBudget: 10_000 };
 
-/** Called when a poll is due. `dueMs` is how long the earliest wait had left as of the previous poll. */
+/** Called when it is time to poll again. `dueMs` is the time from the previous poll until the first wait is due to end. */
 type OnDue = (dueMs: number) => void;
 
 export class WaitPoller {
@@ -46,14 +46,15 @@ export class WaitPoller {
       ({ name, task }): Wait => task.wait ?? { name, kind: 'step' },
     );
     const { over, dueMs } = await this.#journal.wait(waits, suspend, isReplaying);
-    // A finished wait counts against the number of steps that this invocation may run. A finished retry delay (kind `step`)
-    // doesn't, because it stores nothing. Otherwise the attempt could reach that limit without making progress, which counts as a
-    // failure.
+    // An invocation may only run a limited number of steps, and finishing a wait counts as one. The end of a step's retry delay
+    // (kind `step`) is free, because it stores nothing. If it counted, the attempt could use up its budget without making
+    // progress, and would fail.
     if (waits.some(({ name, kind }) => kind !== 'step' && over.includes(name)))
       stepBudget.left -= 1;
     if (over.length > 0) {
       this.#pauseMs = POLL_MS.first;
-      // Poll again, but leave the state alone if it is already `due` because the handler started another wait during this poll.
+      // A wait has ended, so request another poll. If the handler started a new wait during this poll, the state is already
+      // `due`, and must stay that way.
       if (this.state === 'scheduled') this.state = 'repoll';
     }
     for (const name of over) {

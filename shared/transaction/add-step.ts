@@ -19,8 +19,8 @@ import type { Listener } from './publish.ts';
 const MAX_ADDED = 10_000;
 
 /**
- * The step's stored result. `jobs` is a flat list in event order, and each event's `jobs` count says how many of those entries
- * belong to it.
+ * The step's stored result. The jobs of all events share one flat list, and each event only stores a count. For example, with
+ * counts of 2 and 1, the first two jobs belong to the first event, and the third job to the second.
  */
 export interface StoredAdditions {
   readonly jobs: readonly (Omit<Enqueued, 'runAt'> & { type: string; run_at: string })[];
@@ -70,8 +70,8 @@ export async function writeAdded(
 
 /** Converts the step's stored result to the value that a regular `enqueue` or `publish` call returns. */
 export function readAdded(verb: 'enqueue' | 'publish', what: unknown, stored: unknown): unknown {
-  // An older version of the handler may have wrapped a regular `enqueue` or `publish` in a `ctx.step` with this name. The stored
-  // result is then already in the right form.
+  // The step may have been saved by an older version of the handler that used `ctx.step(name, () => jobs.enqueue(…))`, or the
+  // same with `publish`. That result needs no conversion.
   if (!('events' in Object(stored))) return stored;
   const { jobs, events } = stored as StoredAdditions;
   const added = jobs.map(({ run_at, ...job }) => ({ ...job, runAt: new Date(run_at) }));

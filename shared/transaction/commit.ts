@@ -32,8 +32,8 @@ interface Holder extends Writer {
 const FINISHING = new WeakSet<Lease>();
 
 /**
- * Runs the app's transaction and records the step in it. To find out whether the transaction committed, the caller relies on its
- * next database call, which either reads the step's row or tries to save the step's error.
+ * Runs the app's transaction, and records the step as part of it. An error doesn't prove that the commit failed. The caller
+ * learns what happened from its next database call, when it reads the step's row or tries to save the step's error.
  */
 export async function commitStep(
   holder: Holder,
@@ -72,8 +72,8 @@ export async function finish(
     // lost.
     if (!isCompleted || !isRepeat) throw leaseLost();
   }
-  // Mark the lease as given up, so that the worker doesn't report the job as completed again. If a database failover lost this
-  // commit, that report would complete the job without the app's writes.
+  // The transaction has completed the job, so give up the lease to keep the worker from completing it again. A second completion
+  // isn't harmless: if a failover lost our commit, it would mark the job as done even though the app's writes are gone.
   lease.giveUp();
   return value as never;
 }
@@ -109,9 +109,10 @@ async function commit(
 }
 
 /**
- * Wraps our statement so that it runs as the connection's user. For row-level security, the app may have switched to a role that
- * isn't allowed to complete jobs. We reset the role for our statement, then restore it for the app's deferred triggers. The reset
- * has to be a separate statement, because Postgres checks privileges before a statement runs.
+ * Wraps a statement so that it runs as the user that the connection logged in as. An app that uses row-level security may have
+ * switched to a role that can't complete jobs. This returns two statements:
+ * - The first leaves the app's role. It must be separate, because Postgres checks privileges before a statement runs.
+ * - The second does our work and restores the role, so that the app's deferred triggers run under it.
  */
 function asConnectionUser({ text, values }: Statement): Statement[] {
   return [
@@ -121,8 +122,8 @@ function asConnectionUser({ text, values }: Statement): Statement[] {
 }
 
 /**
- * Saves the current role, then switches back to the login user by setting the role to null. It doesn't switch if the current role
- * can already call `complete`, because a pool's login user may have fewer privileges than the role that the pool sets.
+ * Saves the current role, and switches to the login user if that role isn't allowed to call `complete`. Setting the role to null
+ * does the switch. We don't always switch, because some pools log in as an unprivileged user and then set a more privileged role.
  */
 const LEAVE_ROLE = `select case
   when pg_catalog.set_config('leasehold.role', pg_catalog.current_setting('role'), true) = 'none' then null

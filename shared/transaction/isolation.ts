@@ -1,14 +1,14 @@
 /**
  * Makes `ctx.finish` and `ctx.transaction` work at the `repeatable read` and `serializable` isolation levels.
  *
- * Both end with a statement that updates the job's row. At these levels, Postgres rejects the update if the row changed after the
- * snapshot was taken, and heartbeats and concurrent steps do change it. So we run the transaction exclusively: we renew the
- * lease, then block the attempt's other writes until the transaction ends (`LocalLease.write`). Those writes are unblocked
- * shortly before the lease would expire, which limits how long the callback can run.
+ * Both end by updating the job's row. At these levels, that update fails if anything else changed the row during the transaction,
+ * and heartbeats and concurrent steps do change it.
+ * So the transaction runs exclusively. We renew the lease, and then block the attempt's other writes until the transaction ends
+ * (`LocalLease.write`). Heartbeats must resume shortly before the lease would expire, so the callback has to finish by then.
  *
- * Other conflicts are still possible, such as a cancellation, or two jobs whose steps share an index page. So we retry the
- * transaction after a serialization failure. Retries always run exclusively, which also covers an isolation level that the pool
- * or the callback set without our knowledge.
+ * Other conflicts are still possible, such as a cancellation, or two jobs whose steps share an index page. So we retry after a
+ * serialization failure. A retry always blocks the other writes, because the pool or the callback may have raised the isolation
+ * level without our knowledge.
  */
 import { errorWithState } from '../database/adapters.ts';
 import { JobStopped, TransientError } from '../jobs/errors.ts';
@@ -96,7 +96,8 @@ async function excludeWrites(
   const limitMs = local.lengthMs * EXCLUSIVE_SHARE;
   const grantedAt = local.nextBeatAt - local.beatInterval;
   const [now, attemptMs] = [clock.now(), timeLeftMs()];
-  // If the lease outlasts the attempt, no more heartbeats are needed, so writes can stay blocked until the attempt's deadline.
+  // Decide how long the transaction may block heartbeats and other writes. Normally they must resume before the lease expires.
+  // But if the attempt will time out first, it needs no more heartbeats, so they can stay blocked until then.
   const leftMs = now + attemptMs <= local.stopAt ? attemptMs : grantedAt + limitMs - now;
   const cancel = timer.after(Math.max(0, leftMs), () => {
     exclusion.hasExpired = true;
@@ -111,8 +112,8 @@ async function excludeWrites(
       resume();
     },
   };
-  // On the transaction's first try, continue even if the lease is gone. The reason may be that an earlier `finish` call completed
-  // the job, and we never got the response.
+  // A missing lease is only an error on a retry. On the first try, it may mean that an earlier `finish` call completed the job
+  // but its response was lost, so we continue.
   const isLost = isRepeat && sent.kind === 'value' && held === undefined;
   if (!isLost && !held?.cancel_requested) return exclusion;
   exclusion.end();

@@ -30,8 +30,8 @@ const PUBLISH_ALL = `select
      leasehold.append_event((v ->> 0)::uuid, v ->> 1, v ->> 2, v ->> 3, (v ->> 4)::jsonb, (v ->> 5)::bigint, (v ->> 6)::int,
        (v ->> 7)::jsonb, (v ->> 8)::timestamptz, v ->> 9, (v ->> 10)::int) a) as appended`;
 /**
- * Stores the events that jobs can wait for or be cancelled by. This comes last in the statement, so that an event can cancel jobs
- * added by an earlier event in the same list.
+ * The SQL fragment that stores events that can wake or cancel a job. It must come last in the statement, after the new jobs are
+ * inserted. That way, if one event in a list starts a job, a later event in the list can cancel it.
  */
 const KEYED = ', leasehold.publish_keyed_events($4::jsonb, $2::text)';
 

@@ -80,8 +80,8 @@ export async function createPublication(
   const checked = await parseNewPayload(definition, encodePayload(type, data));
   const { payload, defaults = [], value } = checked;
   const withDefaults = readPayload(checked);
-  // For outbox events, reject strings that Postgres can only store if we escape them. Other services receive the JSON as it is
-  // stored, and wouldn't know to unescape those strings.
+  // Postgres can't store some strings, such as those with U+0000, so we normally escape them. Reject them in outbox events
+  // instead, because other services receive the stored JSON and wouldn't know to unescape it.
   if (outbox) checkStorable({ payload: withDefaults });
   const eventId = id.toLowerCase();
   const cancels = jobs.some((job) =>

@@ -18,8 +18,8 @@ const IDENTIFY = {
   values: [],
 };
 /**
- * How long to wait for our own identity query, which blocks if the transaction is holding the pool's last connection. In that
- * case the result arrives after the commit, and is cached for the next check.
+ * How long to wait when we ask the pool which database it connects to. That query blocks if the app's transaction is holding the
+ * pool's last connection. We then skip this check, and cache the late result for the next one.
  */
 const WAIT_MS = 1000;
 

@@ -73,7 +73,10 @@ export interface TransactionHooks {
   readonly watch?: WatchDeps;
   /** Passed through to the library that opens the transaction. See `TransactionOptions`. */
   readonly options?: unknown;
-  /** True if the transaction's last statement fails for a cancelled job, so that earlier writes can skip that check. */
+  /**
+   * True if the transaction ends with a statement that fails if the running job has been cancelled. Earlier writes in the
+   * transaction then don't need to check for cancellation.
+   */
   readonly isFenced?: true;
 }
 

@@ -1,10 +1,13 @@
 /**
- * Reports statement failures on the app's connections to `shared/alerts/outage.ts`. Our driver normally does this, but these
- * statements bypass it.
+ * Reports failed statements to the outage detector (`shared/alerts/outage.ts`) when they run on the app's own connection. Our
+ * driver normally reports failures, but it never sees these statements.
  */
 import type { Timer } from '../lib/ports.ts';
 
-/** While a statement hangs, we record a failure at this interval, because the app's connection may have no timeout. */
+/**
+ * The app's connection may have no timeout, so a hung statement might never fail. To detect the outage anyway, we count one
+ * failure each time this interval passes.
+ */
 const HANG_MS = 31_000;
 /**
  * The maximum number of failures recorded per hung statement. Without a cap, a dead connection could keep the outage alert firing

@@ -2,9 +2,9 @@
  * Handles `ctx.enqueue` and `ctx.publish` in jobs that have steps. The handler reruns from the start after each wait, so an
  * unnamed call would enqueue its job again every time. Giving the call a name makes it a step (`shared/transaction/add-step.ts`).
  *
- * A job without steps doesn't need names, and requiring them would turn it into a workflow. So an unnamed call is only an error
- * if the attempt also reaches a step, whether before or after the call. The handler isn't allowed to catch this error, because it
- * would then keep enqueuing duplicates.
+ * Names are optional in a job that has no steps, because requiring them would turn it into a workflow. But if an attempt uses
+ * both a step and an unnamed call, in either order, the job fails. The handler can't catch this error, because it could then keep
+ * enqueuing duplicates.
  *
  * The same rule applies to `jobs.enqueue` and `jobs.publish`, which find the current attempt through the async context (see
  * `watch`).
@@ -41,8 +41,8 @@ export class Adders {
   }
 
   /**
-   * Records that the handler has reached a step. If it has also called `enqueue` or `publish` without a step name, returns the
-   * error to fail the job with.
+   * Records that the handler uses steps. Such a handler must give its `enqueue` and `publish` calls a step name. If it has
+   * already made a call without a name, this returns an error that should fail the job.
    */
   noteStep(): PermanentError | undefined {
     this.#hasSteps = true;
@@ -56,8 +56,8 @@ export class Adders {
   }
 
   /**
-   * Starts the handler in an async context that its `jobs.*` calls can see. This lets us check those calls too, and link the jobs
-   * they enqueue to this job.
+   * Starts the handler in an async context that identifies this job. If the handler calls `jobs.enqueue` or `jobs.publish`, we
+   * can then apply the same checks as for `ctx.enqueue`, and link the new jobs to this job.
    *
    * @param run resolves when the attempt ends. We can't use the handler's promise, because it never settles if the job is
    * suspended
@@ -97,8 +97,8 @@ export class Adders {
     [first, ...args]: unknown[],
   ): Promise<unknown> {
     if (typeof first === 'string') {
-      // A step can't run inside a transaction. Report this with a rejection, because a promise that never settles would keep the
-      // transaction open.
+      // A named call is a step, and steps can't run inside a transaction. Return a rejected promise here. Our usual way of
+      // failing a job leaves the handler waiting forever, which would keep its transaction open.
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
           invalid(
@@ -130,7 +130,8 @@ export class Adders {
       if (this.#hasSteps || isReplay) {
         const error = this.noteStep();
         const failing = context['~fail'](error);
-        // Inside a transaction, reject instead. `failing` never settles, so it would keep the transaction open forever.
+        // The promise `failing` never settles. If the handler awaited it inside a transaction, the transaction would stay open
+        // forever, so return a rejected promise in that case.
         return isInCallback() || splitArgs(first, args)[1].tx ? Promise.reject(error) : failing;
       }
     }

@@ -44,8 +44,8 @@ export class AttemptOutput {
   ): void {
     const filter = steps ?? (this.#input.lease.mayReplay ? loadSteps?.() : undefined);
     if (filter !== undefined) return filter.write(output);
-    // Mark the log line as written before the first step (`after_call: ''`). The job may move to another invocation before that
-    // step runs, and the replay then uses `after_call` to avoid logging the line twice.
+    // `after_call: ''` records that this line was logged before any step. If the job moves to another invocation before its first
+    // step, the handler starts over, and this marker stops the line from being logged twice.
     const needsPosition = output.kind === 'log' && loadSteps !== undefined;
     this.write(needsPosition ? { ...output, after_call: '', is_alone: true } : output);
   }

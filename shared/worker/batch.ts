@@ -19,8 +19,8 @@ export interface BatchCall {
    * Adds a job to the batch, and waits until the job has an outcome or `runBatch` finishes. Then returns or throws, as `run`
    * would for this job.
    *
-   * @param signal the same signal as `context.signal`. It is passed separately, because accessing that property would make the
-   *   attempt think that the handler is watching for an abort
+   * @param signal the same signal as `context.signal`. We avoid reading that property here, because its getter records that the
+   *   handler is watching for an abort
    */
   join(
     runBatch: RunBatch<unknown>,
@@ -73,8 +73,8 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
       timeLeftMs,
       progress,
       get signal() {
-        // An attempt tracks whether its handler accessed `context.signal`, because such a handler may return early on an abort.
-        // Access every job's signal here, so that using the batch's signal has the same effect.
+        // Reading `context.signal` has a side effect: it tells the job's attempt that the handler may return early on an abort.
+        // The same is true of a handler that reads the batch's signal, so trigger the getter for every job.
         for (const job of jobs) void job.context.signal;
         return stop.signal;
       },

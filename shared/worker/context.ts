@@ -95,9 +95,10 @@ export function createContext(parts: ContextParts): WorkerContext {
 /** The signal that tells a handler to stop. */
 export class HandlerSignal {
   /**
-   * Who has had access to the abort signal. If nobody has, an abort can't have cut the handler short, so a handler that returned
-   * has finished all of its work. `steps` is a separate case because steps stop on an abort even if the handler never reads the
-   * signal.
+   * Which code could have reacted to an abort. This tells us whether a handler that returned may have stopped early.
+   * - `nobody`: nothing has used the signal, so the handler did all of its work.
+   * - `steps`: the handler never read the signal, but it uses steps, which stop on an abort.
+   * - `handler`: the handler has read the signal.
    */
   listener: 'nobody' | 'steps' | 'handler' = 'nobody';
   #controller: AbortController | undefined;
@@ -131,8 +132,8 @@ export class HandlerSignal {
 }
 
 /**
- * Copies a context with different step functions. Avoids a spread, which would call the `signal` getter and count as a read by
- * the handler.
+ * Copies a context, replacing its step functions. A spread would call the `signal` getter, and we would then wrongly assume that
+ * the handler uses its abort signal.
  */
 export function copyContext(context: WorkerContext, steps: Steps<JobContext>): WorkerContext {
   const copy = Object.defineProperties({}, Object.getOwnPropertyDescriptors(context));

@@ -29,8 +29,8 @@ export interface LedgerOptions {
   /** How the worker's slots are managed. Defaults to `own`. */
   readonly mode?: Mode;
   /**
-   * True if claims are long polls that wait for jobs. In that case, we don't use them to measure the round-trip time, and we
-   * don't keep slots free for them.
+   * True if a claim blocks on the server until jobs arrive (long polling). Such claims can take a long time, so we don't use them
+   * to measure latency, and we don't keep concurrency slots free for their jobs.
    */
   readonly longPolls?: boolean;
   /**
@@ -62,8 +62,8 @@ export interface Queue extends QueueState {
   /** The last poll that found jobs ready to start in this queue, if any. */
   polled?: { readonly at: number; readonly isLimited: boolean };
   /**
-   * The number of times this queue has been woken. If a claim returns fewer jobs than requested, we only treat the queue as empty
-   * if this count didn't change while the claim was in flight.
+   * Counts the notifications that this queue may have due jobs. A claim that returns too few jobs normally means that the queue
+   * is empty. But if this count changed during the claim, new jobs may have arrived, so we claim again.
    */
   wakes: number;
   /** The number of handler calls included in the `callMs` average. */
@@ -73,7 +73,7 @@ export interface Queue extends QueueState {
 export interface SentClaim extends Claim<Queue> {
   readonly wakes: number;
   readonly limit: number;
-  /** True if the claim requests more handler calls than there are free slots. */
+  /** True if the claim requests more work than the worker can start right now. */
   readonly isPrefetch: boolean;
 }
 
@@ -84,8 +84,8 @@ export class Ledger {
   readonly #state;
   #claimsUntil: number;
   /**
-   * The `virtualTime` (a weighted count of claims) of the queue that we last claimed from. Idle queues catch up to it when they
-   * wake.
+   * For fair scheduling, each queue has a `virtualTime` that grows by 1/weight per claim. This is the value for the queue that we
+   * last claimed from. When an idle queue gets jobs again, its value is raised to this one.
    */
   #virtualTime = 0;
   #tripsMs: number[] = [];
@@ -118,13 +118,13 @@ export class Ledger {
       queue.polled = { at: this.#clock.now(), isLimited: hints.is_limited };
     }
     queue.wakes += 1;
-    // Clear `hasReturnedSlots`, because it makes `nextClaim` wait until finished jobs have been reported. Otherwise one slow
-    // report would block all queues.
+    // After a claim comes up short, `hasReturnedSlots` holds back further claims until finished jobs have been reported. Clear it
+    // on each wake-up, so that one slow report can't block all queues.
     if (this.#state.mode === 'shared') this.#state.hasReturnedSlots = false;
     if (this.#state.due.includes(queue)) return;
     this.#state.due.push(queue);
-    // Ties between queues go to the lowest virtual time, which grows with each claim. Bring an idle queue's value up to date, or
-    // that queue would win every tie until it had caught up.
+    // `virtualTime` grows with each claim from a queue, and the queue with the lowest value wins a tie. An idle queue falls
+    // behind, so raise its value now. Otherwise it would win every tie until it had caught up.
     queue.virtualTime = Math.max(queue.virtualTime, this.#virtualTime);
     // Discard an idle queue's average run time, because its new jobs may be slower than the previous ones. Otherwise it could
     // prefetch too many jobs and crowd out other queues.
@@ -151,8 +151,8 @@ export class Ledger {
   }
 
   /**
-   * Returns how many slots handler calls may use. The rest are kept free for claims in flight, because a claim may return a job
-   * on its last attempt, and such a job must start immediately.
+   * Returns how many concurrency slots handlers may use right now. A claim in flight may return a job on its last attempt, which
+   * must start immediately. So we keep slots free for those claims.
    */
   countUsableSlots(): number {
     const { slots, inFlight } = this.#state;
@@ -164,7 +164,7 @@ export class Ledger {
    * Replaces a claim's reservation with the jobs that it actually returned.
    *
    * @param claimed undefined if the claim failed
-   * @param toRun the claimed jobs that will run. Jobs that are held back are excluded, because they can't crash the process
+   * @param toRun the claimed jobs that the worker will actually run. Only these count as a risk of crashing the process
    */
   endClaim(
     claim: SentClaim,
@@ -218,8 +218,8 @@ export class Ledger {
   }
 
   /**
-   * Ends a handler call and updates the queue's average run time. If `tookMs` is undefined, the call was released before it got a
-   * slot, so the average is reset.
+   * Ends a handler call, and updates the queue's average run time. `tookMs` is undefined if the jobs were released while still
+   * waiting to start. That resets the average.
    */
   endCall(queue: Queue, tookMs?: number): void {
     queue.calls -= 1;
@@ -241,8 +241,8 @@ export class Ledger {
     if (wasLimiting) this.wake(queue.name);
     if (job.recovered && (recovered[getKind(job)] -= 1) === 0)
       this.#wakeAll(({ mayHaveRecovered }) => mayHaveRecovered);
-    // The report freed a slot under `maxConcurrency`. Wake all queues that recently had due jobs, so that they can compete for
-    // the slot. We may have mistaken them for empty when that limit made their claims return nothing.
+    // This job's slot under `maxConcurrency` is now free. While all slots were taken, claims returned nothing, so we may have
+    // mistaken some queues for empty. Try every queue again that recently had due jobs.
     if (mode === 'shared')
       this.#wakeAll(({ polled }) => polled && polled.at > this.#clock.now() - SEEN_DUE_MS);
     return wasLimiting || mode === 'shared' || unreported > MAX_UNREPORTED;
@@ -266,8 +266,9 @@ export class Ledger {
   }
 
   /**
-   * Reserves capacity for a claim in flight, or frees it again. We don't know what the claim will return, so we assume that it
-   * gets everything it requested. If it accepts jobs that are recovering from a crash, we assume that it gets one of those too.
+   * Reserves capacity for a claim in flight, or frees it if `sign` is -1. We don't know yet what the claim will return, so we
+   * assume that it gets every job it requested. If the claim may return jobs that have crashed before, we also count one such
+   * job.
    */
   #reserve({ queue, calls, recovered }: Claim<Queue>, sign: 1 | -1): void {
     queue.calls += sign * calls;

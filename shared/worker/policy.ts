@@ -9,9 +9,9 @@
  * - Prefetch. With fast jobs, slots would spend most of their time waiting for claims. So the worker also claims jobs that it
  *   expects to start within about 25 ms plus three round trips. A prefetch never takes a job that wouldn't be retried after a
  *   crash (see `migrations/routines/leases/prefetch.sql`).
- * - Crash isolation. A job is *recovered* if one of its leases has expired. It may have caused that crash, and another crash
- *   would cost every job in the process an attempt. So a recovered job on its last attempt never shares a process with another
- *   recovered job.
+ * - Crash isolation. A job is *recovered* if one of its leases has expired. It may have crashed its worker, and may do so again,
+ *   which would cost every job in the process an attempt. So a recovered job that has only one attempt left never shares a
+ *   process with another recovered job.
  *
  * These rules only allocate slots within one process. Per-queue and per-key limits that apply across processes are enforced in
  * `leasehold.claim_as_app`.
@@ -68,8 +68,8 @@ export interface QueueState {
   /** The kind of jobs that the queue's last claim returned. Prefetching assumes that the next jobs will be similar. */
   lastJobs: 'plain' | 'children' | 'last_attempts';
   /**
-   * True if the last claim excluded recovered jobs (jobs that have had a lease expire), so some may be due even though the queue
-   * looked empty.
+   * True if the last claim was told to skip jobs that have had a lease expire. Some of them may still be due, even though the
+   * queue looked empty.
    */
   mayHaveRecovered: boolean;
 }
@@ -108,8 +108,9 @@ export function nextClaim<Queue extends QueueState>(
   const { mode, inFlight, unreported, recovered } = state;
   if (inFlight.length >= (mode === 'shared' ? 1 : MAX_CLAIMS_IN_FLIGHT)) return undefined;
   if (unreported > MAX_UNREPORTED) return undefined;
-  // The last claim may have hit `maxConcurrency`, and a pending report is about to free a slot. Wait for that report, because
-  // otherwise another queue would take the slot out of turn.
+  // The last claim got fewer jobs than it requested, possibly because `maxConcurrency` was reached. A slot will open up once a
+  // finished job's report is stored, so wait for that. If we moved on to the next queue now, it could take the slot that the
+  // previous queue should get.
   if (mode === 'shared' && state.hasReturnedSlots && unreported > 0) return undefined;
 
   const candidates = state.due.filter((queue) => mayClaimFrom(queue, state));
@@ -120,8 +121,9 @@ export function nextClaim<Queue extends QueueState>(
   const { batchSize = MAX_CLAIM_BATCH, jobsPerCall } = queue.jobs;
   const share = countShare(queue, candidates, state);
   const prefetch = countPrefetch(queue, state);
-  // Split the prefetch allowance across concurrent claims. If one claim reserved all of it, we could only claim from one queue
-  // per round trip, even if the queues were nearly empty.
+  // Limit this claim's size to leave room for concurrent claims on other queues. A claim reserves capacity for every job that it
+  // requests, even if its queue turns out to be nearly empty. If it reserved everything, we could serve only one queue per round
+  // trip.
   const claims = Math.min(candidates.length, MAX_CLAIMS_IN_FLIGHT);
   const calls = Math.min(
     share + prefetch,
@@ -130,8 +132,8 @@ export function nextClaim<Queue extends QueueState>(
     jobsPerCall === undefined ? batchSize : 1,
     state.callsLeft,
   );
-  // If this queue already has a claim in flight, wait until we can request a larger batch. But don't wait if the last claim ran
-  // out of jobs, because the slots reserved for it have already been idle for a round trip.
+  // If this queue already has a claim in flight, hold off until we can request a large batch. The exception is when the last
+  // claim got fewer jobs than it requested. Its unused slots have already been idle for a round trip, so fill them now.
   const canWait = !state.hasReturnedSlots && inFlight.some((claim) => claim.queue === queue);
   if (calls < (canWait ? Math.min(MIN_SECOND_CLAIM, batchSize) : 1)) return undefined;
   return {
@@ -149,8 +151,9 @@ function mayClaimFrom(
 ): boolean {
   if (calls >= slots) return false;
   if (timeLeftMs <= (jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS) return false;
-  // Only one claim at a time may take every kind of crashed job (`recovered: 'any'`). If this queue may have such jobs, wait
-  // until that claim returns, so that this queue can go next. Otherwise a busy queue could starve those jobs forever.
+  // A job that has crashed before and is on its last attempt can only be claimed with `recovered: 'any'`. Only one claim in
+  // flight can use that value. If this queue may have crashed jobs, wait until it can use `'any'` itself. Otherwise a busy queue
+  // could monopolize `'any'`, and those jobs would never run.
   return !(mayHaveRecovered && inFlight.some(({ recovered }) => recovered === 'any'));
 }
 
@@ -161,8 +164,8 @@ function goesFirst(one: QueueState, other: QueueState): boolean {
 }
 
 /**
- * Returns the queue's share of the free slots. The result is negative while prefetched calls are waiting, which reduces further
- * prefetching.
+ * Returns the queue's share of the free slots. If the worker has already claimed more work than it has slots for, returns the
+ * excess as a negative number, so that the next claim is smaller.
  */
 function countShare(queue: QueueState, candidates: readonly QueueState[], state: State): number {
   const free = state.slots - state.calls - (state.mode === 'shared' ? state.unreported : 0);
@@ -176,10 +179,11 @@ function countPrefetch(
   { mode, due, slots, tripMs }: State,
 ): number {
   if (mode === 'shared' || callMs === undefined || jobs.batchSize === 1) return 0;
-  // Don't prefetch child jobs, because each would need an extra heartbeat to check for cancellation, which costs more than
+  // Don't prefetch in these cases:
+  // - The queue is running child jobs. A prefetched child needs an extra heartbeat to check for a cancel, which costs more than
   // prefetching saves.
-  // Also don't prefetch while any queue has jobs on their last attempt. Those jobs are only claimed when a slot is free, and
-  // prefetching would keep every slot busy.
+  // - Any queue has jobs on their last attempt. They can only be claimed when a slot is free, and prefetching would keep every
+  // slot busy.
   if (lastJobs === 'children' || due.some((other) => other.lastJobs === 'last_attempts')) return 0;
   const aheadMs = Math.min(PREFETCH_MS.least + PREFETCH_TRIPS * tripMs, PREFETCH_MS.most);
   // Estimate how many calls will finish within `aheadMs`, not counting those that are already running.

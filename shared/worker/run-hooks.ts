@@ -59,13 +59,13 @@ interface HooksInput {
 /** A handle on an attempt's running hooks. Its methods never reject. */
 export interface OpenHooks {
   /**
-   * Passes the handler's result to the hooks that are awaiting `next`. Returns the result to report, once all hooks have finished
-   * or one of them calls `willRetry`.
+   * Passes the handler's result to the middleware hooks that are awaiting `next`. Resolves with the attempt's final result once
+   * all hooks have finished, or as soon as one calls `willRetry`.
    */
   close(ended: Ended): Promise<Ended>;
   /**
-   * Prevents hooks from changing the result any further. If a `next` call has already resolved, returns a promise that resolves
-   * when all hooks have finished.
+   * Makes the attempt's result final, so that hooks can no longer change it. If a hook has already received the result from
+   * `next`, returns a promise that resolves when all hooks have finished.
    */
   seal(): Promise<unknown> | undefined;
 }
@@ -95,8 +95,8 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
     willRetry: async () => {
       if (seen === undefined)
         throw new LeaseholdError('config_invalid', 'Call ctx.willRetry() after next() has ended.');
-      // Report the attempt's outcome now, without waiting for the hooks to finish. `willRetry` needs the database's response to
-      // the report, so waiting for this hook would deadlock.
+      // Send the attempt's outcome to the database now, because its response tells us whether the job will be retried. We
+      // normally wait for the hooks to finish first, but this hook is waiting for us, so that would deadlock.
       isSealed = true;
       conclude(seen);
       return await input.willRetry();
@@ -127,7 +127,10 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
         return own;
       }
       if (thrown === before.thrown) return before;
-      // A hook may replace a failed attempt's error, unless this worker declined the job so that another deployment can run it.
+      // If the attempt had already failed, the hook's error replaces the original error, unless:
+      // - this worker declined the job, so that another deployment can run it
+      // - the result is already final
+      // - the original error came from a step
       if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed && !before.step)
         return own;
       const advice = before.step && { advice: "To replace a step's error, use mapError." };
@@ -142,8 +145,8 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
   return {
     close: async (ended) => {
       const { result, thrown } = ended;
-      // Create an error for `next` to reject with if the attempt failed without throwing, as with a timeout or an invalid
-      // payload.
+      // An attempt can fail without throwing, as with a timeout or an invalid payload. `next` still has to reject, so create an
+      // error for it.
       const isOurs = isFailed(result) && thrown === undefined;
       decide(isOurs ? { result, thrown: toError(result.error) } : ended);
       return hasBegun ? await counting : ended;

@@ -65,8 +65,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   let { launchId } = options;
   let forSuccess = sql;
   const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
-  // Don't batch writes in a serverless function. It runs too few jobs to benefit, and a batched write has to be retried while its
-  // job is locked, which would use up the host's subrequest limit.
+  // Don't batch writes in a serverless function, which runs too few jobs to benefit. Batching could also use up the host's
+  // subrequest limit, because a batched write is resent for as long as its job's row is locked.
   const writes = { sql, timer: deps.timer, owner, isBatched: invocationId === undefined };
   const heartbeat = writeTogether<Heartbeat>('heartbeat', writes);
   const append = writeTogether<OutputStored>('append_output', {
@@ -76,8 +76,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   return {
     owner,
     claim: async (request) => {
-      // All jobs in an invocation or a `runBatch` call should occupy a single concurrency slot. Give them the same `worker_id`,
-      // so that the database counts them as one.
+      // Jobs that run in the same serverless invocation or `runBatch` call count as one toward the concurrency limit. The
+      // database recognizes them by their shared `worker_id`.
       const isBatch = deps.handlers.getQueue(request.queue)?.jobsPerCall !== undefined;
       const worker_id = invocationId ?? (isBatch ? request.claim_id : undefined);
       const { maxConcurrency } = deps.config;
@@ -86,8 +86,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         request.queue !== ALERT_TYPE && {
           max_concurrency: maxConcurrency,
           served: deps.handlers.queues,
-          // If this worker was started by an enqueue rather than by the dispatcher, it may only take a slot that no other queue
-          // needs. Otherwise a busy queue would take every free slot before the dispatcher's next poll.
+          // A serverless worker that was started directly by an enqueue may only use concurrency that no other queue needs.
+          // Otherwise a busy queue would grab all free capacity before the dispatcher could divide it among the queues.
           spare_only: invocationId !== undefined && launchId === undefined,
         };
       const args = { ...request, ...slots, owner, environment, worker_id, launch_id: launchId };
@@ -138,15 +138,15 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       },
       callLimits: async (routine, requests) => {
         const rows = (await callSql(sql, routine, { owner, requests }).catch((error: unknown) => {
-          // The call may have committed and made jobs due, even though we got an error. Repeating it wouldn't tell us about those
-          // jobs, so wake the dispatcher to find them.
+          // Despite the error, the call may have committed and unblocked jobs that were waiting for a limit. A retry wouldn't
+          // report those jobs again, so wake the dispatcher to find them.
           wake({ dispatch: true });
           throw error;
         })) as unknown as (Acquired & { wake: { at?: string; queues?: string[] } | null })[];
         const { at, queues } = rows.at(-1)?.wake ?? {};
         changed();
-        // In a serverless function, don't start workers for the unblocked queues. The dispatcher does that, so each job would get
-        // two workers.
+        // Only a long-running process starts workers for the unblocked queues here. On a serverless host the dispatcher starts
+        // them, so doing it here too would start two workers per job.
         if (at ?? queues)
           wake({ runAt: at ? [new Date(at)] : [], queues: (!invocationId && queues) || [] });
         return rows;
@@ -191,8 +191,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
             ...(relay && { relay }),
           });
         }
-        // Wake the dispatcher, because cancelling the losing branches' children may have added `onCancel` jobs or unblocked
-        // ordering keys.
+        // Ending a race cancels any child jobs that the losing branches started. That may add `onCancel` jobs or unblock ordering
+        // keys, so wake the dispatcher.
         if (
           write.routine === 'end_race' &&
           write.losers.some(({ kind }) => ['spawn', 'join', 'loop'].includes(kind))
@@ -205,8 +205,9 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
 }
 
 /**
- * Returns true if `jobs` is a single child that is due now and runs in this deployment, so that we can start a worker for it
- * without the dispatcher. If a limit blocks the child, that worker wakes the dispatcher.
+ * Returns true if we can start a worker for a new child job directly, without the dispatcher. There must be exactly one child,
+ * and it must be due now and handled by this deployment. If a limit turns out to block the child, its worker wakes the
+ * dispatcher.
  */
 function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): boolean {
   return (
@@ -218,7 +219,7 @@ function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): b
 }
 
 /**
- * Extends the query that reports a job's outcome, so that it also checks whether another job is waiting for the freed slot. This
+ * Extends the query that stores a job's outcome, so that it also checks whether another job is waiting to run in its place. This
  * saves a round trip.
  */
 function withMoreDue(sql: Sql, served: readonly string[]): Sql {

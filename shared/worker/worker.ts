@@ -104,7 +104,10 @@ export class Worker {
    * collection.
    */
   readonly #attempts: Attempt[] = [];
-  /** One callback for each job that `#holdBack` is holding. Calling it ends that job's wait. */
+  /**
+   * Callbacks that end the waits in `#holdBack`, where a newly claimed job waits for its previous attempt's handler to stop.
+   * There is one per job.
+   */
   readonly #heldBack = new Set<() => void>();
   /** Prefetched calls that are waiting for a slot. */
   #waiting: HandlerCall[] = [];
@@ -208,15 +211,16 @@ export class Worker {
       limit,
       lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline === undefined ? undefined : leaseAtMost(clock.now(), deadline),
-      // By default, `claim` only returns as many jobs as could run one after another within the lease. We run them concurrently,
-      // so pass the lowest allowed estimate to get more jobs.
+      // `claim` assumes that jobs run one after another, and returns only as many as would finish within the lease. We run jobs
+      // concurrently, so we pass the shortest allowed time per job to get more of them.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
-      // An explicit `prefetch: false` makes the claim check whether the queue still has jobs on their last attempt. `undefined`
-      // skips that check.
+      // Prefetching is paused while the queue has jobs on their last attempt. Passing `false` rather than `undefined` asks the
+      // claim whether any are left, so that we know when to resume.
       prefetch: isPrefetch || (queue.lastJobs === 'last_attempts' ? false : undefined),
     };
-    // The store reports `sentAt` on the wall clock. Read the difference now, because that clock may be set back during the claim.
+    // We need `aheadMs` to convert the store's `sentAt` from wall-clock time to our own clock. Read it before the claim, because
+    // the wall clock may be set back while we wait.
     const { aheadMs } = clock;
     const claimed = await store.claim(request, stopping).catch((error: unknown): undefined => {
       onClaimError(error, queue.name);
@@ -254,8 +258,8 @@ export class Worker {
   /** Starts the claimed calls, and queues those that have no slot yet. */
   #accept(calls: HandlerCall[], isPrefetch: boolean): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
-    // Never let a job on its last attempt wait for a slot. A crash costs every claimed job an attempt, so the job could die
-    // without running. Start it now, or release it if no slot is free. A slot can only be missing after a long poll, or if a
+    // If a job is on its last attempt, start it now, or release it if no slot is free. It must not wait here, because a crash
+    // would use up that attempt before the job had even run. A slot is normally free, except after a long poll, or if a
     // `runBatch` claim splits into several calls.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
@@ -266,7 +270,8 @@ export class Worker {
     if (isPrefetch) this.#waiting.push(...others);
     else this.#waiting.unshift(...others);
     this.#fillSlots();
-    // This only affects calls that are still waiting, because `#start` has already read the flag for calls that got a slot.
+    // Flag the calls that have to wait for a slot. This also flags the calls that just started, which is harmless because
+    // `#start` has already read their flag.
     for (const call of others) call.hasWaited = true;
     if (this.#waiting.length > 0 && this.#cancelWait === undefined) this.#watchWaiting(MAX_WAIT_MS);
   }
@@ -339,8 +344,8 @@ export class Worker {
     this.#running += 1;
     return (stillRunning, hasLease) => {
       this.#ledger.beginReport();
-      // A serverless invocation stops claiming once it holds no lease. The dispatcher counts running invocations by their leases,
-      // so it may already have started another one in our place.
+      // The dispatcher counts running serverless invocations by their leases. If we have lost our lease, it may already have
+      // started a replacement invocation, so this one stops claiming.
       if (!hasLease) this.#ledger.stopClaiming();
       runaway ??= stillRunning;
       unhandled -= 1;
@@ -372,7 +377,7 @@ export class Worker {
     if (waited.kind === 'timeout' && job) createJobLog(log, job).error('handler_abandoned');
   }
 
-  /** Frees a call's slot. If this returns a promise, the call's report must wait for it. */
+  /** Frees the slot that a handler call was using. If this returns a promise, await it before reporting the job's outcome. */
   #free(queue: Queue, startedAt: number): Promise<unknown> | undefined {
     this.#ledger.endCall(queue, this.#deps.clock.now() - startedAt);
     this.#running -= 1;
@@ -437,8 +442,10 @@ function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number)
 }
 
 /**
- * Adjusts how many jobs the next `runBatch` claim requests. A claim only reserves one slot, so its jobs should fit in one handler
- * call. If the last claim's jobs did, we double the number. Otherwise we lower it to the size of the largest call.
+ * Adjusts how many jobs to claim next for a `runBatch` queue. The goal is one handler call per claim, because a claim reserves
+ * only one slot.
+ * - If the last claim's jobs fit in one call, request twice as many.
+ * - If they were split across several calls, request only as many as the largest call got.
  */
 function adaptJobsPerCall(queue: QueueJobs, calls: readonly HandlerCall[]): void {
   if (queue.jobsPerCall === undefined) return;

@@ -2,8 +2,8 @@
  * Finishes an attempt and reports its `HandlerResult`. The handler's work is already done, so nothing in this file may let the
  * lease expire or turn a success into a retry. There are three stages:
  *
- * 1. The `ctx.defer` callbacks run, middleware finishes, buffered output is stored, and the worker frees the slot. The report
- *    waits for all of this. It only waits briefly if the time limit is reached, heartbeats are failing or the worker is shutting
+ * 1. The `ctx.defer` callbacks run, middleware finishes, buffered output is stored, and the worker frees the slot. Normally, all
+ *    of this finishes before stage 2. The wait is cut short if time runs out, heartbeats are failing or the worker is shutting
  *    down.
  * 2. The report is sent, and retried until the database has stored it (`report.ts`).
  * 3. `onError` and any middleware that called `willRetry` are told whether the job will run again.
@@ -37,7 +37,7 @@ interface Handled extends Ended, Pick<ReportInput, 'steps' | 'minDelayMs'> {
   readonly runMs: number;
   /** Set if the attempt failed because the worker stopped it. */
   readonly stopError: Error | undefined;
-  /** How much longer the report may be delayed after `hurry` is called. */
+  /** Once time is running out (see `hurry`), how long to wait for each cleanup stage before reporting the job's result. */
   readonly graceMs: number;
   readonly deferred: (() => unknown)[] | undefined;
   readonly hooks: OpenHooks | undefined;
@@ -68,7 +68,8 @@ export class WrapUp {
   async run(handled: Handled): Promise<ReportResult> {
     const { clock, timer, log, job, lease, store, complete, getUntil, stopping } = this.#input;
     const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
-    // If we aborted the handler and it hung or returned instead of throwing, pass the abort reason to `onError`.
+    // A handler that we aborted may hang or return instead of throwing. There is then no error for `onError`, so give it the
+    // abort reason.
     if (this.#tracking === undefined && handled.stopError) this.track(handled.stopError);
     if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
     const hooksEndAt = hooks && this.#getGraceEnd();
@@ -78,8 +79,8 @@ export class WrapUp {
       await this.#delayReport(finishing, graceMs);
     }
     const hooksDone = hooks?.seal();
-    // If the workflow paused because the worker is shutting down, report a release instead. A pause costs an attempt if no step
-    // has finished, but a release never does.
+    // If the workflow stopped between steps because the worker is shutting down, report the job as released rather than paused. A
+    // pause would use up an attempt if no step has finished. A release never does.
     const final = result.kind === 'paused' && stopping.aborted ? SHUTTING_DOWN : result;
     const leaving = handled.leave(keepsLease(final));
     await (leaving && this.#delayReport(leaving, graceMs));
@@ -120,7 +121,9 @@ export class WrapUp {
     }
   }
 
-  /** Signals that time is running out. From then on, each cleanup stage may delay the job's report by at most `graceMs`. */
+  /**
+   * Call this when time is running out. Reporting the job's result then waits at most `graceMs` for each remaining cleanup stage.
+   */
   hurry(): void {
     this.#isHurried = true;
     this.#onHurry?.();
@@ -133,7 +136,10 @@ export class WrapUp {
     );
   }
 
-  /** Passes an error to the app's `onError` after the report, preserving the caller's async context. */
+  /**
+   * Arranges for the app's `onError` to receive this error once the attempt's result has been reported. `onError` runs in the
+   * caller's async context.
+   */
   track(error: unknown): void {
     const { onError, job, log } = this.#input;
     if (onError === undefined || !isFailure(error)) return;
@@ -201,7 +207,9 @@ function runsAgain({ outcome }: ReportResult, hasAttempts: boolean): boolean {
 
 const ENDS = new Set<ReportResult['outcome']>(['succeeded', 'cancelled', 'dead', 'escalated']);
 
-/** Returns false for errors that are only used for control flow, such as when a job waits, asks a person or never starts. */
+/**
+ * Returns true if the error is a real failure. Some errors only signal that the job is waiting, needs a person or never started.
+ */
 function isFailure(error: unknown): boolean {
   return !(
     isKind(error, Snooze) ||

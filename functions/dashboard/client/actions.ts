@@ -135,8 +135,8 @@ export function theJobs(count: number): string {
 }
 
 /**
- * Whether the job can be retried. Questions are excluded because they need an answer instead. So is a job that a person has
- * leased, because it is up to that person to send it back.
+ * Whether the job can be retried. A question can't be, because it needs an answer instead. Neither can a job that a person has
+ * claimed, because that person decides when to return it to the queue.
  */
 export function canRetry({ state, escalated, lease }: JobSummary): boolean {
   return (

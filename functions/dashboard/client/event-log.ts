@@ -38,8 +38,9 @@ export function withNews(
   const all = inOrder(list.events, events);
   if (all.length <= most) return { events: all, older: list.older };
   const gone = places(all.slice(most)).at(-1) ?? '';
-  // The server sorts the log by transaction, but this list is sorted by time. Pick a cursor that comes after every dropped event
-  // in the server's order, so that they can all be loaded again.
+  // We are about to drop the oldest events, and need a cursor to load them again. The oldest remaining event's cursor may not
+  // work, because we sort by time and the server sorts by transaction. So pick a cursor that the server sorts after every dropped
+  // event.
   const older = places(all.slice(0, most)).find((place) => byPlace(gone, place) < 0);
   return older === undefined
     ? { events: all, older: list.older }

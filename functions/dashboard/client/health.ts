@@ -38,8 +38,8 @@ export function hasFinishedLately(queue: QueueOverview, hour: Stats, nowMs: numb
 }
 
 /**
- * Whether the queue's wait reason could change without any event, in which case the dashboard has to poll. Always false for an
- * idle queue, so that the database can sleep.
+ * Returns true if the dashboard has to poll this queue. A queue with running or due jobs can get stuck without producing an
+ * event, so the event stream isn't enough. Idle queues are never polled, so that the database can sleep.
  */
 export function mayStall(queue: QueueOverview, nowMs: number): boolean {
   const { wait_reason: reason, next_due_at } = queue;

@@ -57,9 +57,10 @@ export function compare(left: string, right: string): number {
 }
 
 /**
- * Caches the job states and event ids that the stream has sent. Keeping each job's latest state prevents a slow list response
- * from reverting a newer change. The ids are used to deduplicate events, because the stream may send an event early and then
- * again once its position in the log is final.
+ * Remembers what the event stream has sent:
+ * - Each job's latest state, so that a slow list response can't overwrite a newer change.
+ * - Event ids, for deduplication. The stream may send an event twice: once early, and again when its position in the log is
+ * final.
  *
  * @param capacity the maximum number of events to keep, and likewise of jobs. The oldest entries are evicted first.
  */
@@ -84,8 +85,8 @@ export function changeMemory(capacity = 5000) {
       return fresh;
     },
     /**
-     * Returns the latest state of every job that has changed since `mark()` returned `from`. A request sent at that time may
-     * return stale versions of these jobs.
+     * Returns the latest state of every job that changed while a request was in flight, because the response may be out of date
+     * for those jobs. `from` is the value of `mark()` when the request was sent.
      */
     changedSince: (from: number) =>
       [...jobs.values()].filter((changed) => changed.mark > from).map(({ job }) => job),

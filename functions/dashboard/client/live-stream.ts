@@ -2,11 +2,12 @@
  * Shares one event stream among all of a browser's tabs. Over HTTP/1.1, a browser allows only six connections per host, and the
  * app that hosts the dashboard needs some of them too.
  *
- * The most recently opened or shown tab is the leader. It follows the log and broadcasts every message to the other visible tabs.
- * A new leader picks a higher rank than the previous leader, which makes that tab step down. If the leader is hidden, is closed
- * or goes silent, another visible tab takes over. A hidden tab ignores broadcasts, and resumes from its last cursor when it is
- * shown again. If a new leader starts from a different cursor than a tab has reached, that tab reloads its data. We don't use Web
- * Locks, because they aren't available on pages served over plain HTTP.
+ * One tab, the leader, reads the event stream and broadcasts every message to the other visible tabs.
+ * - A tab becomes the leader when it is opened or shown. It announces a higher `rank`, which makes the old leader step down.
+ * - If the leader is hidden, is closed or goes silent, another visible tab takes over.
+ * - A hidden tab ignores broadcasts, and resumes from its last cursor when it is shown again.
+ * - If a tab's cursor doesn't match the new leader's, the tab reloads its data.
+ * We don't use Web Locks, because they aren't available on pages served over plain HTTP.
  *
  * On some platforms, the server has to poll the database while a stream is open. On those platforms, the leader pauses the stream
  * after a period with no changes or user activity. The next tab that the user interacts with takes over.

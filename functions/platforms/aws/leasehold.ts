@@ -112,8 +112,8 @@ export function leasehold<const List extends readonly Job[]>(
   const { path = '/leasehold' } = options;
   const background = new Set<Promise<unknown>>();
   /**
-   * The invocation in progress (a container runs only one at a time). Undefined while the container is running one of the app's
-   * own Lambda handlers, which only adds jobs.
+   * The current invocation of a Leasehold handler. A container runs only one invocation at a time. Undefined if Lambda invoked a
+   * handler that the app wrote itself, which only uses Leasehold to add jobs.
    */
   let current: HandlerRun | undefined;
   let hasTime = false;
@@ -278,7 +278,10 @@ export function leasehold<const List extends readonly Job[]>(
   return { ...core.jobs, api, work: api, stream };
 }
 
-/** A function that only adds jobs must not invoke itself as the worker, because its handler would add the same jobs again. */
+/**
+ * Rejects a request to start a worker, because no worker function is configured. We can't fall back to invoking the current
+ * function. Its handler only adds jobs, so it would add the same jobs again instead of running them.
+ */
 function refuseToInvokeSelf(): Promise<never> {
   const message =
     'is not set, so new jobs wait for the next scheduled tick. Set it to the name of the function that runs jobs';

@@ -33,8 +33,8 @@ const COALESCE_MS = 250;
 /** The maximum number of concurrent invoke requests. Stays below the AWS client's limit of 50 sockets. */
 const INVOKES_AT_ONCE = 25;
 /**
- * The share of the account's concurrency quota that workers may use. Dispatchers come on top of this: one that keeps polling, and
- * any others that exit quickly.
+ * The share of the account's concurrency quota that workers may use. It doesn't include dispatchers, which need little, because
+ * only one keeps polling and the others exit quickly.
  */
 const WORKERS_SHARE = 0.4;
 
@@ -102,13 +102,17 @@ export function createLaunchers(
 ): (event?: WorkEvent) => Launcher {
   /** The fire time of the last schedule that this container created. */
   let scheduledAt = 0;
-  /** This container's latest request to invoke a dispatcher (`sent`), and the earliest time that this dispatcher will poll. */
+  /**
+   * The dispatcher that this container invoked most recently. `sent` is the invoke request, and `pollsAt` is the earliest time
+   * that the dispatcher will poll.
+   */
   let invoked = { pollsAt: 0, sent: Promise.resolve() };
 
   return (event) => {
     const next = (event?.depth ?? 0) + 1;
     const room = allowsLoops ? Infinity : MAX_DEPTH - next;
-    // Clear the cached time in a dispatcher invocation, so that it always calls Scheduler and recreates any lost schedule.
+    // If this invocation is a dispatcher, forget which schedule we last created. The dispatcher then always calls EventBridge
+    // Scheduler, which recreates the schedule if it was lost.
     if (event?.leasehold === 'wake' || event?.leasehold === 'tick') scheduledAt = 0;
 
     const invoke = async (fields: object): Promise<void> => {
@@ -149,9 +153,9 @@ export function createLaunchers(
     return {
       leaderWaitMs: LEADER_WAIT_MS,
       sweepMs: config.safetySweepMs,
-      // Lambda limits how deeply invocations can invoke each other. So a finishing worker may invoke a dispatcher only if two
-      // more levels are allowed, for the dispatcher and its workers. Divide the quota by three, because each finishing worker may
-      // briefly need three invocations: its own, a dispatcher and the next worker.
+      // With up to this many workers, the dispatcher can exit and let a finishing worker invoke it again. Each worker may then
+      // briefly need three invocations from the quota: its own, a dispatcher and the next worker. Use 0 if those two extra calls
+      // would exceed Lambda's limit on chained invocations.
       maxWakingWorkers: room < 2 || !config.timedWakes ? 0 : quota / 3,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());

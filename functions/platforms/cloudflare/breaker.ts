@@ -1,8 +1,8 @@
 /**
- * A circuit breaker that conserves subrequests during a database outage. On Cloudflare's free plan, five jobs share 50
- * subrequests. Their reports, checkpoints and heartbeats are retried until the lease expires, which would exhaust that budget
- * within seconds. Once the database recovered, the jobs couldn't report their outcomes, so finished jobs would run again. So
- * after a failure, the breaker lets only one of the task's statements through per backoff interval.
+ * A circuit breaker that conserves subrequests during a database outage.
+ * On Cloudflare's free plan, five jobs share 50 subrequests. Retrying their writes during an outage would use all 50 within
+ * seconds. The jobs then couldn't report their outcomes when the database came back, so finished jobs would run again.
+ * After a failure, the breaker therefore lets only one statement through per backoff interval, across all of these jobs.
  */
 import type { CircuitBreaker, Sql, WaitPorts } from '../../../shared/lib/ports.ts';
 

@@ -27,9 +27,9 @@ import type { Isolate, MountedApp, SelfProps, UserRequest, Workers } from './pla
 const OWN_CHECK_MS = 1000;
 const APP_CHECK_MS = 60_000;
 /**
- * The hourly cron trigger from the setup guide. We write the hours as `0-23` rather than `*` so that we can tell our trigger from
- * the app's, since Cloudflare reports the expression exactly as written. Our trigger isn't forwarded to the app, because many
- * `scheduled` handlers don't check which trigger fired.
+ * The hourly cron trigger from the setup guide. The unusual `0-23` instead of `*` lets us recognize it, because Cloudflare passes
+ * us the expression exactly as written. We don't forward this trigger to the app's `scheduled` handler, which might mistake it
+ * for one of its own.
  */
 const OWN_CRON = '7 0-23 * * *';
 
@@ -101,16 +101,16 @@ export function leasehold<const List extends readonly Job[]>(
       const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
       const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
       const running = runTask({ ...deps, sql }, call.task);
-      // This call comes from a Durable Object, and is cut off when a deploy restarts that object. `waitUntil` gives a short job
-      // time to finish anyway.
+      // Our caller is a Durable Object. If a deploy restarts that object, Cloudflare cancels this call. `waitUntil` keeps us
+      // running long enough for a short job to finish.
       deps.platform.waitUntil(running);
       await running;
     },
     onRequest: async (isOwn, waitUntil) => {
       if (webClock.now() >= checkedAt + (isOwn ? OWN_CHECK_MS : APP_CHECK_MS))
         waitUntil(checkTimer());
-      // Initialize before the app's handler runs. In development, this points Neon's driver at the local database, which the
-      // app's first query needs too. Ignore errors, because `checkTimer` logs them.
+      // Initialize Leasehold before the app handles the request. In development, this points Neon's driver at the local database,
+      // and the app's own queries rely on that too. Ignore errors, because `checkTimer` logs them.
       if (cached === undefined) await loadIsolate().catch(() => undefined);
     },
     onCron: async () => {
@@ -119,8 +119,8 @@ export function leasehold<const List extends readonly Job[]>(
       await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
     },
   };
-  // In a Worker, keep a separate app registry per bundle. A framework's bundle may contain its own copies of the apps, but only
-  // the copies in the main file's bundle run jobs.
+  // A Worker may create each app twice: in the framework's bundle, and in the main file's bundle. Only the main file's copy runs
+  // jobs, so each bundle keeps a separate list of apps.
   const key = isInNode() ? 'cloudflare' : mounted;
   const isTest = isInNode() && globals['process']?.env['NODE_ENV'] === 'test';
   const apps = joinApps(options, { key, routesBy: ['name', 'path'], isTest }, own);

@@ -57,7 +57,8 @@ const CALLS_PER_RUNNER = 5;
  */
 const STEPS = { free: 10, paid: 2000 };
 /**
- * The pool sizes for picking a random runner. Each time the chosen runner is busy, we pick again from a pool four times as large.
+ * How many runners (Durable Objects that run tasks) to choose from on each try. We first pick one of 16 at random. If it is busy,
+ * we pick one of 64, and so on.
  */
 const RUNNERS = [16, 64, 256, 1024, 4096, 16_384, 65_536];
 /** A fixed `Retry-After`, because Cloudflare's rate limiting binding doesn't report when its one-minute window resets. */
@@ -162,8 +163,8 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
     await getObject(isolate, TIMER).wakeAt(time, keep);
   const isMuted = (): boolean => clock.now() < isolate.mutedUntil;
   const notify = async (): Promise<void> => {
-    // If the feed has no viewers, we stop notifying it for `MUTE_MS`. Count from before the call, so that notifications have
-    // resumed by the time the feed relies on them again.
+    // If the live feed has no viewers, we stop notifying it for `MUTE_MS`. The feed tracks the same period, and polls during it
+    // if a viewer connects. Start our period before the call, so that we resume notifying before the feed stops polling.
     const until = clock.now() + MUTE_MS;
     if (!isMuted() && !(await getObject(isolate, FEED).changed())) isolate.mutedUntil = until;
   };
@@ -223,8 +224,9 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
 }
 
 /**
- * Hands tasks to an idle runner, found by trying runners at random. We don't need to track which ones are idle, because a busy
- * runner declines immediately. A quiet app reuses the same few objects, while a burst reaches many more within a few calls.
+ * Hands tasks to an idle runner, which is a Durable Object that keeps them running. We try runners at random instead of tracking
+ * which are idle, because a busy runner declines immediately. Each try picks from a larger pool, so a quiet app reuses a few
+ * runners and a burst quickly spreads over many.
  */
 async function startRunner(isolate: Isolate, tasks: readonly Task[]): Promise<void> {
   let failure: unknown = new Error('All runners are busy.');

@@ -111,7 +111,10 @@ export function createBatchedEventFeed(options: BatchedEventFeedOptions): EventF
 export interface Batch<Value> {
   /** The values that are waiting to be sent, merged into one. */
   waiting?: Value | undefined;
-  /** When the last batch was sent. Undefined if no request is currently acting as the sender. */
+  /**
+   * When the last batch was sent. One request at a time sends batches on behalf of the others, and this is undefined if no
+   * request is doing so.
+   */
   sentAt?: number | undefined;
 }
 
@@ -121,7 +124,10 @@ interface SendBatchedOptions<Value> {
   readonly batch: Batch<Value>;
   /** The pause between calls to `send`. */
   readonly pauseMs: number;
-  /** If the sending request has been silent for this long, we assume that it was terminated, and the next request takes over. */
+  /**
+   * One request sends batches on behalf of the others. If it sends nothing for this long, we assume that it was terminated, and
+   * the next request takes over.
+   */
   readonly cutOffMs: number;
   readonly combine: (one: Value, other: Value) => Value;
   readonly send: (value: Value) => Promise<unknown>;
@@ -147,7 +153,8 @@ export async function sendBatched<Value>(
       const next = batch.waiting;
       if (next === undefined) break;
       batch.waiting = undefined;
-      // Clear `sentAt` in the last round, so that later requests send their own values instead of leaving them for this loop.
+      // While `sentAt` is set, other requests leave their values for this loop to send. Clear it in the last round, because the
+      // loop won't pick up any more values.
       batch.sentAt = round < MAX_WAKE_BATCHES ? clock.now() : undefined;
       await send(next).catch((error: unknown) => {
         keep(next);

@@ -43,8 +43,8 @@ const TIMER_RETRY_MS = 15_000;
  */
 const WATCH_READS = 40;
 /**
- * Isolates pause their change notifications when the feed has no viewers. If a viewer connects during that pause, the feed polls
- * for changes at this interval.
+ * How often the live feed polls while it can't rely on change notifications. The Worker's isolates pause those when nobody is
+ * watching, so a new viewer needs polling until the pause ends.
  */
 const MUTED_POLL_MS = 500;
 
@@ -93,8 +93,8 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
     const own = apps?.byName(this.#app, createJsonLogger());
     // This object's app was renamed or removed. Hand over to the remaining apps' timers, and don't set another alarm.
     if (apps && !own) return void (await runAll(apps.all(), (app) => app.onCron()));
-    // Send the alarm to `Runner` unless this object is the app's current timer. This also retires an old timer after the location
-    // option changes, because a `Runner` with no tasks just wakes the current timer and stops.
+    // Only the app's current timer object runs the dispatcher. Every other object handles its alarm as a `Runner`. That includes
+    // an old timer left behind when the location option changed. It has no tasks, so it just wakes the current timer and stops.
     if (this.ctx.id.name !== withLocation(toObjectName(TIMER, this.#app), own?.location))
       return await this.#runner.alarm();
     // Assume a retry if `info` is missing, because a wrapper around this class may not forward it.
@@ -117,7 +117,8 @@ class WakeTimer extends AlarmTimer {
   readonly #storage: AlarmStorage;
   readonly #app: string;
   /**
-   * The safety sweep interval. It stays undefined if the app's settings are invalid, so the timer must be able to run without it.
+   * How often to poll the database as a safety net, even if no wake-up was requested. The timer must work without this value,
+   * because it stays undefined if the app's settings are invalid.
    */
   #sweepMs: number | undefined;
 
@@ -144,8 +145,8 @@ class WakeTimer extends AlarmTimer {
     const deps = isolate.runtime.createDeps({
       ...createPlatform(isolate),
       wakeAt: (time) => this.wakeAt(time),
-      // Only one version of the code runs the timer at a time, so its schedules and limits can replace those of other versions
-      // without a grace period.
+      // Apply this version's schedules and limits immediately. A grace period is only needed when old and new code run side by
+      // side, and this Durable Object runs one version at a time.
       declarer: { seconds: 0 },
     });
     if (!(await this.#hasNewCode())) return await wake(deps, signal);
@@ -154,8 +155,9 @@ class WakeTimer extends AlarmTimer {
   }
 
   /**
-   * Returns true if the schedules and limits in the app's code have changed since they were last stored. It also sets `#sweepMs`.
-   * The constructor can't do that, because invalid settings would make it throw, and the object would lose its alarm.
+   * Returns true if the schedules and limits in the app's code have changed since they were last stored.
+   * It also reads `#sweepMs` from the app's settings, which throws if they are invalid. We don't do that in the constructor,
+   * because an object whose constructor throws would lose its alarm.
    */
   async #hasNewCode(): Promise<boolean> {
     const { config, declared } = getIsolate(this.#app).runtime;
@@ -190,13 +192,15 @@ class Runner {
     const tasks = this.#tasks;
     try {
       const isolate = getIsolate(this.#app);
-      // Start all calls to the Worker right away. If we started one later, Cloudflare would treat it as part of the last request
-      // that this object received, and count it toward that request's limit on nested calls.
+      // Start all calls to the Worker right away, before this object can receive another request. Cloudflare attributes each
+      // outgoing call to the latest incoming request, so a later call would count toward that request's limit on nested calls.
       const share = { deadline: webClock.now() + RUNNER_MS, calls: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
       if (tasks.length > 0) return;
-      // There are no tasks. Either the alarm fired twice, a restart lost the tasks, or this is `runner-backup`, which only exists
-      // to pass wake-ups on to the timer. Wake the dispatcher to find any remaining work.
+      // The alarm fired with no tasks to run, so wake the dispatcher to find any remaining work. This happens if:
+      // - The alarm fired twice.
+      // - A restart lost the tasks.
+      // - This object is `runner-backup`, which only exists to forward wake-ups to the timer.
       const deps = { ...isolate.runtime.ports, platform: createPlatform(isolate) };
       if (!(await askTimer(deps, webClock.now())) && this.#tasks.length === 0)
         await this.#storage.setAlarm(webClock.now() + TIMER_RETRY_MS);
@@ -207,9 +211,9 @@ class Runner {
 }
 
 /**
- * The `feed` role, which reads the event log for all dashboard viewers and caches the metrics. If the object restarts, viewers
- * reconnect with their last cursor. While there are no viewers, it mutes isolates, telling them to stop sending change
- * notifications for a while.
+ * Implements the Durable Object named `feed`, which reads the event log for all dashboard viewers and caches the metrics. If it
+ * restarts, viewers reconnect with their last cursor. The Worker's isolates notify it of changes. While nobody is watching, it
+ * tells them to pause those notifications for a while, which the code calls "muting".
  */
 class Feed {
   readonly #storage: AlarmStorage;
@@ -235,9 +239,10 @@ class Feed {
   }
 
   async metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
-    // While isolates have paused their change notifications, we can't trust the cache, so mark it stale after each read. Unlike
-    // `#pollWhileMuted`, ignore pauses from before a restart. Every scrape may restart this object, so the cache would always be
-    // stale and the database would never sleep.
+    // The metrics cache is invalidated by change notifications. While those are paused, we could miss a change, so mark the cache
+    // stale after each read.
+    // Unlike `#pollWhileMuted`, don't assume a pause just because this object recently started. It may restart for every metrics
+    // scrape, so every scrape would query the database and keep it awake.
     const isMuted = webClock.now() < this.#mutedUntil;
     const result = await toMetricsResult(() => this.#storedMetrics().read(options));
     if (isMuted) await this.#storedMetrics().changed();
@@ -258,8 +263,9 @@ class Feed {
   }
 
   /**
-   * Isolates pause their change notifications ("mute") when the feed has no viewers. This polls for changes until every pause
-   * must have ended, including any from before this object restarted. The final read starts after that, so no change is missed.
+   * Polls for changes on behalf of viewers who have just connected. While nobody was watching, we told the Worker's isolates to
+   * pause their change notifications, and they may still be paused. A restart makes this object forget those pauses, so we also
+   * assume that one began at startup. The last poll runs after all pauses have ended, so no change is missed.
    */
   async #pollWhileMuted(hub: FeedHub): Promise<void> {
     this.#isPolling = true;

@@ -132,8 +132,8 @@ export function createNodeJobs<const List extends readonly Job[]>(
 ): { readonly jobs: NodeJobs<List>; readonly getDeps: () => Promise<DispatchDeps> } {
   const { path = '/leasehold', wakeUrl } = options;
   const isDev = host?.isDev ?? isDevServer();
-  // In Node, each `leasehold()` instance has its own worker and request handler, so nothing has to be routed between instances.
-  // Only a dev server looks an instance up by name, after a hot reload.
+  // `routesBy` lists the options used to look up a `leasehold()` instance. Node normally needs no lookup, because each instance
+  // has its own worker and request handler. The exception is a dev server, which finds the instance by name after a hot reload.
   const routesBy = isDev ? (['name'] as const) : [];
   const isTest = process.env['NODE_ENV'] === 'test' && !isDev;
   const core = createCore(options, {
@@ -147,8 +147,8 @@ export function createNodeJobs<const List extends readonly Job[]>(
       const { runtime, idle } = await getProcess();
       if (isBuild()) return { runtime, platform: idle };
       const hasRequest = typeof purpose !== 'string';
-      // In a dev server, start a worker automatically during a request, or on any call under `leasehold dev`. The worker's first
-      // polls will find any job that the current request adds.
+      // A dev server starts its worker automatically when Leasehold is used during a request. Under `leasehold dev`, any use
+      // starts it. If the current request adds a job, the worker's first polls will find it.
       const needsWorker =
         host?.isDev === true &&
         !wakeUrl &&

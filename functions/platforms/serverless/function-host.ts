@@ -74,18 +74,18 @@ type Message = Task | { readonly task: 'wake' } | { readonly task: 'tick' };
 const WAKE = { task: 'wake' } as const;
 
 /**
- * How long the lead dispatcher waits for upcoming work when a cron is the only timer. This is long enough to cover a job's first
- * retry.
+ * If a cron is the only timer, one dispatcher stays running for work that is due within this time. This is long enough to cover a
+ * job's first retry.
  */
 const CRON_LEADER_WAIT_MS = 30_000;
 /**
- * If delayed queue messages serve as the timer, the lead dispatcher stays running for work that is due within this time. Messages
- * are too imprecise for such short delays, because they can arrive 2 s early and are deduplicated per second.
+ * Delayed queue messages are too imprecise for short delays, because they can arrive 2 s early and are deduplicated per second.
+ * So if work is due within this time, one dispatcher stays running and waits for it.
  */
 const QUEUE_LEADER_WAIT_MS = 3000;
 /**
- * The next sweep is scheduled at least this far ahead. Otherwise a sweep message that arrived early would schedule the same sweep
- * again.
+ * The next periodic wake-up (the safety sweep) is scheduled at least this far ahead. Otherwise a 12:00 message that arrived a
+ * second early would schedule the 12:00 sweep again.
  */
 const EARLY_MS = 10_000;
 const MAX_SWEEP_MS = 5 * 86_400_000;
@@ -107,8 +107,9 @@ interface Invocation {
   readonly isRequest: boolean;
   hasFailedToSend?: boolean;
   /**
-   * The number of tasks in progress. Undefined before the first task, and 0 once the invocation is over. We track this because,
-   * with Deno's `node:http`, a request can inherit an earlier request's context, whose `waitUntil` may no longer work.
+   * The number of tasks in progress. Undefined before the first task, and 0 once the invocation is over. With Deno's `node:http`,
+   * a new request can inherit a finished request's context, whose `waitUntil` may no longer work. A count of 0 tells us not to
+   * reuse that context.
    */
   tasks?: number;
 }
@@ -200,8 +201,8 @@ export function createFunctionHost(settings: FunctionSettings) {
     }
     const { task } = message;
     if (task === 'relay' || task === 'maintenance') return await runTask(current, { task });
-    // Stop the dispatcher halfway through the invocation. If it can't send messages, its workers run in this invocation and need
-    // the remaining time.
+    // Give the dispatcher only the first half of the invocation. If it fails to start workers in new invocations, they run in
+    // this one and need the second half.
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
     const shortened = { ...current, platform: { ...platform, deadline } };
     try {

@@ -87,7 +87,8 @@ export function leasehold<const List extends readonly Job[]>(
 }
 
 /**
- * @param ofFramework a framework's version of `waitUntil`, which also works on a long-running server and throws outside a request
+ * @param ofFramework the framework's equivalent of `waitUntil`. It works even on a long-running server, and throws if called
+ * outside a request
  */
 export function createServerlessJobs<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
@@ -102,8 +103,8 @@ export function createServerlessJobs<const List extends readonly Job[]>(
       "is required with waitUntil: set it to your host's function timeout, in seconds";
     throw settingError('maxDuration', message);
   }
-  // Some hosts limit the lifetime of the whole process rather than each request. There, a job may start halfway through that
-  // lifetime, so it can only count on half the limit.
+  // Some hosts limit the lifetime of the whole process rather than each request. The process may have used half of its time when
+  // a job starts, so allow jobs only half the limit.
   const usable =
     seconds === undefined || host?.startedAt === undefined ? seconds : Math.floor(seconds / 2);
   if (usable !== undefined && usable <= OVERHEAD_SECONDS)
@@ -207,9 +208,9 @@ function accepts(
 }
 
 /**
- * Returns true if a client is connected to a server in this process. Plain Node and Next's Pages Router have no request context,
- * so this is the only way to tell whether we are serving a request or running in a script. Subscribing to Node's diagnostics
- * channel wouldn't work, because we would miss the request that first imports the app.
+ * Returns true if a client is connected to a server in this process. We use this to tell a request from a script in plain Node
+ * and Next's Pages Router, which have no request context. Node's diagnostics channel is no alternative, because we would
+ * subscribe too late to see the request that first imports the app.
  */
 function hasClient(): boolean {
   const node = process as { _getActiveHandles?(): { server?: unknown }[] };

@@ -160,7 +160,10 @@ export async function checkDatabaseClock(query: Query, now: () => number): Promi
   return clockFinding('database.clock', 'the database', ahead, (after - before) / 2);
 }
 
-/** Checks that ticks are still running, and lists jobs that were quarantined because their rows cause Postgres errors. */
+/**
+ * Checks that the dispatcher is still running periodically. Also lists the jobs that were quarantined because their rows cause
+ * Postgres errors.
+ */
 export async function checkWork(query: Query): Promise<Finding[]> {
   const [tick] = await query<{ at: Date | null; now: Date }>(
     `select leasehold.last_maintenance('tick') as at, clock_timestamp() as now`,
@@ -199,10 +202,10 @@ function toFindings(check: string, { at, problems }: Problems): Finding[] {
   );
 }
 
-/** Warn if the last tick is older than this, which is twice the default interval between ticks. */
+/** Warn if the dispatcher's periodic run (its tick) hasn't happened for this long, which is twice the default interval. */
 const LATE_MS = 2 * 60 * 60 * 1000;
 
-/** Checks that ticks are still running. No other check would notice if they stopped. */
+/** Checks that the dispatcher's periodic run (its tick) is still happening. No other check would notice if it stopped. */
 function checkTick(check: string, lastAt: string | null, nowMs: number): Finding {
   if (lastAt === null) {
     return warn(

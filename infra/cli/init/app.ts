@@ -151,8 +151,8 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `Could not tell which of these is your database: ${others.join(', ')}. Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
     );
-  // If the app has other database variables in .env, suggest that file. Many servers don't load .env.local, so they would miss
-  // the URL when started without "leasehold dev".
+  // Choose which file to suggest for the database URL. Prefer .env if the app already keeps database variables there. Many
+  // servers don't load .env.local, so they would only get the URL when started through "leasehold dev".
   const file =
     names.length === 0 && others.some((one) => one.endsWith(' .env')) ? '.env' : '.env.local';
   if (local)
@@ -163,7 +163,8 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `"leasehold dev" gives your app a new, empty database, without your tables or extensions such as vector. To use your own local one, set ${names[0]?.name ?? 'DATABASE_URL'} in ${file}.`,
     );
-  // Don't suggest a migration command, because we can't tell which database the app's migration tool would connect to.
+  // These notes deliberately don't tell the user to run the app's own migrations, because the app's migration tool might connect
+  // to the remote database.
   if (hasRemote)
     notes.push(
       'Your settings point to a remote database. If a script lets its config files override environment variables, it will still connect to that database under "leasehold dev".',

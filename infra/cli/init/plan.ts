@@ -184,8 +184,8 @@ function checkTypeScript(draft: Draft): void {
 /** Uses the app's dev script if it has one, because that script may load variables, generate code or choose a port. */
 function fitCommand(draft: Draft): void {
   const { scripts = {} } = draft.manifest;
-  // If our suggested dev command runs a host emulator (netlify or wrangler), use the app's script only if it runs that emulator
-  // too. Otherwise no jobs would run.
+  // On some hosts, jobs only run locally under the host's emulator (netlify or wrangler). In that case, use the app's dev script
+  // only if it starts the emulator.
   const emulator = /-- (netlify|wrangler) /.exec(draft.command)?.[1] ?? '';
   const names = ['dev', 'start:dev', ...(isWatchScript(scripts['start']) ? ['start'] : [])];
   const script = names.find((name) => scripts[name]?.includes(emulator));
@@ -334,8 +334,8 @@ function getLintCommand(draft: Draft, changes: readonly Change[]): string | unde
 }
 
 /**
- * Loosens the generated code's check for `NODE_ENV` 'test' if the app declares its own `ProcessEnv` type. The comparison wouldn't
- * compile if that type doesn't allow 'test', and the app's tests may use 'testing' instead.
+ * Changes the generated `NODE_ENV !== 'test'` check to a prefix match if the app declares its own `ProcessEnv` type. That type
+ * might allow 'testing' but not 'test', in which case the exact comparison wouldn't compile.
  */
 function fitNodeEnv(draft: Draft): void {
   if (draft.sources.some(({ text }) => /\binterface ProcessEnv\b/.test(text)))
@@ -392,8 +392,8 @@ If a "handle" redirects or requires a login, add this line at the top of it to l
 
 function fitAstro(draft: Draft, route: string): void {
   if (isOlder(draft, 'astro', '5')) {
-    // Before version 5, Astro has no `isPrerendered` to tell us that a build is running. To keep builds from running jobs, start
-    // the worker only in development or on a request to /leasehold. In production, the generated serve.js sends that request.
+    // A build must not run jobs, but Astro before version 5 has no `isPrerendered` to detect a build. So start the worker only in
+    // development, or when /leasehold is requested. In production, the generated serve.js sends that request.
     replace(
       draft,
       /!isPrerendered/g,

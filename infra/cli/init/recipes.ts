@@ -134,8 +134,8 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
 }
 
 /**
- * True if the folder is a workspace root with no source code of its own. An app can also be a workspace root, for example because
- * it includes an SDK package or has pnpm settings.
+ * True if the folder is a monorepo root with no source code of its own. Workspace config alone doesn't prove that, because an app
+ * may have it too, for example for an SDK package or for pnpm settings.
  */
 export function isOnlyWorkspace(folder: string): boolean {
   const isSource = (name: string): boolean =>

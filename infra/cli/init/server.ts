@@ -133,8 +133,9 @@ function findScript(scripts: Readonly<Record<string, string>>): string | undefin
 }
 
 /**
- * Returns the entry point that imports the app and starts listening, or undefined if the app's file listens itself. The worker
- * should start in the entry point, because scripts also import the app (to list its routes, for example), and a running worker
+ * Some projects create the app in one file and call `listen` in another. Returns that second file, or undefined if one file does
+ * both.
+ * The worker should start in the second file. Scripts also import the first, for example to list its routes, and a running worker
  * would keep them from exiting.
  */
 function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFile | undefined {
@@ -148,8 +149,9 @@ function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFi
 }
 
 /**
- * Describes where to start the worker, or returns undefined if it can go anywhere. If the server starts listening inside a block,
- * the worker belongs in the same block, because the file may also run as a one-off command that needs to exit.
+ * Returns an instruction that tells the user where to start the worker, or undefined if anywhere will do. If `listen` is called
+ * inside a block, such as an `if`, the worker must start there too. The file may also run as a one-off command, and a worker
+ * would keep it from exiting.
  */
 function findStartPlace({ text }: SourceFile): string | undefined {
   const lines = text.split('\n');
@@ -186,9 +188,11 @@ function isCommonJs({ text }: SourceFile): boolean {
 }
 
 /**
- * Sorts source files by how likely they are to contain the main server. A text search isn't enough, because subrouters and tools
- * such as OpenAPI generators create an app in the same way. The file that the script runs comes first, followed by the files it
- * imports. Shallow paths and conventional names are preferred. Auxiliary servers come last, even if the script starts them too.
+ * Sorts source files by how likely they are to contain the main server. Searching for code such as `express()` isn't enough,
+ * because subrouters and OpenAPI generators contain it too.
+ * - The file that the npm script runs comes first, followed by the files it imports.
+ * - Ties go to shallow paths and conventional names, such as `server.ts`.
+ * - Auxiliary servers, such as health checks, come last, even if the script starts them.
  */
 function rankSources(sources: readonly SourceFile[], script: string): SourceFile[] {
   const modules = toModules(sources);

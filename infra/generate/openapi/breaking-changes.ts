@@ -9,9 +9,13 @@ const PROBLEM_BODY = 'application/problem+json';
 /**
  * Lists the changes from `base` to `next` that can break a client, one sentence each.
  *
- * It is a breaking change to remove a route, parameter, response, response field or error code, to require something new in a
- * request, to reject a previously valid request value, to allow a new response value, or to change the scope. It is safe to add
- * routes, optional parameters, response fields and `x-extensible-enum` values, and to make any change to an `x-internal` route.
+ * These changes are breaking:
+ * - removing a route, parameter, response, response field or error code
+ * - requiring something new in a request, or rejecting a value that used to be valid
+ * - allowing a new value in a response
+ * - changing a route's scope
+ * It is safe to add routes, optional parameters, response fields and `x-extensible-enum` values. Routes marked `x-internal` can
+ * change freely.
  *
  * @param base the OpenAPI 3.1 document that clients rely on
  * @example breakingChanges(released, openapiDocument()) // ['GET /v1/jobs: the route is gone']

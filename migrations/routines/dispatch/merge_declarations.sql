@@ -3,8 +3,8 @@
 --
 -- - If versions disagree, the one that was most recently introduced to the database wins. So rolling back a deploy only takes
 --   effect once the newer version has stopped.
--- - If an old version restarts while a newer one is running, it is treated as replaced, and its schedules aren't restored. This
---   only applies to named apps, because unnamed versions could belong to different apps.
+-- - If an old version stops and later restarts alongside a newer version, the old version's schedules aren't restored. This only
+--   applies to apps that have a name. Without one, the two versions could really be different apps.
 -- - When the last version stops, the stored declarations are left unchanged.
 create or replace function leasehold.merge_declarations(p_app text) returns boolean
 language plpgsql
@@ -49,8 +49,8 @@ begin
   )
   where v.app = p_app and v.is_merged;
 
-  -- Delete schedules that no running version declares anymore, if this app handles their job type. A schedule is declared
-  -- together with its job type, so even if this app has no name, we know that it's the one that removed the schedule.
+  -- Delete schedules that were removed from an unnamed app's code. Without an app name, we identify a schedule's owner by its job
+  -- type: if this app handles the type, the schedule belongs to this app.
   perform leasehold.delete_schedule(s.name, 'code') from leasehold.undeclared_schedules() s where v_types ? (s.declared ->> 'type');
   perform leasehold.share_keys(true);
   delete from leasehold.code_versions v where v.app = p_app and not v.is_merged and v.seen_at < clock_timestamp() - interval '90 days';
@@ -62,9 +62,9 @@ $$;
 --
 -- If a code version omits a setting for one of its queues or job types, that counts as declaring the default. There are three
 -- exceptions:
--- - A setting that no version has specified is left out, so that the default doesn't overwrite a manual change.
--- - An unnamed app can't reset a setting by omitting it, because its versions may really be different apps. It can only turn
---   off fair share this way, and only for its own handlers.
+-- - If no version has ever specified the setting, it isn't returned. This keeps the default from overwriting a manual change.
+-- - If the app has no name, omitting a setting doesn't reset it, because we can't tell a new version from a different unnamed
+--   app. Fair scheduling is still turned off by omitting it, but only for queues that the app has handlers for.
 -- - If another app also declares the omitted setting, that app's value is restored.
 create or replace function leasehold.merge_settings(p_app text, p_moves jsonb) returns jsonb
 language sql
@@ -72,8 +72,9 @@ as $$
   with live as materialized (select v, v.app = p_app as is_own from leasehold.code_versions v where v.is_merged),
   named as (
     select q.key as queue, k as name, substring(k from ':(.*)') as type,
-      -- A process that only enqueues to a queue doesn't apply the app's "defaults" to it, and so omits those settings. That
-      -- mustn't count as a reset, so we only let such a process reset the settings that came from an enqueue-only process.
+      -- Omitting a setting normally resets it. But a process that only enqueues to a queue doesn't apply the app's "defaults", so
+      -- it omits settings that the queue's workers still want. It may therefore only reset a setting that an enqueue-only process
+      -- declared.
       bool_or(not leasehold.runs_queue(v, q.key)) as is_from_producer,
       (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
         and not exists (select from leasehold.code_versions o where o.is_merged and o.app <> p_app and o.queues -> q.key ? k) as may_reset
@@ -92,8 +93,10 @@ as $$
         when n.type is not null then (l.v).types ->> n.type = n.queue
         else leasehold.runs_queue(l.v, n.queue) or p_app <> '' and n.is_from_producer and (l.v).queues ? n.queue
       end
-      -- The newest version normally wins. But keys stay ordered, and job types stay internal, as long as any running version
-      -- declares them that way, because that version's handlers rely on it.
+      -- If running code versions disagree about a setting, the newest normally wins. There are two exceptions, because an older
+      -- version's handlers may rely on the stricter setting:
+      -- - If any version runs jobs with the same key in order, they stay in order.
+      -- - If any version marks a job type as internal, it stays internal.
       order by l.is_own desc, starts_with(n.name, 'key_') and not s.settings @> '{"key_mode": "fair"}'
           or starts_with(n.name, 'internal:') and s.settings @> jsonb_build_object(n.name, true) desc,
         (l.v).first_seen_at desc
@@ -124,8 +127,8 @@ as $$
   select jsonb_path_query_array(v.types, '$.*') ? p_queue
 $$;
 
--- leasehold.undeclared_schedules: returns the active schedules that came from an unnamed app and are no longer declared by any
--- live version. Internal.
+-- leasehold.undeclared_schedules: returns the active schedules that were removed from an unnamed app's code, meaning that no
+-- running code version declares them anymore. Internal.
 create or replace function leasehold.undeclared_schedules() returns setof leasehold.schedules
 language sql
 stable

@@ -1,10 +1,11 @@
 -- A job type is owned by the first app whose worker declares it. The job_types table records the owners.
 --
--- Any other app that declares a handler for the type is rejected. A rejected app stores no declarations and only runs built-in
--- jobs, such as the alert about the conflict.
--- Ownership ends when the owner deploys without the type (even if that deploy is rejected), or through leasehold.rename_app. It
--- never times out, because the database can't tell an idle function from a deleted one. All unnamed apps are treated as one app.
--- Ownership prevents accidents, but it isn't a security boundary, because apps report their own names.
+-- If a second app declares a handler for the same type, that app is rejected. None of its declarations are stored, and it only
+-- runs built-in jobs, such as the alert about the conflict.
+-- - An app gives up a type by deploying without it, even if that deploy is rejected. leasehold.rename_app transfers ownership.
+-- - Ownership never times out, because the database can't tell an idle function from a deleted one.
+-- - All unnamed apps count as one app.
+-- - Apps report their own names, so ownership prevents accidents but isn't a security boundary.
 
 -- leasehold.take_types: makes the app the owner of all job types in p_types ({type: queue}), and returns null. If another app
 -- owns any of them, no ownership changes. Instead, it records the conflict for alerting and returns warnings to log. The caller

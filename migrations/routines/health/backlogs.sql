@@ -11,8 +11,10 @@
 -- The finding's facts include "arrivals": how many jobs are "waiting", how many of them "joined" recently, and when the last job
 -- arrived.
 
--- leasehold.queue_backlogs: finds each queue's backlog of due jobs, and its backlog of jobs parked behind an ordering key. Jobs
--- with an SLA are skipped, because they have their own deadline. leasehold.held_keys decides when a key is overdue. Internal.
+-- leasehold.queue_backlogs: finds two backlogs per queue:
+-- - Jobs that are due but haven't been claimed.
+-- - Jobs that are waiting for another job with the same ordering key. leasehold.held_keys decides when these are overdue.
+-- Jobs with an SLA are skipped, because they have their own deadline. Internal.
 create or replace function leasehold.queue_backlogs(p_read jsonb, p_slas jsonb, p_cap int) returns setof leasehold.finding
 language sql
 stable
@@ -32,7 +34,8 @@ as $$
     name text, paused jsonb, due jsonb, expired jsonb, parked jsonb, wait_reason jsonb, oldest_due_at timestamptz, oldest_expired_at timestamptz
   )
   cross join lateral (
-    -- Jobs are meant to wait while the queue is paused or rate limited, so only the time after that counts as a delay.
+    -- Jobs are supposed to wait while their queue is paused or rate limited. So measure their delay from when the queue was
+    -- resumed or the rate limit allowed them to start.
     select d.since, greatest(d.since, (
         select greatest(leasehold.last_event_at(x.name, '{resumed}'), leasehold.rate_start_at(x)) from leasehold.queues x where x.name = q.name
       )),
@@ -60,12 +63,15 @@ as $$
   where q.paused is null and q.wait_reason ->> 'cause' is distinct from 'no_worker'
 $$;
 
--- leasehold.limit_backlogs: finds, per job type, the jobs and steps that are waiting for shared limits. It samples 500 rows of
--- limit_flows, each of which is a group of similar waiting work. Each finding refers to an overdue wait list if there is one, and
--- otherwise to the longest list.
--- A list isn't overdue while it is waiting for its rate limit, while the jobs that hold permits are making progress, or for up to
--- 15 minutes while the limit is paused. A group with stalled_by set is waiting for a worker to claim a due job, so its delay is
--- left to the queue's own backlog check. Internal.
+-- leasehold.limit_backlogs: finds the jobs and steps that are waiting for shared limits, and returns one backlog per job type. If
+-- a type is on several wait lists, it reports an overdue list, or else the longest. It samples 500 groups of waiting work from
+-- limit_flows.
+-- A list doesn't count as overdue while:
+-- - it is waiting for the token bucket to refill,
+-- - the jobs that hold the concurrency permits are making progress,
+-- - the limit is paused, for up to 15 minutes, or
+-- - it is only waiting for a worker to claim a due job (stalled_by is set). leasehold.queue_backlogs reports that delay.
+-- Internal.
 create or replace function leasehold.limit_backlogs(p_slas jsonb, p_cap int) returns setof leasehold.finding
 language sql
 stable
@@ -135,10 +141,11 @@ language sql
 stable
 as $$
   select f.since <= statement_timestamp() - interval '30 seconds' and a.last_at > statement_timestamp() - interval '5 minutes' and (
-    -- steady_growth also counts delayed and sleeping jobs, which aren't a backlog. So require that about half as many jobs are
-    -- actually waiting, or at least 50.
+    -- The growth that steady_growth reports includes delayed and sleeping jobs, which aren't a backlog. So also check that enough
+    -- jobs are really waiting: about half of that growth or 50 jobs, whichever is less.
     a.waiting >= int8smaller(50, (leasehold.steady_growth(f.queue, p_stats, '9 minutes') + 3) / 2)
-    -- If jobs arrive minutes apart, the stats show no steady growth, so count the new jobs that are still waiting instead.
+    -- steady_growth misses a backlog whose jobs arrive minutes apart. To catch that case, check whether more jobs have recently
+    -- joined the backlog than have left it.
     or a.last_at >= f.since + interval '4 minutes' and a.joined > (
       select greatest(1, sum(s.done + s.waited + s.dead + s.expired)) from unnest(p_stats) s
       where s.type = coalesce(a.type, s.type) and s.step_kind = '' and s.at > leasehold.growth_from(f.since) - interval '1 minute'
@@ -147,11 +154,13 @@ as $$
   from jsonb_to_record(f.facts -> 'arrivals') a (type text, waiting bigint, joined bigint, last_at timestamptz)
 $$;
 
--- leasehold.is_draining: returns true if workers are catching up on a backlog, meaning that at least twice as many jobs finished
--- as arrived in the last 3 minutes. A backlog counts as draining for at most 6 hours, so that a trickle of finished jobs can't
--- hide it forever. It isn't draining if workers are skipping its oldest job, for example because an open transaction has locked it.
--- The result is also true if no jobs finished or arrived, because a long job may be running. That job could be hung, so don't
--- rely on the result after the deadline from leasehold.critical_at. Internal.
+-- leasehold.is_draining: returns true if workers are catching up on a backlog: in the last 3 minutes, at least twice as many jobs
+-- finished as arrived. There are three special cases:
+-- - False if the backlog is over 6 hours old, so that a trickle of finished jobs can't hide it forever.
+-- - False if workers are skipping the oldest job, for example because an open transaction has locked it.
+-- - True if no jobs finished or arrived, because a long job may be running. That job could also be hung, so don't rely on the
+-- result after the time that leasehold.critical_at returns.
+-- Internal.
 create or replace function leasehold.is_draining(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
 language sql
 stable
@@ -160,14 +169,16 @@ as $$
     select coalesce(sum(s.done + s.waited), 0) from unnest(p_stats) s
     where s.queue = f.queue and s.step_kind = '' and s.at > statement_timestamp() - interval '3 minutes'
   ) and (
-    -- Workers that are catching up claim old jobs, so look for a claimed job that had waited at least half as long as the oldest
-    -- job. Wait for claims in three different minutes, because an urgent job or two may have jumped the line. The histogram has
-    -- 12 digits per bin, so its length gives the longest wait.
+    -- Check that workers are reaching the old jobs: some claimed job must have waited at least half as long as the backlog's
+    -- oldest job. Skip the check until three different minutes have had claims, because the first few may be urgent jobs that
+    -- jumped the line.
+    -- s.waits is a histogram packed into one number, with 12 digits per bin, so its length tells us the longest wait.
     select count(distinct s.at) < 3 or bool_or(2 * 2 ^ ((length(s.waits::text) - 1) / 12 / 4.0) >= 1000 * extract(epoch from s.at - f.since))
     from unnest(p_stats) s
     where s.queue = f.queue and s.waits > 0 and s.at > greatest(f.since + interval '1 minute', statement_timestamp() - interval '15 minutes')
   )
-  -- Count newly due jobs in job_state. The stats would count a delayed job when it is enqueued, not when it becomes due.
+  -- Count the jobs that became due in the last 3 minutes. We can't use the stats for this, because they count a delayed job when
+  -- it is enqueued rather than when it becomes due.
   from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
   cross join lateral (
     select from leasehold.job_state x
@@ -237,9 +248,10 @@ as $$
     select s.* from leasehold.stats s where s.step_seconds = 1800 and s.queue = p_queue and s.fingerprint = ''
   ),
   half_hours as materialized (
-    -- Estimate the longest attempt in each half hour. The histogram has 12 digits per bin, so its length gives the longest run
-    -- time. That time covers all of a job's attempts, so we divide by the average number of attempts. The average counts at most
-    -- one retry per success, because the other retries may belong to jobs that never succeed.
+    -- Estimate the longest attempt in each half hour, as the longest job run time divided by the average attempts per job.
+    -- - s.runs is a histogram packed into one number, with 12 digits per bin. Its length therefore tells us the highest bin in
+    -- use.
+    -- - The average counts at most one retry per success, because further retries may belong to jobs that never succeed.
     select s.type, max(2 ^ ((length(s.runs::text) - 1) / 12 / 4.0) / case s.step_kind when '' then s.attempts else 1 end) as ms
     from (
       select x.*, 1 + (sum(x.waited) over kind + least(sum(x.retried) over kind, sum(x.done) over kind)) / nullif(sum(x.done) over kind, 0) as attempts
@@ -257,7 +269,8 @@ as $$
   select max(r.progress_at + greatest(interval '4 minutes', case when r.progress_at <= statement_timestamp() - interval '4 minutes' then coalesce(
     -- Use the median, so that an earlier hang doesn't inflate the usual run time.
     (select interval '2 ms' * percentile_disc(0.5) within group (order by h.ms) from half_hours h where h.type = r.type),
-    -- Until a job has succeeded, a timeout above the default is our only clue that these jobs are long-running.
+    -- If no job of this type has succeeded yet, we don't know its usual run time. A queue timeout above the default suggests long
+    -- jobs, so in that case allow half the timeout.
     (select make_interval(secs => q.timeout_seconds / 2) from leasehold.queues q where q.name = p_queue and q.timeout_seconds > 900)
   ) end))
   from running r

@@ -1,9 +1,9 @@
 -- If a job definition sets expectSuccessEvery and none of its jobs succeeds within that period, we report a no_success problem.
--- The period may be longer than stats and jobs are retained, so the roll-up stores the time of the last success in
--- leasehold.maintenance.
+-- With a long period, the last successful job and its stats may already have been deleted. So whenever we update the stats, we
+-- also save the time of the last success in leasehold.maintenance.
 
--- leasehold.missing_successes: returns the time when each type's next success will be overdue. It allows one extra minute,
--- because successes since the last roll-up are only known to the minute. Internal.
+-- leasehold.missing_successes: for each job type with expectSuccessEvery, returns the deadline for its next success. The deadline
+-- includes one extra minute, because the times of recent successes are rounded down to the minute. Internal.
 create or replace function leasehold.missing_successes(p_stats leasehold.stats[]) returns setof leasehold.finding
 language sql
 stable
@@ -20,8 +20,9 @@ as $$
   where (select bool_or(v.queues -> e.queue ? ('success:' || e.type) is true) from leasehold.code_versions v where v.processes <> '{}') is not false
 $$;
 
--- leasehold.note_successes: for each type that has expectSuccessEvery, stores the time of its latest success according to
--- p_tallies. If the setting is new and the type has no success yet, its period starts now. Internal.
+-- leasehold.note_successes: stores the time of the latest success for each job type that sets expectSuccessEvery. The times come
+-- from p_tallies, a summary of new events. If a type has no recorded success yet, we store the current time, so that it gets a
+-- full period to succeed. Internal.
 create or replace function leasehold.note_successes(p_tallies leasehold.event_tally[]) returns void
 language sql
 as $$
@@ -43,8 +44,8 @@ as $$
   on conflict (kind, name) do update set at = greatest(m.at, excluded.at)
 $$;
 
--- leasehold.expected_successes: lists the "success:<type>" entries in queues.declared, each with the name of its row in
--- leasehold.maintenance. Internal.
+-- leasehold.expected_successes: lists the job types that set expectSuccessEvery, which is stored as "success:<type>" in
+-- queues.declared. `name` identifies the row in leasehold.maintenance that holds the type's last success. Internal.
 create or replace function leasehold.expected_successes() returns table (queue text, type text, name text, period interval)
 language sql
 stable

@@ -13,15 +13,17 @@
 --   attempts   failed attempts                  less than 90 %        while a job is retrying, unless chance explains the streak
 --   some_jobs  failures of one key or job       no success of a key   as for attempts, but while other jobs are succeeding
 --
--- We rule out chance as follows. If a fraction p of n attempts failed and were fixed by retries, a streak of k failures has a
--- probability of about n * p^k. The streak is only a problem if that probability is below 0.001. So three failures are a problem
--- for a type that never fails, but not for a type that fails 30 % of its attempts.
--- When a streak consists of jobs that have ended, no retry will clear the problem. Instead, it clears after a later good minute
--- or after 15 minutes, or after 3 minutes if someone retried or cancelled the dead jobs.
+-- A streak could be bad luck. Three failures in a row are a problem for a type that never fails, but not for one that fails 30 %
+-- of its attempts. Suppose that a type had n attempts, and a fraction p of them failed but were fixed by a retry. A streak of k
+-- failures then has a probability of about n * p^k, and we only report it if that is below 0.001.
+-- If the streak's jobs have already ended, no retry will clear the problem. Instead, it clears:
+-- - after a later good minute,
+-- - after 3 minutes, if someone retried or cancelled the dead jobs, or
+-- - after 15 minutes at the latest.
 --
--- A streak is critical when most jobs of the type are failing. We count jobs and keys rather than attempts, because one
--- customer's retries can outnumber all other work. For jobs that have ended, we only count the current outage, which starts after
--- the last minute in which at least half of the outcomes were good.
+-- A streak is critical when most jobs of the type are failing. We count jobs and ordering keys rather than attempts, because one
+-- customer's retries can outnumber all other work. Jobs that have ended only count if they ended during the current outage. The
+-- outage began after the last minute that had at least 50 % good outcomes.
 create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[], p_stats leasehold.stats[]) returns setof leasehold.finding
 language sql
 stable
@@ -43,8 +45,9 @@ as $$
     where n.failures > 0
   ),
   types as materialized (
-    -- An attempt that ends in a sleep or another wait normally counts as a success. Stop counting those once three jobs have
-    -- failed repeatedly, because a workflow's many waits could otherwise hide its one failing step.
+    -- An attempt that ends in a sleep or another wait normally counts as a success. But a workflow with many waits could then
+    -- look healthy even if one step always fails. So once three jobs of a type have each failed at least twice, ignore that
+    -- type's waits.
     select r.queue, r.type, count(*) as jobs, sum(r.failures) as failures, (count(*) filter (where r.failures >= 2) < 3)::int as wait_weight
     from retrying r
     group by 1, 2
@@ -106,7 +109,8 @@ as $$
       min(m.at) filter (where m.is_in) as first_at, min(m.own_at) filter (where m.is_in) as own_at,
       max(m.job_id::text) filter (where m.is_in)::uuid as job_id
     from (
-      -- Dead, expired and late jobs count toward the same streak even if there are good minutes between them.
+      -- Mark the minutes that belong to the current run of failures. The run normally starts after the last healthy minute. For
+      -- dead, expired and late jobs, it reaches back up to 15 minutes, even across healthy minutes.
       select x.*, x.at <= x.last_bad_at and case when x.cause in ('ends', 'expiry', 'sla')
         then x.at >= min(x.at) filter (where not x.is_good and x.at > x.last_bad_at - interval '15 minutes') over subject
         else x.at > coalesce(max(x.at) filter (where x.is_good and x.at < x.last_bad_at) over subject, '-infinity') end as is_in
@@ -116,14 +120,15 @@ as $$
     group by 1, 2, 3, 4, 5, 6
   ),
   attempts as materialized (
-    -- "unlikely" is the number of consecutive failures that chance can no longer explain: the k at which n * p^k = 0.001, given n
-    -- successes and a normal failure rate p. We estimate p with a prior of 1 failure in 12 attempts, so that it is never 0 and a
-    -- few attempts barely change it. We cap p at 0.8, because k grows without bound as p nears 1.
+    -- Compute "unlikely", the number of failures in a row that is too many to be bad luck. With n successes and a usual failure
+    -- rate p, k failures in a row have a probability of about n * p^k. We solve n * p^k = 0.001 for k.
+    -- - To estimate p, we add 12 imaginary attempts with 1 failure. That keeps p above 0, and stable in a small sample.
+    -- - We cap p at 0.8, because k grows without bound as p nears 1.
     select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
     from streaks s
     join types t on (t.queue, t.type) = (s.queue, s.type)
-    -- Count the failures that a retry fixed, which we take to be those whose job is no longer retrying. Count at most 4 per
-    -- success, to match the 0.8 cap on the failure rate above.
+    -- Estimate how many failures were fixed by a retry: all failures, minus those of jobs that are still retrying. Cap the result
+    -- at 4 per success, which equals the maximum failure rate of 0.8 used above.
     cross join lateral (select least(greatest(s.all_bad - t.failures, 0), 4 * s.all_good)) n (mended)
     where s.cause = 'attempts'
   ),
@@ -150,9 +155,10 @@ as $$
   select 'failing', a.queue, c.since, c.since + interval '1 minute', c.jobs,
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
       'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
-        -- The problem is critical if failing jobs outnumber successes. We may have sampled only 50 of the retrying jobs, so when
-        -- 90 % of attempts are failing, 50 jobs are always enough. The failures must also span 30 seconds, because a single
-        -- incident, such as a deploy killing a worker, isn't an outage.
+        -- The problem is critical if failing jobs outnumber successes.
+        -- - Our sample may contain only 50 of the failing jobs. So if 90 % of attempts are failing, we cap the successes at 49.
+        -- - The failures must span at least 30 seconds, so that one incident, such as a deploy killing a worker, doesn't count as
+        -- an outage.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
         -- Failures of a single job or tenant don't prove an outage, even if there is no other traffic.
         when c.cause = 'attempts' and n.jobs > 1
@@ -166,8 +172,8 @@ as $$
     from repeat_failures x where (x.queue, x.type) = (a.queue, a.type)
   ) l
   cross join lateral (values
-    -- The "unlikely" threshold assumes consecutive failures, but there may be a few successes among them. To compensate, subtract
-    -- two failures for each success.
+    -- a.unlikely is the number of failures in a row that indicates a real problem. The failures may have a few successes mixed
+    -- in, so let each success cancel out two failures.
     ('attempts', case when a.last_bad_at > a.last_good_at and a.bad - 2 * a.good >= a.unlikely
       then least(a.own_at, a.first_at + interval '1 minute') end, a.jobs, null, a.last_good_at),
     ('some_jobs', l.since, l.jobs, l.job_id, date_bin('1 minute', statement_timestamp(), 'epoch') - interval '3 minutes')
@@ -209,8 +215,8 @@ as $$
     -- The share of dead jobs must be three standard deviations above the 5 % threshold, because a steady rate of 3 % often
     -- exceeds 5 % in a small sample.
     (s.first_at, s.good, s.bad, null, s.cause <> 'ends' or s.bad >= 0.05 * s.window_total + 3 * sqrt(0.05 * s.window_total)),
-    -- Report an outage only if there are too many failures for chance to explain (see the function's header). Errors in a single
-    -- kind of step never count as an outage, because that step is only part of the work.
+    -- Report an outage only if there are too many failures to be bad luck (see the function's header). If just one of a job's
+    -- steps keeps failing and the handler catches the error, that isn't an outage, because the rest of the job still runs.
     (s.outage_at, s.outage_good, s.outage_bad, s.outage_at + interval '1 minute', s.step_kind = '' and s.cause <> 'sla'
       and s.outage_bad - s.outage_good >= greatest(3,
         ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.2, (s.all_bad - s.outage_bad + 1) / (s.all_good + 12)))))
@@ -225,8 +231,8 @@ as $$
     and w.bad >= case when s.cause in ('sla', 'expiry') then 1 when s.cause = 'step' and s.step_kind = '' then 10 else 3 end
 $$;
 
--- leasehold.common_error: returns a finding's most common error as {"type", "step", "error_code", "version"}. It looks at the
--- last error of each job in the finding's "samples", or of the 20 newest dead jobs. Internal.
+-- leasehold.common_error: returns the most common error behind a detected problem, as {"type", "step", "error_code", "version"}.
+-- It compares the last errors of a sample of jobs: either the problem's own "samples", or the 20 newest dead jobs. Internal.
 create or replace function leasehold.common_error(f leasehold.finding) returns jsonb
 language sql
 stable
@@ -269,9 +275,9 @@ as $$
   limit 1
 $$;
 
--- leasehold.recent_stats: returns the stats for p_queues, and for any queue with a bad final outcome, such as a dead or expired
--- job, in the last 16 minutes. It includes the newest 5,000 events that haven't been rolled up yet. The last three hours have
--- per-minute stats. For older periods, only successes are returned. Internal.
+-- leasehold.recent_stats: returns the stats for p_queues. It also covers any other queue that had a dead, expired or late job, or
+-- a caught step error, in the last 16 minutes. The stats are per minute for the last three hours, and only show successes before
+-- that. Events that aren't in the stats table yet are counted too, up to the newest 5,000. Internal.
 create or replace function leasehold.recent_stats(p_queues text[]) returns setof leasehold.stats
 language sql
 stable
@@ -291,8 +297,8 @@ as $$
   )
   select m.* from minutes m where (table queues) <> '{}' and m.fingerprint = '' and m.queue = any ((table queues)::text[])
   union all
-  -- Per-minute stats only go back three hours. Before that, represent each mostly successful two-hour bucket as a single success
-  -- in its last minute.
+  -- Per-minute stats only go back three hours, so use the two-hour buckets for earlier times. If at least half of a bucket's
+  -- attempts succeeded, return it as one success, dated at the bucket's last minute.
   select s.step_seconds, least(s.at + interval '119 minutes', statement_timestamp() - interval '3 hours'), s.queue, s.type, s.fingerprint,
     1 as done, 0 as retried, 0 as dead, 0 as waits, 0 as runs, s.first_at, s.last_at, s.last_job_id, s.waited, 0 as expired, s.caught, 0 as late,
     s.step_kind, s.step_sample, s.added
@@ -313,10 +319,10 @@ as $$
   where e.type = 'completed' and j.key is not null
 $$;
 
--- leasehold.tried_jobs: samples a queue's unfinished jobs that have already had an attempt. Retries are due close to the current
--- time, so in each lane we read the p_cap + 1 jobs due just before now, and as many due just after. We can't use the index
--- job_state_stopped_by_age, because it isn't ordered by queue and omits jobs that aren't backing off, such as waiting parents.
--- Internal.
+-- leasehold.tried_jobs: samples a queue's unfinished jobs that have already had an attempt. A retry's run_at is usually close to
+-- now. So for each priority or state, we read the nearest p_cap + 1 jobs on either side of now.
+-- The index job_state_stopped_by_age wouldn't work here. It isn't sorted by queue, and it omits jobs that aren't backing off,
+-- such as parents waiting for their children. Internal.
 create or replace function leasehold.tried_jobs(p_queue text, p_cap int)
 returns setof leasehold.job_state
 language plpgsql
@@ -369,9 +375,12 @@ as $$
   where f.queue = any (p_queues) and s.fencing_token > 0 and s.run_at = 'infinity'
 $$;
 
--- leasehold.longest_waiting: samples the unfinished jobs in a queue that are likely to have waited longest. There is no index on
--- waiting time, because maintaining it would slow down every job. Instead, we read both ends of each lane, the front of each wait
--- list, and the oldest jobs across all queues. Internal.
+-- leasehold.longest_waiting: returns a sample of a queue's unfinished jobs that is likely to include those that have waited
+-- longest. An exact answer would need an index on waiting time, which would slow down every job. The sample consists of:
+-- - the jobs with the earliest and latest run_at, for each priority or state
+-- - the jobs that are first in line for a shared limit
+-- - any of this queue's jobs that are among the oldest in the database
+-- Internal.
 create or replace function leasehold.longest_waiting(p_queue text, p_cap int)
 returns table (job_id uuid, lane smallint, run_at timestamptz, type text, first_due_at timestamptz)
 language sql
@@ -403,8 +412,8 @@ as $$
     union
     select x.job_id, x.lane, x.run_at
     from (select y.* from leasehold.job_state y order by y.job_id limit p_cap) x
-    -- Skip this scan if any queue has_watermarks, which means that vacuum is being held back. The start of the primary key index
-    -- is then full of dead entries, so the scan would be slow.
+    -- Skip this scan while vacuum is being held back, because the scan would have to step over many dead index entries. We know
+    -- that vacuum is being held back if has_watermarks is set on any queue.
     where x.queue = p_queue and x.lane <> leasehold.lane('dead') and not exists (select from leasehold.queues q where q.has_watermarks)
   ) s
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j
@@ -427,9 +436,10 @@ begin
 end
 $$;
 
--- leasehold.held_keys: finds a queue's ordering keys in which one job is holding up others. The kind is "late" if that job is
--- running, and "blocked_key" if it is dead or needs a person. `since` is the job's last sign of progress, such as its start, a
--- step or output. Internal.
+-- leasehold.held_keys: finds the jobs in a queue that are blocking other jobs with the same ordering key. There are two kinds:
+-- - "late": the blocking job is running. `since` is its last sign of progress, such as its start, a step or output.
+-- - "blocked_key": the blocking job is dead or needs a person. `since` is when it stopped.
+-- Internal.
 create or replace function leasehold.held_keys(p_queue text, p_slas jsonb, p_cap int)
 returns table (kind text, job_id uuid, since timestamptz, grace_period interval)
 language sql

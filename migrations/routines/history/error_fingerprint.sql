@@ -1,9 +1,10 @@
 -- leasehold.error_fingerprint: computes the fingerprint that groups similar errors. It only runs on failures, so it adds no cost
 -- to successful jobs. Internal.
 --
--- If the error has a specific code and was thrown in a step, the fingerprint is the code, "@", and 8 hex digits from a hash of
--- the step's name with ids masked. If such an error was thrown outside a step, the result is null, and the code itself serves as
--- the fingerprint.
+-- An error with a specific code is grouped by that code:
+-- - Inside a step, the fingerprint is "<code>@<hash>". The hash has 8 hex digits, and comes from the step's name with any ids
+-- masked.
+-- - Outside a step, the result is null, and the code itself serves as the fingerprint.
 --
 -- Any other error gets a hash of 12 hex digits, so that leasehold.stats never contains message text. The hash covers the error's
 -- name, the app function that threw it, and normalised forms of its message, root cause and step name (p_step).
@@ -32,10 +33,12 @@ as $$
   select p_fingerprint = p_filter or left(p_fingerprint, -8) = p_filter || '@'
 $$;
 
--- leasehold.app_function: returns the function name from the first app frame in a JavaScript stack trace, or null. It ignores
--- anything that can change between builds: the file, line and class, the suffix in "send2" or "send$1", and names of up to three
--- characters, which may be minified. It skips the same library and runtime frames that shared/jobs/read-error.ts collapses.
--- Internal.
+-- leasehold.app_function: returns the name of the app's topmost function in a JavaScript stack trace, or null. It skips library
+-- and runtime frames, using the same rules as shared/jobs/read-error.ts. Internal.
+-- The result must be stable across builds, so it leaves out:
+-- - the file, line and class
+-- - suffixes, as in "send2" or "send$1"
+-- - names of up to three characters, which may be minified
 create or replace function leasehold.app_function(p_stack text) returns text
 language plpgsql
 immutable

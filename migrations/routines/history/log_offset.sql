@@ -1,14 +1,14 @@
 -- These functions keep stored transaction ids in order when the database moves to another server.
 --
--- Feeds, charts and watermarks store transaction ids, and readers keep them in their cursors. But each server has its own
--- transaction counter, so after a restore, new ids may be lower than the stored ones. To prevent that, every stored xid8 is the
--- server's transaction id plus 2^48 times a generation number, and each restore starts a new generation before anything is
+-- We store transaction ids to track how far feeds, charts and claims have read, and readers keep them in their cursors. But each
+-- server has its own transaction counter, so after a restore, new ids could be lower than the stored ones. To prevent that, we
+-- add 2^48 to new ids for each restore so far. This restore count is called the generation, and it goes up before anything is
 -- written. Routines must therefore get ids from log_xact_id, and snapshots from log_snapshot. All functions here are internal.
 
--- leasehold.log_offset: returns the offset to add to this server's transaction ids. The offset depends on the generation number,
--- which only changes with a restore. So the function is declared immutable, and Postgres calls it once per plan instead of once
--- per job. If you change the generation by hand, clear migrations.catalog_hash and run migrate. That recreates the routines,
--- which discards all cached plans.
+-- leasehold.log_offset: returns the offset to add to this server's transaction ids. Only a restore changes the offset, so the
+-- function is declared immutable. Postgres then calls it once per plan instead of once per job. If you edit the restore count
+-- (installation.generation) by hand, cached plans will keep the old offset. To discard them, clear migrations.catalog_hash and
+-- run migrate, which recreates the routines.
 create or replace function leasehold.log_offset() returns bigint
 language plpgsql
 immutable
@@ -22,10 +22,10 @@ begin
 end
 $$;
 
--- leasehold.installation_mark: returns a string that changes when the database is restored from a dump. It doesn't change with a
--- physical copy, which preserves transaction ids. The string contains a constraint's oid and xmin, because a restore recreates
--- every constraint. These can coincide on two fresh servers, so it also contains the server's system identifier, unless the
--- provider hides it.
+-- leasehold.installation_mark: returns a string that changes when the database is restored from a dump. It consists of:
+-- - A constraint's oid and xmin, which change because a restore recreates every constraint.
+-- - The server's system identifier, unless the provider hides it. Two fresh servers could otherwise produce the same string.
+-- A physical copy keeps the same string, which is fine because it also keeps its transaction ids.
 create or replace function leasehold.installation_mark() returns text
 language plpgsql
 stable
@@ -44,8 +44,9 @@ begin
 end
 $$;
 
--- leasehold.record_generation: saves the generation number (the count of restores) after a restore, so that the next restore gets
--- a higher one. leasehold.log_offset returns the same value before and after. It is called by migrate and on every tick.
+-- leasehold.record_generation: increments the stored restore count if the database has been restored, so that the next restore
+-- gets a higher number. This doesn't change the result of leasehold.log_offset, which already accounts for an unrecorded restore.
+-- It is called by migrate and on every maintenance tick.
 create or replace function leasehold.record_generation() returns void
 language sql
 as $$

@@ -6,8 +6,8 @@
 --
 -- With "replace", a new job takes over the dedup key. What happens depends on the old job:
 --   it has not begun                it is cancelled immediately
---   it is running                   the new job is parked until the old job ends. The old job isn't retried unless it makes
---                                   progress
+--   it is running                   the new job waits until the old job ends. The old job is only retried if it records a step or
+--                                   a wait
 --   it has progress (has_begun.sql) the new job is parked until the old job ends, including all its waits and retries
 -- A dedup key therefore has at most two live jobs, and the second one has after_job_id set. Any later job is deduplicated against
 -- that second job, or replaces it.
@@ -77,8 +77,9 @@ begin
     v_after_job_id := r.after_job_id;
     r.replaced_by := n.id;
     if r.waits_for is not null or r.has_steps then
-      -- The new job inherits the old job's tickets (its places in limits' wait lists). Skip a ticket for a step if the old job
-      -- ran but never reached that step. Such a ticket is left over from an even earlier job.
+      -- The new job inherits the old job's tickets, which are its places in line for rate or concurrency limits. The old job may
+      -- itself have inherited a ticket for one of its steps. If it then ran without reaching that step, don't pass the ticket on
+      -- again.
       select array_agg(t) into v_tickets from leasehold.tickets t
       where t.job_id = r.job_id and case t.step when '' then r.waits_for = leasehold.limit_wait()
         else r.fencing_token = 0 or exists (select from leasehold.steps x where x.job_id = r.job_id and x.name = t.step) end;
@@ -87,8 +88,8 @@ begin
     if r.ordering_key = n.ordering_key then
       p_key_seq := r.key_seq;
     end if;
-    -- Inherit the max_wait_seconds deadline, unless the replaced job has already had an attempt. Waiting for a limit doesn't
-    -- count as an attempt.
+    -- max_wait_seconds counts from the first job in a debounced series, so the new job inherits the old job's deadline. If the
+    -- old job has already had an attempt, a new series starts instead. Waiting for a limit doesn't count as an attempt.
     if n.debounce_key is not null and (r.fencing_token = 0 or r.attempt = 0 and (r.waits_for = leasehold.limit_wait() or v_tickets is not null)) then
       v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
       v_is_overdue := v_debounce_until <= p_now and r.run_at <= p_now;
@@ -118,9 +119,9 @@ begin
 end
 $$;
 
--- leasehold.shares_unique_keys: returns true if a stored job's unique key also applies in another queue, p_queue. This is the
--- case when a deploy has moved the job's type between the queues, which we detect by checking that the same app has run the type
--- in both. Internal.
+-- leasehold.shares_unique_keys: returns true if a stored job's unique key should also block duplicates in another queue, p_queue.
+-- It should if a deploy moved the job's type between the two queues. We assume such a move if the same app has run the type in
+-- both. Internal.
 --   p_app  the app whose code assigns the type to p_queue, or null
 create or replace function leasehold.shares_unique_keys(p_job_id uuid, p_queue text, p_app text) returns boolean
 language plpgsql
@@ -134,8 +135,9 @@ begin
 end
 $$;
 
--- leasehold.app_of_type: returns the app that has run a job type in a queue, or null if several apps have. If none has, returns
--- p_app (the app that is enqueuing), because a new version may enqueue jobs before any of its workers has started. Internal.
+-- leasehold.app_of_type: returns the app that runs a job type in a queue, judging by the workers seen so far. Returns null if
+-- there are several such apps. A new version may enqueue jobs before any of its workers has started, so if there is no such app
+-- yet, it returns p_app, the app that is enqueuing. Internal.
 create or replace function leasehold.app_of_type(p_type text, p_queue text, p_app text) returns text
 language sql
 stable
@@ -157,9 +159,9 @@ begin
   if v_type <> n.type then
     return format('dedup_key: a job of type "%s" in the same queue already has this key; include the type in the key, or give "%s" its own queue', v_type, n.type);
   end if;
-  -- Reject a job's attempt to enqueue its own next run with the same key, because deduplication would silently drop that run.
-  -- Child jobs and event listeners (origin is set) are exempt, because they can't use "replace" as the error suggests.
-  -- shared/jobs/enqueue.ts matches this error by its text.
+  -- A running job may try to enqueue its next run with its own dedup key. Deduplication would silently drop that run, so reject
+  -- the call. Child jobs and event listeners (origin is set) are exempt, because they can't follow the error's advice to use
+  -- "replace". shared/jobs/enqueue.ts matches this error by its text.
   if n.added_by in (r.job_id, r.after_job_id) and n.on_duplicate is null and n.origin is null then
     return 'dedup_key: the running job already holds this key; pass onDuplicate: ''replace'' to queue the new job behind it, or ''return'' to skip the new job';
   end if;
@@ -191,12 +193,13 @@ end
 $$;
 
 -- leasehold.lock_if_waiting: locks the job r, but only if it is still waiting to be claimed. Returns its current row. Internal.
---   p_if_begun  if true, lock a waiting job even if it has already begun
--- If the job starts while we are waiting for its lock, we must release the lock, or we would block the worker. So we lock in a
--- subtransaction, which we can roll back.
--- However, committing more than 64 subtransactions in one transaction overflows a Postgres cache and slows down all sessions. So
--- after the first 16, we always roll back, and then retake the lock without waiting. If a worker claims the job in that short
--- gap, its heartbeats and report are blocked until our caller commits.
+--   p_if_begun  if true, also lock a job that started earlier and is now waiting to continue
+-- A worker may claim the job while we are waiting for its row lock. Keeping the lock would then block that worker. So we lock in
+-- a subtransaction, and roll it back if the job was claimed.
+-- Committing more than 64 subtransactions in one transaction overflows a Postgres cache and slows down all sessions, so we only
+-- commit 16. After that, we always roll back, and lock the row again outside the subtransaction, without waiting.
+-- This leaves a small race. If a worker claims the job between the two locks, its heartbeats and report are blocked until our
+-- caller commits.
 create or replace function leasehold.lock_if_waiting(r leasehold.job_state, p_if_begun boolean) returns leasehold.job_state
 language plpgsql
 as $$
@@ -227,10 +230,10 @@ begin
 end
 $$;
 
--- leasehold.take_position: moves a debounced job that is past max_wait_seconds to the queue position of r, the job that it
--- replaced. Otherwise each replacement would go to the back of a busy queue, and under steady input the job would never start.
--- Backdating the job can't hide it from claims or break its key's order, because it takes over r's lane, due time and key in the
--- same commit that removes r. Internal.
+-- leasehold.take_position: gives a debounced job the queue position of r, the job that it replaced, once max_wait_seconds has
+-- passed. Otherwise each replacement would go to the back of a busy queue, and under steady input the job would never start.
+-- Backdating a job could normally hide it from claims or break its key's order. It is safe here, because the job takes r's exact
+-- place in the same commit that removes r. Internal.
 create or replace function leasehold.take_position(p_job_id uuid, r leasehold.job_state, p_actor text) returns void
 language plpgsql
 as $$
@@ -274,9 +277,10 @@ begin
   end if;
 
   if leasehold.has_begun(v_first) then
-    -- The old job has begun, so let it continue. Set replaced_by, so that this key is checked again when the job ends. If the job
-    -- has made no progress, also set cancel_requested_by to prevent a retry. Leave cancel_requested_at null, so that the worker
-    -- isn't asked to stop.
+    -- The old job has begun, so let it continue:
+    -- - Set replaced_by, so that the key is handed over when the old job ends.
+    -- - If the job hasn't recorded a step or a wait, set cancel_requested_by, so that it won't be retried.
+    -- - Leave cancel_requested_at null, so that its worker isn't asked to stop.
     if v_first.cancel_requested_by is null and not leasehold.has_progress(v_first.job_id) then
       v_first.cancel_requested_by := p_actor;
       v_first.cancel_reason := 'replaced';
@@ -331,7 +335,8 @@ begin
 end
 $$;
 
--- leasehold.lock_dedup_keys: locks the dedup keys of existing jobs. Call it before making the jobs live again. Internal.
+-- leasehold.lock_dedup_keys: locks the dedup keys of existing jobs. Call it before reviving jobs that have released their keys,
+-- such as dead jobs. Internal.
 create or replace function leasehold.lock_dedup_keys(p_job_ids uuid[]) returns void
 language plpgsql
 as $$

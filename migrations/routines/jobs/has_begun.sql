@@ -11,9 +11,11 @@ begin
 end
 $$;
 
--- leasehold.has_progress: returns true if a job has partial work that its next attempt must continue. That means a finished step,
--- a wait, or a step with a `check` or `undo` option that may have taken effect. Any other step that is just waiting for a retry
--- or a limit doesn't count, which matches how we treat a job without steps. Internal.
+-- leasehold.has_progress: returns true if a job has partial work that its next attempt must continue. Any of these counts:
+-- - a finished step
+-- - a wait
+-- - a step that may have taken effect, if it has a `check` or `undo` option
+-- Other steps don't count while they wait for a retry or a limit, just as a job without steps wouldn't. Internal.
 create or replace function leasehold.has_progress(p_job_id uuid) returns boolean
 language sql
 stable

@@ -129,10 +129,11 @@ as $$
   ) a (options), jsonb_array_elements(p_jobs) with ordinality i (job, ord)
 $$;
 
--- leasehold.with_declared: turns the queue settings in each job's "declared" field into job options. A new job normally copies
--- these settings from its queue's row. But right after a deploy, that row may be out of date, so the producer also sends the
--- values from its code. If the queue has already received a value (it is in queues.declared), we use the queue's setting instead,
--- because a person may have overridden it since. Internal.
+-- leasehold.with_declared: makes new jobs use the queue settings from the producer's code, which are in each job's "declared"
+-- field. Jobs normally copy their settings from the queue's row, but that row may be out of date right after a deploy.
+-- - If a value differs from queues.declared, the row hasn't caught up yet, so we set the value as a job option.
+-- - If it matches, we use the row's setting, because a person may have overridden it.
+-- Internal.
 create or replace function leasehold.with_declared(p_jobs jsonb) returns jsonb
 language plpgsql
 stable
@@ -140,8 +141,8 @@ as $$
 begin
   return (
     select jsonb_agg(i.job || (
-      -- A declared max_errors or max_crashes of null means no limit. But as a job option, null would fall back to the queue's
-      -- setting, so use the maximum instead.
+      -- In the app's code, null for max_errors or max_crashes means "no limit". As a job option, null means "use the queue's
+      -- setting". So replace null with 100, the highest allowed value.
       select coalesce(jsonb_object_agg(d.key, case d.value when 'null' then '100' else d.value end), '{}')
       from jsonb_each(i.job -> 'declared') d
       where i.job ->> d.key is null and d.value is distinct from q.declared -> d.key

@@ -1,22 +1,22 @@
 -- leasehold.claim_as_app: claims jobs for our own worker and for the API. It works like leasehold.claim, with extra arguments:
 --
 --   p_lease_at_most    caps the lease at the caller's remaining run time, 1 to 3600 seconds
---   p_launch_id        the id of the row that the dispatcher stored when it invoked this worker. The claim deletes that row. See
+--   p_launch_id        identifies the dispatcher's record that this worker is starting up. The claim deletes that record. See
 --                      leasehold.add_launches
---   p_recovered        which recovered jobs (jobs that had a lease expire) the caller accepts: "none", "not_last" (only those not
---                      on their last attempt) or "any" (default). See leasehold.may_take
+--   p_recovered        whether the caller accepts jobs that previously had a lease expire: "none", "any" (default) or "not_last",
+--                      which excludes those on their last attempt. See leasehold.may_take
 --   p_worker_id        a UUID for a worker that runs one handler at a time, so that all its leases count as one slot (default:
 --                      one slot per lease)
 --   p_max_concurrency  the total number of slots across the queues in p_served, at least 1 (default: no limit)
 --   p_served           a JSON array of the queues that share those slots (default: all queues)
 --   p_spare_only       if true, only takes slots that aren't needed by due jobs in other queues
---   p_by_token         true if the worker is calling through the API. It is then an error to claim from a queue that has a
---                      handler
---   p_prefetch         true if the worker is claiming jobs before it has slots for them. The claim then stops at the first job
---                      that couldn't survive another crash (see prefetch.sql). Unless this argument is null (the default), the
---                      result ends with an all-null row if the claim found such a job
---   p_declared         the name of a setting that the caller declared for this queue. Raises LH001 if the setting is missing, for
---                      example after a database reset, so that jobs never run without their limits
+--   p_by_token         true if the worker is calling through the API. Such a worker gets an error if the app has its own handler
+--                      for the queue
+--   p_prefetch         true if the worker is claiming jobs before it has slots for them. The claim then stops before the first
+--                      job that one more crash would kill or escalate (see prefetch.sql). With either true or false, a final
+--                      all-null row says that such a job was found. Null (the default) skips the check
+--   p_declared         the name of any one setting that the app's code declares for this queue. Raises LH001 if the database has
+--                      lost that setting, for example in a reset. Otherwise jobs could run without their limits
 --
 -- In the result, is_limited is true if other jobs may be waiting for this job's slot (see dispatch/wake_successors.sql).
 -- is_first_lease is true if the job has never run, so the worker has no saved state to load.
@@ -82,8 +82,8 @@ begin
     elsif p_worker_id is null then
       p_limit := least(p_limit, v_slots);
     end if;
-    -- Reread the queue, because it may have been paused, or started using claim_watermarks, while slots_left was waiting for its
-    -- lock.
+    -- Reread the queue's row, because it may have changed while slots_left was waiting for its lock. The queue may now be paused,
+    -- or have has_watermarks set, which changes how claims scan the index.
     select * into q from leasehold.queues x where x.name = p_queue;
   end if;
 

@@ -10,9 +10,11 @@
 -- If the lease belongs to another claim or the step result is missing, the write returns lease_lost. The lease then expires, and
 -- the next attempt reruns the missing steps. If only output is missing, the job continues, and its output is marked as truncated.
 
--- leasehold.fence: returns the given fencing token, or 0 if the claim or a step was lost in a failover. Token 0 never matches a
--- lease, so the caller ends up returning lease_lost. Raises LH001 if the job is internal and the caller lacks the service role.
--- Every write made under a lease calls this first, even on a fast path. Internal.
+-- leasehold.fence: checks that a failover hasn't lost the worker's claim or its latest step result. Every write made under a
+-- lease calls this first, even on a fast path.
+-- Returns p_fencing_token if the check passes, and 0 otherwise. Token 0 never matches a lease, so the calling function then
+-- returns lease_lost.
+-- Raises LH001 if the job is internal and the database user lacks the service role. Internal.
 create or replace function leasehold.fence(p_job_id uuid, p_owner text, p_fencing_token bigint, p_claim_id uuid, p_seen jsonb)
 returns bigint
 language plpgsql
@@ -28,11 +30,13 @@ begin
   end if;
   select x.fencing_token, x.claim_id into s from leasehold.job_state x where x.job_id = p_job_id;
   if s.fencing_token < p_fencing_token then
-    -- The stored token is older than the worker's, so its claim was lost in a failover. Reject the write here rather than leave
-    -- it to the caller, because a new claim could get the same token before the caller locks the row.
+    -- The worker's token is newer than the stored token, so a failover must have lost the worker's claim. We can't rely on the
+    -- calling function to notice the mismatch. By the time it locks the row, another worker may have claimed the job and received
+    -- the same token.
     return 0;
   elsif s.claim_id is null or s.fencing_token > p_fencing_token then
-    -- The attempt has already ended. Let the call through, because it may be a retry of the report that ended it.
+    -- The attempt has already ended. Don't reject the call, because the worker may be resending the attempt's outcome after a
+    -- lost response.
     return p_fencing_token;
   elsif s.claim_id <> p_claim_id or not leasehold.has_step_result(p_job_id, p_seen) then
     return 0;
@@ -44,8 +48,9 @@ begin
       from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
       where p_seen ? k.kind;
     exception
-      -- Above read committed, these errors mean that the output isn't missing after all, only newer than our snapshot. They are
-      -- safe to ignore, because the call that wrote that output already checked for lost chunks.
+      -- Under repeatable read or serializable, output can look missing just because it is newer than our snapshot. The write
+      -- above then fails with one of these errors. Ignore them, because the call that stored the newer output already checked for
+      -- lost chunks.
       when unique_violation or serialization_failure then null;
     end;
   end if;
@@ -53,9 +58,10 @@ begin
 end
 $$;
 
--- leasehold.has_step_result: returns whether the worker's latest step result (from p_seen) is still stored. It compares the name
--- as well as the position, because after a failover, a concurrent step may have taken the lost step's position. Steps inside a
--- loop are deleted after each iteration, so they also count as stored if the loop has reached a later position. Internal.
+-- leasehold.has_step_result: returns whether the last step result that the worker saved (p_seen) is still stored, since a
+-- failover may have lost it. Internal.
+-- - The step's name must match as well as its position, because another step may have reused a lost step's position.
+-- - A step inside a loop is deleted when its iteration ends. It counts as stored if the loop has moved past it.
 create or replace function leasehold.has_step_result(p_job_id uuid, p_seen jsonb) returns boolean
 language plpgsql
 stable

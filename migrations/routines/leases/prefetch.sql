@@ -3,9 +3,10 @@
 -- started. To prevent that, prefetching stops when it reaches such a job. The job keeps its place in the queue until a worker
 -- with a free slot claims it.
 
--- leasehold.first_last_chance: finds the first job that would die or be escalated if its next lease expired, and returns its
--- index in p_ctids, or null. It uses the same conditions as leasehold.reap_expired_lease, and assumes that a lease is reaped
--- within one lease duration of expiring. The caller must hold the row locks. Internal: claim_as_app calls it.
+-- leasehold.first_last_chance: finds the first job in p_ctids that can't afford a worker crash, because one more expired lease
+-- would leave it dead or escalated. Returns the job's index, or null if there is none.
+-- This predicts what leasehold.reap_expired_lease would decide, assuming that it runs at most one lease duration after the
+-- expiry. The caller must hold the row locks. Internal: claim_as_app calls it.
 create or replace function leasehold.first_last_chance(q leasehold.queues, p_ctids tid[], p_lease_seconds int) returns int
 language plpgsql
 as $$

@@ -1,11 +1,14 @@
--- Each priority has its own lane. Jobs are ranked by their due time minus a head start for their priority (leasehold.ageing), and
--- the earliest goes first. Old jobs therefore eventually overtake new urgent jobs, so no priority is starved.
+-- These functions decide which priority to claim from next. Each priority has its own section of the claim index, called a lane.
+-- Jobs run in order of due time, but higher priorities get a head start (leasehold.ageing). A low-priority job that has waited
+-- long enough therefore goes before a new urgent job, so no priority is starved.
 
--- leasehold.choose_lane: returns the priority lane to claim from next, or null if no jobs are due. It also returns a range of due
--- times, from "since" to "until". The lane's jobs in that range go before all jobs in other lanes. has_expired is true if the
--- queue has an expired lease. Internal: lock_by_lane calls it.
+-- leasehold.choose_lane: chooses which priority to claim from next. Internal: lock_by_lane calls it. It returns:
+-- - lane: the priority, or null if no jobs are due.
+-- - since, until: the range of due times to claim at that priority. Beyond "until", jobs aren't due yet, or another priority goes
+-- first.
+-- - has_expired: true if the queue has an expired lease.
 --
---   p_from  where to start scanning each lane. See leasehold.lane_starts
+--   p_from  the due time at which to start scanning each priority. See leasehold.lane_starts
 create or replace function leasehold.choose_lane(
   p_queue text,
   p_now timestamptz,
@@ -21,7 +24,7 @@ declare
   v_best timestamptz := 'infinity';
   v_second timestamptz := 'infinity';
   v_rank timestamptz;
-  -- The earliest due time in each lane.
+  -- The oldest expired lease, followed by the earliest due time at each priority.
   v_heads constant timestamptz[] := array[
     (select s.run_at from leasehold.job_state s
       where s.queue = p_queue and s.lane = leasehold.lane('leased')
@@ -56,7 +59,8 @@ begin
 end
 $$;
 
--- leasehold.ageing: returns how much longer a job must have been due to overtake a job that is one priority higher. Internal.
+-- leasehold.ageing: returns the head start that each priority level is worth. For example, a normal job goes before a
+-- high-priority job if it became due more than this long before that job. Internal.
 create or replace function leasehold.ageing() returns interval
 language sql
 immutable

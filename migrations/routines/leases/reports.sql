@@ -4,8 +4,8 @@
 
 -- leasehold.take_lease: locks and returns the job_state row for a lease that the worker is about to end. Returns null if the
 -- lease was lost. Internal: complete, fail, snooze, release and escalate call it.
---   p_lanes  the lanes to accept: leased for a worker's lease, with_person for a person's lease
--- "lane + 0" keeps Postgres from scanning every lease in the claim index.
+--   p_lanes  the values of job_state.lane to accept: "leased" if a worker holds the lease, or "with_person" if a person does
+-- The "+ 0" in the query stops Postgres from choosing the index that claims use, where it would have to scan every leased job.
 create or replace function leasehold.take_lease(p_job_id uuid, p_owner text, p_fencing_token bigint, p_lanes smallint[])
 returns leasehold.job_state
 language plpgsql
@@ -46,9 +46,9 @@ as $$
   end
 $$;
 
--- leasehold.late_report: responds to a report whose lease no longer exists. A duplicate report gets the original response, and
--- any other report gets lease_lost. p_outcome is passed to leasehold.ended_attempt, and p_kind to leasehold.note_lost_report.
--- Internal.
+-- leasehold.late_report: responds to a worker that tries to end an attempt after its lease is gone. If the attempt already ended
+-- with p_outcome, the call is a duplicate and gets the original response. Otherwise the response is lease_lost, and
+-- leasehold.note_lost_report is told which call (p_kind) came too late. Internal.
 create or replace function leasehold.late_report(p_job_id uuid, p_owner text, p_fencing_token bigint, p_outcome text, p_kind text)
 returns table (outcome text, run_at timestamptz, more_due boolean)
 language plpgsql
@@ -84,9 +84,10 @@ as $$
   limit 1
 $$;
 
--- leasehold.note_lost_report: records that a report or heartbeat arrived after its lease expired, at most once per lease and
--- kind. The late call had no effect, so the row is only for metrics, and its null xact_id keeps it out of the event log. Nothing
--- is recorded if the lease never existed or the worker ended it. Internal.
+-- leasehold.note_lost_report: records, for metrics, that a worker tried to renew or end a lease that had already expired. Each
+-- kind of call is recorded at most once per lease. Nothing is recorded if the lease never existed, or if the worker itself ended
+-- it.
+-- The late call changed nothing, so we hide the row from the event log by leaving xact_id null. Internal.
 --   p_kind  heartbeat, complete, fail, snooze, release or escalate
 create or replace function leasehold.note_lost_report(
   p_job_id uuid,

@@ -1,6 +1,6 @@
--- leasehold.lane: converts a lane name to its number, and raises an error for an unknown name. The lanes are documented on the
--- job_state and outbox_pending tables. Postgres folds the call into a constant during planning, so it costs nothing at run time
--- and still matches partial indexes. Internal.
+-- leasehold.lane: converts a lane name to its number, and raises an error for an unknown name. A lane encodes a row's state or
+-- priority, such as 'leased' or 'urgent'. The job_state and outbox_pending tables document them all. Postgres folds the call into
+-- a constant during planning, so it costs nothing at run time and still matches partial indexes. Internal.
 create or replace function leasehold.lane(p_name text) returns int
 language plpgsql
 immutable
@@ -42,14 +42,16 @@ begin
 end
 $$;
 
--- leasehold.priority_lane: returns the lane for a priority name, or null if the name is unknown.
+-- leasehold.priority_lane: converts a priority name, such as 'urgent', to the number stored in job_state.lane. Returns null if
+-- the name is unknown.
 create or replace function leasehold.priority_lane(p_priority text) returns smallint
 language sql
 immutable
 parallel safe
 return case p_priority when 'urgent' then 1 when 'high' then 2 when 'normal' then 3 when 'low' then 4 end::smallint;
 
--- leasehold.lane_priority: returns the priority name for a home_lane value. This is the inverse of leasehold.priority_lane.
+-- leasehold.lane_priority: converts a job's stored priority number (home_lane) to its name, such as 'urgent'. This is the inverse
+-- of leasehold.priority_lane.
 create or replace function leasehold.lane_priority(p_lane smallint) returns text
 language sql
 immutable

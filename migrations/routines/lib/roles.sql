@@ -13,10 +13,11 @@
 --   deleter   deletes finished jobs and their history
 --   service   is for the app itself. It includes all of the above, plus ticks and internal jobs (see queues/internal.sql)
 --
--- We don't use Postgres roles for this, because role membership applies to every database on the server. Instead, a user has a
--- role if it has the "references" privilege on the matching column of the leasehold.roles view. Unlike a table of user names,
--- privileges survive renames, are inherited, and are removed by "drop owned". Default privileges also can't target a single
--- column. apply_grants derives each routine's execute privileges from these column privileges.
+-- These aren't Postgres roles, because membership in those applies to every database on the server. Instead, the leasehold.roles
+-- view has one column per role. A user has a role if it has the "references" privilege on that column, and apply_grants then lets
+-- it execute the role's routines.
+-- Column privileges work better than a table of user names: they survive renames, are inherited, and are removed by "drop owned".
+-- Nor can "alter default privileges" grant one, because it can't target a single column.
 
 -- leasehold.grant_role: grants a Leasehold role to a user or group in this database. Only the owner can call it. Raises LH001.
 -- Example: select leasehold.grant_role('producer', 'shop');
@@ -97,9 +98,9 @@ as $$
   where h.grantee <> p.proowner
 $$;
 
--- leasehold.clear_grants: revokes role-derived privileges from one user, or from all users if p_user is null. It runs before
--- roles or routines change, followed by apply_grants in the same transaction. This way, removing a role removes its privileges,
--- while manually granted privileges are kept. Internal.
+-- leasehold.clear_grants: revokes the privileges that a user got through Leasehold roles, and keeps any that were granted
+-- manually. If p_user is null, it does this for all users. Call it before changing roles or routines. Then call apply_grants in
+-- the same transaction, which restores the privileges that still apply. Internal.
 create or replace function leasehold.clear_grants(p_user oid default null) returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -119,9 +120,10 @@ begin
 end
 $$;
 
--- leasehold.apply_grants: lets each user execute the routines that its roles allow, and revokes all routines from "public". Some
--- hosts use "alter default privileges" to give users such as anon access to every new object. Those users lose all access to this
--- schema except for their Leasehold roles. This runs on every migrate, and only writes privileges that need to change. Internal.
+-- leasehold.apply_grants: lets each user execute the routines that its roles allow, and revokes all routines from "public". It
+-- runs on every migrate, and only writes privileges that need to change.
+-- Some hosts use "alter default privileges" to give users such as anon access to every new object. We revoke their access to this
+-- schema, and leave only what their Leasehold roles allow. Internal.
 create or replace function leasehold.apply_grants() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -174,9 +176,9 @@ begin
 end
 $$;
 
--- leasehold.caller_has: returns whether the calling user has a role. We can't use current_user, which is the owner inside a
--- routine. Instead, we accept either the session user or the user selected with "set role", since a session can switch between
--- them anyway. Internal.
+-- leasehold.caller_has: returns whether the calling user has a Leasehold role. It checks both the session user and the user
+-- selected with "set role", since a session can switch between them anyway. We can't use current_user, because inside a "security
+-- definer" function that is the function's owner. Internal.
 create or replace function leasehold.caller_has(p_role text) returns boolean
 language sql
 stable

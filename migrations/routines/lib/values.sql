@@ -46,7 +46,7 @@ as $$
   select case
     when octet_length(p_value::text) > p_max_bytes and leasehold.json_bytes(p_value) > p_max_bytes
       then 'must be at most ' || p_max_bytes::text || ' bytes as JSON text (numbers are written out, so 1e308 counts as 309 digits)'
-    -- Skip the depth check for small values. Each nesting level takes 8 bytes in jsonb, so they can't be too deep.
+    -- Each nesting level takes 8 bytes in jsonb, so a value of up to 400 bytes can't have 60 levels and needs no depth check.
     when pg_column_size(p_value) > 400 and p_value @? 'strict $.**{60} ? (@.type() == "array" || @.type() == "object")'
       then 'is nested deeper than 60 levels'
   end

@@ -1,6 +1,7 @@
--- A job can end in three ways: it succeeds, it is cancelled, or it stops (dead or escalated) until a person resolves it. Ending a
--- job updates its parents and undos (end_links), and unblocks the next job for each of its keys (leave_keys). Only a stopped job
--- can be restarted (reopen).
+-- A job can end in three ways: it succeeds, it is cancelled, or it stops (dead or escalated) until a person resolves it. Only a
+-- stopped job can be restarted (reopen).
+-- When a job ends, end_links updates its parents and its undos. If other jobs were waiting behind it with the same key,
+-- leave_keys unblocks the next one.
 
 -- leasehold.end_succeeded: marks a job as succeeded. The result is stored in the history event for its last attempt. Internal:
 -- end_lease calls it.
@@ -31,8 +32,8 @@ returns void
 language plpgsql
 as $$
 declare
-  -- If someone has already asked to cancel the job, record that as the reason, rather than "expired" or "replaced". Otherwise
-  -- looking up the job that they cancelled could return its replacement.
+  -- A job can expire or be replaced while a request to cancel it is still pending. Record the cancel request as the reason in
+  -- that case. Otherwise the person who cancelled the job could look it up and get its replacement.
   c constant leasehold.jobs_to_cancel := case when p_reason in ('replaced', 'expired') then leasehold.pending_cancel(r.job_id, r.is_linked) end;
   v_details jsonb;
 begin
@@ -48,7 +49,9 @@ begin
   if p_reason = 'replaced' and r.replaced_by is not null then
     v_details := v_details || jsonb_build_object('by', r.replaced_by);
   end if;
-  -- Skip the onCancel handler for a rerun, which continues the work, and for a dead job, which already triggered onDead.
+  -- Enqueue the onCancel handler, with two exceptions:
+  -- - The job is being rerun, so a new job continues its work.
+  -- - The job was dead, so it has already triggered onDead.
   v_details := v_details || jsonb_strip_nulls(case
     when r.stopped_at is not null and r.replaced_by is not null then jsonb_build_object('note', r.note)
     when r.lane = leasehold.lane('dead') then jsonb_build_object('state', 'dead', 'request_id', p_request_id)
@@ -70,10 +73,12 @@ begin
 end
 $$;
 
--- leasehold.bury: marks a live job as dead or escalated, depending on p_state. Every job that dies goes through this function. If
--- the job has a pending cancel, it is cancelled instead. The queue's key_after_death setting decides whether the job keeps
--- blocking its ordering key. Any note left by a person is kept.
--- The caller must hold the row lock. The values of r.attempt, r.failed_step and r.undone_by are stored with the job. Internal.
+-- leasehold.bury: marks a job as dead or escalated, depending on p_state. Every job that dies goes through this function. The
+-- caller must hold the row lock.
+-- - If someone has asked to cancel the job, it is cancelled instead.
+-- - The queue's key_after_death setting decides whether later jobs with the same ordering key stay blocked.
+-- - r.attempt, r.failed_step and r.undone_by are saved, and any note left by a person is kept.
+-- Internal.
 create or replace function leasehold.bury(
   r leasehold.job_state,
   p_now timestamptz,
@@ -162,7 +167,8 @@ begin
     (stop_reason, stopped_at, error, fingerprint, assignee, failed_step, undone_by, settlement) = (null, null, null, null, null, null, null, null),
     (owner, claim_id, started_at, run_deadline_at, lease_seconds, progress) = (null, null, null, null, null, null)
   where s.job_id = r.job_id;
-  -- If a parent is still waiting for its children, clear this child's failure, so that the parent waits for the new outcome.
+  -- This job may be a dead child whose parent is still waiting. If so, mark it as unfinished again, so that the parent waits for
+  -- the retry's outcome.
   update leasehold.children c set state = 'open', result = null, ended_by = null where c.awaited_id = r.job_id and c.state = 'dead';
   if j.ordering_key is not null then
     perform leasehold.check_key_at_commit('ordering', j.queue, j.ordering_key, p_actor);
@@ -200,8 +206,8 @@ begin
     return null;
   end if;
   select * into j from leasehold.jobs where id = r.job_id;
-  -- The transaction must have an id before we read the new job's due time from the clock, or claims could skip the job (see
-  -- leasehold.claim_watermarks). The caller has already written a row, so an id has been assigned.
+  -- Claims could miss the new job if we read its due time from the clock before this transaction has an id (see
+  -- leasehold.claim_watermarks). That can't happen here, because the caller has already written a row, which assigns an id.
   v_now := clock_timestamp();
   j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
     'id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)

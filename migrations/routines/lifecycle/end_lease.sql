@@ -1,6 +1,6 @@
 -- This folder implements the job lifecycle, as transitions of the job's row in job_state. See ARCHITECTURE.md for a diagram.
 --
---   store_jobs.sql    stores a new job as pending, or as parked behind another job with the same key
+--   store_jobs.sql    stores a new job, which may have to wait behind another job with the same key
 --   pending.sql       changes a job's due time, lane or queue between attempts
 --   start_leases.sql  leases a job to a worker or a person
 --   renew_lease.sql   extends the lease on heartbeats and steps
@@ -48,12 +48,14 @@ as $$
 declare
   v_is_person constant boolean := r.lane = leasehold.lane('with_person');
   v_actor constant text := coalesce(p_actor, r.owner);
-  -- Check for a pending cancel, unless the caller is the lease holder, which already checked when it locked the lease.
+  -- Check whether a cancel in progress covers this job but hasn't reached its row yet. If p_actor is null, the caller is the
+  -- lease holder, and already checked this when it locked the row.
   c constant leasehold.job_state := case when p_actor is null then r else leasehold.take_cancel(r) end;
   e leasehold.job_events;
 begin
-  -- A cancel request overrides any outcome. If only cancel_requested_by is set, a newer job has replaced this one. In that case a
-  -- success still counts, but any other outcome cancels the job.
+  -- The job ends as cancelled in two cases:
+  -- - Someone asked to cancel it (cancel_requested_at is set). This overrides even a success.
+  -- - A newer job replaced it (only cancel_requested_by is set), and this attempt didn't succeed.
   if c.cancel_requested_at is not null or c.cancel_requested_by is not null and p_state <> 'succeeded' then
     p_state := 'cancelled';
   end if;
@@ -89,8 +91,9 @@ begin
   elsif p_state <> 'pending' and not v_is_person then
     perform leasehold.bury(r, p_now, v_actor, r.stop_reason, p_error, p_state, p_step);
   else
-    -- Only a worker's failure or crash uses up one of the job's attempts. A step with a higher attempt limit can keep the job
-    -- retrying past max_attempts, so cap the count to leave the job one more attempt.
+    -- The claim already counted this attempt. Give it back unless a worker failed or crashed.
+    -- A failed job can get here with no attempts left, if the failing step allows more attempts than the job does. So keep the
+    -- count below max_attempts, to let the job run again.
     if p_type in ('failed', 'lease_expired') and not v_is_person then
       r.attempt := least(r.attempt, r.max_attempts - 1);
       r.fingerprint := coalesce(e.fingerprint, p_error ->> 'code');
@@ -120,10 +123,11 @@ begin
 end
 $$;
 
--- leasehold.requeue: returns a job to the lane it was claimed from, and stores the due time, counters and flags in r. A job with
--- an ordering key keeps its position, so later jobs with that key still wait for it. In fair share mode, the job frees its
--- tenant's slot unless it is due immediately. If r.fingerprint is set, the job is shown as retrying until it is due. Internal:
--- end_lease calls it.
+-- leasehold.requeue: puts a claimed job back in its queue, saving the due time, counters and flags from r.
+-- - A job with an ordering key keeps its position, so later jobs with that key still wait for it.
+-- - In fair share mode, the job frees its tenant's slot unless it is due immediately.
+-- - If r.fingerprint identifies an error, the job is shown as retrying until it is due.
+-- Internal: end_lease calls it.
 create or replace function leasehold.requeue(r leasehold.job_state) returns void
 language plpgsql
 as $$

@@ -34,11 +34,12 @@ begin
 end
 $$;
 
--- leasehold.pending_cancel: returns the jobs_to_cancel entry for this job or one of its ancestors, or nulls if there is none. The
--- entry for the job that enqueued this one also counts, if it was caused by an event that matches this job's cancel_on (see
--- steps/keyed_events.sql). Internal.
--- It might seem faster to check first whether the table is empty. But while an old snapshot is open, that check scans every
--- deleted entry, so we look up entries by key.
+-- leasehold.pending_cancel: returns the jobs_to_cancel entry that applies to a job, or nulls if there is none. Internal. The
+-- entry can belong to:
+-- - The job itself, or one of its ancestors.
+-- - The job that enqueued it, if the cancel came from an event that matches both jobs' cancel_on (see steps/keyed_events.sql).
+-- We don't check first whether the table is empty. While an old snapshot is open, that check scans every deleted entry, so
+-- lookups by key are faster.
 --   p_is_linked  the job's is_linked flag. Only linked jobs can have a parent
 create or replace function leasehold.pending_cancel(p_job_id uuid, p_is_linked boolean) returns leasehold.jobs_to_cancel
 language plpgsql
@@ -54,7 +55,7 @@ begin
     select x.* into c from leasehold.jobs_to_cancel x where x.job_id = v_id limit 1;
     exit when found or p_is_linked is not true;
     v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
-    -- The job has no parent, but is_linked is also set for jobs with cancel_on. So check whether an event is cancelling the job
+    -- A job without a parent can still inherit a cancel through cancel_on. Check whether a matching event is cancelling the job
     -- that enqueued this one.
     if v_id is null and v_depth = 0 then
       select x.* into c
@@ -64,8 +65,8 @@ begin
       limit 1;
     end if;
     v_depth := v_depth + 1;
-    -- Jobs that each spawn the next can form a chain of thousands of ancestors. For a long chain, it is cheaper to check whether
-    -- jobs_to_cancel is empty than to keep walking.
+    -- A job can have thousands of ancestors if each job spawns the next. So once the chain turns out to be long, check whether
+    -- any cancel is pending at all, and stop walking if not.
     if v_depth = v_long_chain and v_id is not null then
       exit when (select true from leasehold.jobs_to_cancel x order by x.cancel_id limit 1) is null;
     end if;
@@ -74,9 +75,9 @@ begin
 end
 $$;
 
--- leasehold.store_replacement: saves the fields of the job r that change when two jobs share a dedup key. They record which job r
--- must wait for, which job will replace r, and whether that should happen instead of a retry. See jobs/dedup_keys.sql for the
--- rules. Internal.
+-- leasehold.store_replacement: saves how the job r relates to other jobs with the same dedup key (see jobs/dedup_keys.sql). It
+-- stores the job that r is waiting behind, the job that will replace r, and whether r should be replaced rather than retried.
+-- Internal.
 create or replace function leasehold.store_replacement(r leasehold.job_state) returns void
 language plpgsql
 as $$
@@ -87,8 +88,8 @@ begin
 end
 $$;
 
--- leasehold.mark_jobs: flags jobs as having links, steps or signals, so that the related tables are read when the jobs are
--- claimed or end. Each flag is either true or null, and is never cleared. Internal.
+-- leasehold.mark_jobs: sets the flags that say whether a job has steps, signals or links to other jobs. When the job is claimed
+-- or ends, these flags tell us which other tables to read. Each flag is either true or null, and is never cleared. Internal.
 create or replace function leasehold.mark_jobs(
   p_job_ids uuid[], p_is_linked boolean default null, p_has_steps boolean default null, p_has_signals boolean default null
 )

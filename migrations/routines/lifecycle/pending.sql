@@ -1,5 +1,6 @@
--- These functions change a job's due time, lane or queue between attempts. In fair share mode, a tenant's slots go to its jobs by
--- due time, so changing a due time causes the slots to be reassigned at commit (see queues/fair_share.sql).
+-- These functions change a job's due time, priority or queue between attempts, and block or unblock it. In a fair-share queue,
+-- each tenant has a limited number of slots, which go to its earliest jobs. So changing a due time also reassigns the tenant's
+-- slots at commit (see queues/fair_share.sql).
 
 -- leasehold.bring_forward: moves a job's due time up to p_run_at when its wait ends early. If the job is already due sooner, it
 -- keeps that time. This also stores r.retry_until. Internal.
@@ -8,17 +9,17 @@ language plpgsql
 as $$
 begin
   update leasehold.job_state s set run_at = least(s.run_at, p_run_at), retry_until = r.retry_until where s.job_id = r.job_id;
-  -- In a fair-share queue, the earlier due time may earn a parked job one of its tenant's slots, so reassign them. A job that
-  -- isn't parked already has a slot.
+  -- In a fair-share queue, a tenant's slots go to its earliest jobs. If this job is waiting for a slot ("parked"), it may now
+  -- qualify for one, so reassign the slots.
   if r.lane = leasehold.lane('parked') then
     perform leasehold.share_places_at_commit(r.queue, r.ordering_key);
   end if;
 end
 $$;
 
--- leasehold.reschedule: applies a manual change to a job's due time or priority lane, and returns the updated row. A null
--- argument leaves that value unchanged. Postponing a job pushes back its expiry and retry deadline by the same amount. Internal:
--- edit_pending calls it.
+-- leasehold.reschedule: applies a manual change to a job's due time (p_run_at) or priority (p_lane), and returns the updated row.
+-- A null argument leaves that value unchanged. Postponing a job pushes back its expiry and retry deadline by the same amount.
+-- Internal: edit_pending calls it.
 create or replace function leasehold.reschedule(r leasehold.job_state, p_run_at timestamptz, p_lane smallint) returns leasehold.job_state
 language plpgsql
 as $$
@@ -39,9 +40,9 @@ begin
 end
 $$;
 
--- leasehold.hold_for_limit: marks new jobs as waiting for a shared limit. Their run_at is infinity until they are promoted from
--- the wait list. Internal: join_wait_lists calls it.
---   p_has_turn  true if the jobs were promoted immediately, in which case they keep their due time
+-- leasehold.hold_for_limit: marks new jobs as waiting for a shared limit. Their run_at is infinity until the limit lets them
+-- start. Internal: join_wait_lists calls it.
+--   p_has_turn  true if the limit has room for the jobs right away, in which case they keep their due time
 create or replace function leasehold.hold_for_limit(p_job_ids uuid[], p_has_turn boolean) returns void
 language plpgsql
 as $$
@@ -51,9 +52,10 @@ begin
 end
 $$;
 
--- leasehold.try_move: parks or unparks a pending job, sets its due time, and returns true. Returns false if another transaction
--- holds the row lock or has changed the row since the caller read r. The caller must get its transaction id before reading the
--- clock for p_run_at, or that time could fall below the low watermark, where claims start scanning. Internal.
+-- leasehold.try_move: blocks or unblocks a pending job (according to p_lane), sets its due time, and returns true. Returns false
+-- if another transaction has locked the row, or has changed it since the caller read r.
+-- The caller must get its transaction id before reading the clock for p_run_at. Claims skip due times before a moving cutoff,
+-- which assumes that no transaction writes a due time from before it got its id. Internal.
 create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
 language plpgsql
 as $$
@@ -79,13 +81,14 @@ begin
     dedup_key = p_dedup_key,
     lane = case
       when r.ordering_key is null or r.lane not between leasehold.lane('urgent') and leasehold.lane('low') then r.lane
-      -- If the new queue is ordered, a job that has already started stays ahead of other jobs with its ordering key. In a
-      -- fair-share queue, the job has to wait again, because a tenant's slots are counted separately in each queue.
+      -- A job with an ordering key normally has to wait for that key again in the new queue. The exception is a job that has
+      -- already started and is moving to an ordered queue, where it stays in front. Fair-share queues make no exception, because
+      -- each queue counts a tenant's slots separately.
       when leasehold.has_begun(r) and (select q.key_mode from leasehold.queues q where q.name = p_to) = 'ordered' then r.lane
       else leasehold.lane('parked')
     end,
-    -- If the due time is in the past, set it to now. Claims don't scan due times below the new queue's low watermark, so they
-    -- could otherwise miss the job.
+    -- If the due time is in the past, set it to now. Claims in the new queue may skip older due times that they have already
+    -- scanned, so they could otherwise miss the job.
     run_at = case when r.stop_reason is null then greatest(r.run_at, clock_timestamp()) else r.run_at end
   where s.job_id = r.job_id;
 end

@@ -33,9 +33,11 @@ begin
     unknown_failures = 0,
     lease_expiries = 0,
     retry_until = p_now + leasehold.retry_for(r.job_id),
-    -- A job that has made progress can no longer be replaced, so clear any pending replacement. Keep an explicit cancel request.
+    -- If a newer job has asked to replace this one, drop that request, because a job that has made progress can't be replaced. An
+    -- explicit cancel request, which also sets cancel_requested_at, is kept.
     cancel_requested_by = case when s.cancel_requested_at is not null then s.cancel_requested_by end,
-    -- Only renew the lease once a third of it has elapsed, because changing run_at writes to every index.
+    -- Only renew the lease once a third of it has elapsed. Its expiry is stored in run_at, and changing that column writes to
+    -- every index.
     run_at = case when s.run_at < p_now + v_lease * 2 / 3 then least(p_now + v_lease, s.run_deadline_at) else s.run_at end
   where s.job_id = r.job_id
   returning s.* into r;

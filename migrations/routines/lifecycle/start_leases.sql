@@ -1,7 +1,8 @@
--- leasehold.start_leases: leases the given jobs, records that in the history, and returns them. p_lane is the "leased" lane for a
--- worker, or "with_person" for a person. The caller must hold the row locks, which keeps the ctids valid.
--- We reread the clock, because leasehold.refresh_claim_watermarks assumes that a transaction reads the time after getting its id,
--- and ours got its id when it locked the rows. Internal: claim, claim_as_app and claim_as_person call it.
+-- leasehold.start_leases: leases the given jobs, records that in the history, and returns them. p_lane says who is claiming them:
+-- "leased" for a worker, or "with_person" for a person. The caller must hold the row locks, which keeps the ctids valid.
+-- We read the clock here instead of taking the caller's time. leasehold.refresh_claim_watermarks requires a time that was read
+-- after the transaction got its id, and that only happened when the caller locked the rows.
+-- Internal: claim, claim_as_app and claim_as_person call it.
 create or replace function leasehold.start_leases(
   p_ctids tid[],
   p_run_ats timestamptz[],
@@ -29,8 +30,8 @@ begin
       claim_id = p_claim_id, started_at = v_now, run_deadline_at = v_deadline, lease_seconds = p_lease_seconds,
       worker_id = p_worker_id
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
-    -- Check again for a pending cancel. Cancels skip locked rows, so one may have committed after we locked the job. In that
-    -- case, don't lease the job, and leave it for continue_cancel to end.
+    -- Check again whether the job is being cancelled. A cancel doesn't wait for our row lock, so it may have committed since we
+    -- locked the job. If it has, skip the job, and continue_cancel will end it.
     where s.ctid = l.tid and (s.is_linked is not true and s.fencing_token = 0 or (leasehold.pending_cancel(s.job_id, s.is_linked)).job_id is null)
     returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.max_crashes, s.has_steps,
       l.run_at as since

@@ -22,7 +22,8 @@ returns setof leasehold.enqueued_job
 language plpgsql
 as $$
 declare
-  -- All events written by this call get an id above v_event_id, which lets repeated_jobs tell new jobs from existing ones.
+  -- Note where the history's ids stand now. repeated_jobs uses this to recognize the jobs that this call adds, because their
+  -- "created" events get higher ids.
   v_event_id constant bigint := nextval('leasehold.job_event_id');
   -- The queues' settings, held in arrays because an array lookup is cheaper than a join for each job.
   q record;
@@ -83,7 +84,8 @@ begin
       case when j.ordering_key is null and p_after_job_id is null then j.home_lane else leasehold.lane('parked') end,
       j.home_lane, j.queue, j.ordering_key, j.dedup_key, j.key_seq, j.run_at + j.expires_in_seconds * interval '1 second',
       p_after_job_id, j.response_bytes,
-      -- Set is_linked if an event can cancel the job, so that claims check jobs_to_cancel.
+      -- Set is_linked if an event can cancel the job. The flag tells claims to check for a pending cancel (jobs_to_cancel) before
+      -- they start the job.
       nullif(j.cancel_on is not null, false)
     from new_jobs j
   ),

@@ -39,9 +39,9 @@ begin
 end
 $$;
 
--- leasehold.count_tickets_ahead: estimates how many tickets are ahead of t in a key's wait list. Counting stops once it exceeds
--- p_cap. The list consists of groups of tickets (flows), and groups with the same priority take turns. So if t has n tickets
--- ahead of it in its own group, about n from each of the other groups also go first. Internal.
+-- leasehold.count_tickets_ahead: estimates how many entries are ahead of t in a limit key's wait list. Similar jobs wait as a
+-- group, and groups with the same priority are served round-robin. So if 5 entries are ahead of t in its own group, about 5 from
+-- each of the other groups are too. Counting stops once it exceeds p_cap. Internal.
 create or replace function leasehold.count_tickets_ahead(t leasehold.tickets, p_key_id text, p_cap int) returns bigint
 language plpgsql
 stable

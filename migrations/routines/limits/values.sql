@@ -51,15 +51,16 @@ declare
   v_is_settled boolean := true;
 begin
   v_changed := array(select x.id from leasehold.limits x where strpos(x.id, ':') = 0 and x.has_stale_lists);
-  -- Another transaction may be advancing a wait list with the old limit values, and may schedule the list's next check (check_at)
-  -- far too late. Wait for it to commit, so that the query below sees that list. If we time out because an app is keeping the
-  -- transaction open, the next call tries again.
+  -- When a limit changes, another transaction may still be using the old values to decide when to check the limit's wait list
+  -- next (check_at). That time could be far too late. So wait for the transaction to commit, and let the query below request a
+  -- new check. If an app keeps the transaction open too long, we time out and the next call tries again.
   if v_changed <> '{}' then
     v_is_settled := leasehold.wait_for_promotions();
     update leasehold.limits x set has_stale_lists = false where x.id = any (v_changed) and v_is_settled;
   end if;
 
-  -- Release work that is waiting for a limit if a deploy has removed that limit, either from the job's type or altogether.
+  -- A deploy may have deleted a limit, or stopped applying it to a job type. Release the jobs and steps that are still waiting
+  -- for that limit.
   with unlimited as (
     update leasehold.limit_flows f set is_unlimited = true, stalled_by = null
     where f.ctid = any (array(
@@ -88,9 +89,9 @@ begin
 end
 $$;
 
--- leasehold.wait_for_promotions: waits for all transactions that are promoting work (letting it leave a limit's wait list), and
--- blocks new promotions until we commit. Gives up and returns false after 250 ms, because our wait holds up every wait list and
--- every process that is starting. Internal.
+-- leasehold.wait_for_promotions: waits for all transactions that are releasing work from a limit's wait list, and blocks new ones
+-- until we commit. While we wait, no wait list can advance and no process can finish starting. So we give up after 250 ms and
+-- return false. Internal.
 create or replace function leasehold.wait_for_promotions() returns boolean
 language plpgsql
 set lock_timeout = '250ms'
@@ -103,8 +104,9 @@ exception
 end
 $$;
 
--- leasehold.declared_limits_lock_id: returns the id of the advisory lock that guards the declared limits. Advancing a wait list
--- takes the lock in shared mode, and changing the declared values takes it exclusively. Internal.
+-- leasehold.declared_limits_lock_id: returns the id of the advisory lock that guards the limits declared in the app's code. A
+-- transaction that releases jobs from a limit's wait list takes it in shared mode. A transaction that changes the limits takes it
+-- exclusively. Internal.
 create or replace function leasehold.declared_limits_lock_id() returns bigint
 language sql
 immutable

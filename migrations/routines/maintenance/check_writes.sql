@@ -22,7 +22,8 @@ begin
     raise exception 'roll back';
   exception
     when disk_full or io_error then raise;
-    -- Ignore our own 'roll back' error and any other. For example, an event trigger may forbid new tables, which isn't an outage.
+    -- Only the disk errors above indicate an outage. Ignore everything else, such as our own 'roll back' error or an event
+    -- trigger that forbids new tables.
     when others then null;
   end;
 end

@@ -1,19 +1,20 @@
 -- These functions implement fair scheduling. In a queue with key_mode = fair, each ordering key is a tenant, and each tenant has
 -- key_concurrency slots (called "places" in the code).
 --
--- A job can be claimed only if it holds one of its tenant's slots. All other jobs are in the "parked" lane, where claims don't
--- look, so claims don't need to know about slots. Even if 100,000 of a tenant's jobs become due together, at most key_concurrency
--- of them are ahead of another tenant's job.
+-- A job can be claimed only if it holds one of its tenant's slots. The tenant's other jobs are "parked", which hides them from
+-- claims, so the claim query doesn't need to know about slots. Even if 100,000 of a tenant's jobs become due together, at most
+-- key_concurrency of them are ahead of another tenant's job.
 --
--- Slots go to the jobs that are due first. A spare slot is lent in advance to the job that will be due next, so that we don't
--- need a timer to assign it. The borrower is parked again as soon as another job can start earlier. So a job that is delayed,
+-- Slots go to the jobs that are due first. If a slot is spare, a job can borrow it before it is due, so that we don't need a
+-- timer to assign it later. The job gives the slot back as soon as another job can start earlier. So a job that is delayed,
 -- sleeping, backing off or waiting never blocks other jobs.
 --
--- These moves aren't recorded in the history, because a sleeping job may be moved every time its tenant runs another job.
+-- Gaining or losing a slot isn't recorded in the history, because it can happen to a sleeping job every time its tenant runs
+-- another job.
 
--- leasehold.share_places: assigns a tenant's slots to the jobs that can start first. It skips locked jobs, and jobs that are
--- waiting for the job they replace. Returns the number of jobs that got a slot, or null if it couldn't move a job because of a
--- lock. The caller must have locked the key. Internal: called by unpark.
+-- leasehold.share_places: gives a tenant's concurrency slots to the jobs that can start first. It skips locked jobs, and any
+-- replacement job whose predecessor hasn't ended yet. Returns how many jobs got a slot, or null if it had to skip a locked job.
+-- The caller must hold the lock on the tenant's key. Internal: called by unpark.
 --
 --   p_free  the number of free slots, which can be negative after key_concurrency is lowered
 create or replace function leasehold.share_places(q leasehold.queues, p_key text, p_free int) returns int
@@ -52,9 +53,9 @@ begin
 end
 $$;
 
--- leasehold.next_parked: finds the next job that should get one of a tenant's slots, ignoring the jobs in p_skipped. Returns the
--- job and its start time, or nulls. The start time is never in the past, so the job lines up behind other tenants' jobs that are
--- already due. Internal.
+-- leasehold.next_parked: finds the job that is next in line for one of a tenant's concurrency slots, ignoring the jobs in
+-- p_skipped. Returns the job and its start time, or nulls. An overdue job gets the current time as its start time, which puts it
+-- behind other tenants' due jobs. Internal.
 create or replace function leasehold.next_parked(
   p_queue text,
   p_key text,
@@ -75,9 +76,9 @@ begin
 end
 $$;
 
--- leasehold.last_borrower: finds a job that holds one of the tenant's slots but isn't due until after p_start, ignoring the jobs
--- in p_skipped. Returns the one with the latest due time, or null. "offset 0" keeps Postgres from scanning all of the queue's
--- delayed jobs in the claim index. Internal.
+-- leasehold.last_borrower: finds a job that can give up its concurrency slot to a job of the same tenant starting at p_start. It
+-- picks the slot holder that is due last, ignoring the jobs in p_skipped. Returns null if none is due after p_start. "offset 0"
+-- keeps Postgres from scanning all of the queue's delayed jobs in the claim index. Internal.
 create or replace function leasehold.last_borrower(p_queue text, p_key text, p_start timestamptz, p_skipped uuid[])
 returns leasehold.job_state
 language plpgsql
@@ -99,9 +100,9 @@ begin
 end
 $$;
 
--- leasehold.share_places_at_commit: arranges for a tenant's slots to be reassigned at commit time. Call it when a job's due time
--- changes, because the job may gain or lose a slot. It is a no-op unless the job has an ordering key and its queue uses fair
--- share. Internal.
+-- leasehold.share_places_at_commit: reassigns a tenant's concurrency slots when this transaction commits. Call it after changing
+-- a job's due time, because slots go to the jobs that are due first. It is a no-op if p_key (the tenant) is null or the queue
+-- doesn't use fair scheduling. Internal.
 create or replace function leasehold.share_places_at_commit(p_queue text, p_key text) returns void
 language plpgsql
 as $$
@@ -112,10 +113,10 @@ begin
 end
 $$;
 
--- leasehold.check_deferred_tenants: assigns tenants' slots to their jobs, where producers left that work to the next claim.
--- Assigning slots takes the tenant's lock, which is held until the commit is on disk. If every producer waited for that lock,
--- they would commit one at a time, so one claim waits on behalf of them all. If the claim can't process a tenant either, it
--- leaves the tenant to the dispatcher, so that later claims aren't delayed. Internal.
+-- leasehold.check_deferred_tenants: gives tenants' free concurrency slots to their waiting jobs. A claim does this on behalf of
+-- the producers that added the jobs.
+-- Assigning slots locks the tenant until the commit is on disk, so producers that did it themselves would have to commit one at a
+-- time. If the claim can't process a tenant, the dispatcher takes over, so that later claims aren't delayed. Internal.
 create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns void
 language plpgsql
 as $$
@@ -124,8 +125,8 @@ declare
   v_ids bigint[];
   v_keys text[];
 begin
-  -- Don't skip tenants that another claim is processing. That claim may unpark more jobs than it takes, and this claim needs to
-  -- see the leftover jobs.
+  -- Include tenants that another claim is already processing. The other claim may make more jobs claimable than it takes, and we
+  -- need to see the rest.
   select array_agg(l.id), array_agg(l.key) into v_ids, v_keys
   from (
     select c.id, c.key from leasehold.keys_to_check c where c.xact_id = '0' and c.claim_follows and c.queue = p_queue
@@ -144,8 +145,9 @@ begin
 end
 $$;
 
--- leasehold.claims_check_tenants: returns true if this queue's producers may defer slot assignment to the next claim. That isn't
--- allowed in a queue with limits, because the claim would hold the tenant's lock while waiting for other locks. Internal.
+-- leasehold.claims_check_tenants: returns true if a producer may leave it to the next claim to assign a tenant's slots to new
+-- jobs. That is allowed in fair-share queues with no concurrency or rate limit. With a limit, the claim would hold the tenant's
+-- lock while waiting for other locks. Internal.
 create or replace function leasehold.claims_check_tenants(p_queue text) returns boolean
 language plpgsql
 stable
@@ -158,8 +160,8 @@ begin
 end
 $$;
 
--- leasehold.waits_for_key: returns true if a parked job is waiting for other jobs with the same key. That is always the case,
--- except that a fair-share queue also parks jobs that simply aren't due yet. Internal.
+-- leasehold.waits_for_key: given a job that is hidden from claims ("parked"), returns true if it is waiting behind other jobs
+-- with the same key. Returns false only in a fair-share queue, for a job that simply isn't due yet. Internal.
 create or replace function leasehold.waits_for_key(r leasehold.job_state) returns boolean
 language sql
 stable

@@ -1,7 +1,8 @@
--- These functions provide the backlog chart. No event is logged when a job becomes due, so the stats roll-up samples the waiting
--- jobs instead. We also know how long each sampled job has been waiting, and use that to backfill time buckets that have no
--- sample. This can undercount. But unlike carrying the last sample forward, it never shows a backlog that had already drained
--- while the database was asleep.
+-- These functions provide the data for the backlog chart. No event is logged when a job becomes due, so we sample the waiting
+-- jobs whenever stats are aggregated.
+-- Gaps between samples are filled in from the jobs' wait times. For example, a job that has waited ten minutes counts toward each
+-- of the last ten minutes. This can undercount. But repeating the previous sample would be worse: while the database was asleep,
+-- the chart would keep showing a backlog that had already drained.
 
 -- leasehold.read_backlog: returns the backlog over a time range. The parameters are the same as for leasehold.read_stats.
 -- Returns {"count", "oldest_at"} for the current backlog, plus a "series" with one value per time bucket: the sum of each queue's
@@ -53,9 +54,10 @@ begin
 end
 $$;
 
--- leasehold.count_backlog: counts each queue's jobs that are due but not running, plus the jobs and steps that are waiting for
--- shared limits. They are grouped by the minute in which they started waiting. "since" holds each group's earliest time, and
--- "jobs" holds its size. Counting stops at 10,000 per queue, and 100,000 in total. Internal.
+-- leasehold.count_backlog: counts each queue's waiting work: jobs that are due but not running, and jobs or steps that are
+-- blocked by a shared limit. Counting stops at 10,000 per queue, and 100,000 in total.
+-- The work is grouped by the minute in which it started waiting. "since" and "jobs" are parallel arrays with each group's
+-- earliest time and its count. Internal.
 create or replace function leasehold.count_backlog(p_queues jsonb) returns table (queue text, since timestamptz[], jobs int[])
 language sql
 stable

@@ -158,8 +158,8 @@ function Marks({ stats, queue }: { readonly stats: Stats; readonly queue: string
     ...pauses.map(({ id, at, queue: name }) => ({ id, at, text: `${name} paused` })),
     ...versions.map(({ version, at }) => ({ id: version, at, text: `Version ${version}` })),
   ].toSorted((left, right) => right.at.localeCompare(left.at));
-  // Lay out the labels, with positions and widths as percentages of the plot's width. Each label ends at its mark, and goes in
-  // the first of two rows that has room for it. Newer marks are placed first.
+  // Place each label to the left of its mark, newest first. A label goes in the top row if it fits, otherwise in the second row,
+  // and is hidden if it fits in neither. Positions and widths are percentages of the plot's width.
   const width = 30;
   const freeUpTo = [100, 100];
   return (

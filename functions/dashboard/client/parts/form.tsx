@@ -53,8 +53,8 @@ export function useForm(fields: Fields, { prefix, saved, initial, send }: FormOp
   const getSpec = (name: string): FieldSpec => fields[name] ?? { label: name };
   const startText = (name: string): string => toText(getSpec(name), (saved ?? initial)?.[name]);
   const text = (name: string): string => typed[name] ?? startText(name);
-  // Use an unedited initial value as is, because the parser rejects some valid values, such as fractional seconds. JSON is always
-  // parsed, because we need to check it for numbers that would be rounded.
+  // If the user hasn't edited a prefilled value, send it without parsing, because our parser rejects some valid values, such as
+  // fractional seconds. JSON is the exception. We always parse it, to catch numbers that would be rounded.
   const read = (name: string, spec: FieldSpec): ReadJson =>
     typed[name] === undefined && initial?.[name] && spec.kind !== 'json' && text(name) !== ''
       ? { value: initial[name] as JsonValue }

@@ -109,8 +109,8 @@ export const OUTCOME_STEP = '/outcome';
 /** Returns a step's display name: "mails/joined" → "Wait for mails". */
 export function stepTitle(name: string): string {
   if (name === OUTCOME_STEP) return 'Outcome of the step to undo';
-  // Loops add two segments to a step's name, and our suffixes add one, so a name with an odd number of segments has no suffix.
-  // For example, "pages/7/joined" is just a step named "joined" in iteration 7 of a loop.
+  // Only reword suffixes that we added, as in "mails/joined". Those names have an even number of segments, because each enclosing
+  // loop adds two. "pages/7/joined" has three, so it is a step that the user named "joined", in iteration 7 of a loop.
   if (name.split('/').length % 2 === 1) return name;
   return name
     .replace(/^(.*)\/joined$/, 'Wait for $1')

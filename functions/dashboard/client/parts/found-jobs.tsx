@@ -9,8 +9,8 @@ export function useJobs(query: JobQuery) {
 }
 
 /**
- * Shows how far back a search got, if it gave up before checking all jobs. If several gave up, shows the one that covered the
- * least time.
+ * A search can give up before it has checked all jobs. In that case, this shows how far back in time it searched. If several
+ * searches gave up, it shows the one that covered the shortest period.
  */
 export function SearchGap({ of }: { readonly of: readonly (ReadJobs | undefined)[] }) {
   const at = of

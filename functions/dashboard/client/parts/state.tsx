@@ -90,8 +90,8 @@ const REASONS: Readonly<Record<string, string>> = {
 /**
  * Explains why a pending job isn't running.
  *
- * @param reason the server's explanation of why the job or its queue is waiting. It may be older than `job`, which is updated
- * live, so it is ignored if it could be out of date about a pause or an ordering key.
+ * @param reason the server's explanation of why the job or its queue is waiting. Unlike `job`, it isn't updated live, so it may
+ * be stale. We ignore it if a pause is involved, or if it disagrees with `job` about whether an ordering key is the cause.
  */
 export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | null): string {
   const { waiting_for, run_at } = job;

@@ -89,7 +89,8 @@ function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
 function Numbers({ metrics }: { readonly metrics: OutboxMetrics }) {
   const bold = (text: string) => (text === '0' ? text : <b>{text}</b>);
   const numbers = {
-    // Combine the pending and held counts, because a blocked event isn't counted as held until the relay has seen it.
+    // Show pending and held (blocked) events as one number. Separate counts would mislead, because a blocked event still counts
+    // as pending until the relay gets to it.
     Waiting: bold(counted(total([metrics.pending, metrics.held]))),
     'Published (last 5 min)': bold(wholeNumber(metrics.last_minutes.published)),
     'Failed (last 5 min)': bold(wholeNumber(metrics.last_minutes.failures)),

@@ -1,9 +1,9 @@
 /**
  * Builds the single statement that installs or updates the schema. `migrate`, `migrate --print` and PGlite all use it.
  *
- * The newest migration's number is the version of both the tables and the routines. So a release that only fixes a routine still
- * includes a migration, containing just a comment. The statement compares the version and hashes with `leasehold.migrations`, and
- * then:
+ * The schema's version is the number of the newest migration, and it covers the SQL routines as well as the tables. A release
+ * that only fixes a routine therefore adds a comment-only migration to raise the version.
+ * The statement compares this release's version and hashes with those in `leasehold.migrations`, and then:
  *
  * 1. stops if the database is newer, so that an older app never reverts a fix;
  * 2. locks the tables that the new migrations refer to, and runs those migrations;
@@ -54,8 +54,8 @@ export const CATALOG_HASH = `(
   ) lines)`;
 
 /**
- * Drops old functions that a migration retired (renamed), once no open snapshot is older than that migration. A statement with an
- * older snapshot may still be running one of them, and would fail if it were dropped.
+ * Drops obsolete functions. A migration only renames them, because a statement that started before the migration may still be
+ * calling them. They are safe to drop once every open snapshot is newer than that migration.
  */
 export const DROP_RETIRED = `declare
     v_retired regprocedure;
@@ -75,10 +75,10 @@ export const DROP_RETIRED = `declare
   end;`;
 
 /**
- * Aborts the migration if an untrusted role owns the schema or its objects. A schema's owner can replace any table in it, and
- * that table's triggers would run with the migrating user's privileges.
- * We trust an owner if the migrating user is a member of that role. A superuser would pass this test for every role, so a
- * superuser only trusts other superusers.
+ * Aborts the migration if an untrusted role owns the schema or its objects. That role could plant a trigger on a table, and the
+ * trigger would run with the migrating user's privileges.
+ * - An ordinary user trusts the roles that it is a member of.
+ * - A superuser trusts only other superusers, because Postgres treats it as a member of every role.
  */
 const CHECK_OWNER = `for r in
     select o.owner::regrole as owner, o.what
@@ -98,9 +98,11 @@ const CHECK_OWNER = `for r in
   end loop;`;
 
 /**
- * Aborts the migration if the schema contains someone else's objects, because migrations revoke privileges across the whole
- * schema and drop unknown functions. A first install requires an empty schema, and later migrations check only functions. We
- * recognise our functions by their comment, or by name if they were restored by hand.
+ * Aborts the migration if the schema contains objects that aren't Leasehold's. We could break them, because migrations revoke
+ * privileges across the whole schema and drop unknown functions.
+ * - On a first install, the schema must be empty.
+ * - On an upgrade, only functions are checked. We identify ours by their Postgres comment. A function that was restored by hand
+ * may lack the comment, so we also accept a known name.
  */
 const CHECK_OTHERS = `for v_text in
     select pg_describe_object(classid, objid, 0) from pg_depend
@@ -187,8 +189,9 @@ export function buildStatement(
   if (lockTimeoutSeconds !== undefined && !(lockTimeoutSeconds >= 1 && lockTimeoutSeconds <= 600))
     throw new Error('lockTimeoutSeconds: must be a number from 1 to 600.');
   const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
-  // Builds SQL that retires old functions by renaming them, so that they can be dropped later. Installing a release replaces all
-  // of its functions, which changes their `ctid` in `pg_proc`. So a function whose `ctid` is unchanged isn't in this release.
+  // Builds SQL that renames the functions that this release no longer has, so that they can be dropped later. We find them by
+  // their `ctid` in `pg_proc`. The install rewrites every function in the release, which gives it a new `ctid`, so any function
+  // that kept its `ctid` is obsolete.
   const retire = (condition: string): string => `for v_text in
           select format('alter function %s rename to %I', p.oid::regprocedure, concat('retired_', p.oid, '_', p.proname))
           from ${CURRENT} and p.ctid = any (v_unwritten) and ${condition}
@@ -390,7 +393,10 @@ interface Migration {
   readonly version: number;
   readonly name: string;
   readonly hash: string;
-  /** The migration's SQL, without the `create index` statements for tables from earlier migrations. */
+  /**
+   * The migration's SQL. Statements that add an index to an existing table are removed, because those indexes are built
+   * separately.
+   */
   readonly text: string;
   /** The names of the database objects that `text` refers to. */
   readonly names: readonly string[];

@@ -52,8 +52,8 @@ function askAnswer(id: string, question: string, choice?: string): void {
         ? [{ name: 'answer', label: 'Your answer', required: true, lines: 4, max: 4000 }]
         : [],
     async run({ answer }) {
-      // Without a lease, `report` claims the job first. That is safe, because the question can't have changed since the user read
-      // it. If the user already holds the job, the claim returns their existing lease.
+      // Passing `lease: null` makes `report` claim the job before completing it, or reuse the user's lease if they already have
+      // one. Claiming this late is safe, because the question can't have changed since the user read it.
       await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
       return 'The answer was saved.';
     },

@@ -100,9 +100,9 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
 }
 
 /**
- * Decides which job to show. After the user answers, the oldest remaining job opens. If a colleague answers first, the job's id
- * is returned as `lost`. We don't open another job then, because the user might be about to click, and would answer a question
- * that they haven't read.
+ * Decides which escalated job to show. After the user answers one, the oldest remaining job opens.
+ * If a colleague answers the open job first, we open nothing and return that job's id as `lost`. Otherwise the question could
+ * change just as the user clicks, and they would answer one that they haven't read.
  */
 function useOpenJob(live: Loaded<JobList>, query: Filters) {
   const { rows, next } = live.value ?? EMPTY_LIST;
@@ -184,7 +184,10 @@ function Question({ job }: { readonly job: JobSummary }) {
   );
 }
 
-/** Returns the owner of the last attempt that has an error. This skips people who only claimed and released the job. */
+/**
+ * Returns the name of the last worker that failed this job. We look for an attempt with an error, because a person who claims and
+ * releases the job also appears in its attempts.
+ */
 function lastWorker(job: Job | undefined): string | undefined {
   return job?.attempts.findLast(({ error }) => error !== null)?.owner;
 }
@@ -219,10 +222,11 @@ function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
   const question = getQuestion(job);
   const choices = question?.choices;
   const { problem, submit } = useSubmit(async () => {
-    // Pass no lease, so that `report` claims the job again. This works even if the user's lease has expired.
+    // The user may have claimed this job earlier, but that lease could have expired. Passing no lease makes `report` claim the
+    // job again before it submits the answer.
     const free = { id: job.id, lease: null };
-    // If a plain retry would be rejected or would replay stored step errors, open a dialog that explains this and offers
-    // alternatives.
+    // Sending the job back won't help if the server would reject the retry, or if failed steps would just rethrow their stored
+    // errors. In those cases, open a dialog that explains the problem and offers alternatives.
     if (retry?.refused || retry?.kept_errors.length)
       return askSendBack({ ...job, ...free }, { typed: text });
     if (question) await report(me(), free, 'complete', { result: text });

@@ -248,8 +248,9 @@ function useJob(id: string): Loaded<Job> {
   useChanges(({ jobs, events }) => {
     const types = events.filter((event) => event.job_id === id).map(({ type }) => type);
     if (types.includes('step') || jobs.some((one) => one.parent_id === id)) stale.current = true;
-    // Reload after any retry or cancellation if this job has dead children. We can't rely on `parent_id`, because it doesn't
-    // point to this job if the child was deduplicated against an existing job.
+    // If this job has dead children, reload it whenever any job is retried or cancelled, because that job may be one of them. We
+    // can't filter by `parent_id`. A child that was deduplicated against an existing job doesn't have this job as its
+    // `parent_id`.
     if (
       value?.dead_children &&
       events.some(({ type }) => type === 'retried' || type === 'cancelled')
@@ -272,8 +273,8 @@ type Sentence = string | false | null | undefined;
 function JobAnswer({ job }: { readonly job: Job }) {
   const { queue, type, dead, last_error } = job;
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
-  // If no worker is picking up the job, warn if its type is unknown. The dashboard has to check this itself, because workers only
-  // report unknown types in the queues that they serve.
+  // The job may be stuck because no worker knows its type. Check for that here, because workers only report unknown types in the
+  // queues that they serve.
   const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
   const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
   const [first, ...rest] = [...toSentences(job, clock.value), describeUndos(job), warning].flatMap(

@@ -1,7 +1,8 @@
 /**
- * Builds the job-specific text for the Retry and "Send back" dialogs. It also offers alternatives to a normal retry if the
- * handler has already acted on the error that ended the job. The database decides which steps will run again (`job.retry`), and
- * this file only describes that decision.
+ * Builds the text for the Retry and "Send back" dialogs, which explains what will happen to the job's steps. The database decides
+ * which steps will run again (`job.retry`), and this file only describes that decision.
+ * The handler may already have reacted to the job's error, for example with a refund. In that case, the dialog offers
+ * alternatives to a normal retry.
  */
 import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
 import type { Job, JobSummary, JobUndo } from '../../../../../shared/jobs/schemas.ts';

@@ -141,7 +141,10 @@ export function toEntries(
     .flatMap((entry) => [entry, byKey.get(`${entry.key}/joined`) ?? []].flat());
 }
 
-/** Shorter delays in the queue or between steps are normal, so they count toward the total but aren't shown individually. */
+/**
+ * The shortest delay, in the queue or between steps, that the timeline shows individually. Shorter delays are normal, and only
+ * count toward the total.
+ */
 export const NOTABLE_MS = 1000;
 
 /**

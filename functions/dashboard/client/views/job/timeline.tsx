@@ -328,8 +328,8 @@ export function StepNeeds({ job, step }: Props) {
         <OutcomeButtons job={job} />
       </div>
     ) : null;
-  // Stop asking whether the step took effect once its undo has been triggered, because the answer is then recorded on the undo
-  // job.
+  // If a step's outcome is unknown, we ask the user whether it took effect. Once the step's undo has been triggered, that
+  // question moves to the undo job, so don't ask it here.
   const undo = job.undos.findLast((one) => one.step === name);
   const isUncertain =
     state === 'uncertain' && (!undo || undo.state === 'held' || undo.state === 'open');

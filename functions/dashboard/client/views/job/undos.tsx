@@ -78,8 +78,10 @@ function UndoRow({ undo }: { readonly undo: JobUndo }) {
 }
 
 /**
- * Shows the job that is blocking a rollback: a dead or escalated undo, or a question about whether a pivot step (a point of no
- * return) happened. It also shows an unfinished undo that relies on a person's answer, so that the answer can be corrected.
+ * Shows a job in a saga's rollback that may need a person's attention:
+ * - a dead or escalated undo
+ * - a question about whether the saga passed its point of no return
+ * - an unfinished undo that relies on a person's answer, so that a wrong answer can be corrected
  */
 function Blocker({ id, undo }: { readonly id: string; readonly undo: JobUndo }) {
   const { value: job, reload } = useLoaded('getJob', { id });
@@ -125,8 +127,8 @@ function Correction({ job }: { readonly job: Job }) {
 type SagaProps = { readonly job: Job; readonly only?: 'correction' | 'payload' | undefined };
 
 /**
- * Shows context from the saga that an undo or a pivot question belongs to. These are separate jobs, so the user needs the saga's
- * payload to tell what they are about, such as which customer order.
+ * Shows the saga's payload next to one of its undos or questions. Those run as separate jobs, so the user otherwise couldn't tell
+ * what they are about, such as which customer order.
  */
 export function SagaOf({ job, only }: SagaProps) {
   const id = job.undoes?.job_id ?? (job.type === 'leasehold.question' && job.added_by);
@@ -148,8 +150,8 @@ function Saga({ id, job, only }: SagaProps & { readonly id: string }) {
 }
 
 /**
- * Returns the question that an undo asks when it has no `find` callback to check whether its step happened. The rest of the
- * message is dropped, because it only explains how to answer through the API.
+ * An undo may not know whether its step took effect. If it has no `find` callback to check, it asks a person. This returns that
+ * question, without the trailing instructions for answering through the API.
  */
 export function getOutcomeQuestion(job: Job): string | undefined {
   if (job.escalated?.reason !== 'asked_for_human' || !isOutcomeUnknown(job)) return undefined;
@@ -202,7 +204,7 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
     fields: happened ? [{ ...RESULT, hint }] : [],
     async run(typed) {
       const result = jsonOrText(typed['result']);
-      // Claim the job so that a colleague can't answer at the same time. The lease holder is also allowed to answer without the
+      // Claim the job so that a colleague can't answer at the same time. Claiming it also lets this user answer without the
       // `operate` scope.
       const lease = escalated && may('human') && (await takeJob(me(), { job_id: id }));
       await call('resolveStep', { id, name: OUTCOME_STEP, happened, result });

@@ -274,9 +274,10 @@ function selectedJobs({ rows, selected }: ListState): JobSummary[] {
 }
 
 /**
- * Opens a bulk action's dialog. The action only affects the jobs that qualified when the dialog opened. If the user is cancelling
- * dead jobs and the number of those jobs changes in the meantime, we abort, because someone else must be working on them. Pending
- * jobs can start at any time, so we simply skip any that no longer qualify.
+ * Opens a bulk action's dialog for the selected jobs that currently qualify. Those jobs may change state before the user
+ * confirms:
+ * - When cancelling dead jobs, we abort if their number has changed, because someone else must be working on them.
+ * - Pending jobs can start at any time, so we just skip any that no longer qualify.
  */
 function askForSelected(list: StillList, { applies, dialog }: BulkAction): void {
   const all = selectedJobs(list.state.peek());

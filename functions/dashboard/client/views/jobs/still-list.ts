@@ -152,8 +152,8 @@ function createStillList(filter: Filters) {
 
   function onStreamStart(): void {
     if (!state.peek().page) return void load();
-    // Mark the list as stale if refetching the first page isn't enough. That page won't reveal changes to later rows, or jobs
-    // that no longer match the state filter.
+    // The stream may have missed events, so refetch the first page. That won't update later pages, or reveal jobs that no longer
+    // match a state filter. If either case applies, also mark the list as stale.
     set({ stale: state.peek().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
     void compareWithServer();
   }

@@ -162,7 +162,8 @@ function commonErrors(groups: readonly ErrorGroup[]): string {
 
 /** Explains why a queue's jobs aren't starting. Returns an empty string if no jobs are waiting or if some started recently. */
 export function whyWaiting({ wait_reason: reason }: QueueOverview, nowMs: number): string {
-  // Ignore the `pause` cause, because the event stream reports pauses and resumes before `wait_reason` is updated.
+  // Don't rely on `wait_reason` to report a pause, because it can be stale. The dashboard learns about pauses and resumes sooner
+  // from the event stream.
   if (!reason || reason.cause === 'backlog' || reason.cause === 'pause') return '';
   const isFresh =
     reason.cause === 'worker' && secondsSince(reason.since ?? '', nowMs) < FRESH_SECONDS;

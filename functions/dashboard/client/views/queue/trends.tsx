@@ -74,8 +74,8 @@ export function Changes({ queue, type }: Scope) {
       })),
     ),
   );
-  // A metric may have changed in several of the compared periods, but gets only one line. Use the first period, which may tie the
-  // change to a deploy, unless the change is clearly worse in another period.
+  // Show one line per metric, even if it changed in several of the compared periods. Prefer the first period in the list, because
+  // it may link the change to a deploy. Use another period only if the change is clearly worse there.
   const lines = [
     ...Map.groupBy(all, ({ row, figure }) => `${row.queue} ${row.type} ${figure}`).values(),
   ]
