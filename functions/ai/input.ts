@@ -22,8 +22,8 @@ const MAX_URL_CHARS = 4096;
 
 export interface InputOptions<Body = unknown> {
   /**
-   * A schema for the `body` that you pass to `sendMessage` or `openChat`, which can be up to 16,000 bytes. `access` receives the
-   * parsed value. A missing `body` is treated as `{}`. Default: any field is rejected.
+   * A schema for the `body` that you pass to `sendMessage` or `openChat`, which can be up to 16,000 bytes. Your `access` callback
+   * receives the parsed value. A missing `body` is treated as `{}`. Default: no schema, so the body must be empty.
    */
   readonly body?: StandardSchema<unknown, Body>;
   /**

@@ -40,7 +40,7 @@ export interface DurableModelOptions {
    * Rate or concurrency limits that each model call waits for. Calls made inside a tool are exempt.
    * - Without a `cost`, a limit counts calls.
    * - With a `cost`, it counts tokens. The `cost` is your estimate. After the call, it is replaced by the real number of input
-   * and output tokens, or by the value that `actual` returns.
+   *   and output tokens, or by the value that `actual` returns.
    * - A 429 with `Retry-After` pauses the first limit's key, unless the `fallback` model succeeds.
    * - If you set a limit, a failed call is repeated only when the job is retried.
    *

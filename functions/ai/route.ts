@@ -270,7 +270,7 @@ async function beginTurn(route: Route, post: Post, context: unknown): Promise<Tu
  * True if the user's input can be applied to the chat's history.
  * - A message with a new id is always allowed.
  * - A message with an existing id is an edit, and only user messages can be edited. An edit deletes all later messages, so we
- * reject it if it comes from a stale tab or a duplicate request.
+ *   reject it if it comes from a stale tab or a duplicate request.
  * - Tool approvals must answer every approval request in the last message.
  */
 export function fits(

@@ -4,7 +4,7 @@
  * The job writes the SDK's chunks to its `ui` stream, one per line (`answer.ts`). A retry can change that stream in two ways:
  * - It may repeat lines. We skip the repeats, because `useChat` must receive each chunk only once.
  * - It deletes the lines of any work that it reruns. `useChat` can't drop individual chunks, so we tell it to drop everything
- * since the last `start-step`, and then resend the lines that still exist.
+ *   since the last `start-step`, and then resend the lines that still exist.
  */
 import type { DynamicToolUIPart, FinishReason, ToolUIPart, UIMessage, UIMessageChunk } from 'ai';
 

@@ -464,7 +464,10 @@ function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue
   };
 }
 
-/** Converts a job reference from a request. A key's queue defaults to its job type's queue, as it does when enqueuing. */
+/**
+ * A request can identify a job by its id or by a key. For a key, this determines which queue to search, and checks that the
+ * caller has access to it. The default is the job type's queue, as it is when enqueuing.
+ */
 export function toRef(call: CallContext, job: JobRef): Ref {
   if (typeof job === 'string') return job;
   const { type = '', queue = call.handlers.definition(type)?.queue ?? type } = job;

@@ -46,7 +46,7 @@ export interface TxOption {
    * - A transaction from postgres, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or MikroORM, or a `pg` client after `begin`.
    * - For any other library, a function that runs SQL with `$1`, `$2`, … in the transaction and returns the rows.
    * - `null`, to write outside of any transaction. Omitting `tx` does the same, but isn't allowed inside a `transaction`,
-   * `finish` or `processOnce` callback.
+   *   `finish` or `processOnce` callback.
    * If you pass an explicit `undefined`, or a transaction that isn't open, the call throws and writes nothing.
    */
   readonly tx?: RunSql | object | null;

@@ -333,7 +333,7 @@ function watchTransaction(client: SqlClient): () => Promise<boolean> {
     // We don't know the transaction status yet, so send an extra query.
     // - `pg` reports an error before the status arrives. By the time this query returns, we have the status.
     // - `pg-native` never exposes the status, so we use the query's result. The two timestamps only differ if a transaction was
-    // already open.
+    //   already open.
     const text = 'select where pg_catalog.now() <> pg_catalog.statement_timestamp()';
     const { rows } = await client.query({ text, values: [], types: client });
     return client.connection ? seen.status !== 'I' : rows.length > 0;

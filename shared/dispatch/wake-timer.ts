@@ -3,7 +3,7 @@
  *
  * On a host with an imprecise timer, we have two ways to deliver a wake-up, and each is the other's fallback:
  * - If the wake-up is due soon, we start a dispatcher now. It reads the due time from the database and waits. If it can't be
- * started, we set the host's timer as early as possible.
+ *   started, we set the host's timer as early as possible.
  * - Otherwise we set the host's timer. If that fails, we start a dispatcher.
  */
 import { callValue } from '../database/call-sql.ts';

@@ -226,8 +226,8 @@ export interface Job<
    */
   returns<Result>(): Job<Type, Input, Output, () => Result, Undone>;
   /**
-   * For an undo job without `find`: declares the result type of the steps that it undoes. This becomes the type of `undoes.result` in
-   * `implement`. Nothing is checked at run time.
+   * Tells TypeScript what the original step returned, so that this undo job's handler gets a typed `undoes.result`. You don't
+   * need this if the job has a `find` function, whose return type is used instead. Nothing is checked at run time.
    *
    * @example defineJob({ type: 'refund' }).undoes<Charge>().implement(({ undoes }) => bank.refund(undoes.result.id))
    */

@@ -23,7 +23,7 @@ export interface LimitValues {
      * The size of the token bucket: how many units can be spent at once after an idle period.
      * - If you set it, no single run may cost more than `burst`.
      * - By default, the bucket holds 200 ms worth of units, which spreads the work evenly. A single run may still cost up to
-     * `units`.
+     *   `units`.
      */
     readonly burst?: number;
   };

@@ -7,7 +7,7 @@ const TOLERANCE_MS = 50;
  * The clock for leases and time limits. It follows the wall clock, but never goes backward.
  * - If the wall clock is set back, for example by NTP, this clock ignores the jump.
  * - If the wall clock jumps forward, this clock jumps too. A purely monotonic clock would miss the time that a machine spends
- * suspended, during which leases still expire.
+ *   suspended, during which leases still expire.
  */
 export class SteadyClock implements Clock {
   readonly wall: Clock;

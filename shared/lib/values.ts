@@ -98,7 +98,7 @@ type HasOpaque<Value, Depth extends 0[] = []> = unknown extends Value
  * What to do with an object whose contents JSON would lose, such as a `RegExp`.
  * - `reject` throws an error.
  * - `ignore` serializes it as `JSON.stringify` does. This mode also doesn't escape the characters that `jsonb` can't store. Use
- * it if you are going to discard the type annotations.
+ *   it if you are going to discard the type annotations.
  */
 export type OnOpaque = 'reject' | 'ignore';
 

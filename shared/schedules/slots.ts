@@ -31,9 +31,9 @@ export interface SlotTimes {
  *
  * **Daylight saving time.** An expression is treated as either an interval or a set of local times:
  * - It is an interval if its minute or hour has a `*` or a step, or if its hours are 0-23. Intervals follow elapsed time and
- * ignore clock changes.
+ *   ignore clock changes.
  * - Otherwise, as in `30 2 * * *`, each local time fires exactly once per day. If the clocks skip that time, it fires at the
- * first minute after the gap. If they repeat it, only the first occurrence fires.
+ *   first minute after the gap. If they repeat it, only the first occurrence fires.
  *
  * @throws {LeaseholdError} `invalid_request` if `cron` or `time_zone` is invalid, with the message from `cronProblem` or
  * `zoneProblem`

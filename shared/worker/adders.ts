@@ -102,7 +102,7 @@ export class Adders {
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
           invalid(
-            `Step "${first}": A name makes this call a step, which cannot run inside a transaction. Leave out the name, and pass { tx }.`,
+            `Step "${first}": Passing a name as the first argument creates a step, which cannot run inside a transaction. Leave out the name, and pass { tx }.`,
           ),
         );
       return context['~add'](first, {

@@ -181,9 +181,9 @@ function countPrefetch(
   if (mode === 'shared' || callMs === undefined || jobs.batchSize === 1) return 0;
   // Don't prefetch in these cases:
   // - The queue is running child jobs. A prefetched child needs an extra heartbeat to check for a cancel, which costs more than
-  // prefetching saves.
+  //   prefetching saves.
   // - Any queue has jobs on their last attempt. They can only be claimed when a slot is free, and prefetching would keep every
-  // slot busy.
+  //   slot busy.
   if (lastJobs === 'children' || due.some((other) => other.lastJobs === 'last_attempts')) return 0;
   const aheadMs = Math.min(PREFETCH_MS.least + PREFETCH_TRIPS * tripMs, PREFETCH_MS.most);
   // Estimate how many calls will finish within `aheadMs`, not counting those that are already running.

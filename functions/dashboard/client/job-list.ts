@@ -60,7 +60,7 @@ export function compare(left: string, right: string): number {
  * Remembers what the event stream has sent:
  * - Each job's latest state, so that a slow list response can't overwrite a newer change.
  * - Event ids, for deduplication. The stream may send an event twice: once early, and again when its position in the log is
- * final.
+ *   final.
  *
  * @param capacity the maximum number of events to keep, and likewise of jobs. The oldest entries are evicted first.
  */

@@ -159,7 +159,7 @@ $$;
 -- - False if the backlog is over 6 hours old, so that a trickle of finished jobs can't hide it forever.
 -- - False if workers are skipping the oldest job, for example because an open transaction has locked it.
 -- - True if no jobs finished or arrived, because a long job may be running. That job could also be hung, so don't rely on the
--- result after the time that leasehold.critical_at returns.
+--   result after the time that leasehold.critical_at returns.
 -- Internal.
 create or replace function leasehold.is_draining(f leasehold.finding, p_stats leasehold.stats[]) returns boolean
 language sql
@@ -248,10 +248,11 @@ as $$
     select s.* from leasehold.stats s where s.step_seconds = 1800 and s.queue = p_queue and s.fingerprint = ''
   ),
   half_hours as materialized (
-    -- Estimate the longest attempt in each half hour, as the longest job run time divided by the average attempts per job.
+    -- Estimate the longest attempt in each half hour. The stats only have each job's total time across all of its attempts, so
+    -- divide the longest total by the average number of attempts per job.
     -- - s.runs is a histogram packed into one number, with 12 digits per bin. Its length therefore tells us the highest bin in
-    -- use.
-    -- - The average counts at most one retry per success, because further retries may belong to jobs that never succeed.
+    --   use.
+    -- - Jobs that keep failing would inflate that average, so we never count more retries than there were successful jobs.
     select s.type, max(2 ^ ((length(s.runs::text) - 1) / 12 / 4.0) / case s.step_kind when '' then s.attempts else 1 end) as ms
     from (
       select x.*, 1 + (sum(x.waited) over kind + least(sum(x.retried) over kind, sum(x.done) over kind)) / nullif(sum(x.done) over kind, 0) as attempts

@@ -158,7 +158,7 @@ as $$
         -- The problem is critical if failing jobs outnumber successes.
         -- - Our sample may contain only 50 of the failing jobs. So if 90 % of attempts are failing, we cap the successes at 49.
         -- - The failures must span at least 30 seconds, so that one incident, such as a deploy killing a worker, doesn't count as
-        -- an outage.
+        --   an outage.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
         -- Failures of a single job or tenant don't prove an outage, even if there is no other traffic.
         when c.cause = 'attempts' and n.jobs > 1

@@ -3,7 +3,7 @@
 --
 -- An error with a specific code is grouped by that code:
 -- - Inside a step, the fingerprint is "<code>@<hash>". The hash has 8 hex digits, and comes from the step's name with any ids
--- masked.
+--   masked.
 -- - Outside a step, the result is null, and the code itself serves as the fingerprint.
 --
 -- Any other error gets a hash of 12 hex digits, so that leasehold.stats never contains message text. The hash covers the error's

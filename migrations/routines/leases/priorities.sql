@@ -5,7 +5,7 @@
 -- leasehold.choose_lane: chooses which priority to claim from next. Internal: lock_by_lane calls it. It returns:
 -- - lane: the priority, or null if no jobs are due.
 -- - since, until: the range of due times to claim at that priority. Beyond "until", jobs aren't due yet, or another priority goes
--- first.
+--   first.
 -- - has_expired: true if the queue has an expired lease.
 --
 --   p_from  the due time at which to start scanning each priority. See leasehold.lane_starts

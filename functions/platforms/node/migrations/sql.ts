@@ -102,7 +102,7 @@ const CHECK_OWNER = `for r in
  * privileges across the whole schema and drop unknown functions.
  * - On a first install, the schema must be empty.
  * - On an upgrade, only functions are checked. We identify ours by their Postgres comment. A function that was restored by hand
- * may lack the comment, so we also accept a known name.
+ *   may lack the comment, so we also accept a known name.
  */
 const CHECK_OTHERS = `for v_text in
     select pg_describe_object(classid, objid, 0) from pg_depend
