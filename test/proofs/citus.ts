@@ -15,7 +15,7 @@ import {
 } from '../../functions/package/index.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { migrate } from '../../infra/migrate.ts';
-import { citusBinaries, NO_CITUS, startCluster } from '../support/citus.ts';
+import { citusBinaries, LOCK_SHARD, NO_CITUS, startCluster } from '../support/citus.ts';
 import type { CitusNode } from '../support/citus.ts';
 import { RecordingLog } from '../support/recording-log.ts';
 import type { Experiment, Lab } from './experiment.ts';
@@ -124,6 +124,9 @@ async function openShop(
     run: async ({ payload: order }, ctx) => {
       const tenant = order % TENANTS;
       await ctx.transaction('book', pool, async (tx) => {
+        // This transaction reads before it writes, so the guide tells it to lock its shard. Without the lock, Citus itself can
+        // lose the write when the shard moves, which test/engine/transaction/citus.slow.test.ts shows.
+        await tx.query(LOCK_SHARD, [tenant]);
         const found = await tx.query('select from ledger where tenant = $1 and order_id = $2', [
           tenant,
           order,

@@ -8,6 +8,9 @@ import { startPostgres } from '../../infra/dev/postgres.ts';
 
 export const NO_CITUS = "Install Citus's package for Debian, such as postgresql-15-citus-13.2.";
 
+/** The statement from docs/run/sharding.md that keeps the rows of tenant `$1` from moving until the transaction ends. */
+export const LOCK_SHARD = `select lock_shard_metadata(5, array[get_shard_id_for_distribution_column('ledger', $1::int)])`;
+
 /** The folder above the `bin/` of a Postgres that has the extension. */
 export function citusBinaries(): string | undefined {
   const [library] = globSync('/usr/lib/postgresql/*/lib/citus.so');

@@ -11,7 +11,7 @@ import { checkCitus } from '../../../infra/cli/doctor/citus.ts';
 import { openDatabase } from '../../../infra/cli/doctor/database.ts';
 import { migrate, migrationSql } from '../../../infra/migrate.ts';
 import { inSchema } from '../../../shared/database/in-schema.ts';
-import { citusBinaries, findTenant, startCluster } from '../../support/citus.ts';
+import { citusBinaries, findTenant, LOCK_SHARD, startCluster } from '../../support/citus.ts';
 import type { CitusNode } from '../../support/citus.ts';
 import { useRealDate } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -25,7 +25,7 @@ const ENQUEUE = `leasehold.enqueue(leasehold.new_job_id(), 'other', 'other', '{}
 
 const cleanup = new AsyncDisposableStack();
 let coordinator: CitusNode, home: CitusNode, other: CitusNode;
-let pool: pg.Pool, jobs: NodeJobs, insert: string, tooEarly: unknown;
+let pool: pg.Pool, jobs: NodeJobs, tenant: number, insert: string, tooEarly: unknown;
 /** What Citus has sent to other nodes for `pool`. */
 const sent: string[] = [];
 
@@ -63,7 +63,8 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
     const eager = '-c citus.enable_schema_based_sharding=on -c citus.use_citus_managed_tables=on';
     await migrate({ connectionString: `${coordinator.url}?options=${encodeURIComponent(eager)}` });
     await migrate({ connectionString: home.url });
-    insert = `insert into ledger (tenant) values (${await findTenant(other)})`;
+    tenant = await findTenant(other);
+    insert = `insert into ledger (tenant) values (${tenant})`;
     pool = new pg.Pool({ connectionString: home.url, options: '-c citus.log_remote_commands=on' });
     pool.on('connect', (client) => client.on('notice', ({ message = '' }) => sent.push(message)));
     cleanup.defer(() => pool.end());
@@ -180,6 +181,23 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
     ]);
   });
 
+  describe('a shard moves between the read and the write of a transaction', () => {
+    // These transactions don't involve Leasehold. If this test fails, Citus has fixed its bug, and the guide's warning can go.
+    test.each(['', 'for update'])('Citus loses the write after "select %s"', async (lock) => {
+      const read = (tx: Tx) => tx.query(`select from ledger where tenant = $1 ${lock}`, [tenant]);
+      expect(await countRowsWrittenDuringMove(read)).toBe(0);
+    });
+
+    test.each(
+      Object.entries<(tx: Tx) => Promise<unknown>>({
+        'locks the shard': (tx) => tx.query(LOCK_SHARD, [tenant]),
+        writes: writeRow,
+      }),
+    )('the write is kept if the transaction first %s', async (_, first) => {
+      expect(await countRowsWrittenDuringMove(first)).toBe(1);
+    });
+  });
+
   test('the doctor reports a table of ours that Citus manages', async () => {
     const tx = await coordinator.admin.connect();
     onTestFinished(() => tx.query('rollback').then(() => tx.release()));
@@ -225,6 +243,36 @@ async function countPhases(run: () => Promise<unknown>): Promise<number> {
   // A job's result is visible before the second phase.
   await expect.poll(() => sent.join()).toContain('issuing COMMIT');
   return sent.join().includes('issuing PREPARE TRANSACTION') ? 2 : 1;
+}
+
+/**
+ * Runs a transaction that calls `first`, reads the tenant's rows, and then inserts a row. A move of the tenant's shard starts
+ * between the read and the insert. Returns how many copies of the row exist afterwards.
+ */
+async function countRowsWrittenDuringMove(first: (tx: Tx) => Promise<unknown>): Promise<number> {
+  const id = uuidv7();
+  let moving: Promise<unknown> | undefined;
+  let hasMoved = false;
+  const isBlocked = async () =>
+    (await home.admin.query(`select from pg_locks where locktype = 'advisory' and not granted`))
+      .rowCount !== 0;
+  await transact(first, async (tx) => {
+    await tx.query('select from ledger where tenant = $1', [tenant]);
+    moving = moveTenant(other, coordinator).finally(() => (hasMoved = true));
+    await expect.poll(async () => hasMoved || (await isBlocked()), { timeout: 40_000 }).toBe(true);
+    await tx.query('insert into ledger (tenant, id) values ($1, $2)', [tenant, id]);
+  });
+  await moving;
+  await moveTenant(coordinator, other);
+  return (await coordinator.pool.query('select from ledger where id = $1', [id])).rows.length;
+}
+
+function moveTenant(from: CitusNode, to: CitusNode): Promise<unknown> {
+  return coordinator.admin.query(
+    `select citus_move_shard_placement(get_shard_id_for_distribution_column('ledger', $1::int),
+       '127.0.0.1', $2::int, '127.0.0.1', $3::int, 'block_writes')`,
+    [tenant, from.port, to.port],
+  );
 }
 
 /** A transaction that the app opens itself. */
