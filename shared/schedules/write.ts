@@ -64,8 +64,8 @@ export interface ScheduleWrite {
 }
 
 /**
- * We search for a schedule's next run time starting this far in the past, in case our clock is ahead of the database's. Picking a
- * time that is too early is harmless, because the dispatcher skips it and stores the correct one.
+ * When we look for a schedule's next run time, we start this far in the past. Otherwise, if our clock were ahead of the
+ * database's, we could miss a run. A time that is too early is harmless: the dispatcher skips it and stores the right one.
  */
 const CLOCK_MARGIN_MS = 600_000;
 
@@ -166,7 +166,7 @@ export function parseOptions<Schema extends z.ZodType>(
   throw invalidRequest(
     parsed.problems.map(({ path, message }) => ({
       path: path
-        .replace(/^(?:max|job)_/, '')
+        .replace(/^job_/, '')
         .replaceAll(/_(\w)/g, (_, letter: string) => letter.toUpperCase()),
       message,
     })),

@@ -63,6 +63,15 @@ withBrowser('the page of a job', () => {
     expect(await page.getByText('Runs at the latest').count()).toBe(1);
   });
 
+  test('a copy shows a fraction of a second in the right unit', async () => {
+    // In floating point, 2.01 * 1000 is not a whole number.
+    const { id } = await jobs.enqueue(greet, undefined, {
+      debounce: { key: 'eve', wait: '2010 ms' },
+    });
+    await openLive(page, `/new-job?from=${id}`);
+    expect(await page.getByLabel('Debounce for').inputValue()).toBe('2010 ms');
+  });
+
   test('says why a job has expired', async () => {
     const { id } = await jobs.enqueue(sendCode, undefined);
     const isLate = `select now() > $1::timestamptz as late`;

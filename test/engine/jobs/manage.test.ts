@@ -175,6 +175,9 @@ test('a wrong payload or option is rejected under the name that the code uses', 
   await expect(upsert('x', sync, { ...DAILY, payload, timeZone: 'Mars' })).rejects.toThrow(
     /^timeZone /,
   );
+  await expect(upsert('x', sync, { ...DAILY, payload, maxAttempts: 0 })).rejects.toThrow(
+    /^maxAttempts /,
+  );
   // @ts-expect-error -- the option is `timeZone`
   await expect(upsert('x', sync, { ...DAILY, payload, tz: 'UTC' })).rejects.toThrow(/^tz /);
   await expect(jobs.list({ orderingKey: '' })).rejects.toThrow(/^orderingKey /);

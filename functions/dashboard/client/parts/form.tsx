@@ -53,8 +53,8 @@ export function useForm(fields: Fields, { prefix, saved, initial, send }: FormOp
   const getSpec = (name: string): FieldSpec => fields[name] ?? { label: name };
   const startText = (name: string): string => toText(getSpec(name), (saved ?? initial)?.[name]);
   const text = (name: string): string => typed[name] ?? startText(name);
-  // If the user hasn't edited a prefilled value, send it without parsing, because our parser rejects some valid values, such as
-  // fractional seconds. JSON is the exception. We always parse it, to catch numbers that would be rounded.
+  // Send a prefilled value as it is if the user hasn't edited it, because our parser rejects some valid values, such as
+  // fractional seconds. JSON fields are always parsed, though, to catch numbers that would be rounded.
   const read = (name: string, spec: FieldSpec): ReadJson =>
     typed[name] === undefined && initial?.[name] && spec.kind !== 'json' && text(name) !== ''
       ? { value: initial[name] as JsonValue }
@@ -134,7 +134,7 @@ function toText({ kind, unitMs, required }: FieldSpec, value: unknown): string {
   if (Array.isArray(value)) return value.join('\n');
   if (typeof value !== 'number') return typeof value === 'string' ? value : '';
   if (unitMs === undefined) return String(value);
-  const ms = value * unitMs;
+  const ms = Math.round(value * unitMs);
   const [unit, size] = Object.entries(UNITS).find(([, each]) => ms >= each && ms % each === 0) ?? [
     's',
     1,
