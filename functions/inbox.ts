@@ -156,9 +156,8 @@ export async function processInOrder<Db, Event extends DeliveredEvent>(
     },
     first,
   );
-  // An event is missing from the sequence, or a missing event has now arrived. Schedule a health check, so that even an idle app
-  // raises or resolves the `inbox_gap` alert. The wake-up is delayed, because the app skips a check that comes too soon after the
-  // previous one.
+  // If this event left a gap in the sequence or closed one, schedule a health check. That way even an idle app raises or resolves
+  // the `inbox_gap` alert. Delay the check, because the app skips checks that come too close together.
   if (result.outcome === 'parked' || hasClosedGap)
     await start({ runAt: [new Date(webClock.now() + 2 * ALERT_CHECK_MS)] });
   return result;

@@ -29,7 +29,10 @@ export { migrationSql } from '../functions/platforms/node/migrations/sql.ts';
 /** Settings for migrations. They override the role's and database's defaults, which are tuned for the app. */
 const SETTINGS = ['search_path = pg_catalog, pg_temp', 'statement_timeout = 0', 'lock_timeout = 0'];
 const SET_LOCAL = SETTINGS.map((setting) => `set local ${setting};`).join(' ');
-/** How long to wait for calls to retired functions to finish. If they don't, the next migration drops those functions. */
+/**
+ * How long to wait for running calls to retired functions, which are functions that this release no longer has. If the calls take
+ * longer, we leave those functions for the next migration to drop.
+ */
 const RETIRED_TIMEOUT_MS = 5000;
 /** The polling interval while waiting for another session. No transaction stays open between polls. */
 const POLL_MS = 250;
@@ -177,7 +180,8 @@ async function runLocked(client: pg.Client, log: Log, statement: string): Promis
   }
   const steps: string[] = [];
   client.on('notice', ({ message = '' }) => steps.push(message));
-  // Send the commit along with the statement. Otherwise the tables would stay locked if this client hung in between.
+  // Send the statement and the commit in one query. If they were separate and this client hung after the statement, the tables
+  // would stay locked.
   await client.query(`${statement} commit`);
   client.removeAllListeners('notice');
   return steps;
@@ -204,12 +208,13 @@ async function lockHolder(client: pg.Client): Promise<LockHolder | undefined> {
 }
 
 /**
- * Builds missing and invalid indexes. Rereads the catalog before each statement, because concurrent builds run outside a
- * transaction, where the advisory lock can't keep other migrations out.
+ * Builds missing and invalid indexes. A concurrent index build can't run in a transaction, so we can't hold the migration lock,
+ * and another migration may be building the same indexes. That's why we reread the catalog before each statement.
  */
 async function buildIndexes(client: pg.Client, log: Log, { indexes }: Release): Promise<void> {
-  // Concurrent index builds can't use `set local`, so we need session settings. Skip them behind a pooler, where they would leak
-  // into the app's connections. We can detect a pooler because it reports a made-up backend pid.
+  // Concurrent index builds run outside a transaction, so we apply `SETTINGS` to the whole session. Don't do that behind a
+  // pooler, where the settings would leak into the app's connections. A pooler gives the client a made-up process id, so we
+  // detect one by comparing that id with the real backend pid.
   const [session] = await read<{ pid: number }>(client, 'select pg_backend_pid() as pid');
   if ('processID' in client && client.processID === session?.pid)
     await client.query(SETTINGS.map((setting) => `set ${setting};`).join(' '));

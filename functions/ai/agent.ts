@@ -14,8 +14,8 @@ export interface AgentContext extends Pick<
 }
 
 /**
- * A data part that a tool wrote to the chat, as stored in the tool's step. On replay, parts are sorted by `order`, which holds
- * the attempt's fencing token and a counter.
+ * A data part that a tool wrote to the chat, as stored in the tool's step. `order` holds the attempt's fencing token and a
+ * counter, so a replay can sort the parts into the order they were written.
  */
 export interface WrittenPart {
   readonly call: number;

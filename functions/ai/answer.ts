@@ -3,8 +3,8 @@
  * overview.
  *
  * Every attempt collects all the chunks, because the final attempt has to save the whole answer. The browser, however, must
- * receive each chunk only once, and must drop the chunks of any work that is rerun. Rerunning a step deletes the lines that it
- * streamed, so we assign each chunk's line to a step as follows:
+ * receive each chunk only once, and must drop the chunks of any work that is rerun. Each chunk is one line in the job's stream,
+ * and rerunning a step deletes that step's lines. So it matters which step a line belongs to:
  *
  *     origin               its line belongs to   a later attempt
  *     the model            the model's step      reads the chunk from the stored answer, and doesn't stream it
@@ -71,7 +71,7 @@ export class AnswerWriter {
    * growing document.
    */
   readonly #updates = new Map<string, Entry>();
-  /** The last JSON streamed in each series of lines (`source` in `Line`). The next chunk is sent as a diff against this JSON. */
+  /** The JSON of the last chunk streamed for each `source` (see `Line`). The next chunk is sent as a diff against it. */
   readonly #shown = new Map<string, string>();
   readonly #sources = new Map<string, number>();
   readonly #ids = new Map<string, number>();
@@ -125,9 +125,9 @@ export class AnswerWriter {
     if (!isTransient(chunk)) this.#keep(chunk, key, tool);
     if (tool)
       this.#show(tool.step, this.#toSource(`${tool.step.name} ${key ?? chunk.type}`), chunk, true);
-    // Send a part's updates under a `source` name that is unique to this attempt. The browser deduplicates lines by source and
-    // number. With a shared name, if one attempt sent three updates and its retry sent two, the browser would skip both new ones.
-    // Applying an update twice is harmless.
+    // If the part has an id, give it a `source` that is unique to this attempt. The browser skips any line whose source and
+    // number it has already seen. So if attempt 1 sent updates 1 to 3 under a shared source, the browser would skip the retry's
+    // updates 1 and 2. With a unique source, it may apply an update twice, which is harmless.
     else this.#show(this.#ctx, key ? this.#toSource(key) : chunk.type, chunk);
   }
 
@@ -206,8 +206,8 @@ export class AnswerWriter {
 
   #collect(entry: Entry, key?: string): void {
     const before = key === undefined ? undefined : this.#updates.get(key);
-    // Overwrite the part's previous version only if tools from the same model call wrote both versions. Otherwise keep both,
-    // because an update from an earlier attempt may have to go between them.
+    // Replace the part's previous version only if both versions come from tools that the same model call requested. Otherwise
+    // keep both, because `withReplayed` may have to insert an earlier attempt's update between them.
     if (before?.call === entry.call && before.isOfTool && entry.isOfTool)
       before.chunk = entry.chunk;
     else {
@@ -257,7 +257,8 @@ export class AnswerWriter {
 
   /**
    * Masks secret tokens, such as those in signal URLs, before they are written to the stream. A model may spread a token over
-   * many deltas. Once each delta is on its own line, a reader could no longer recognize the token and mask it.
+   * many deltas, and each delta gets its own line. Code that reads those lines later couldn't recognize the token, so we have to
+   * mask it here.
    */
   #maskDelta(chunk: UIMessageChunk): UIMessageChunk {
     const mask = this.#mask;

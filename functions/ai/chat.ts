@@ -232,8 +232,8 @@ async function runTurn(
       ctx,
     });
     const chunks = await output.read(result);
-    // Apply the start chunk both first and last. It sets our `turn` key in the message's metadata, which the app's chunks could
-    // otherwise overwrite.
+    // The start chunk sets our `turn` key in the message's metadata. Apply it again at the end, in case one of the app's chunks
+    // overwrote that key.
     const start = toStartChunk(id, getMessageId(id, input));
     const messages = await addAnswer(history, [start, ...chunks, start]);
     if (isFinalAnswer(chunks)) {

@@ -9,7 +9,7 @@
  *                                                  tools.ts
  *
  * 1. Each part is forwarded to the SDK immediately, except for `finish`, which makes the SDK start the tools. We hold `finish`
- *    until the answer is stored, so that the next attempt knows about every tool call that may have run.
+ *    until the answer is stored. Otherwise a tool could run, and after a crash the next attempt wouldn't know about that call.
  * 2. An answer is stored with a hash of the prompt's messages, and is replayed only for the same messages.
  * 3. An answer is provisional. If the handler throws right after receiving it, the next attempt calls the model again.
  * 4. An answer's streamed text belongs to its step, so the text disappears from the user's screen if that step is rerun.
@@ -56,8 +56,8 @@ export interface Durable {
   tools<Tools extends ToolSet>(tools: Tools, options?: DurableToolOptions<NoInfer<Tools>>): Tools;
   /**
    * Reads a `streamText` result to the end and returns it. Clients watching the job see the text with your transforms applied,
-   * instead of the model's raw text. While this method is running, they only see text from the results that you have passed to
-   * it.
+   * instead of the model's raw text. While this method is running, no other `streamText` result is shown to them unless you also
+   * pass it to `ai.stream`.
    *
    * @throws the first error in the stream. An abort doesn't count as an error
    * @example const answer = await ai.stream(streamText({ model: ai.model(model), prompt, experimental_transform: redact }));

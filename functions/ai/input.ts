@@ -62,8 +62,7 @@ export async function readPost(request: Request, options: InputOptions): Promise
   const schema: StandardSchema = options.body ?? NO_BODY;
   const parsed = await schema['~standard'].validate(body);
   if (parsed.issues === undefined) return { input, version, body: parsed.value };
-  // Don't pass on the validation issue's `code`, or `toFieldProblems` would replace our custom `NO_BODY` message with a generic
-  // one.
+  // Leave out the issue's `code`. With it, `toFieldProblems` would replace our `NO_BODY` message with a generic message.
   const { path = [], message = '' } = parsed.issues[0] ?? {};
   const [problem] = toFieldProblems([{ path, message }], ['body']);
   throw new Rejection(400, `${problem?.path}: ${message}`);

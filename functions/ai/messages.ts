@@ -40,8 +40,8 @@ export interface TurnPayload {
 }
 
 /**
- * Each request saves the chat twice, and these are the offsets for the two version numbers. For example, a chat at version 4 is
- * saved as version 5 with the user's input, and then as version 6 with the answer.
+ * How much to add to the chat's version for each of a request's two saves. For example, a chat at version 4 is saved as version 5
+ * with the user's input, and then as version 6 with the answer.
  */
 export const VERSION = { withInput: 1, withAnswer: 2 };
 
@@ -96,10 +96,11 @@ export function toPrompt(
   history: readonly UIMessage[],
   tools: ToolSet = {},
 ): Promise<ModelMessage[]> {
-  // An expired attachment URL in the history would make every later answer fail. We detect that by trial:
+  // An expired attachment URL in the history would make every later answer fail. We can't tell whether that is why an answer
+  // failed, so we experiment:
   // - After an answer fails, the next prompt omits the older URL attachments.
-  // - If that prompt succeeds, the one after it includes them again.
-  // - If that brings the failure back, we omit them for good.
+  // - If that prompt succeeds, the following prompt includes the attachments again.
+  // - If the failure then comes back, we omit the attachments for good.
   const death = history
     .filter(({ role }) => role === 'assistant')
     .findLast(

@@ -21,7 +21,7 @@ import type { CallOptions, GenerateResult, Model, StreamPart } from './provider.
 const READER_IDLE_MS = 1000;
 /**
  * The key under which we attach a `StreamCall` to the SDK's `request` object. The SDK copies `request` into its `start-step`
- * part, which tells `readResult` which model call the following parts belong to.
+ * part. That is how `readResult` knows which model call the following parts belong to.
  */
 const CALL = Symbol('call');
 
@@ -153,7 +153,10 @@ class StreamCall {
     this.#gap = agent.hasSpoken ? '\n\n' : '';
   }
 
-  /** Starts the call. Resolves only once the provider responds, because resolving starts the SDK's `firstChunkMs` timeout. */
+  /**
+   * Starts the call, and resolves once the provider responds. Resolving earlier would start the SDK's `firstChunkMs` timeout too
+   * soon.
+   */
   async start(
     name: string,
     models: readonly Model[],
@@ -197,8 +200,8 @@ class StreamCall {
     this.step = step;
     this.#agent.modelSteps.add(step.name);
     const content: StreamPart[] = [];
-    // If `readResult` is reading the SDK's output, the text is streamed from there, after the app's transforms. Otherwise stream
-    // the model's raw text here. Decide this once, up front, so that we don't switch to raw text if the reader fails mid-answer.
+    // Stream the model's raw text only if `readResult` isn't running, because `readResult` streams the text after the app's
+    // transforms. Decide once, up front, so that we don't switch to raw text if `readResult` fails mid-answer.
     const showsWords = this.#agent.readers === 0;
     try {
       const request = {
@@ -249,9 +252,8 @@ class StreamCall {
   }
 
   /**
-   * Waits until `readResult` has handled all parts so far. A replay doesn't stream the parts again, so clients would never see
-   * any that were missed. To tell when `readResult` has caught up, we send a ping through the SDK's stream and wait for it to
-   * come out.
+   * Waits until `readResult` has handled all parts so far, by sending a ping through the SDK's stream and waiting for it to come
+   * out. If the step were stored before then, a crash could lose parts for good, because a replay doesn't stream them again.
    */
   async #waitForReader(): Promise<void> {
     if (this.#agent.readers === 0 || this.#sdk === undefined) return;
@@ -318,8 +320,8 @@ async function runStep<Answer extends StreamedAnswer | GenerateResult>(
  * Hashes the prompt's messages. System instructions and tool definitions are excluded, so that the job doesn't die if they
  * contain the current date or change in a deployment.
  *
- * The hash is 32-bit FNV-1a plus the length, so it only catches accidental changes. We avoid `crypto.subtle` because it would be
- * async I/O outside a step, during which the scheduler can't tell that the handler is busy.
+ * The hash is 32-bit FNV-1a plus the length, so it only catches accidental changes. We avoid `crypto.subtle` because it is async.
+ * The step scheduler can't see async work outside a step, so it would think that the handler is idle.
  */
 function hashMessages({ prompt }: CallOptions): string {
   // Sort tool results, because after approvals the SDK lists them in the order that the tools happened to finish.

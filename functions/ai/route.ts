@@ -106,8 +106,8 @@ interface ChatState extends StoredChat {
   /** The id of the chat's latest job, if that job hasn't ended yet. */
   readonly activeJobId?: string | undefined;
   /**
-   * The id and payload of the job for the user's latest input. Set only if the job's answer hasn't been saved yet. `messages`
-   * already includes the input.
+   * The job that answers the user's latest input, as long as its answer hasn't been saved. `messages` already includes that
+   * input.
    */
   readonly turn?: TurnPayload & { readonly id: string };
 }

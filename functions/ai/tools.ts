@@ -74,8 +74,8 @@ export function wrapTools<Tools extends ToolSet>(
         getLast(run?.call(tool, input, Object.assign(stoppable(call, step), { step })), onResult),
       );
     };
-    // If a tool streams preliminary results, the SDK expects `execute` to return an async iterable immediately. We only call the
-    // tool later, or not at all on replay, so check the function's type rather than its return value.
+    // Check whether the tool is a generator, which streams preliminary results. The SDK then expects `execute` to return an async
+    // iterable immediately. We can't go by the tool's return value, because we call the tool later, or not at all on replay.
     const isGenerator = Object.prototype.toString.call(run) === '[object AsyncGeneratorFunction]';
     const execute: Execute = (input, call) =>
       isGenerator
@@ -105,7 +105,7 @@ export function getStep(call: { readonly toolCallId: string }): StepContext {
 }
 
 /**
- * Returns a name for a tool call, based on the model response that requested it. The call's id isn't enough, because some
+ * Names a tool call by its position in the model's response, such as `model 1.2`. The call's id isn't enough, because some
  * providers reuse ids. If two parallel conversations shared an id, a replay could swap their results and approvals.
  */
 function takeCallName({ openToolCalls }: Agent, id: string, input: unknown): string {

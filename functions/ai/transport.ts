@@ -61,8 +61,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
   type State = { messages: Message[]; version: number; turn?: Turn };
   const call = createCaller(url, options);
   /**
-   * The chat's version when this page last had all of the user's messages. The server rejects an edit from this page if the chat
-   * has changed since then.
+   * The latest chat version for which this page has all of the user's messages. If the chat has changed since, for example in
+   * another tab, the server rejects edits from this page.
    */
   let version = 0;
   /** The chat version of the last answer that this page received in full. */
@@ -137,8 +137,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
         const state = await call<State>('GET', { headers: request.headers, query: 'resume' });
         // Don't resume if this page sent a message in the meantime, because it is already streaming that answer.
         if (sending !== before) return null;
-        // Our last send may have appeared to fail. If the server has that message anyway, only the response was lost, so update
-        // the version as if the send had succeeded.
+        // Our last send may have failed only because its response was lost. If the server has that message, update the version as
+        // if the send had succeeded.
         if (state.messages.some(({ id }) => id === sentId))
           [version, sentId] = [(state.turn ?? state).version, undefined];
         const hasMissed =

@@ -119,8 +119,8 @@ class LineReader {
   /** The text that the app's `onError` returned for the latest error. */
   errorText: string | undefined;
   /**
-   * If this job continues an existing chat message, these are the parts in that message's last step. A retry may force us to send
-   * `reset-step` before our first model call. `useChat` then drops these parts too, so we keep them to resend.
+   * The parts after the last `step-start` in the message that this job continues, if any. If a retry makes us send `reset-step`
+   * before our first model call, `useChat` drops these parts too, so we have to resend them.
    */
   readonly #earlier: readonly Part[];
   /** The complete lines received so far. */
@@ -178,8 +178,8 @@ class LineReader {
   }
 
   /**
-   * Returns the line's chunk, or undefined if the line is a patch against a missing line. That only happens with a tool's
-   * preliminary results, and is harmless because the final result is sent in full.
+   * Returns the line's chunk. Returns undefined if the line is a patch, but the line that it builds on is missing. That only
+   * happens with a tool's preliminary results, and is harmless because the final result is sent in full.
    */
   #toChunk([, source, count, chunk]: Line): UIMessageChunk | undefined {
     if (!Array.isArray(chunk)) return chunk;

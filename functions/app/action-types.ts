@@ -92,10 +92,7 @@ export interface ListJobs {
 
 /** Options for a write that can't be part of your transaction. */
 export interface NoTxOption {
-  /**
-   * If you make this call inside a transaction callback, you must pass `null` to acknowledge that a rollback won't undo it.
-   * Otherwise the call throws.
-   */
+  /** A rollback can't undo this call. Inside a transaction callback, it throws unless you pass `null` to accept that. */
   readonly tx?: null;
 }
 
@@ -229,9 +226,9 @@ export interface ScheduleList {
 export interface Schedules {
   /**
    * Creates or replaces the schedule with this name. Omitted options get their defaults, and a paused schedule stays paused. The
-   * call is idempotent, and never drops a run that is already due, even if `cron` or `timeZone` changes. Schedule names are
-   * unique across job types, so the call throws if a schedule for another type already uses the name. To change the type,
-   * `delete` the schedule first.
+   * call is idempotent, and never drops a run that is already due, even if `cron` or `timeZone` changes.
+   *
+   * The call throws if a schedule for another job type already has this name. To change the type, `delete` the schedule first.
    *
    * @throws {LeaseholdError} `invalid_request` if an option or a payload field is invalid. The message says which one.
    * @example await jobs.schedules.upsert(`sync:${id}`, syncCustomer, { cron: '0 6 * * *', timeZone, payload: { id } });

@@ -123,9 +123,9 @@ export async function list(
     );
   const filter = checkFilter(job ? (second ?? {}) : first);
   const request = parse('list', listing, withNames(job ? { ...filter, type: job } : filter));
-  // A list of escalated jobs should include jobs that are waiting in `askPerson`. But what gets escalated there is a separate
-  // `leasehold.question` job, which a filter by type would miss. So with a type filter, we also list the jobs of that type that
-  // are waiting for an answer.
+  // When listing the escalated jobs of one type, also list the jobs of that type that are waiting in `askPerson`. Those jobs
+  // aren't escalated themselves. Their question is, but it is a separate `leasehold.question` job, which the type filter would
+  // miss.
   const orAsking =
     getStates(request).includes('escalated') &&
     ![undefined, 'leasehold.question'].includes(request.type);

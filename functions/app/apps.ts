@@ -69,8 +69,8 @@ interface Copy<Member> {
 }
 
 /**
- * Each app's first and newest instance, keyed by app name. A hot reload creates a new instance every time. We drop the ones in
- * between, because each would keep an old version of the app's code in memory.
+ * Each app's first and newest instance, keyed by app name. A hot reload creates a new instance every time. We drop the instances
+ * in between, because each would keep an old version of the app's code in memory.
  */
 type Copies<Member> = Map<string, readonly [first: Copy<Member>, newest: Copy<Member>]>;
 
@@ -200,8 +200,8 @@ export function nameErrors<Methods extends object>(
     if (typeof method !== 'function') return nameErrors(method as object, name);
     return (...args: unknown[]) => {
       const result = (method as (...args: unknown[]) => unknown)(...args);
-      // Inside `jobs.transaction`, return the promise unchanged. The caller may not await it, so the transaction handles its
-      // rejection. Adding `.catch` would create a second promise, whose rejection nobody handles.
+      // Inside `jobs.transaction`, return the promise unchanged. The caller might not await it, so the transaction watches this
+      // exact promise for errors. `.catch` would create a second promise, and nobody would handle its rejection.
       const { tx } = Object(args.at(-1)) as { tx: object };
       if (!(result instanceof Promise) || OWN_TRANSACTIONS.has(tx)) return result;
       return result.catch((error: unknown) => Promise.reject(nameApp(error as Error, name)));

@@ -204,8 +204,8 @@ export interface JobsApi {
    * If a job is running, its `ctx.signal` fires within a third of its `lease` (within 10 seconds by default). A handler that
    * ignores the signal keeps running. To cancel dead jobs, pass `state: 'dead'`.
    *
-   * If the job was replaced, its replacement is cancelled. With `{ tx }`, a job that has already started keeps running until you commit,
-   * and may finish first.
+   * If a newer job has replaced this job, the newer job is cancelled. With `{ tx }`, a job that has already started keeps running
+   * until you commit, and may finish first.
    *
    * @throws {LeaseholdError} `invalid_request` if the filter is empty or has an undefined field, or `not_found` if the queue
    * doesn't exist
@@ -418,10 +418,7 @@ async function createDatabaseCheck(ports: JobsPorts, deps: DispatchDeps) {
   return (await import('../../shared/transaction/same-database.ts')).checkSameDatabase(deps);
 }
 
-/**
- * @param guard wraps the connection when the caller is a running job, so that the job can't enqueue anything once it has been
- * cancelled
- */
+/** @param guard wraps the connection. A running job passes a guard that stops it from adding jobs once it is cancelled */
 function createAdders(
   ports: JobsPorts,
   guard = (sql: Sql) => sql,

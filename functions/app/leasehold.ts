@@ -215,8 +215,8 @@ export function createCore<List extends readonly Job[]>(
 }
 
 /**
- * Redirects a signal URL that was created before its app moved to another path. Returns undefined if an app is still mounted at
- * the URL's path, because that app handles the request itself.
+ * Redirects a signal URL that was created before its app moved to another path. Returns undefined if the URL still points to an
+ * app's current path, because that app handles the request itself.
  */
 async function findOldLink(apps: Apps<unknown>, { url }: Request, path: string) {
   const { pathname } = new URL(url);
@@ -383,8 +383,8 @@ const watchProblems: DispatchDeps['watchProblems'] = async (deps, poll) =>
   (await loadAlerts()).watchProblems(deps, poll);
 
 /**
- * Wraps the platform's live feed, so that each change also notifies `ownMetrics`, this process's metrics source. If the platform
- * provides a shared metrics source, we skip that, because the host notifies the shared source itself.
+ * Wraps the platform's live feed, so that each change also tells `ownMetrics` that this process's cached metrics are stale. That
+ * isn't needed if the platform has its own metrics cache, because the platform notifies that cache itself.
  */
 export function connectFeed({ feed, metrics }: Platform, ownMetrics: MetricsSource): LiveFeed {
   return {

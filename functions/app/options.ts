@@ -26,9 +26,9 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly defaults?: QueueOptions;
   /**
-   * The maximum number of handlers running at once across all processes that share the database, from 1 to 10,000. If you set it,
-   * only one worker can claim jobs at a time. If you don't, Leasehold starts up to 100 workers for a backlog, and newly added
-   * jobs may start more. Default: no strict limit.
+   * The maximum number of handlers running at once across all processes that share the database, from 1 to 10,000. Setting it
+   * makes workers take turns to claim jobs. Without it, Leasehold starts up to 100 workers for a backlog, and newly added jobs
+   * may start more. Default: no strict limit.
    */
   readonly maxConcurrency?: number;
   /**
@@ -37,10 +37,10 @@ export interface LeaseholdOptions<List extends readonly Job[] = readonly Job[]> 
    */
   readonly jobsPerInvocation?: number;
   /**
-   * How long an invocation stays alive after a wait or a failed step suspends its job, up to 25 s. Leasehold can't see I/O
-   * outside of steps, so it may suspend a job while your handler is still awaiting a query, for example. If the handler continues
-   * within this time, the job resumes. The job doesn't count toward concurrency in the meantime. Default: 3 s, or 1 s on Lambda
-   * and other hosts that bill for this time.
+   * How long an invocation stays alive after a wait or a failed step suspends its job, up to 25 s. This matters if your handler
+   * awaits something outside a step, such as a query. Leasehold can't see that work, so it may suspend the job too early. If the
+   * handler continues within this time, the job resumes. The job doesn't count toward concurrency in the meantime. Default: 3 s,
+   * or 1 s on Lambda and other hosts that bill for this time.
    */
   readonly suspendGrace?: Duration;
   /**

@@ -1,10 +1,10 @@
 /**
  * The *resident* worker runs inside a long-running process. When the process adds a job, it wakes the worker directly. The
- * dispatcher finds all other jobs. It checks when a job is due, when another process calls `POST /v1/wake`, and on each poll.
+ * dispatcher finds all other jobs. It runs on each poll, when a job becomes due, and when another process calls `POST /v1/wake`.
  *
- * A dev server re-evaluates the app's code after each edit, which calls `leasehold()` again in the same process. Copies that have
- * the same `name` and share a job type are treated as versions of one app. Only the newest version runs a worker, and older
- * versions delegate to it. `apps.ts` rejects a copy that uses a different database.
+ * A dev server re-evaluates the app's code after each edit, which calls `leasehold()` again in the same process. If two of these
+ * calls have the same `name` and a job type in common, we treat them as versions of one app. Only the newest version runs a
+ * worker, and older versions delegate to it. `apps.ts` rejects a copy that uses a different database.
  */
 import { callSql } from '../../shared/database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../../shared/database/schema.ts';
@@ -147,8 +147,8 @@ export function createResident({ name, jobs }: LeaseholdOptions, host: ResidentH
   else {
     void earlier.newest.stop(RELOAD_STOP_MS);
     Object.assign(earlier, { types, newest: copy });
-    // Restart the worker, in case the reloaded code doesn't call `start` again. The restart is deferred so that, if the code does
-    // call `start`, its new options win.
+    // Restart the worker, in case the reloaded code doesn't call `start` again. Wait a moment first, so that a `start` call with
+    // new options can get there before us.
     webTimer.after(0, () => versions.options && versions.newest.startSoon());
   }
   return {
@@ -234,8 +234,8 @@ async function createProcessWorker(
   const tickMs = TICK_MS + (pollMs ?? config.safetySweepMs ?? DAY_MS);
   const declarer = {
     process: idle.ids.uuidv7(),
-    // How long this process's schedules and settings stay in effect without a heartbeat. A dev server kills the process after
-    // each edit, with no chance to deregister. Use 0 there, so that the edited code takes over immediately.
+    // How long the database keeps this process's schedules and settings in effect after it last heard from the process. Use 0 in
+    // a dev server, which kills the process after each edit without warning. The edited code then takes over immediately.
     seconds: isDev ? 0 : Math.ceil(tickMs / 1000) + GONE_AFTER_SECONDS,
   };
   // Find the queues that already have due jobs, so that the worker can start on them without waiting for the dispatcher. We don't
@@ -245,8 +245,8 @@ async function createProcessWorker(
     per_queue: 1,
     served,
   }).catch(() => []);
-  // Enqueuing a job normally wakes the worker directly. That stays off until we have checked the schema and stored the app's
-  // limits. Until then, only the dispatcher wakes the worker.
+  // True once we have checked the schema and stored the app's limits. Until then, enqueuing a job doesn't wake the worker
+  // directly, and only the dispatcher does.
   let isPrepared = await prepare(idle, declarer);
 
   const { nextPassAt, wake } = await import('../../shared/dispatch/dispatcher.ts');

@@ -30,13 +30,14 @@ function shell(context: RouteContext, { mount = AT_ROOT }: HttpDeps): Response |
   const depth = countPathParts(context);
   const asset = context.req.query('asset');
   if (depth === 0 && asset !== undefined) return serveAsset(context, asset);
-  // React Router resolves a relative `Location` header itself, treating the requested path as a directory. As a result, our
-  // redirects end up under `/sign-in/` or `/sign-out/`. Redirect again with an absolute path, which React Router leaves
-  // unchanged.
+  // Fix our sign-in and sign-out redirects if the app uses React Router. It resolves a relative `Location` header itself, as if
+  // the requested path were a directory. So a redirect from `/sign-in` to `./jobs` lands on `/sign-in/jobs`. We redirect again
+  // with an absolute path, which React Router leaves unchanged.
   const { pathname, search } = new URL(context.req.url);
   const meant = /^\/dashboard\/sign-(?:in|out)(\/.*)/.exec(pathname)?.[1];
   if (meant !== undefined) return context.redirect(mount.dashboard + meant + search, 303);
-  // Return 404 for an unknown path, so that a scheduler that is calling the wrong URL doesn't appear to succeed.
+  // Serve the page with status 404 if the path is unknown. Otherwise, a scheduler that calls the wrong URL would appear to
+  // succeed.
   const status =
     placeOf(context.req.path.slice('/dashboard'.length)).page === 'unknown' ? 404 : 200;
   const script = toAssetAddress(context, 'dashboard.js');

@@ -21,7 +21,7 @@ const FORM_TYPE = /^application\/x-www-form-urlencoded(?:;|$)/i;
 
 /**
  * Serves the sign-in form, which takes a bearer token and works without JavaScript. `?next=` is the page to open afterward.
- * `?token=` only accepts the `leasehold dev` token, because URLs end up in logs.
+ * `?token=` skips the form, but only for the token from `leasehold dev`, because URLs end up in logs.
  */
 export const signInPage: Route = {
   method: 'GET',

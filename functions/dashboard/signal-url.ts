@@ -1,7 +1,8 @@
 /**
  * The routes behind `ctx.signalUrl`. A POST sends the signal that the job is waiting for. A GET only shows a confirmation button,
- * because email scanners open every link. The token in the path is the only credential, so we log the route pattern instead of
- * the actual path.
+ * because email scanners open every link.
+ *
+ * Anyone who has the token in the path can send the signal, so we log the route pattern instead of the actual path.
  */
 import { html } from 'hono/html';
 
@@ -25,8 +26,8 @@ const ACTOR = 'signal URL';
 const NOT_VALID = 'This link has expired, is incomplete, or belongs to another app.';
 const USED = 'This link was used several times in the last hour. Only the first answer counts.';
 /**
- * Limits how often a signal URL can hit the database, per hour and per process. A URL only delivers its signal once, but its
- * token stays valid for up to 90 days.
+ * How many times per hour a signal URL may reach the database, counted in each process. A URL only delivers its signal once, but
+ * without this limit, anyone who has it could keep causing queries for up to 90 days.
  */
 const USES = { max: 5, ms: 3_600_000 };
 
@@ -70,8 +71,8 @@ export const sendSignal: Route = {
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
     const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
-    // Respond with 429 if this URL has been used too often. We can't just reply that the job is no longer waiting for the signal,
-    // because the job may have been retried and be waiting again.
+    // Respond with 429 if this URL has been used too often. Answering `ended` without asking the database could be wrong, because
+    // the job may have been retried and be waiting for the signal again.
     if (!giveBack) {
       if (isPerson) return await showPage(context, 'Already used', html`<p>${USED}</p>`, 429);
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });
@@ -120,7 +121,7 @@ async function readPayload(context: RouteContext): Promise<string | undefined> {
   );
 }
 
-/** Matches a JSON string or number. The closing quote is optional, so that an unterminated string still takes linear time. */
+/** Matches a JSON string or number. The closing quote is optional, so that matching takes linear time even if it is missing. */
 const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"?|-?\d[-+.\deE]*/gs;
 
 /**

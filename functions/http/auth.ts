@@ -181,9 +181,8 @@ function readSessionToken(context: RouteContext): string | undefined {
 }
 
 /**
- * Returns the session cookie's path, which is empty if Leasehold is mounted inside an app. The browser then scopes the cookie to
- * the sign-in page's directory, which is correct behind any proxy. This also keeps apps on the same host from seeing each other's
- * sessions.
+ * Returns the session cookie's path. If Leasehold is mounted inside an app, the path is empty, so the browser uses the sign-in
+ * page's directory. That is correct behind any proxy, and keeps apps on the same host from seeing each other's sessions.
  */
 function getCookiePath({ env }: RouteContext): string {
   return env.mount?.api ? '' : '/';

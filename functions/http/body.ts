@@ -44,8 +44,9 @@ export async function readJson<Value>(
 }
 
 /**
- * Free-text fields in a request body or in MCP tool arguments. The JSON parser tolerates unstorable characters in these fields,
- * because their schemas sanitize the text (`reportedText`, `textForPeople`, `attemptError`).
+ * The free-text fields of request bodies and MCP tool arguments. They may contain characters that Postgres can't store, such as
+ * U+0000. The JSON parser lets those through, because the fields' schemas clean up the text (`reportedText`, `textForPeople`,
+ * `attemptError`).
  */
 const REPORTED = new Set<string | number | undefined>([
   'code',
@@ -59,8 +60,8 @@ const REPORTED = new Set<string | number | undefined>([
 ]);
 
 /**
- * Returns how deeply the request's fields are nested in the body: 2 levels for an MCP tool call or a batch of reports, and 0
- * otherwise.
+ * Returns the position of the field name in a JSON path. It is 2 for a batch (`reports[0].result`) or an MCP tool call
+ * (`params.arguments.result`), and 0 otherwise.
  */
 function fieldLevel([first, second]: JsonPath): number {
   return first === 'reports' || (first === 'params' && second === 'arguments') ? 2 : 0;

@@ -27,7 +27,7 @@ const IN_FLIGHT_RETRY_SECONDS = 1;
  *
  * If a request is interrupted before its response is stored, the retry runs the route again. Ids are derived from a random seed
  * that is stored with the key, so the route generates the same ids and writes the same rows. A route that selects jobs with a
- * filter uses `keepPlan` to get the same selection again.
+ * filter stores their ids with `keepPlan`, so that the retry changes the same jobs.
  *
  * If the header is missing or the route ignores it, the route runs without deduplication.
  *
@@ -125,8 +125,8 @@ async function runRoute(
 
 /**
  * Converts a response to its stored form. Returns undefined for server errors and oversized responses, so that a retry runs the
- * request again. Only a claim of many large jobs can be oversized, and rerunning it is safe because the same claim id returns the
- * same leases.
+ * request again. The only response that can be too large is a claim of many large jobs. Running that claim again is safe, because
+ * the same claim id returns the same leases.
  */
 async function toStored(response: Response | undefined): Promise<StoredResponse | undefined> {
   if (response === undefined || response.status >= 500) return undefined;
@@ -137,11 +137,11 @@ async function toStored(response: Response | undefined): Promise<StoredResponse 
 }
 
 /**
- * Returns a SHA-256 hash that identifies a request by its method, path, raw body and the caller's access. Access means which
- * queues the caller may see, and whether its responses are masked.
- * A stored response is returned without the route's access checks. If the hash left out access, a restricted token could read a
- * response meant for a broader token.
- * The parts are joined with line breaks. This is unambiguous, because only the body can contain one, and it comes last.
+ * Hashes a request's method, path and raw body with SHA-256. These are joined with line breaks, which is unambiguous because only
+ * the body can contain a line break, and it comes last.
+ *
+ * The hash also covers the caller's queues, and whether its responses are masked. A stored response skips the route's access
+ * checks, so a restricted token could otherwise read a response meant for a broader token.
  */
 async function fingerprint(context: RouteContext): Promise<string> {
   const { pathname, search } = new URL(context.req.url);

@@ -91,8 +91,8 @@ async function readInput(
   const parts = Object.fromEntries(
     Object.entries(params).map(([name, schema]) => [name, readParam(context, name, schema)]),
   );
-  // Callers can't be named "leasehold". An expired job is recorded as cancelled by "leasehold", and `onCancel` relies on that
-  // name to tell an expiry from a caller's cancellation.
+  // Reject callers named "leasehold". An expired job is recorded as cancelled by "leasehold", so `onCancel` would mistake such a
+  // caller's cancellation for an expiry.
   if (call.actor === 'leasehold')
     throw new LeaseholdError(
       'forbidden',
@@ -105,12 +105,12 @@ async function readInput(
     ...(body === undefined ? {} : ((await readJson(context, body, bodyOptional)) as object)),
     ...parts,
   });
-  // Reject input that contains masked tokens, except from a lease holder. A worker's report must never be rejected because of its
+  // Reject input with a masked signal URL or watch token. Skip this for workers, whose reports must never be rejected for their
   // content.
   if (!isUnderLease && context.get('bodyBytes')?.includes(ASTERISK)) rejectMasked(input);
   if (queueCheck === 'job') await requireJob(call, String(parts['id']));
-  // An API caller could use the name of one of the app's own workers to report on that worker's jobs, so check each job. This is
-  // only needed if the caller's name contains a slash, as all our workers' names do.
+  // Check that the caller may report on each job. Otherwise a caller named `web-1/42` could pose as the app's own worker of that
+  // name, and report on its jobs. All our workers' names contain a slash, so other callers need no check.
   if (isUnderLease && access !== 'human' && call.actor.includes('/'))
     for (const { id } of (input as { reports?: { id: string }[] }).reports ?? [parts])
       await requireReportable(call, String(id));

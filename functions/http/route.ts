@@ -55,8 +55,8 @@ export interface Visitor {
 }
 
 /**
- * An HTTP route. If `access` is missing, the route rejects every request. If it is `any_token`, scopes are checked by the API
- * calls that the route makes on the caller's behalf.
+ * An HTTP route. If `access` is missing, the route rejects every request. With `any_token`, the route itself needs no scope. It
+ * makes API calls on the caller's behalf, and those calls check the scopes.
  */
 export interface Route extends Pick<
   Operation,

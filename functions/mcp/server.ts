@@ -98,7 +98,8 @@ function createMcpServer(deps: McpServerDeps): Server {
     },
   );
   /**
-   * Logs an unexpected error and throws a generic one. Otherwise the SDK would leak the message to the agent without logging it.
+   * Logs an unexpected error and throws a generic error in its place. Otherwise the SDK would send the original message to the
+   * agent, and nothing would be logged.
    */
   const hideUnexpected = (error: unknown): never => {
     if (error instanceof ProtocolError) throw error;

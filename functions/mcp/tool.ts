@@ -40,8 +40,8 @@ export interface Tool<Input = unknown> {
   readonly hints: ToolAnnotations;
   readonly input: z.ZodType<Input>;
   /**
-   * Returns a request that looks up `job_id` if the input identifies the job by a key. Needed when the tool's API path contains
-   * the job id.
+   * If the input identifies the job by a key, returns a request that looks up the job's id. The server sends it first, and sets
+   * `job_id` in the input. A tool needs this if its API path contains the job id.
    */
   find?(input: Input): ApiRequest | undefined;
   /** Builds the tool's API request from the parsed input. */
@@ -73,8 +73,8 @@ export function pick<Shape extends Readonly<Record<string, z.ZodType>>, Name ext
 }
 
 /**
- * Builds the output schema for a call that needs a lease. MCP requires a single object schema, so the variants of `body` are
- * merged and their fields become optional.
+ * Builds the output schema for a call that needs a lease. `body` may be a union of objects, but MCP requires a single object
+ * schema. So we merge the fields of all the objects, and make them optional.
  */
 export function leaseOutput(body: z.ZodType, outcomes: readonly string[]) {
   return z

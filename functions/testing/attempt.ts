@@ -69,8 +69,8 @@ export interface TestRun {
 
 export interface Watch {
   /**
-   * After an attempt ends, the test watches for handler code that is still running. This promise resolves when it stops watching.
-   * We don't abort the handler until then, because code that reacts to the abort would be flagged.
+   * Resolves when the test stops watching for handler code that outlives its attempt. We don't abort the handler until then,
+   * because its reaction to the abort would look like such code.
    */
   readonly ended: Promise<void>;
   /** Called when handler code runs after its attempt has ended. Receives the fields of the `handler_late` warning. */
@@ -240,8 +240,8 @@ export async function runAttempt(
 
 /**
  * Creates the timer for tests that check whether a handler keeps running after its attempt has ended.
- * - It yields to the real event loop, so that a long promise chain can finish and isn't flagged by mistake.
- * - It extends the grace period before the handler is aborted, until the test has finished checking.
+ * - It yields to the real event loop, so that a long promise chain can finish before the attempt ends.
+ * - Once the attempt has ended, it delays aborting the handler until the test stops watching.
  */
 function createWatchTimer(watch: Watch, isHandled: () => boolean): Timer {
   return {

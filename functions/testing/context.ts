@@ -71,8 +71,8 @@ interface Surroundings {
 }
 
 /**
- * A test's overrides normally replace the context properties of the same name. These four don't, because they are passed to the
- * real implementations instead.
+ * A test's overrides normally replace the context properties of the same name. These four are handed to the real attempt instead,
+ * which uses them to build those properties.
  */
 const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 
@@ -150,9 +150,8 @@ const SAGA_OPTION =
   /\bundo: *[\w$.]+\.job\(|\bpivot: *true\b[^{}]*\bcheck\b|\bcheck\b[^;]*\bpivot: *true\b/;
 
 /**
- * Fails the test if `ctx.call` starts a child that has an undo or a `pivot` step. Neither is allowed in such a child, so in
- * production it would be escalated to a person. Tests don't run the child, so we search its handler's source code for these
- * options instead.
+ * Fails the test if `ctx.call` starts a child that has an undo or a `pivot` step. A called child can't have either, and
+ * production would escalate it to a person. Tests don't run the child, so we search its handler's source code for these options.
  */
 function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
   const { call } = context;
@@ -167,7 +166,7 @@ function rejectCalledSagas(context: JobContext, { world }: MemoryJobs): void {
 }
 
 /**
- * Wraps `ctx.step` to record two things that the test needs for running undos, and that checkpoints don't contain:
+ * Wraps `ctx.step` to record two things that we need for running undos, but can't get from the stored steps:
  * - the job definition of each step's undo
  * - whether the step itself is still running
  */

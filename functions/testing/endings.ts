@@ -1,6 +1,6 @@
 /**
- * The failure scenarios that `rehearse` puts a saga through. Each step is rejected, loses its response, or is interrupted by a
- * cancel. A manual retry after a rollback is simulated too.
+ * The failure scenarios that `rehearse` puts a saga through. Each step gets three: it fails before taking effect, it fails after
+ * taking effect (a lost response), or the job is cancelled during it. A manual retry after a rollback is simulated too.
  */
 import { PermanentError, TransientError } from '../../shared/jobs/errors.ts';
 import type { StepStore } from '../../shared/leases/store.ts';

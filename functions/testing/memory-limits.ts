@@ -1,6 +1,6 @@
 /**
- * In-memory limits for tests. They never make a job wait, but they reject the same requests as `leasehold.limit_notice`, based on
- * the values declared in code.
+ * In-memory limits for tests. They never make a job wait, but they reject impossible requests, such as a cost above the burst,
+ * just as `leasehold.limit_notice` does. They only know the limits declared in code.
  */
 import type { Limit } from '../../shared/jobs/define-limit.ts';
 import type { Acquired, LimitRequest, StepStore } from '../../shared/leases/store.ts';

@@ -9,8 +9,8 @@ import { currentStep } from '../../shared/steps/step-function.ts';
 import { replaceDate } from './replace-date.ts';
 
 /**
- * When a test pins `Math.random` to one value, only this many calls return that value. Otherwise code that loops until it gets a
- * different number would hang.
+ * When `rehearse` fixes the value of `Math.random`, that applies only to this many calls. Otherwise code that loops until it gets
+ * a different number would hang.
  */
 const FIXED_DRAWS = 100;
 

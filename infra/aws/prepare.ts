@@ -1,7 +1,8 @@
 /**
- * `npm run service` runs this script. It writes `dist/service/`, the folder that `sam build` builds the service from. That folder
- * needs its own `package.json` because SAM installs only `dependencies`. The service also needs esbuild, Hono, zod and the
- * optional peers, and if our main `package.json` listed those as dependencies, every app would install them.
+ * `npm run service` runs this script. It writes `dist/service/`, the folder that `sam build` builds the service from.
+ *
+ * SAM installs only `dependencies`, but the service also needs esbuild, Hono, zod and our optional peer dependencies. If our main
+ * `package.json` listed those as dependencies, every app would install them. So the folder gets its own `package.json`.
  */
 import { cpSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -111,8 +111,8 @@ export class CliCommand extends Command {
   }
 
   /**
-   * Adds an option, and rejects repeated values unless the option collects them. By default, Commander keeps only the last value,
-   * so `cancel --tag a --tag b` would silently drop a filter.
+   * Adds an option, and makes it an error to pass that option twice, unless it is a repeatable option. By default, Commander
+   * keeps only the last value, so `cancel --tag a --tag b` would silently drop a filter.
    */
   override addOption(option: Option): this {
     let count = 0;
@@ -270,8 +270,9 @@ export const ERROR_HELP =
   'a fingerprint from "leasehold api list-errors", or a few words from the error message';
 
 /**
- * Resolves the value of `--error` to a fingerprint. A phrase is searched for in error messages, but a single word is returned
- * unchanged. Otherwise a script that filters by the code `timeout` could act on unrelated errors that merely mention that word.
+ * Resolves the value of `--error` to a fingerprint, which is the id shared by all errors of the same kind. If the value has
+ * several words, we search for it in error messages. A single word is taken to be an error code, and is returned unchanged.
+ * Otherwise a script that filters by the code `timeout` could act on unrelated errors that merely mention that word.
  *
  * @throws {CliError} unless the words match exactly one kind of error
  */

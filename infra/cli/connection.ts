@@ -19,8 +19,8 @@ export interface ConnectionOptions {
 export interface Connection {
   readonly url: string;
   /**
-   * Returns the bearer token. Undefined if the app is on this machine and no token was found. We then try without one, because
-   * the app's `access` option may allow that.
+   * A function that returns the bearer token. It is undefined if the app is on this machine and we found no token. We then send
+   * requests without a token, because the app's `access` option may accept them.
    */
   readonly token: (() => Promise<string>) | undefined;
   /** Whether this is the service that `npm start` runs in this checkout. */
@@ -98,8 +98,8 @@ function checkedUrl(text: string): string {
 }
 
 /**
- * Returns the URL and secret of the service started by `npm start`, or undefined if it isn't running. The result is stale if that
- * process was killed, because its files are then left behind.
+ * Returns the URL and secret of the service started by `npm start`, or undefined if it isn't running. If that process was killed,
+ * it left its files behind, so we still return its URL.
  */
 function localService() {
   const url = readJsonFile<{ url?: string }>(join(ROOT, '.leasehold/running.json'))?.url;

@@ -68,8 +68,8 @@ export async function runCommandLine(args: readonly string[], terminal: Terminal
   const program = createProgram(terminal, json, (ended) => {
     code = ended;
   });
-  // Don't define `--version` for `leasehold api`. Commander matches global options anywhere on the command line, so it would
-  // shadow the API's `version` field.
+  // Don't define the global `--version` option for `leasehold api`, because some API calls have their own `--version`. Commander
+  // matches global options anywhere on the command line, so the global option would always win.
   if (!own.includes('api')) {
     program.version(readManifest().version, '--version', 'print the package version');
   }
@@ -135,8 +135,8 @@ function apiCommand(program: CliCommand): void {
     if (command !== api) return;
     const { addCalls, listCalls } = await import('./commands/api.ts');
     addCalls(api);
-    // A bare `leasehold api` lists the API calls. We don't register that action if there are more arguments. Commander would then
-    // treat a misspelled subcommand as an extra argument, and wouldn't suggest the right name.
+    // A bare `leasehold api` lists the API calls. Register that action only if there are no more arguments. Otherwise Commander
+    // would pass a misspelled subcommand to the action as an argument, instead of suggesting the right name.
     if (program.args.length === 1) api.runs(async (cli) => listCalls(cli, api));
   });
 }

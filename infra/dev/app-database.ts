@@ -14,7 +14,10 @@ import { isLoopback } from '../../shared/lib/http.ts';
 import { findWorkspace, isWorkspace } from './state-folder.ts';
 
 interface Setting {
-  /** The variable's name. For a Hyperdrive binding, this is the wrangler variable that overrides `localConnectionString`. */
+  /**
+   * The environment variable's name. For a Hyperdrive binding, it is the variable that wrangler reads to override the binding's
+   * `localConnectionString`.
+   */
   readonly name: string;
   /** Empty if the variable appears only in a sample file such as `.env.example`. */
   readonly url: string;
@@ -92,8 +95,8 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
     ),
   ];
   const local = names[0] && isLocal(names[0].url) ? names[0] : undefined;
-  // An app may have both a database URL and a variable such as DB_HOST, because we ask apps that use DB_HOST to add a URL. If
-  // both point to this machine, assume that they refer to the same database.
+  // `init` asks apps that use variables such as DB_HOST to add a database URL as well, so an app may have both. If the host and
+  // the URL both point to this machine, assume that they mean the same database.
   const isPartOfUrl = ({ name, url }: Setting): boolean =>
     local !== undefined && HOST_NAME.test(name) && isLoopback(url);
   return {

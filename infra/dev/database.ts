@@ -32,7 +32,7 @@ export interface OpenOptions {
   readonly state: StateFolder;
   /** The value of `DATABASE_URL`, if it is set. */
   readonly url: string | undefined;
-  /** The name to show the user for the setting that provided `url`. Only set if the URL was found in the app's files. */
+  /** Where `url` came from, such as `DIRECT_URL in .env`, for use in messages. Only set if the URL is from the app's files. */
   readonly source?: string | undefined;
   /** The name of the database to use in the built-in Postgres. Default: `leasehold`. */
   readonly name?: string | undefined;

@@ -133,7 +133,8 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
           watchDueWork({ ...app, schema }, ended),
         );
         // `checkVariables` tests whether the app's server accepts our token. Skip it with --fresh, because those runs often start
-        // no server. The request would then reach the developer's regular dev server, which has a different token.
+        // no server. Our request would reach the developer's regular dev server instead, which has a different token and would
+        // reject ours.
         await Promise.all([...watches, !isFresh && checkVariables(app, ended)]);
       },
     };
@@ -407,8 +408,8 @@ const PRELOAD = /(?<=^|\s)(?:--require[=\s]|-r\s)\s*("(?:\\.|[^"\\])*"|\S+)/g;
  * Returns NODE_OPTIONS that make every Node process preload wrangler-variables.cjs, which passes our variables to a Worker.
  *
  * Next.js rewrites NODE_OPTIONS for its server, and mishandles repeated flags. It merges `--require a --require b` into one
- * broken path, and reduces `--require=a --require=b` to the last flag. So we use the `=` form, put our flag last, and have our
- * file also load the app's existing preloads, such as a debugger.
+ * broken path, and from `--require=a --require=b` it keeps only the last flag. So we use the `=` form and put our flag last.
+ * Next.js then drops the app's own preloads, such as a debugger, so the file that we pass loads those too.
  */
 export function nodeOptions(env: NodeJS.ProcessEnv): string {
   const given = env['NODE_OPTIONS'] ?? '';

@@ -22,7 +22,7 @@ export function installPackages(folder: string, print: (line: string) => void): 
   );
   if (!isMissing) return;
   print(`Installing packages: npm ci in ${folder}`);
-  // Pass `--no-dry-run`, because scripts inherit npm's settings. Otherwise nothing is installed under `npm pack --dry-run`.
+  // Under `npm pack --dry-run`, this `npm ci` would inherit the dry run setting and install nothing, so pass `--no-dry-run`.
   const done = spawnSync(
     'npm',
     ['ci', '--include=dev', '--no-dry-run', '--ignore-scripts', '--no-audit', '--no-fund'],

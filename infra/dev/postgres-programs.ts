@@ -94,8 +94,8 @@ function attempt<Value>(work: () => Value): Value | undefined {
 }
 
 /**
- * Fallback locations for the Postgres binaries and data, in order of preference. Postgres can't run as root, so we use one of
- * these if the usual folder is accessible only to root. /var/lib comes first because it survives a reboot.
+ * Fallback locations for the Postgres binaries and data, in order of preference. When we run as root, Postgres has to run as
+ * another user, who may not be able to open the usual folders. /var/lib comes first because it survives a reboot.
  */
 const SHARED_FOLDERS = ['/var/lib', '/var/tmp', tmpdir(), '/tmp'];
 
@@ -143,8 +143,8 @@ export function clusterFolder(dataDir: string, user: PostgresUser | undefined): 
 
 /** Does the work of the package's postinstall script, because many package managers skip install scripts. */
 function finishInstallation(folder: string): void {
-  // Ignore failures. They mean that the permissions and links already exist, or that node_modules is read-only, in which case the
-  // package manager has set them up.
+  // Ignore failures, which have two harmless causes. Either the permissions and links are already in place, or node_modules is
+  // read-only. A package manager that makes it read-only has already set them up.
   for (const program of ['initdb', 'pg_ctl', 'postgres']) {
     attempt(() => chmodSync(join(folder, 'native/bin', program), 0o755));
   }

@@ -22,7 +22,10 @@ import { clusterFolder, postgresBinaries, postgresUser } from './postgres-progra
 import type { PostgresPackage, PostgresUser } from './postgres-programs.ts';
 import { commandLine, freePort, untilReady } from './processes.ts';
 
-/** The username must differ from our schema name. Otherwise "$user" in search_path would mask unqualified names in our SQL. */
+/**
+ * This must differ from our schema's name. The default search_path includes "$user", so a user named leasehold would find our
+ * tables without the schema prefix, and we wouldn't notice SQL that lacks the prefix.
+ */
 const USER = 'postgres';
 const READY = 'database system is ready to accept connections';
 /** Selects the built-in locale provider, which behaves the same on every machine. Requires Postgres 17 or later. */

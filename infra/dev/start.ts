@@ -44,7 +44,7 @@ Data and secrets are in .leasehold/. To start again from scratch, delete that fo
 /** An app that `npm start` can run: either the demo shop or the standalone service. */
 interface App {
   readonly databaseName: string;
-  /** The URL path where Leasehold is mounted. `dashboard` is the dashboard's path. */
+  /** The URL path where Leasehold is mounted. The next field is the URL path of the dashboard. */
   readonly path: string;
   readonly dashboard: string;
   /** Returns the job to enqueue in the example `curl` command. */

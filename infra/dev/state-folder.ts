@@ -120,7 +120,7 @@ export interface RunLock {
   /** Adds details about this run to the lock file. */
   note(facts: Pick<Holder, 'url' | 'server' | 'databaseUrl'>): void;
   release(): void;
-  /** The other `leasehold dev` process whose database we are sharing. Only set if that process holds the lock instead of us. */
+  /** Set if another `leasehold dev` process got the lock first. We then share that process's database. */
   readonly first?: {
     readonly pid: number;
     readonly databaseUrl: string;
@@ -209,8 +209,8 @@ function create(file: string, holder: Holder): boolean {
 }
 
 /**
- * Writes the lock file atomically. Apps in a monorepo start at the same time, and an app that read a partially written file would
- * mistake it for a stale lock.
+ * Writes the lock file atomically, because the apps in a monorepo start at the same time. If one app read another's half-written
+ * file, it would mistake that file for a stale lock.
  */
 function write(file: string, holder: Holder, publish: (draft: string, file: string) => void): void {
   const draft = `${file}.${process.pid}`;

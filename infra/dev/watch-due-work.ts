@@ -1,7 +1,9 @@
 /**
- * Watches for due jobs that no worker is claiming during `leasehold dev`. This happens because a dev server may load the app only
- * when a request arrives, and may have no scheduler. The watcher calls `POST /v1/wake`, and prints advice if that doesn't help.
- * `checkVariables` detects when the app didn't receive the environment variables that `dev` set.
+ * During `leasehold dev`, watches for due jobs that no worker is claiming. Jobs can get stuck like this because a dev server may
+ * have no scheduler, and may not even load the app until a request arrives. The watcher calls `POST /v1/wake`, and prints advice
+ * if that doesn't help.
+ *
+ * This file also has `checkVariables`, which checks that the app received the environment variables that `dev` set.
  */
 import http from 'node:http';
 import https from 'node:https';
@@ -136,8 +138,9 @@ function advise(queue: string, url: string, status: number | undefined): string 
 }
 
 /**
- * Checks that the app received the environment variables from `leasehold dev`, by testing whether it accepts the dev token once
- * it is up. We ask the app itself, because some tools filter variables inside the app's process. Never rejects.
+ * Checks that the app received the environment variables from `leasehold dev`. The dev token is one of them, so we wait for the
+ * app to come up, and see whether it accepts that token. We have to ask the app itself, because some tools filter variables
+ * inside the app's process. Never rejects.
  */
 export async function checkVariables(options: WatchOptions, ended: AbortSignal): Promise<void> {
   const { url, print } = options;

@@ -96,7 +96,10 @@ function writeNotices(inputs: readonly string[]): void {
   writeFileSync(join(ROOT, 'dist/THIRD_PARTY_NOTICES.txt'), `${text}\n`);
 }
 
-/** Folds constant multiplications, because an app's bundler drops an unused `var LIMIT = 4096` but keeps `var LIMIT = 4 * 1024`. */
+/**
+ * Replaces a constant such as `4 * 1024` with its value. An app's bundler drops an unused `var LIMIT = 4096`, but it would keep
+ * an unused `var LIMIT = 4 * 1024`.
+ */
 function foldProducts(code: string): string {
   return code.replaceAll(/(?<=^var \w+ = )\d[\de]*(?: \* \d[\de]*)+(?=;$)/gm, (product) =>
     String(product.split(' * ').reduce((result, factor) => result * Number(factor), 1)),

@@ -22,7 +22,8 @@ interface Packed {
 const KB = 1024;
 const ESM = join(ROOT, 'dist/esm');
 /**
- * Each sub-path's cold start size budget, in KB. The HTTP API, dashboard and drivers don't count, because they load on first use.
+ * The most code that each entry point may load on a cold start, in KB. The HTTP API, dashboard and drivers don't count, because
+ * they load on first use.
  */
 const LIMITS: Readonly<Record<string, number>> = {
   index: 5,

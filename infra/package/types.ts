@@ -15,8 +15,8 @@ const DIST = join(ROOT, 'dist');
 const EMITTED = join(DIST, 'emitted');
 const TYPES = join(DIST, 'types');
 /**
- * The bundled libraries whose declarations we copy too. Our types depend on them, and an app may have a different version or none
- * at all.
+ * Libraries that we bundle, and where to find their declarations. We ship a copy of those declarations, because our types depend
+ * on them, and an app may have a different version of the library or none at all.
  */
 const LIBRARIES: Readonly<Record<string, string>> = {
   zod: 'node_modules/zod',
@@ -37,8 +37,9 @@ export function buildTypes(entries: readonly { in: string; out: string }[]): voi
   copyWithImports(entries.map((entry) => findDeclaration(entry.in)));
   writeFileSync(join(TYPES, 'package.json'), '{ "type": "commonjs" }\n');
   for (const entry of entries) {
-    // Make this entry point import the ones that export our shared types. An app that emits `.d.ts` files needs an import path
-    // for each type, and TypeScript only considers entry points that it has already loaded.
+    // Have each entry point import `index` (and `client`, if needed), which export our shared types. When an app emits `.d.ts`
+    // files, TypeScript must find an import path for each of our types that appears in them. It only looks in entry points that
+    // it has already loaded, so these imports make it load them.
     const lines = [
       entry.out === 'index' ? readHeader(entry.in) : "import './index.js';\n",
       USES_CLIENT.has(entry.out) ? "import './client.js';\n" : '',

@@ -11,7 +11,10 @@ import { ROOT } from '../dev/state-folder.ts';
 import { fileText, GENERATED } from '../generate/openapi/documents.ts';
 import { createHttpReference } from './http-reference.ts';
 
-/** These pages are placeholders for generated files that aren't in git. On the site, links to them point to the real reference. */
+/**
+ * The OpenAPI and TypeScript references are generated and aren't in git, so the repository has these placeholder pages. On the
+ * site, a link to a placeholder goes to the generated reference instead.
+ */
 const OPENAPI = 'docs/reference/openapi.md';
 const TYPESCRIPT = 'docs/reference/typescript.md';
 const STAND_INS = [OPENAPI, TYPESCRIPT];

@@ -7,7 +7,10 @@
  */
 import { Converter, ReflectionKind, TypeScript as ts } from 'typedoc';
 
-/** Unexported building blocks of public types. They appear in the reference, and the types they refer to are validated too. */
+/**
+ * Types that public types are built from, but that no entry point exports. They still appear in the reference, and TypeDoc still
+ * validates the types that they refer to.
+ */
 const PARTS = [
   // Base types of exported interfaces and classes.
   `ChatStore ClassedError DefinedOptions DurableObject EnqueueMiddleware InputOptions ObjectLocation ScheduleTimes TargetOptions
@@ -52,7 +55,8 @@ function prune({ converter }) {
   // Members that begin with `~` are private to the package.
   converter.shouldIgnore = (symbol, ...rest) =>
     symbol.name.startsWith('~') || isMissing(symbol) || shouldIgnore(symbol, ...rest);
-  // Each host's `jobs` extends the same interface, so link to that instead of repeating it.
+  // The type of `jobs` on every host extends the same interface. Remove the inherited members, so that each host's page links to
+  // that interface instead of repeating it.
   converter.on(
     Converter.EVENT_RESOLVE_END,
     ({ project }) =>

@@ -34,8 +34,8 @@ const CHANGES: readonly CancelOutcome[] = ['cancelled', 'cancel_requested'];
 type Page = { count: number; more: boolean };
 
 /**
- * A preview of a cancel, from `leasehold.cancel_effects`: how many undos would run, and any point of no return (pivot) that each
- * job has passed.
+ * What cancelling would do, according to `leasehold.cancel_effects`. `undos` is the number of undos that would run. `pivot` is
+ * the step that marks a saga's point of no return, if the job has already passed that step.
  */
 type Effects = {
   undos: number;
@@ -85,8 +85,8 @@ export async function cancel(
       skip_undos,
     };
     try {
-      // Cancel the newest job first, which is the order that a lookup by key or filter returns. If we cancelled an older job
-      // first, the job waiting behind it could start before we got to it.
+      // Keep the order of `ids`, which a lookup by key or filter returns newest first. Suppose that job B is waiting behind an
+      // older job A. If we cancelled A first, B could start before we got to B.
       for (const id of ids)
         results.push({ id, outcome: await cancelJob(context, { ...args, job_id: id }) });
     } finally {
@@ -225,8 +225,8 @@ async function cancelAtOnce(
   );
   if (count === 0) await checkQueue(context, filter);
   await context.changed({ dispatch: true });
-  // The cursor that we return is only a flag, which tells the next call that `expected_count` has already been checked. It needs
-  // no position, because the database remembers where to resume.
+  // The database remembers where to resume, so our cursor holds no position and is always '0'. It only tells the next call that
+  // `expected_count` has already been checked.
   return {
     count,
     results: [],

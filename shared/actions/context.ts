@@ -27,8 +27,8 @@ export interface ActionContext extends WaitPorts, KeyPorts {
    */
   readonly isInTransaction?: boolean;
   /**
-   * Who is acting: the token's subject, or a name supplied by the app. The history always records this name, never a name from a
-   * request body.
+   * Who is acting: the token's subject, or a name supplied by the app. This is the name that goes into the history. It never
+   * comes from a request body.
    */
   readonly actor: string;
   /** The queues that the caller may use, or undefined if it may use all of them. */
@@ -80,8 +80,8 @@ export async function requireExisting(call: ActionContext, queue: string): Promi
 }
 
 /**
- * Throws `not_found` for an unknown queue or schedule. The error suggests a similar name, if there is one that the caller may
- * see.
+ * Throws `not_found` for an unknown queue or schedule. If the caller has access to a queue or schedule with a similar name, the
+ * error suggests that name.
  */
 export async function throwNotFound(
   { sql, onlyQueues }: ActionContext,

@@ -25,10 +25,11 @@ import type { Outcome, Result, Selection } from './select.ts';
  * - `error_handled`: the handler already reacted to the error that ended the job, for example by issuing a refund, or the job's
  *   parent may have undone its work. Use `jobs.rerun`, or pass `anyway`.
  * - `undo_pending`: the job's undos haven't finished. Wait for them, or retry any undo that is dead.
- * - `not_undone`: the retry would repeat a `pivot` step, or a step or child job that hasn't been undone. Omit `fromStep`, or
- *   cancel the job and add a new one.
+ * - `not_undone`: the retry would repeat work whose effect is still in place. That work is a `pivot` step (a saga's point of no
+ *   return), or a step or child job that hasn't been undone. Omit `fromStep`, or cancel the job and add a new one.
  * - `dedup_key_taken`: another job with the same `dedupKey` is waiting or running.
- * - `not_dead`: the job isn't dead or escalated, is a question from `askPerson`, or has been claimed by a person.
+ * - `not_dead`: the job is neither dead nor escalated. You also get this outcome for a question from `askPerson`, and for a job
+ *   that a person has claimed.
  */
 export type RetryOutcome =
   | 'retried'
@@ -47,7 +48,8 @@ export type RerunOutcome = 'added' | Exclude<RetryOutcome, 'retried' | 'no_such_
  * - `not_ended`: the job is waiting, is running or needs a person.
  * - `in_use`: an unfinished job, such as its parent or its `onDead` job, still depends on this job.
  * - `undo_pending`: the job is needed by an undo that may still run. Wait for the undo, or retry or cancel it if it is stuck.
- * - `shared`: the job is a descendant that is shared with another parent through deduplication. To delete it anyway, pass its id.
+ * - `shared`: this descendant also has another parent, because both parents added it with the same key. To delete it anyway, pass
+ *   its id.
  */
 export type DeleteOutcome =
   'deleted' | 'not_ended' | 'in_use' | 'undo_pending' | 'shared' | 'not_found';
@@ -199,7 +201,8 @@ export async function reschedule(
 ): Promise<Outcome<RescheduleOutcome>> {
   const { sql, actor, ids } = context;
   const { job, run_at = null, priority = null } = input;
-  // Loop in case a newer job takes over the key between the lookup and the edit. The next lookup then finds the newer job.
+  // The loop handles a race. We look up a key and get job A, but job B replaces A before our edit, so the edit fails. The next
+  // lookup finds B, and we edit B instead. If it finds A again, or nothing, we return `not_pending`.
   for (let tried: string | undefined; ;) {
     const [id = tried] = await findLive(context, job);
     if (id === undefined) return notFound(job);
@@ -256,8 +259,8 @@ export async function sendSignal(
   if (typeof job !== 'string' && job.dedup_key !== undefined) {
     const holders = job.type === undefined ? [] : await callSql(sql, 'find_by_key', job);
     if (holders.some(({ type }) => type !== job.type)) return notFound(job);
-    // Let `signal_by_key` look up the job, because it waits for any in-flight enqueue with this key. It also routes a resent
-    // signal to the job that received it the first time.
+    // Let `signal_by_key` look up the job itself, for two reasons. If another transaction is still adding a job with this key,
+    // the function waits for that transaction. And if a signal is sent twice, the second copy goes to the same job as the first.
     sent = await callRow<'signal_by_key', SignalRow>(sql, 'signal_by_key', {
       ...args,
       queue: job.queue,
@@ -269,8 +272,8 @@ export async function sendSignal(
     sent = await callRow<'signal', SignalRow>(sql, 'signal', { ...args, job_id });
   }
   if (sent.outcome === 'not_found') return notFound(job);
-  // A signal normally makes the waiting job due, so we only have to wake its queue. Inside the app's transaction it can't,
-  // because we don't lock the job there. In that case, wake the dispatcher to make the job due.
+  // Normally the SQL function has already made the waiting job due, so we only have to wake its queue. Inside the app's
+  // transaction, the function doesn't lock the job, and so can't make it due. We then wake the dispatcher to do that.
   await context.changed(
     context.isInTransaction ? { dispatch: true } : { queues: sent.is_due ? [sent.queue] : [] },
   );
@@ -301,7 +304,8 @@ export async function answer(
  * dispatcher wakes the job later.
  */
 async function wakeAnswered(sql: ActionContext['sql'], id: string): Promise<string[]> {
-  // Look up the queue separately, because `wake_parents` doesn't return it when the call is retried after a lost response.
+  // Don't take the queue from the result of `wake_parents`. If that call's response is lost and the call is retried, the job is
+  // already due, so the second result leaves its queue out.
   const [rows] = await Promise.all([
     callSql(sql, 'job_queues', { job_ids: [id] }),
     callValue(sql, 'wake_parents', {}),

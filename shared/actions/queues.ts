@@ -54,8 +54,8 @@ export async function setQueuePaused(
     actor,
     request_id: ids.uuidv7(),
   });
-  // Pausing a queue can unblock other queues' jobs that were behind its jobs in a limit's wait list. So even a pause may need to
-  // wake the dispatcher.
+  // Even a pause may need to wake the dispatcher. Suppose that a job from this queue is first in the wait list of a shared limit.
+  // Once the queue is paused, the other queues' jobs behind that job can go ahead.
   await context.changed(
     paused
       ? { dispatch: (await callValue(sql, 'has_deferred_work', {})) === true }
@@ -67,7 +67,10 @@ export async function setQueuePaused(
 /** Starts workers for the queue and has the dispatcher check for other due jobs, because changing a queue may unblock jobs. */
 const wakeQueue = (queue: string) => ({ queues: [queue], dispatch: true });
 
-/** Rejects any `delivery` other than "handler" for a queue that has handlers, because they would serve the queue regardless. */
+/**
+ * Requires `delivery` to be "handler" if this deployment has handlers for the queue. Any other value would be misleading, because
+ * those handlers would still run the queue's jobs.
+ */
 function checkDelivery(call: ActionContext, queue: string, { delivery }: QueueSettings): void {
   if (delivery === undefined || delivery === 'handler' || !call.handlers.serves(queue)) return;
   throw invalidRequest([

@@ -28,8 +28,11 @@ export async function getAllowedSchedule(call: ActionContext, name: string): Pro
 }
 
 /**
- * Stores a schedule along with its next run time. We compute that time from our own clock, so we may skip a run if our clock is
- * ahead of the database's. If the stored row shows that this happened, we store the schedule again with the correct time.
+ * Stores a schedule along with its next run time.
+ *
+ * We compute that time from our own clock, which may be ahead of the database's. If we think it is 9:00:01 while the database
+ * says 8:59:59, we would skip the 9:00 run. So we compute the time again from the stored `decided_until`, the time up to which
+ * the database has handled all runs. If that gives an earlier run, we store the schedule a second time.
  */
 export async function storeSchedule<
   Fields extends { readonly cron: string; readonly time_zone: string },

@@ -99,8 +99,8 @@ export const jobFilter = listRequest
   .meta({ minProperties: 1, description: FILTER_RULE });
 
 /**
- * A job filter. If `cancellable` is set, it only matches jobs that `leasehold.cancel_matching` would cancel. Among dead jobs,
- * that means all except the internal jobs that undo steps.
+ * A job filter. With `cancellable`, it only matches jobs that `leasehold.cancel_matching` would cancel. If the filter selects
+ * dead jobs, `cancellable` only excludes undo jobs (the internal jobs that undo a saga's steps).
  */
 export type Filter = z.infer<typeof jobFilter> & { readonly cancellable?: true };
 
@@ -114,8 +114,8 @@ export interface Selection {
 }
 
 /**
- * An action's result for one job. `id` is null if the caller passed a key that matches no job. `clash` is set if the job is dead
- * and an active job has since taken its dedup key. It holds the active job's id.
+ * An action's result for one job. `id` is null if the caller passed a key that matches no job. If the job is dead and an active
+ * job has since taken its dedup key, `clash` is the id of that active job.
  */
 export type Outcome<Name> = {
   id: string | null;
@@ -221,8 +221,8 @@ async function changeReferenced<Name>(
     results: refs
       .map((ref, at) => {
         const ofRef = plan.found[at]?.flatMap((id) => byId.get(id) ?? []) ?? [];
-        // A key can match two jobs, but we report only one outcome per key. If either job hasn't ended, report that job's
-        // outcome. Otherwise the caller would assume that both have stopped.
+        // A key can match both a job that has started and a newer job waiting behind it, but we report only one outcome per key.
+        // If one of the two is still going, report its outcome. Otherwise the caller would assume that both have stopped.
         const going = ofRef.find(
           ({ outcome }) => outcome === 'cancel_requested' || outcome === 'already_started',
         );
@@ -247,8 +247,8 @@ export async function findLive(context: ActionContext, ref: Ref): Promise<string
 }
 
 /**
- * Looks up one job by id or key, preferring a dead or escalated job. Such a job no longer holds its dedup key, so `findIds` can't
- * find it by that key, and we search the job listing first.
+ * Looks up one job by id or key, preferring a dead or escalated job. A dead or escalated job has given up its dedup key, so
+ * `findIds` can't find it by that key. That's why we search with `listJobs` first.
  */
 export async function findStopped(context: ActionContext, ref: Ref): Promise<string[]> {
   if (typeof ref !== 'string' && ref.unique_key === undefined) {
@@ -267,7 +267,10 @@ export function hasOnly(filter: Filter, fields: readonly (keyof Filter)[]): bool
   return Object.keys(defined(filter)).every((field) => fields.includes(field as keyof Filter));
 }
 
-/** Builds the error for a filter state that the action doesn't apply to. Without an error, it would look as if no jobs matched. */
+/**
+ * Builds the error for a filter whose `state` makes no sense for the action, such as retrying jobs that succeeded. Without an
+ * error, it would look as if no jobs matched.
+ */
 export function wrongState(rule: string): LeaseholdError {
   return invalidRequest([{ path: 'filter.state', message: rule }]);
 }
@@ -304,7 +307,10 @@ export function parseCursor(cursor = '0') {
 }
 
 interface Matches {
-  /** `count` includes later pages if a total was requested. `rest` marks where the next page starts. */
+  /**
+   * One page of matches. In a dry run, or when checking `expected_count`, `count` also includes the later pages. `rest` marks
+   * where the next page starts, and is null on the last page.
+   */
   page: { ids: string[]; count: number; rest: string | null };
   errors: { fingerprint: string; count: number; job_id: string }[];
   messages: string[];

@@ -78,7 +78,7 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
     platform.waitUntil(starting.catch((error: unknown) => logFailure(deps, error)));
   }
 
-  // Schedule a poll for the end of the alert job's `SLOT_WAIT_MS` wait. While all slots are busy, nothing else would trigger one.
+  // Poll again once the alert job has waited for `SLOT_WAIT_MS`. While all slots are busy, nothing else would trigger a poll.
   const pushAt = waiting ? Math.max(now - waitedMs, state.pushedAt) + SLOT_WAIT_MS : Infinity;
 
   const activity = JSON.stringify([poll.log_end, poll.outbox_at, poll.is_schedule_due]);
@@ -86,8 +86,8 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
   const outage = deps.writes?.outage;
   const isQuiet = activity === state.activity && !outage;
   if (now < dueAt) return Math.min(pushAt, isQuiet ? state.nextAt : dueAt);
-  // During or just after a database outage, only test a write, and postpone the queue check by a minute. Workers need that time
-  // to catch up. Otherwise the outage's backlog would be reported as a worker problem.
+  // During or just after a database outage, only make a test write, and check the queues a minute later. That gives workers time
+  // to catch up. Otherwise we would blame the workers for the backlog that the outage caused.
   const onlyWrites = outage?.sent && outage.failedAt >= state.checkedAt;
   const nextAt = onlyWrites ? now + ALERT_CHECK_MS : Infinity;
   Object.assign(state, { activity, checkedAt: now, nextAt });
@@ -107,8 +107,8 @@ async function check(deps: DispatchDeps, state: { nextAt: number }, poolFullMs =
   try {
     const found = await readProblems(sql);
     const report = { ...found, problems: [...found.problems] };
-    // Add a problem for the exhausted connection pool. The check could otherwise miss it, because an app without connections
-    // can't enqueue jobs, so no backlog builds up.
+    // Report the exhausted connection pool as a problem ourselves. `readProblems` could miss it: an app without connections can't
+    // add jobs, so there may be no backlog to notice.
     if (poolFullMs > 0) {
       const since = new Date(Date.parse(found.at) - poolFullMs).toISOString();
       report.problems.push({

@@ -2,13 +2,14 @@
  * Implements the `database` alert. Other alerts are delivered as jobs, but a failing database can't store a job. So each process
  * tracks in memory whether its statements succeed, and calls `onAlert` directly (docs/internals/health.md).
  *
- * 1. A failed statement opens an `Outage` and sets the timer, so that the dispatcher also makes a test write (`alerts.ts`).
+ * 1. When a statement fails, we start tracking an `Outage`. We also set the wake-up timer, so that the dispatcher keeps testing
+ *    the database with a write (`alerts.ts`).
  * 2. If the same kind of statement then succeeds and the failures don't recur soon, the outage is discarded as a blip.
- * 3. If the failures continue for a minute, the alert fires and this process's monitor starts reporting a failure.
+ * 3. If the failures continue for a minute, the alert fires, and this process's health check fails with `work_stalled`.
  * 4. The alert is resolved when a write succeeds at least two minutes after the last failure.
  *
- * The query that triggers an alert doesn't settle until `onAlert` finishes, because the host may freeze the process as soon as
- * the query's caller returns.
+ * If a query triggers an alert, its caller has to wait until `onAlert` finishes. Otherwise the caller could return first, and the
+ * host could freeze the process before the alert was sent.
  */
 import { errorWithState } from '../database/adapters.ts';
 import { DISK_FULL, getRemedy, READ_ONLY } from '../database/errors.ts';
@@ -30,9 +31,9 @@ const ROUNDS = 3;
 const ROUND_MS = 30_000;
 const QUIET_MS = 120_000;
 /**
- * How often the alert is resent during an outage. We resend it because all processes share one pager incident, and another
- * process may have closed it too early.
- * This is also the longest gap between two failures that still count as the same outage.
+ * How often the alert is resent during an outage. All processes share one pager incident, so one process may resolve it while
+ * another is still failing. Resending opens the incident again.
+ * This value has a second use: two failures that are further apart than this count as separate outages.
  */
 const REPEAT_MS = 15 * 60_000;
 const SEND_MS = 10_000;
@@ -71,8 +72,8 @@ export async function record(
   if (failure && !cause) return;
   const deps = await app.getDeps();
   const proof = getProof(text);
-  // An exhausted connection pool usually doesn't count as an outage, because the dispatcher sends a separate alert for it over a
-  // spare connection (`alerts.ts`). It only counts if this process runs no worker and was trying to store jobs.
+  // An exhausted connection pool counts as an outage only if this process runs no worker and was trying to store jobs. Otherwise
+  // we leave it to the dispatcher, which sends its own alert over a spare connection (`alerts.ts`).
   if (cause === POOL_EXHAUSTED && (deps.platform.worker || proof < PROOF.storesJobs)) return;
   await (cause ? onFailure(watch, app, deps, proof, cause) : onSuccess(watch, app, deps, proof));
 }
@@ -143,8 +144,8 @@ async function onSuccess(watch: WriteWatch, app: App, deps: DispatchDeps, proof:
 }
 
 /**
- * Returns true if the outage was only a blip. One successful statement isn't enough, because the database may be flapping. We
- * also require a failure-free period as long as the outage itself, capped at `ROUND_MS`.
+ * Returns true if the outage was only a blip. One successful statement isn't enough, because the database may be flapping. It
+ * must also have gone without failures for as long as the outage lasted, or for `ROUND_MS` if that is shorter.
  */
 function wasBlip({ since, failedAt, cause, hasSucceeded, sent }: Outage, now: number): boolean {
   // If the disk was full, a successful write doesn't prove that the outage is over, because some writes still fit into existing

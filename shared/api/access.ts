@@ -26,8 +26,8 @@ export function requireQueue(caller: Caller, queue: string, what = `"${queue}"`)
 }
 
 /**
- * Rejects tokens that are limited to certain queues. Use it for resources that don't belong to a queue, such as the outbox. Also
- * use it for requests that skip undos or rerun finished steps, because that can affect jobs in any queue.
+ * Rejects tokens that are limited to certain queues. Call this for resources that don't belong to a queue, such as the outbox.
+ * Also call it before skipping undos or rerunning finished steps, because both can affect jobs in any queue.
  *
  * @throws {LeaseholdError} `forbidden`
  */
@@ -72,8 +72,10 @@ export function listedQueue(
 }
 
 /**
- * Stops API callers from adding, copying, editing or claiming internal jobs, such as alerts, because their handlers trust their
- * input. The whole queue is off limits, since any job in it could take a key that an internal job needs.
+ * Stops API callers from adding, copying, editing or claiming internal jobs, such as alerts. The handlers of internal jobs trust
+ * their input, so only the app's code may supply it. The rest of the queue is off limits too, since any job there could take a
+ * key that an internal job needs.
+ *
  * This function runs no query, so it only knows the jobs defined in this deployment's code. The database checks for other
  * deployments' jobs (see `migrations/routines/queues/internal.sql`).
  *
@@ -91,7 +93,7 @@ export function requirePublic({ handlers }: CallContext, { queue, type }: Target
 type Target = {
   readonly queue: string;
   readonly type?: string;
-  /** If true, the database also treats a queue as internal when it has `onDead` hooks, `onCancel` hooks or stored undos. */
+  /** If true, the queue also counts as internal when `onDead` hooks, `onCancel` hooks or unfinished undos run in it. */
   readonly with_handlers?: true;
 };
 
@@ -106,8 +108,8 @@ export function requireClaimable(call: CallContext, queue: string): void {
 
 /**
  * Throws if the queue is internal, which means that only the app's code may use it. `requirePublic` only knows this deployment's
- * jobs, so this function also asks the database, to cover other deployments. Use it if the endpoint's SQL function doesn't run
- * that check itself.
+ * jobs, so this function also asks the database, to cover other deployments. Some SQL functions already do this check, so
+ * endpoints that call them don't need it.
  */
 export async function requirePublicInDatabase(call: CallContext, target: Target): Promise<void> {
   requirePublic(call, target);
@@ -116,8 +118,9 @@ export async function requirePublicInDatabase(call: CallContext, target: Target)
 
 /**
  * Loads a job, and throws if it is internal and therefore off limits to API callers. Returns undefined if the job doesn't exist.
- * Also returns undefined for a job that represents a question to a person. The check exists to protect handlers, and a question
- * has none.
+ *
+ * An `askPerson` question is stored as a job too. We skip the check for a question and return undefined, because the check
+ * protects handlers, and no handler runs a question.
  */
 export async function requirePublicJob(
   call: CallContext,
@@ -211,8 +214,8 @@ export async function requireOperatorOrLease(
 }
 
 /**
- * True if the caller may see signal URLs and watch tokens. Both are credentials, so we show them only to a caller that already
- * has the access they grant. They could be for any job, so the caller must have access to all queues.
+ * True if the caller may see signal URLs and watch tokens. Whoever has one can signal or read its job, so the caller must already
+ * have the `signal` and `read` scopes. The job could be in any queue, so the caller also needs access to all queues.
  */
 export function maySeeTokens(
   scopes: ReadonlySet<string>,
@@ -222,8 +225,8 @@ export function maySeeTokens(
 }
 
 /**
- * Enforces the deployment's rate limit, if there is one. Public routes that use their own kind of token call this after verifying
- * the token.
+ * Enforces the deployment's rate limit, if there is one. Public routes that have their own kind of token, such as a watch token,
+ * call this after verifying that token.
  *
  * @throws {LeaseholdError} `rate_limited`, with the number of seconds to wait
  */

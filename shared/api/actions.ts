@@ -2,12 +2,12 @@
  * The HTTP endpoints that change existing jobs. Each one authorizes the caller and then runs its action from `shared/actions/`.
  *
  * Every endpoint accepts a `job`, identified by id or by key. Cancel, retry and delete also accept a list of `jobs` or a
- * `filter`. The response has a count and a list of outcomes, even if a job doesn't exist or is in a queue that the caller can't
- * access.
+ * `filter`. The response has a count and a list of outcomes. An unknown job gets the outcome `not_found` rather than an HTTP
+ * error. So does the id of a job that the caller can't access.
  *
- * Resolving dead jobs requires a reason. Selecting them by filter takes two requests: a dry run counts the matches, and the real
- * request must confirm that count. Repeating a request with the same `Idempotency-Key` is a no-op, even if a job has died again
- * since.
+ * To retry, cancel or delete dead jobs, the caller must give a reason. Selecting dead jobs by filter takes two requests: a dry
+ * run counts the matches, and the real request must confirm that count. Repeating a request with the same `Idempotency-Key` is a
+ * no-op, even if a job has died again since.
  */
 import * as z from 'zod';
 
@@ -377,7 +377,8 @@ export const ACTION_API = {
       responses: responses('deleted'),
     },
     async (request, call) => {
-      // Require `read`, because a dry run returns error messages, and a search's match count can reveal what payloads contain.
+      // Counting needs the `read` scope, because it reveals job data. A dry run returns error messages, and the number of matches
+      // for a search shows whether any payload contains the search term.
       if (request.dry_run || request.expected_count !== undefined) requireScope(call, 'read');
       const internal = call.handlers.jobs
         .filter((job) => job['~options'].internal)
@@ -465,8 +466,8 @@ function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue
 }
 
 /**
- * A request can identify a job by its id or by a key. For a key, this determines which queue to search, and checks that the
- * caller has access to it. The default is the job type's queue, as it is when enqueuing.
+ * Converts the request's job id or key to a `Ref`. For a key, it also picks the queue to search, and checks that the caller may
+ * use that queue. If the request names no queue, we use the job type's queue, as we do when enqueuing.
  */
 export function toRef(call: CallContext, job: JobRef): Ref {
   if (typeof job === 'string') return job;

@@ -255,7 +255,8 @@ export const SERVICE_API = {
       // In a long-running process, just wake the worker. Running the job here would bypass the worker's concurrency limit.
       if (call.platform.worker)
         return { body: { outcome: 'woken', queue }, changed: { queues: [queue] } };
-      // Claim under the platform's worker name. If the caller owned the lease, it could report the job's outcome over HTTP.
+      // Make our own worker the lease's owner, not the caller. Otherwise the caller could use the lease to forge the job's
+      // outcome over HTTP.
       const ended = await runWork(call, { queue, owner: call.platform.workerName });
       const last = ended.at(-1);
       if (last === undefined)
@@ -290,7 +291,8 @@ export const SERVICE_API = {
       idempotencyKey: 'ignored',
       responses: { 202: { description: 'The service starts the work.' } },
     },
-    // The response is sent before the wake-ups. Requests that arrive close together share one database query.
+    // This handler only returns `changed`, and the wake-ups are sent after the response. Requests that arrive close together
+    // share one database query.
     ({ queues, next_due_at: nextDueAt, events }, call: CallContext & DispatchDeps) => {
       for (const queue of queues) requireQueue(call, queue);
       if (events) requireAllQueues(call);

@@ -445,7 +445,7 @@ async function toNewJob(
   });
 }
 
-/** A per-isolate cache of queues that are known to exist. A stale entry is harmless, since the new job just recreates the queue. */
+/** An in-memory cache of the queues that we know exist. If a cached queue gets deleted, the next new job just recreates it. */
 const FOUND_QUEUES = new WeakMap<CallContext['handlers'], Set<string>>();
 
 /**

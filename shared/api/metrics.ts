@@ -167,9 +167,10 @@ const WINDOW_MS = 5 * 60_000;
 type Labels = Readonly<Record<string, string>>;
 
 /**
- * Converts metrics into samples. The metrics may be cached, so ages are computed from `nowMs` and keep increasing. If the metrics
- * are five minutes old, nothing has happened since, or the cache would have been refreshed. Their rates and latencies are then
- * out of date, so we drop them.
+ * Converts metrics into samples. The metrics may come from a cache, so we compute ages from `nowMs` to keep them growing.
+ *
+ * We drop rates and latencies once the metrics are five minutes old. Any activity would have refreshed the cache, so nothing has
+ * happened in those five minutes, and the cached numbers no longer apply.
  */
 export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
   const readMs = Date.parse(metrics.at);

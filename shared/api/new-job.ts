@@ -5,7 +5,8 @@
  * callers can't. We also block these ways of bypassing the keys:
  * - Choosing another queue, because keys are scoped to a queue.
  * - Sending an unknown schema version, for which we can't compute the keys.
- * - Calling a deployment that lacks the definition. `leasehold.definition_problem` checks for this.
+ * - Calling another deployment that shares the database but doesn't have the job's definition. The database catches this case, in
+ *   `leasehold.definition_problem`.
  */
 import { requirePublic, requireQueue } from './access.ts';
 import type { CallContext } from './operation.ts';
@@ -17,8 +18,8 @@ import { formatJsonPath } from '../lib/json.ts';
 import type { JsonPath } from '../lib/json.ts';
 
 /**
- * Maps each request field to the definition options that control it. `dedupKey` and `debounce` overlap because a debounce key is
- * stored as the dedup key.
+ * For each request field, the options in a job definition that determine its value. `dedup_key` and `debounce_key` both list the
+ * same two options, because a debounce key is stored as the job's dedup key.
  */
 const DECIDED_BY = {
   ordering_key: ['orderingKey', 'fairShare'],

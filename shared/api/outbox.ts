@@ -216,7 +216,10 @@ const outboxMetrics = named(
       failure_rate: z.number(),
       per_second: z.number(),
     }),
-    /** Statistics over each shard's latest batch. Includes only shards that published in the last five minutes. */
+    /**
+     * The outbox is split into shards, which publish events in batches. These statistics cover the latest batch of each shard
+     * that published in the last five minutes.
+     */
     batches: z.object({
       newest_at: instantText.nullable(),
       mean_ms: optionalInt,
@@ -487,8 +490,8 @@ function toEvent(row: EventRow) {
 }
 
 /**
- * Validates an event against its definition, if the app has one, and returns the fields that the definition determines. This
- * matters because the relay signs every event, so receivers trust it to be valid.
+ * Validates an event against its definition, if the app has one, and returns the fields that the definition determines. We must
+ * validate here, because the relay (which publishes the outbox) signs every event, and receivers trust signed events.
  *
  * @throws {LeaseholdError} `invalid_request`
  */

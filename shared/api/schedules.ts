@@ -128,8 +128,8 @@ export const SCHEDULE_API = {
       };
       const checked =
         changesJob && (await checkScheduledJob(call, { ...stored, ...version, ...edit }));
-      // Always store `cron` and `time_zone` together, so that the next run time matches both even if a concurrent request changes
-      // one.
+      // Always store both `cron` and `time_zone`, because the next run time is computed from the pair. If we stored only `cron`
+      // while another request changed `time_zone`, the stored run time would be for the wrong zone.
       const times = { cron: edit.cron ?? cron, time_zone: edit.time_zone ?? time_zone };
       const edited = { ...edit, ...checked, ...times, name };
       return { body: withNextSlots(call, await storeSchedule(call, edited, { must_exist: true })) };
@@ -176,8 +176,8 @@ export const SCHEDULE_API = {
 };
 
 /**
- * Validates the job that a schedule would add, and returns the fields to store with the schedule. Defaults aren't stored, because
- * they are applied to each job separately.
+ * Validates the job that a schedule would add, and returns the fields to store with the schedule. We don't store the definition's
+ * default options, because each job gets them when the schedule adds it.
  */
 async function checkScheduledJob(call: CallContext, job: RequestedJob) {
   const { queue, schemaVersion, options, source } = await checkNewJob(call, job);
@@ -210,8 +210,8 @@ function withNextSlots({ clock }: CallContext, schedule: Schedule) {
 }
 
 /**
- * Stops the caller from overwriting another job type's schedule, or a schedule whose queue is internal or isn't covered by the
- * caller's token.
+ * Checks that the caller may overwrite the schedule with this name, if there is one. That schedule must be for the same job type.
+ * Its queue must be covered by the caller's token, and must not be internal.
  */
 async function requireOwnName(call: CallContext, name: string, type: string): Promise<void> {
   const existing: Schedule | null = await callValue(call.sql, 'get_schedule', { name });

@@ -315,8 +315,9 @@ export const STATS_API = {
 };
 
 /**
- * Updates the stats roll-up, since the last tick may have been an hour ago, and returns the queues to read. If the roll-up fails,
- * the read still works, and `complete_until` shows how current its numbers are.
+ * Brings the precomputed statistics up to date, and returns the queues to read. Ticks also update the statistics, but the last
+ * tick may have been an hour ago. If the update fails, the read still works, and `complete_until` shows how current its numbers
+ * are.
  */
 async function prepareRead(call: CallContext, queue: string | undefined) {
   if (queue !== undefined) requireQueue(call, queue);

@@ -240,8 +240,8 @@ export type Ref =
 function toRef(ref: Ref): ApiInput<'signalJob'>['job'] {
   if (typeof ref === 'string') return ref;
   if (isIdRef(ref)) return ref.id;
-  // Send every field, so that the API can reject unknown or empty ones. An undefined value becomes '', because JSON would
-  // silently drop it.
+  // Send every field, so that the API can reject unknown or empty ones. We replace undefined with '', because JSON would silently
+  // drop the field, and the API would never see the mistake.
   return Object.fromEntries(
     Object.entries(ref).map(([name, value]) => [
       name === 'job' ? 'type' : name.replace('Key', '_key'),

@@ -5,8 +5,8 @@
  *
  * 1. A POST gets an `Idempotency-Key`, unless an id in its body already makes it idempotent.
  * 2. Each attempt sends the same request, with a timeout.
- * 3. Transient failures are retried with exponential backoff and jitter, for up to 5 attempts and 60 seconds. If an earlier
- *    attempt is still holding the idempotency key, retries continue until that reservation has expired.
+ * 3. Transient failures are retried with exponential backoff and jitter, for up to 5 attempts and 60 seconds. If the server still
+ *    has the idempotency key reserved for an earlier attempt, we keep retrying until the reservation expires.
  * 4. Any other failure throws a `LeaseholdApiError`. Callers use `orOn` to turn expected errors into return values.
  *
  * To stay small, the client imports only types from the API, and no validation schemas.
@@ -116,8 +116,8 @@ type NamesOne<Path> = Path extends `${string}/:${infer Rest}`
     : true
   : false;
 /**
- * The values returned in place of expected errors: `LeaseLost` for a lost lease, and undefined if a GET or DELETE doesn't find
- * its resource.
+ * What a call returns instead of throwing an expected error. A lost lease becomes `LeaseLost`. If a GET or DELETE doesn't find
+ * its resource, the result is undefined.
  */
 type Instead<Name extends CallName> =
   | ('lease_lost' extends ErrorCodes<Contract[Name]> ? LeaseLost : never)

@@ -148,7 +148,7 @@ function toFollowed(message: StreamMessage, early: Set<string>): Followed | unde
   }
 }
 
-/** Checks whether the signal is aborted. Callers check repeatedly, because it can abort during any `await`. */
+/** Checks whether the signal is aborted. Callers check repeatedly, because the signal can abort during any `await`. */
 function hasFired(signal: AbortSignal | undefined): boolean {
   return signal?.aborted === true;
 }

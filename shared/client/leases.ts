@@ -48,7 +48,8 @@ export async function claimBatch(
 ): Promise<ApiResult<'claimFromQueue'> & Sent> {
   const input = { claim_id: ids.uuidv7(), ...request, queue };
   const { value, sentAt } = await send('claimFromQueue', input, { signal });
-  // Attach the claim id so that reports include it. Otherwise, after a failover, a report could match another claim's lease.
+  // Attach the claim id, so that every report includes it. A database failover can lose our claim, and then give the same fencing
+  // token to another claim. Without the claim id, our report could be accepted for that other lease.
   const jobs = value.jobs.map((job) => ({ ...job, claim_id: value.claim_id }));
   return { ...value, jobs, sentAt };
 }
@@ -115,8 +116,8 @@ export async function snooze(
 }
 
 /**
- * Sends a report for a lease. The fencing token makes it idempotent, so we omit the `Idempotency-Key`, which would double its
- * cost.
+ * Sends a report for a lease. We send no `Idempotency-Key`, because the fencing token already makes the report idempotent, and a
+ * key would double the cost.
  */
 async function report<Name extends CallName>(
   { '~connection': { send } }: Connected,

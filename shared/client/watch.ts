@@ -46,7 +46,10 @@ export interface WatchError extends Error {
   readonly status: number;
 }
 
-/** The connection is considered lost after this long without data, because a response lasts at most 25 s. */
+/**
+ * The connection is considered lost after this long without data. The server ends each response within 25 s, so a working
+ * connection is never silent for this long.
+ */
 const SILENCE_MS = 40_000;
 /**
  * The server sends the first event immediately. If it doesn't arrive within this time, we assume that a proxy is buffering the
@@ -95,8 +98,8 @@ export async function* watch<J>(
         const { status, body } = response;
         if (status === 401 && refresh && !isNew) {
           const renewed = await refresh().catch(toFinal);
-          // Ignore a token for a different job, because our cursor wouldn't be valid there. The next request then fails with the
-          // old token.
+          // If `refresh` returned a token for a different job, ignore it, because our cursor is only valid for this job. We then
+          // retry with the old token, and the second 401 ends the watch.
           if (renewed?.jobId === jobId) token = renewed.token;
           isNew = true;
           continue;
@@ -147,8 +150,8 @@ export async function* watch<J>(
 }
 
 /**
- * Builds the watch URL. Throws on a relative URL outside a browser, where the failed request would look like a lost connection
- * and be retried forever.
+ * Builds the watch URL. Outside a browser, a relative URL can't work, so we throw right away. Otherwise the failed request would
+ * look like a lost connection, and we would retry forever.
  */
 function getAddress(url: string): URL {
   const page = (globalThis as { location?: { href: string } }).location?.href;

@@ -1,4 +1,4 @@
-/** The pull worker, which runs the worker from `shared/worker/` over the HTTP API. */
+/** The pull worker: the regular worker from `shared/worker/`, but talking to the HTTP API instead of the database. */
 import type { LeasedJob } from '../api/claims.ts';
 import type { AttemptContext, HandlerJob } from '../handlers/context.ts';
 import type { JobDefinition } from '../handlers/define-job.ts';
@@ -26,7 +26,7 @@ import type { LeaseName } from './leases.ts';
 const LONG_PAUSE_MS = 5000;
 /** How long to pause after a long poll comes back empty. */
 const SHORT_PAUSE_MS = 250;
-/** On shutdown, a claim request gets at least this long to finish before we abort it, counted from when it was sent. */
+/** On shutdown, we don't abort a claim request until this long after it was sent. See `createStore` for why. */
 const CLAIM_GRACE_MS = 1000;
 /** The minimum time allowed for reporting and releasing jobs during shutdown, even if `stopTimeout` is shorter. */
 const MIN_STOP_MS = 5000;
@@ -184,12 +184,13 @@ function createStore(
     claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
       const fields = { claim_id, limit, lease_seconds, seconds_per_job, recovered };
       const request = fields as { claim_id: string };
-      // Unless `recovered` is 'any', this claim may skip jobs that are being retried after a crash. A full long poll would keep
-      // those jobs waiting, so use a short one. The next claim may be allowed to take them.
+      // `recovered` says whether this claim may take jobs whose previous lease expired. Unless it is 'any', the claim may skip
+      // such jobs, and they would sit in the queue for the whole long poll. So keep the poll short, because the next claim may be
+      // allowed to take them.
       const waitMs = recovered === 'any' ? fullWaitMs : Math.min(fullWaitMs, SHORT_PAUSE_MS);
-      // On shutdown, we abort the claim and then resend it, to find and release any jobs that it leased. If the original was only
-      // just sent, it could reach the server second, and lease jobs that we never learn about. So give it `CLAIM_GRACE_MS` to
-      // arrive before aborting it.
+      // On shutdown, we abort the claim and send it again with the same id, to find and release any jobs that it leased. If we
+      // did that too soon, the second request could overtake the first. The first would then lease jobs that we never learn
+      // about. So we give the first request `CLAIM_GRACE_MS` to reach the server before we abort it.
       const aborted = new AbortController();
       const { signal } = aborted;
       const abort = (): void => aborted.abort(stop.reason);
@@ -249,8 +250,9 @@ function createStore(
         snooze: () => snooze(client, lease, { delay_seconds: row.delay_ms / 1000, reason }, ONCE),
         release: () => release(client, lease, { reason }),
       };
-      // The cast is safe, because `name` is always a key of `send`. The two missing reports can't occur here: this worker never
-      // declines a job, since it accepts every type, and never pauses one, since it has no steps.
+      // `send` lacks two kinds of report, `decline` and `pause`, but the cast is safe because neither can occur here. A worker
+      // declines only job types that it doesn't know, and this worker accepts every type. Pausing needs steps, which pull workers
+      // don't have.
       return (await toRow(send[name as keyof typeof send]())) as Reported;
     },
   };

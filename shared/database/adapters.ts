@@ -138,16 +138,16 @@ interface PoolClient {
 interface Library {
   readonly open: OpenTransaction<unknown>;
   /**
-   * Returns the statements to run before the callback. They include `mark`, which sets the variable that identifies this
-   * transaction.
+   * Returns the statements to run before the callback. They must include `mark`, a statement that sets a variable to identify
+   * this transaction (see `createOpener`).
    */
   readonly first: (mark: string) => readonly string[];
 }
 
 /**
- * Detects a transaction that the app left open on the connection. Our `begin` would only produce a warning in that case, but this
- * statement fails if the transaction has already run a query. Otherwise it does nothing. Like our other setup statements, it
- * takes no snapshot, so the callback can still choose the isolation level.
+ * A statement that detects a transaction that the app left open on the connection. `begin` can't do that, because it only warns.
+ * This statement fails if the transaction has already run a query, and has no effect in a new transaction.
+ * Like our other setup statements, it takes no snapshot, so the callback can still choose the isolation level.
  */
 const REQUIRE_NEW = 'set transaction not deferrable';
 const ACTIVE_TRANSACTION = '25001';
@@ -169,11 +169,11 @@ const MARKS = ((globalThis as Record<symbol, Set<number>>)[Symbol.for('leasehold
  * Detects which library a database client belongs to, and returns a function that opens transactions with that client.
  *
  * A transaction can end while its callback is still running, if the library times out or the callback runs `rollback`. To detect
- * this, we set a transaction-local variable as a marker. The adapter's statements only take effect while the marker is set
- * (docs/internals/jobs.md).
+ * this, we set a transaction-local variable, called the marker, which disappears when the transaction ends. Each of our
+ * statements checks the marker, and does nothing if it is gone (docs/internals/jobs.md).
  *
- * @param limit if provided, waiting for a pooled connection has the same timeout as it does for a single statement. Otherwise the
- * library's timeout applies
+ * @param limit if provided, we wait at most `POOL_WAIT_MS` for a pooled connection, as we do for a single statement. Otherwise
+ * the library's timeout applies
  * @param options see `TransactionOptions`
  * @throws {LeaseholdError} `invalid_request` if `db` isn't a supported client
  */
@@ -189,8 +189,8 @@ export function createOpener<Db>(
       let isUnusable = false;
       try {
         return await open(async (tx, adapter) => {
-          // Identify the transaction by a number, and reuse numbers as much as possible. `set` doesn't accept parameters, so the
-          // number is part of the SQL text. A new number for every transaction would flood pg_stat_statements.
+          // Identify the transaction by the lowest number that isn't in use. The number is part of the SQL text, because `set`
+          // doesn't accept parameters. So a new number for every transaction would flood pg_stat_statements.
           let mark = 1;
           while (MARKS.has(mark)) mark += 1;
           MARKS.add(mark);
@@ -233,9 +233,9 @@ export function createOpener<Db>(
 }
 
 /**
- * Retires a read-only connection, and returns true if it did. After a failover, existing connections still point to the old
- * primary, which is now read-only. Raising the use count makes the `pg` pool close the connection on release, as if it had
- * reached `maxUses`. A brand-new connection is kept, because its replacement would be read-only too.
+ * If the connection is read-only, makes the `pg` pool close it on release, and returns true. This is needed after a failover,
+ * when existing connections still point to the old primary. We raise the connection's use count, so that the pool treats it as
+ * having reached `maxUses`. We keep a brand-new connection, because its replacement would be read-only too.
  */
 function retireIfReadOnly(tx: unknown, results: unknown): boolean {
   type Client = { _poolUseCount?: number; session?: { client?: Client } };
@@ -331,8 +331,8 @@ function detectLibrary(db: unknown, options: unknown): Library {
     );
   }
   const given = options === undefined ? [] : [options];
-  // By default, skip the check for a transaction that the app left open (`REQUIRE_NEW`). An ORM or its extensions may run their
-  // own queries before our callback, which would cause a false alarm.
+  // By default, we don't check whether the app left a transaction open (`REQUIRE_NEW`). An ORM or its extensions may run queries
+  // between `begin` and our callback, which would make the check fail in a new transaction too.
   const library = (begin: (run: unknown) => Promise<unknown>, first = ONLY_MARK): Library => ({
     open: async (run) => {
       let stopIgnoring: (() => void) | undefined;
@@ -370,7 +370,8 @@ function detectLibrary(db: unknown, options: unknown): Library {
       return library(
         (run) => db.transaction(run, ...given),
         // Check for a transaction that the app left open (`REQUIRE_NEW`) only if the client is a pool. On a single connection,
-        // the app's other queries can slip in right after our `begin`. They would fail the check, and be rolled back.
+        // the app's other queries can slip in right after our `begin`. The check would then fail, and our rollback would undo
+        // those queries.
         isPool(db.$client) || hasMethods(db.$client, 'begin') ? CHECK_AND_MARK : ONLY_MARK,
       );
   }

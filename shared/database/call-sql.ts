@@ -10,7 +10,7 @@
  *
  * If a call fails, `errors.ts` decides whether it is retryable, and converts the failure to a `LeaseholdError` with secrets
  * redacted. `schema.ts` checks that the database schema is compatible with this code. Calls inside the app's transaction take a
- * different path, which is described in `transaction.ts`.
+ * different path, which is described in `shared/transaction/transaction.ts`.
  */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Sql, SqlOptions, SqlValue } from '../lib/ports.ts';
@@ -55,8 +55,8 @@ export function callSql<
   const named: string[] = [];
   const values: SqlValue[] = [];
   const parameters = (PARSED[name] ??= [...PARAMETERS[name].matchAll(/(\w+)(\*?)/g)]);
-  // Only names from the generated `routines.ts` are interpolated into the SQL. Their order is fixed, so drivers can prepare the
-  // statement.
+  // Parameter names go into the SQL text, so we take them from the generated `routines.ts`, never from `args`. This also keeps
+  // them in a fixed order, so drivers can reuse a prepared statement.
   for (const [, parameter = '', isJson = ''] of parameters) {
     const value = (args as Readonly<Record<string, unknown>>)[parameter];
     if (value === undefined) continue;

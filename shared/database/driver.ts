@@ -37,7 +37,7 @@ type SendStatement = (
 
 /** Attempts per call, including the first. */
 export const MAX_TRIES = 5;
-/** The first attempt gets a longer timeout, because the proxy may wait this long for a sleeping database to wake up. */
+/** The first attempt gets a longer timeout, because a proxy may hold the request this long while the database wakes up. */
 export const FIRST_TRY_TIMEOUT_MS = 20_000;
 export const LATER_TRY_TIMEOUT_MS = 10_000;
 /** No more attempts are started once this much time has passed since the call began. */
@@ -288,7 +288,8 @@ async function sendOnce(
     release(false);
     throw failure(stop.reason);
   }
-  // Close the connection after cancelling, because if the network is down, the cancel request won't get through either.
+  // On abort, cancel the statement and then close the connection. Cancelling isn't enough, because the cancel request won't get
+  // through if the network is down.
   const onAbort = (): void => void cancel(client).then(() => release(true));
   stop.addEventListener('abort', onAbort, { once: true });
   const isInTransaction = watchTransaction(client);
@@ -330,10 +331,10 @@ function watchTransaction(client: SqlClient): () => Promise<boolean> {
   }
   return async () => {
     if (seen.status !== undefined) return seen.status !== 'I';
-    // We don't know the transaction status yet, so send an extra query.
-    // - `pg` reports an error before the status arrives. By the time this query returns, we have the status.
-    // - `pg-native` never exposes the status, so we use the query's result. The two timestamps only differ if a transaction was
-    //   already open.
+    // We don't know the transaction status yet, so send an extra query. This happens in two cases:
+    // - `pg` reports an error before the status arrives. By the time the extra query returns, we have the status.
+    // - `pg-native` never exposes the status, so the query has to tell us. It returns a row only if a transaction was already
+    //   open, because only then is `now()` earlier than the statement's start.
     const text = 'select where pg_catalog.now() <> pg_catalog.statement_timestamp()';
     const { rows } = await client.query({ text, values: [], types: client });
     return client.connection ? seen.status !== 'I' : rows.length > 0;
@@ -341,9 +342,9 @@ function watchTransaction(client: SqlClient): () => Promise<boolean> {
 }
 
 /**
- * Returns a function that releases the client, and that is safe to call twice. Until then, we swallow the client's `error`
- * events. The pool only handles them for idle clients, so a broken connection would otherwise crash the process. The running
- * statement still reports the failure.
+ * Returns a function that releases the client, and that is safe to call twice. Until the client is released, we ignore its
+ * `error` events. The pool only listens for errors on idle clients, so a broken connection would otherwise crash the process. The
+ * running statement still reports the failure.
  */
 function releaseOnce(client: SqlClient): (close: boolean) => void {
   const ignore = (): void => undefined;

@@ -11,8 +11,8 @@ const WRONG_LOGIN =
 const WRONG_DATABASE = 'The server has no database with this name. Correct it in DATABASE_URL.';
 
 /**
- * Connection errors caused by misconfiguration, which a retry can't fix. We have to match on the message to distinguish them from
- * an outage, because drivers report them without a SQLSTATE, and PgBouncer uses a generic connection SQLSTATE.
+ * Connection errors caused by misconfiguration, which a retry can't fix. Only the message tells them apart from an outage:
+ * drivers report them without a SQLSTATE, and PgBouncer uses a generic one.
  */
 const SETUP_FAULTS: readonly (readonly [text: RegExp, remedy: string])[] = [
   [/authentication failed|password must be|no such user/, WRONG_LOGIN],
@@ -138,8 +138,8 @@ export function classifyError(error: unknown, context: FailureContext = {}): Fai
 const RESPONSE_TOO_LARGE = 507;
 
 /**
- * SQLSTATEs for a serialization failure, a deadlock, an unavailable lock, and a type that a migration changed during the call. In
- * each case the statement was rolled back, and a retry may succeed.
+ * SQLSTATEs for a serialization failure, a deadlock, an unavailable lock, and a type mismatch. The mismatch occurs if a migration
+ * changes a type during the call. In each case the statement was rolled back, and a retry may succeed.
  */
 const CONTENTION: readonly string[] = ['40001', '40P01', '55P03', '42804'];
 /** The write went to a read-only standby. Nothing was changed, and a retry will work once the failover completes. */

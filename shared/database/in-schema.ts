@@ -38,7 +38,8 @@ export function withSchema(sql: Sql, schema: string | undefined): Sql {
     schema,
     query: (text, values, options) =>
       sql.query<never>(inSchema(text, schema), values, options).catch((error: unknown) => {
-        // Rewrite only the two errors whose suggested fix mentions the schema, because other messages may quote the app's data.
+        // Put the app's schema into the two error messages whose suggested fix names the schema. Leave other messages alone,
+        // because they may quote the app's data.
         if (!(error instanceof LeaseholdError)) throw error;
         if (error.code !== 'schema_mismatch' && error.sqlState !== '42501') throw error;
         throw new LeaseholdError(error.code, inSchema(error.message, schema), error);

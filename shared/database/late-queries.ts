@@ -33,8 +33,8 @@ export async function rejectLateQueries<Value>(
   const { session, queryRunner } = tx;
   let isOver = false;
   const hasEnded = (): boolean => isOver;
-  // Only patch a Drizzle session or TypeORM query runner that belongs to this transaction alone. If it is also `db`'s, the patch
-  // would reject the app's later queries.
+  // Patch a Drizzle session or TypeORM query runner only if it belongs to this transaction alone. If `db` shares it, the patch
+  // would also reject the app's later queries on `db`.
   if (session?.client && session !== (db as Hooks).session)
     session.client = guard(session.client, hasEnded, COMMIT_OR_ROLLBACK);
   try {
@@ -51,8 +51,8 @@ export async function rejectLateQueries<Value>(
     throw error;
   } finally {
     isOver = true;
-    // Kysely queues a transaction's queries, but its commit or rollback skips that queue. Wait for the queue to drain, so that no
-    // query runs after the transaction.
+    // Kysely queues a transaction's queries, but sends the commit or rollback without waiting for them. So wait here until the
+    // queue is empty. Otherwise a queued query would run after the transaction had ended.
     if (tx.getExecutor) await tx.getExecutor().provideConnection(() => Promise.resolve());
   }
 }

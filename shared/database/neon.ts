@@ -100,8 +100,8 @@ function hasOwnEndpoint(host: string, port: string): boolean {
 }
 
 /**
- * Extracts the HTTP status from the driver's error message, because the driver doesn't expose it anywhere else. The driver omits
- * status 400, but that status wouldn't tell us the statement's outcome anyway.
+ * Extracts the HTTP status from the driver's error message, because the driver doesn't expose it anywhere else. The message has
+ * no status for a 400, but that is fine, because a 400 wouldn't tell us whether the statement ran.
  * The message may also contain a JSON response body, which our logger would redact completely. To preserve the provider's
  * explanation, we replace the body with its `message` field.
  */
@@ -122,8 +122,8 @@ function parseHttpError(thrown: unknown): {
 }
 
 /**
- * Marks our `fetchEndpoint` function. The symbol is global because an app can contain several copies of this file, such as one
- * per bundle, and they must not keep wrapping each other's function.
+ * Marks our `fetchEndpoint` function. The symbol is global, because an app can contain several copies of this file, such as one
+ * per bundle. Each copy must recognize the others' function, or it would wrap that function again on every statement.
  */
 const OURS = Symbol.for('leasehold.v1.local-endpoint');
 

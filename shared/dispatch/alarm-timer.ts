@@ -23,8 +23,8 @@ interface AlarmTimerOptions extends WaitPorts {
   /** Runs a dispatcher tick. Before it returns, the tick schedules its next wake-up on this timer. */
   readonly tick: (signal: AbortSignal) => Promise<void>;
   /**
-   * Returns how many milliseconds to wait before running the dispatcher as a safety net, even if no wake-up was requested.
-   * Returns undefined if there is no such interval.
+   * Returns the interval of the safety sweep in milliseconds, or undefined if there is no sweep. The dispatcher runs at least
+   * this often, even if no wake-up was requested.
    */
   readonly sweepMs: () => number | undefined;
 }
@@ -50,12 +50,13 @@ const STATE = 'timer';
  *
  * Each tick discards the wake-ups that were requested before it started. That is normally safe, because the tick finds the same
  * work in the database and sets the timer again.
- * The exception is a wake-up that recovers a job in case its worker dies. The worker's claim may not have committed yet, so the
- * tick could miss it. These wake-ups are requested with `keep`, and aren't discarded.
+ * The exception is a wake-up requested before a claim, so that the job is recovered if its worker dies. An earlier tick may run
+ * before the claim commits, and so find no lease to set the timer for. These wake-ups are requested with `keep`, and aren't
+ * discarded.
  *
- * Cloudflare retries an alarm whose handler fails or crashes, but only six times. So each retry starts by setting a new alarm as
- * a backup. The first try skips this to save a write. If the alarm still gets lost or stuck, the next call to the timer triggers
- * a tick.
+ * If the alarm's handler fails or crashes, Cloudflare retries it, but only six times. So each retry starts by setting a new alarm
+ * as a backup. The first try sets no backup, to save a write. If the alarm still gets lost or stuck, the next call to this class
+ * triggers a tick.
  */
 export class AlarmTimer {
   readonly #options: AlarmTimerOptions;

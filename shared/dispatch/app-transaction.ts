@@ -30,8 +30,8 @@ const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
 /** Maximum time that we hold up the app's transaction while waiting for an operation outside it. */
 const WAIT_MS = 1000;
 /**
- * In case this process dies after the commit, we ask the deployment at `wakeUrl` to check for new jobs after this delay. A host
- * with an imprecise timer can't schedule anything sooner without keeping a function running.
+ * In case this process dies after the commit, we ask the deployment at `wakeUrl` to check for new jobs after this delay. It is
+ * this long because a host with an imprecise timer would have to keep a function running for a shorter delay.
  */
 const FORWARDED_WATCHDOG_MS = 40_000;
 
@@ -82,8 +82,8 @@ export async function useAppTransaction(
 }
 
 /**
- * Creates a client whose statements only take effect inside transaction `xid`. If the app passed a pool, or has already
- * committed, each statement gets a different transaction id and writes nothing.
+ * Creates a client whose statements only take effect inside transaction `xid`. Each statement compares its own transaction id
+ * with `xid`. So if the app passed a pool by mistake, or has already committed, the ids differ and nothing is written.
  *
  * @param xid undefined if we opened the transaction ourselves, because our adapter already makes this check
  */
@@ -126,8 +126,8 @@ async function selectText(adapter: Transaction, text: string, values: (string | 
     const value = readText(await adapter.run({ text, values }));
     if (value !== undefined) return value;
   } catch (error) {
-    // Rethrow anything but "transaction is aborted" unchanged, because the app or its library may use the error to decide whether
-    // to retry the transaction.
+    // "Transaction is aborted" gets the clearer message below. Rethrow all other errors unchanged, because the app or its library
+    // may use them to decide whether to retry the transaction.
     if (!errorWithState(error, '25P02')) throw error;
   }
   throw new LeaseholdError(

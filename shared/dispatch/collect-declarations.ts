@@ -111,8 +111,8 @@ function checkDelivery(queues: Queues, jobs: readonly Job[]): void {
 
 /**
  * Adds the queue settings that `fairShare` needs. These settings affect the whole queue, so this throws unless all of the queue's
- * job types use `fairShare`. A job without the option would either bypass the round robin between tenants, or lose its per-key
- * ordering.
+ * job types use `fairShare`. A job type without `fairShare` would either bypass the round robin between tenants, or lose its
+ * per-key ordering.
  */
 function withFairShare(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };

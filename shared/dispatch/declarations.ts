@@ -17,8 +17,8 @@ import type { DeclareDeps, Declared, Declarer } from './platform.ts';
  */
 export const GONE_AFTER_SECONDS = 120;
 /**
- * A serverless function can't report that it has stopped. So we expect it to check in every minute, and assume that its code is
- * still deployed until a check-in is overdue.
+ * A serverless function can't report that it has stopped. So we expect it to check in with the database every minute, and treat
+ * its code as deployed until a check-in is overdue by `GONE_AFTER_SECONDS`.
  */
 const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
 /** Delay between batches when moving jobs to another queue. */
@@ -84,8 +84,9 @@ export function createDeclared(app: App): Declared {
     getApp: ({ type = '', queue, unique_key }) => {
       if (!unique_key) return undefined;
       if (types[type] === queue) return app.name ?? '';
-      // This app has no handler for the job type. Unique keys are scoped to an app, so use this app's name if it declares that it
-      // enqueues the type. If the app has no name, return undefined, because the key may belong to another service.
+      // Unique keys are scoped to an app, and this app has no handler for the job type. If it lists the type in `jobs` so that it
+      // can enqueue it, still use this app's name. If the app has no name, return undefined, because the key may belong to
+      // another service.
       return details.only_added[type] === queue ? app.name : undefined;
     },
     forJobs: new Map(

@@ -5,7 +5,7 @@
  * what is due.
  *
  * **As long as anything has a due time, a wake-up is scheduled for it.** Every run ends by setting the timer, even if the run
- * fails. The host also polls periodically as a safety net. That only matters if a job was added without waking anything, or if
+ * fails. The host also polls periodically as a safety net. Those polls only matter if a job was added without a wake-up, or if
  * the host loses a timer.
  *
  * Each pass classifies the current `Load` as one of these:
@@ -14,8 +14,8 @@
  * - `backlog`: workers are starting. The dispatcher keeps polling so that it sees their claims.
  *
  * The *wake-up timer* is the host's mechanism for calling us at a given time. An *exact* timer fires once for each pass. A
- * *coarse* timer, such as a cron, would fire too late for that. So on those hosts, one invocation takes a lease to become the
- * *leader*, and keeps running passes as long as the next pass is due soon.
+ * *coarse* timer, such as a cron, would fire too late for that. So on hosts with a coarse timer, one invocation takes a lease to
+ * become the *leader*, and keeps running passes as long as the next pass is due soon.
  *
  * A *task* is the work that an invocation is started to do. When the dispatcher *launches* a task, it records the launch in the
  * database so that the next pass can count it. A *poke* is a task that a producer sends directly, without recording it, so that a
@@ -58,9 +58,9 @@ const TICK_MS = 60_000;
  */
 const MAX_PAUSE_MS = { backlog: 1000, maintenance: MAX_RETRY_MS };
 /**
- * On hosts with an imprecise timer, one dispatcher is elected leader and polls in a loop. These are the length of its lease and
- * its longest pause between polls. The pause must be short, because other dispatchers just exit and leave new jobs for the
- * leader's next poll.
+ * On hosts with an imprecise timer, one dispatcher is elected leader and polls in a loop. `LEADER_SECONDS` is the length of its
+ * lease, and `LEADER_PAUSE_MS` is its longest pause between polls. The pause must be short, because other dispatchers just exit
+ * and leave new jobs for the leader's next poll.
  */
 const LEADER_SECONDS = 5;
 const LEADER_PAUSE_MS = 500;
@@ -90,7 +90,7 @@ const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
 export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
   const last = deps.dispatcher.tick;
   const leftMs = last.state === 'due' ? 0 : last.until - deps.clock.now();
-  // A successful tick postpones the next tick by at most `TICK_MS`, so a longer wait means that the clock was set back.
+  // Also tick if the wait is longer than `TICK_MS`. After a successful tick, that can only mean that the clock was set back.
   if (leftMs <= 0 || (last.state !== 'failed' && leftMs > TICK_MS)) return await tick(deps, signal);
   await dispatch(deps, signal);
 }
@@ -141,8 +141,8 @@ async function runAndSetTimer(
 ): Promise<void> {
   const { clock, timer, dispatcher, platform, log } = deps;
   const { tick: before, activity } = dispatcher;
-  // If this run hangs, the host may kill it before it sets the next wake-up. Hosts with a precise timer retry the run
-  // automatically. Hosts that set `leaderWaitMs` don't, so schedule a retry there as soon as the run looks slow.
+  // If this run hangs, the host may kill it before it sets the next wake-up. Hosts with a precise timer then retry the run
+  // automatically. The others set `leaderWaitMs`, and there we schedule a retry ourselves as soon as the run looks slow.
   const cancel = timer.after(SLOW_MS, () => {
     if (platform.leaderWaitMs !== undefined && dispatcher.activity === activity)
       platform.waitUntil(askTimer(deps, getRetryAt(deps, clock.now())));
@@ -162,9 +162,9 @@ async function runAndSetTimer(
   const wakeAt = Math.min(nextAt, getNextTickAt(deps));
   const successor = wakeAt < Infinity ? await handOver(deps, wakeAt, signal) : undefined;
   if (failure === undefined) return;
-  // Throwing makes the host retry this invocation, which calls `handOver` again. That is harmless if `handOver` only set the
-  // timer, because duplicate wake-ups are merged. But if it invoked a new dispatcher, every retry would invoke one more, so only
-  // log the error in that case.
+  // Normally we throw, which makes the host retry this invocation. But if `handOver` started another dispatcher, only log the
+  // error, because every retry would start one more. If `handOver` just set the timer, a retry is harmless, because duplicate
+  // wake-ups are merged.
   if (successor !== 'dispatcher') throw failure.error;
   log.error('poll_failed', errorFields(failure.error));
 }
@@ -180,8 +180,8 @@ function getRetryAt({ clock, platform }: DispatchDeps, since: number): number {
 /**
  * Returns when to run `tick` again, either to retry after a failure or to check on a deploy in progress. Returns Infinity if
  * neither is needed.
- * On hosts with an imprecise timer, a wake-up within `leaderWaitMs` fires immediately. The new dispatcher would request the same
- * wake-up again, causing a busy loop. So on those hosts, we always return a later time.
+ * On hosts with an imprecise timer, the result is always more than `leaderWaitMs` away. A sooner wake-up would start a new
+ * dispatcher immediately, which would request the same wake-up again, causing a busy loop.
  */
 function getNextTickAt(deps: DispatchDeps): number {
   const { clock, dispatcher, platform } = deps;
@@ -236,8 +236,8 @@ async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
   if (leaderWaitMs === undefined) return await startWork(deps, work, signal);
   const needsLeader = work.load !== 'idle' || work.nextAt <= deps.clock.now() + leaderWaitMs;
   const dueAt = work.ours.filter(isDue).map(({ oldest_due_at: at }) => Number(at));
-  // Log how long the oldest due job has been waiting, so that monitoring can alert on it. The log line keeps appearing even if
-  // the queue is stuck, because the timer still wakes us to check for crashed dispatchers and workers.
+  // Log how long the oldest due job has been waiting, so that monitoring can alert on it. This line is logged repeatedly even if
+  // the queue is stuck, because the timer keeps waking us to check for crashed dispatchers and workers.
   if (needsLeader || dueAt.length > 0) {
     const waitedMs = Number(work.now) - Math.min(Number(work.now), ...dueAt);
     deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });
@@ -296,9 +296,8 @@ interface Work extends Poll {
 }
 
 /**
- * Polls the database and decides which workers `startWork` should start. It also finishes work that earlier transactions left for
- * the dispatcher, such as large cancels. That happens here because the work may make more jobs due, and the only way to find out
- * is to run it.
+ * Polls the database and decides which workers `startWork` should start. It also runs work that earlier transactions left for the
+ * dispatcher, such as large cancels. That work may make more jobs due, and we only find out by running it.
  */
 async function findWork(deps: DispatchDeps): Promise<Work> {
   const { sql, clock, log, dispatcher } = deps;
@@ -345,8 +344,8 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const changedAt = isActive ? readAt : before.changedAt;
   // A slow poll suggests that the database is busy, so we pause longer after it. Network latency says nothing about load, so
   // subtract it first.
-  // We estimate the latency as the time that the poll spent outside Postgres. But that includes any wait for a connection, which
-  // is real load. To keep such spikes out, the estimate may rise by only 1 ms per poll.
+  // We estimate the latency as the time that the poll spent outside Postgres. But that time includes any wait for a connection,
+  // which does indicate load. So the estimate may only rise by 1 ms per poll, and a sudden long wait still counts as load.
   const outsideMs = Math.max(0, readAt - sentAt - (Number(poll.ended_at) - Number(poll.now)));
   const networkMs = Math.min(outsideMs, (before.networkMs ?? Infinity) + 1);
   const minPauseMs = (readAt - sentAt - networkMs) * slots.pauseFactor;
@@ -386,8 +385,8 @@ async function startWork(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
 
 async function maintain(deps: DispatchDeps, work: Work, signal?: AbortSignal): Promise<void> {
   const { sql, clock, log, dispatcher } = deps;
-  // Claiming from a queue also cleans up its expired leases, and any jobs left behind if the queue was deleted. Our workers never
-  // claim from these queues, so the dispatcher has to do that cleanup.
+  // Find the due queues that our workers never claim from. A claim normally cleans up expired leases, and any jobs left behind by
+  // a deleted queue. In these queues, the dispatcher has to do that cleanup.
   const toReap = work.queues.filter((queue) => isDue(queue) && !work.ours.includes(queue));
   const fire = async () => (await fireSchedules(deps, signal)).decided;
   const free = async (queue: string) =>

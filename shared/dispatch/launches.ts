@@ -3,8 +3,8 @@
  * many workers to start for each queue, and whether the dispatcher must keep polling. A queue with due jobs is in one of three
  * states:
  *
- * - Its workers are starting. The dispatcher polls frequently, because each claim gives it new times to wake up for: the lease's
- *   expiry, and the next start that a rate limit allows.
+ * - Its workers are starting. The dispatcher polls frequently to see their claims. After a claim, it may need to wake up when the
+ *   new lease expires, or when a rate limit allows the next job.
  * - Its jobs are waiting for a slot. The dispatcher exits, and the next worker to free a slot wakes it. If that fails, the timer
  *   wakes it at the end of that worker's lease.
  * - It is *stalled*: we invoke workers, but no jobs get claimed. Either the host is throttling or dropping the invocations, or
@@ -35,7 +35,7 @@ const LAUNCH_MS = 10_000;
 const PROBE_MS = 3000;
 /**
  * When jobs are waiting for a worker to finish, the dispatcher keeps polling for a while, because exiting and restarting would
- * cost an invocation. It stays for `perWorker` ms per running worker, up to `max`, counted from when it last started one.
+ * cost an invocation. After it last started a worker, it stays for `perWorker` ms per running worker, up to `max`.
  */
 const LINGER_MS = { perWorker: 1000, max: 5000 };
 /** Minimum interval between launches of the outbox relay. */
@@ -67,8 +67,8 @@ const INVOCATIONS: Slots = {
 };
 
 /**
- * Called when a worker that a producer started directly runs in this process. Counts the worker against `MAX_POKED_WORKERS` until
- * the returned function is called.
+ * Counts a poked worker (one that a producer started directly) against `MAX_POKED_WORKERS` while it runs in this process. Call
+ * the returned function when the worker finishes.
  */
 export function trackPoke({ sent, platform }: DispatchDeps): () => void {
   const poke = sent.pokes.find(({ isRunning }) => !isRunning) ?? { until: 0 };
@@ -92,8 +92,8 @@ function planLaunches(
   const isFull = slots >= (config.maxConcurrency ?? DEFAULT_MAX_CONCURRENCY);
   const lingerMs =
     platform.leaderWaitMs === undefined ? 0 : Math.min(slots * LINGER_MS.perWorker, LINGER_MS.max);
-  // How long to keep polling after starting a trial worker for a stalled queue. Wait longer on hosts that keep a dispatcher
-  // running, because Lambda retries a throttled invocation after 1, 3 and 7 seconds. If we had exited by then, each delayed
+  // How long to keep polling after starting a trial worker for a stalled queue. Poll for longer on hosts that elect a leader
+  // (`leaderWaitMs`). Lambda retries a throttled invocation after 1, 3 and 7 seconds, and if we had exited by then, each delayed
   // worker would invoke a new dispatcher.
   const probeMs = platform.leaderWaitMs === undefined ? PROBE_MS : LAUNCH_MS;
   const mustPoll = slots > (platform.maxWakingWorkers ?? Infinity);
@@ -218,8 +218,8 @@ function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]
   let free = shares.reduce((left, { slots }) => left - slots, maxConcurrency);
   if (free < 0 && config.maxConcurrency === undefined) {
     // More workers are running than the default concurrency limit allows. This can last indefinitely, because producers start
-    // workers directly and claims don't enforce the default limit. To keep a busy queue from starving the others, pick a few
-    // queues that have no worker, and start one for each anyway.
+    // workers directly and claims don't enforce the default limit. So that a busy queue can't starve the others, pick a few
+    // queues that have no worker, and give each a worker despite the limit.
     const served = shares.filter(({ slots, canStart }) => slots > 0 && canStart).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)

@@ -43,7 +43,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     next = time;
     cancel?.();
     if (stopping.signal.aborted || freeAt === Infinity) return;
-    // Cap the gap, because `freeAt` is far in the future if the clock has been set back.
+    // Wait at most `TIMER_GAP_MS` for `freeAt`, which is far in the future if the clock has been set back.
     const now = clock.now();
     const waitMs = Math.max(next - now, Math.min(freeAt - now, TIMER_GAP_MS));
     cancel = timer.after(Math.max(waitMs, 0), () => waitUntil(poll()));

@@ -25,8 +25,8 @@ export type Task =
       readonly queue: string;
       readonly launch_id?: string | undefined;
       /**
-       * Set if the producer has already scheduled a wake-up to check whether this worker crashed, so the worker doesn't have to.
-       * The time is in epoch milliseconds.
+       * The time of the wake-up that checks whether this worker crashed, in epoch milliseconds. Set if the producer has already
+       * scheduled that wake-up, so that the worker doesn't have to.
        */
       readonly watchdog_at?: number | undefined;
     }
@@ -65,8 +65,8 @@ export interface Platform {
    * Schedules a call to `wake` at `time`, in milliseconds on the local clock. The timer only has to remember the earliest
    * requested time, because the dispatcher schedules its next wake-up whenever it runs.
    *
-   * @param keep true if the timer must fire at this time even if an earlier wake-up comes first. Used to check on a lease that
-   * isn't in the database yet, because the dispatcher wouldn't know to schedule that check again
+   * @param keep true if the timer must fire at this time even if an earlier wake-up comes first. Use it to check on a lease that
+   *   hasn't been claimed yet. An earlier dispatcher run wouldn't see the lease, and so wouldn't set the timer for it
    * @throws {Error} if it isn't certain that the timer was set
    */
   wakeAt(time: number, keep?: boolean): Promise<void>;
@@ -109,7 +109,7 @@ export interface Platform {
   readonly forward?: ((wakeUp: WakeUp) => Promise<void>) | undefined;
   /**
    * Counts the jobs that this process is rerunning after a crash, across all its workers. Omit it if the host can cancel an
-   * invocation while the process lives on, because that invocation's jobs would never be subtracted.
+   * invocation while the process lives on, because the cancelled invocation's jobs would stay in the count forever.
    */
   readonly recovered?: RecoveredJobs;
   /**
@@ -123,15 +123,15 @@ export interface Platform {
    */
   readonly detach?: <Value>(run: () => Value) => Value;
   /**
-   * The dispatcher periodically tells the database that this code version is running. This identifies the process, and says how
-   * long to consider it alive. The default suits a serverless function that reports every minute.
+   * The dispatcher periodically tells the database that this code version is running. This field names the process in those
+   * reports, and says how long to consider it alive. The default suits a serverless function that reports every minute.
    */
   readonly declarer?: Declarer;
   /** The live feed that delivers the event log to dashboard viewers. */
   readonly feed: LiveFeed;
   /**
-   * Opens a stream of a job's updates for a client that is watching the job. On hosts where requests can't share a database read,
-   * this lets another part of the deployment do the reading for them. Resolves to undefined if the job doesn't exist.
+   * Opens a stream of a job's updates for a client that is watching the job. Resolves to undefined if there is no such job. Set
+   * by hosts where requests can't share a database read, so that another part of the deployment can read for them.
    */
   readonly openWatch?: (request: WatchRequest) => Promise<ReadableStream<Uint8Array> | undefined>;
   /** True if the host buffers the whole response instead of streaming it. */
@@ -155,10 +155,7 @@ export interface Slots {
    * Network latency doesn't count towards the poll's duration.
    */
   readonly pauseFactor: number;
-  /**
-   * Returns how many requests to start a worker a producer should send. `calls` is the number of handler calls that its new jobs
-   * need.
-   */
+  /** Returns how many pokes (requests to start a worker) a producer should send for new jobs that need `calls` handler calls. */
   countPokes(calls: number): number;
   /**
    * Limits how many workers a producer starts directly. Returns the tasks in `wanted` that it may send now. The dispatcher starts
@@ -243,8 +240,8 @@ export interface Outage {
   rounds: number;
   roundAt: number;
   /**
-   * The kind of statement that must succeed to show that the database has recovered: any statement, a write, or one that stores
-   * jobs. See `PROOF` in `shared/alerts/outage.ts`.
+   * What must succeed before we consider the database recovered: any statement, a write, or a statement that stores jobs. See
+   * `PROOF` in `shared/alerts/outage.ts`.
    */
   proof: number;
   /** True if a statement that shows recovery (see `proof`) has succeeded since the last failure. */
@@ -298,8 +295,8 @@ export interface Launched {
   readonly at: number;
   readonly count: number;
   /**
-   * Used to detect workers that make no progress. `seen` is a fingerprint of the poll result that made us start them, and stays
-   * the same while nothing progresses. `since` is when we first started workers for this fingerprint.
+   * `seen` is a fingerprint of the poll result that made us start these workers. If a later poll has the same fingerprint, the
+   * workers have made no progress. `since` is when we first started workers for this fingerprint.
    */
   readonly seen: string;
   readonly since: number;
@@ -329,10 +326,7 @@ export interface SentHints {
    * against `MAX_POKED_WORKERS`, and expires at `until`. `isRunning` is set if the worker is running in this process.
    */
   pokes: { until: number; isRunning?: true }[];
-  /**
-   * The times at which the dispatcher will wake up to check for crashed workers. Only includes times that the host's timer has
-   * accepted.
-   */
+  /** The wake-up times that the host's timer has accepted for checking whether a worker crashed. */
   watchdogs: readonly number[];
 }
 

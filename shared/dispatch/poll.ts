@@ -68,7 +68,7 @@ type Deferred = {
   readonly cancelled?: number;
   /** Number of expired jobs and leases that were ended. This can also make other jobs due. */
   readonly expired?: number;
-  /** Jobs wait in line for shared rate and concurrency limits. This is the number of lines that were moved forward. */
+  /** Jobs that wait for a shared rate or concurrency limit are kept on a wait list. This is the number of lists checked. */
   readonly promoted?: number;
   /**
    * The queues where jobs blocked on a key may now be able to start. Call `leasehold.free_keys` for each queue in a separate

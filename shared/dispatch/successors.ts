@@ -1,12 +1,12 @@
 /**
  * When a job ends, other jobs may be able to start, such as its parent. We call these its *successors*. The job's worker wakes
- * them right away, so that they don't have to wait for a poll. If that fails, they only start late, because the dispatcher wakes
- * up anyway when the job's lease would have expired.
+ * them right away, so that they don't have to wait for a poll. If that wake-up fails, they just start later, because the
+ * dispatcher's timer is already set for the end of the job's lease.
  * `migrations/routines/dispatch/wake_successors.sql` decides what to wake, and this file sends the wake-ups. We skip the query
  * when we can predict its result.
  *
- * The query is separate from the statement that saves the job's outcome. Otherwise a problem with a successor could make that
- * statement fail, or hold its locks longer.
+ * That query is separate from the statement that saves the job's outcome, so that a problem with a successor can't make the save
+ * fail or hold its locks longer.
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -50,13 +50,13 @@ export function createSuccessorWaker(
     const isSuccess = end.outcome === 'succeeded';
     const hasSuccessors = makesOthersDue(job, end);
     const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(end.outcome);
-    // Decide whether we may start a worker for the next job without going through the dispatcher. We always may if a parent job
-    // could be waiting. We also may after a success, with two exceptions:
+    // Decide whether to allow a poke, which starts the next job's worker without going through the dispatcher. A poke is always
+    // allowed if a parent job could be waiting. It is also allowed after a success, except in two cases:
     // - The worker is in-process, so it will claim the next job itself.
     // - Other jobs are waiting for a free slot, so the dispatcher must choose among them.
     const mayPoke = mayHaveParent || (isSuccess && !platform.worker && !isLimited);
-    // If other jobs can now start but we may not start a worker ourselves, wake the dispatcher. Skip the `wake_successors` query,
-    // which would only tell us to do just that. This shortcut doesn't apply on hosts that elect a lead dispatcher.
+    // If other jobs can now start and a poke isn't allowed, wake the dispatcher without asking `wake_successors`, which would
+    // only tell us to do that. On hosts that elect a leader, we still ask, because a dispatcher may already be polling.
     const dispatch = hasSuccessors && !mayPoke && platform.leaderWaitMs === undefined;
     if (dispatch || end.runAt) afterCommit(deps, { dispatch, runAt: end.runAt ? [end.runAt] : [] });
     // If workers are scarce, ask the database whether another job is waiting for the slot that this job just freed. There are two

@@ -12,8 +12,8 @@ import { REPORT_MARGIN_MS, WAKE_TIMEOUT_MS } from '../lib/limits.ts';
 import type { DispatchDeps, Platform } from './platform.ts';
 
 /**
- * If the wake-up timer can't be set, the dispatcher stays alive and retries at this interval. Meanwhile it holds a lease
- * (`STAND_IN_SECONDS`), which is long enough to cover two intervals.
+ * If the wake-up timer can't be set, the dispatcher stays alive and tries again every `ROUND_MS`. Meanwhile it holds a lease, so
+ * that other dispatchers don't do the same. The lease lasts `STAND_IN_SECONDS`, which covers two rounds.
  */
 const ROUND_MS = 10_000;
 const STAND_IN_SECONDS = 30;

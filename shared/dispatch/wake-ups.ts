@@ -59,8 +59,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
-  // The dispatcher must wake up when a job expires, so schedule that for jobs that another deployment runs. Our own jobs don't
-  // need it. If one of them can't start, the dispatcher polls anyway and learns its expiry time.
+  // If a new job has an expiry time and another deployment runs it, wake the dispatcher at that time to expire it. Jobs that we
+  // run ourselves don't need this: if one can't start, the dispatcher polls anyway and learns its expiry time.
   const expiries = (changed.added ?? []).flatMap((job) =>
     job.expires_at && !handlers.serves(job.queue) ? [job.expires_at] : [],
   );
@@ -68,8 +68,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
     (first, time) => Math.min(first, time.getTime()),
     Infinity,
   );
-  // Start a worker for each job that is due now. Also start one for a delayed job whose type has an `onCancel` hook. That job may
-  // have replaced an older one, whose hook must run now.
+  // Start a worker for each job that is due now. Also start a worker for a delayed job whose type has an `onCancel` hook. The new
+  // job may have replaced an older job, whose hook must run now.
   const needsPoke = (job: EnqueuedJob): boolean =>
     isDue(job) || Boolean(handlers.getQueue(job.queue)?.find(job.type)?.onCancel);
   const due = [...(changed.queues ?? []), ...added.filter(needsPoke).map(({ queue }) => queue)];
@@ -123,15 +123,15 @@ const DEFAULT_LEASE_SECONDS = 30;
  */
 const WAIT_MS = 1000;
 /**
- * Allows only one request per second to schedule a wake-up in case a worker dies. Requests can share such a wake-up, but only
- * after the call that schedules it has returned. Without this limit, every request in a burst would schedule its own.
+ * Lets only one request per second set a watchdog (a wake-up in case a worker dies). Requests can share a watchdog, but only once
+ * the host's timer has accepted it. Without this limit, every request in a burst would set its own.
  */
 const ONE_PER_BURST = { max: 1, ms: WAIT_MS };
 /** A timer may fire up to this many milliseconds early. */
 const EARLY_MS = 2000;
 /**
- * Each claim needs a later wake-up, in case its worker crashes. It can reuse a wake-up that is at least this far in the future.
- * An earlier one might fire before the claim commits, and the dispatcher wouldn't see the lease.
+ * Each claim needs a watchdog (a wake-up in case its worker dies). An existing watchdog can be reused if it is at least this far
+ * in the future. If it fired before the claim committed, the dispatcher wouldn't see the lease.
  */
 const CLAIM_MS = 10_000;
 
@@ -196,8 +196,8 @@ function planWatchdog(deps: WakeDeps, queue: string) {
 }
 
 /**
- * Returns when to wake up to check for a crashed worker. For a wake-up within `leaderWaitMs`, the host keeps a dispatcher running
- * instead of setting a timer. That is too costly to do for every job, so we always pick a later time.
+ * Returns when to wake up to check for a crashed worker. The time is always more than `leaderWaitMs` away. For anything sooner,
+ * the host would keep a dispatcher running instead of setting a timer, which is too costly to do for every job.
  */
 function toWatchdogTime({ clock, platform }: WakeDeps, inMs: number): number {
   return clock.now() + Math.max(inMs, 2 * (platform.leaderWaitMs ?? 0));

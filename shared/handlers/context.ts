@@ -310,8 +310,8 @@ export interface Middleware extends EnqueueMiddleware {
    * Wraps each attempt. You must call `next`, which validates the payload and runs the handler. Otherwise the attempt fails.
    * - `next` rejects only if the attempt failed. Catching the error doesn't undo the failure.
    * - Once `next` settles, your hook has 5 seconds to finish.
-   * - An error from your hook is normally only logged. It becomes the attempt's error in two cases: you haven't called `next`
-   *   yet, or the handler has failed outside a step.
+   * - An error from your hook is normally only logged. But it becomes the attempt's error if you throw before calling `next`, or
+   *   after the handler has failed outside a step.
    *
    * @param job the job with its stored payload, which hasn't been validated yet
    */
@@ -389,8 +389,8 @@ export interface AttemptControl {
   readonly heartbeat: (signal: AbortSignal) => Promise<Heartbeat>;
   /**
    * Stores the job's buffered output. Call this before the app's transaction records a step or completes the job.
-   * Pass `isEnd` when completing the job. The call then first waits for the check that the replay took the same path as earlier
-   * attempts (see `shared/steps/branch-guard.ts`).
+   * Pass `isEnd` when completing the job. We then first check that the replay took the same path as earlier attempts (see
+   * `shared/steps/branch-guard.ts`).
    * Throws if the abort signal may have cut the handler's work short.
    */
   readonly flush: (isEnd?: true) => Promise<void> | undefined;

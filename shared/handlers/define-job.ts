@@ -10,16 +10,14 @@ import type { Stored } from '../lib/values.ts';
 import type { Find, HandlerJob, JobContext, RunBatch, UndoJob } from './context.ts';
 import type { OnCancel, OnDead } from './on-end.ts';
 
-/**
- * The version of the `Job` format. Increment it when older copies of the package could no longer add or run this version's jobs.
- */
+/** The version of the `Job` format. Increment it if older copies of the package could no longer use our job definitions. */
 export const JOB_FORMAT = 1;
 
 /**
  * A job's handler. Its return value is stored if it serializes to at most 256 KiB of JSON.
  *
- * A handler may use `jobs` or enqueue its own job, which would normally make its type circular. To avoid that, a job stores its
- * result type as `() => Result`, which the compiler only resolves when it is needed (see `JobResult`).
+ * If a handler uses `jobs` or enqueues its own job, the job's type depends on the handler and vice versa. To break that cycle, a
+ * job stores its result type as `() => Result`, which the compiler only resolves when it is needed (see `JobResult`).
  */
 // oxlint-disable-next-line typescript/no-explicit-any -- with any other type, the compiler would read the body at once
 export type Run<Output, Result = any, Seen = HandlerJob<Output>> = (
@@ -41,8 +39,8 @@ type RunAs<Seen> = Run<unknown, AnyValue, Seen>;
 type JobFor<Output, Undone> = unknown extends Undone ? HandlerJob<Output> : UndoJob<Undone, Output>;
 
 /**
- * A placeholder for the result type of `find`. TypeScript infers options in order, so if `run` is written before `find`, it gets
- * this placeholder. The resulting type error then shows this string, which tells the user what to fix.
+ * A placeholder for the result type of `find`. TypeScript infers options in the order they are written. If `run` comes before
+ * `find`, `run` sees this placeholder instead of the real type. The type error then shows the user this string as a hint.
  */
 type NoFind = 'Write `find` before `run`';
 

@@ -28,10 +28,11 @@ export const PROBLEM_KINDS = [
 ] as const;
 
 /**
- * The specific causes that a problem can have. `pool` only appears in alerts. The others explain why:
- * - a job type is `failing`
- * - a job type is `late`, even though no jobs are waiting for a worker
- * - an undo is stuck
+ * The causes that narrow down a problem's kind. `describeProblem` shows what each one means.
+ * - `attempts`, `some_jobs`, `ends`, `expiry` and `step` say how a job type is `failing`.
+ * - `sla`, `key` and `limit` say why jobs are `late` even though they aren't waiting for a worker.
+ * - `dead_undo` says why an undo is stuck.
+ * - `pool` means that the connection pool is exhausted. It only appears in alerts.
  */
 export const PROBLEM_CAUSES = [
   'attempts',
@@ -50,8 +51,8 @@ export const PROBLEM_CAUSES = [
 export interface Problem {
   readonly kind: (typeof PROBLEM_KINDS)[number];
   /**
-   * A problem is `critical` if most jobs of a type or in a queue are failing or stuck, or if an `sla` or an expected success was
-   * missed.
+   * A problem is `critical` if most jobs of a type or in a queue are failing or stuck. It is also `critical` if a job missed its
+   * `sla`, or if a job type didn't succeed when it was expected to.
    */
   readonly severity: 'warning' | 'critical';
   /**

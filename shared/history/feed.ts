@@ -139,8 +139,8 @@ export interface LogPosition {
   /** The latest event cursor that the reader has received. */
   readonly cursor: string;
   /**
-   * The Postgres snapshot of the last read, which the next read uses to avoid repeating events. `cursor` isn't enough for that,
-   * because some events are returned before they have a cursor.
+   * The Postgres snapshot of the last read. The next read uses it to skip the events that were already returned. `cursor` alone
+   * can't do that, because an event that commits while an older transaction is open is returned without a cursor.
    */
   readonly seen: string;
 }
@@ -249,9 +249,9 @@ export class FeedHub implements LiveFeed {
       endReason: endsAt < boundAt ? 'token' : 'time',
       onGone: (gone) => this.#forget(gone),
     });
-    // When the first viewer connects, our saved position may be stale. Discarding it makes us query the end of the log, so only
-    // do that if something may have changed. Otherwise one viewer that reconnects every few minutes would keep the database
-    // awake.
+    // While there were no viewers, we didn't read the log, so our position may be stale. If we discard it, the next read queries
+    // the database for the end of the log. Do that only if the log may have changed. Otherwise one viewer that reconnects every
+    // few minutes would keep the database awake.
     if (this.#viewers.size === 0 && (this.#isBehind || this.polls)) {
       this.#position = undefined;
       this.#isBehind = false;
@@ -277,7 +277,7 @@ export class FeedHub implements LiveFeed {
     this.#viewers.delete(viewer);
     this.#wakeWaiting();
     if (this.#viewers.size > 0) return;
-    // The last viewer has left, so any scheduled read won't happen. In that case, remember that the log may have unread changes.
+    // The last viewer has left, so we stop reading. If a read was still scheduled, remember that the log may have unread changes.
     if (this.#readAt !== NEVER) this.#isBehind = true;
     this.#readPause?.abort();
     this.#beatPause?.abort();
@@ -362,8 +362,8 @@ export class FeedHub implements LiveFeed {
       log.warn('live_feed_failed', errorFields(error));
       this.#failures += 1;
       this.#readBy(clock.now() + Math.min(FEED_GAP_MS * 2 ** this.#failures, MAX_FEED_RETRY_MS));
-      // If the database doesn't recognize our cursor, it has been replaced with a different database. Make the viewers reconnect,
-      // so that they learn that their cursors are invalid too.
+      // An unknown cursor means that the database has been replaced. The viewers' cursors are then invalid too, so make the
+      // viewers reconnect and find that out.
       if (isUnknownCursor(error)) {
         for (const viewer of this.#viewers) viewer.handOver(MIN_RECONNECT_MS);
         this.#position = undefined;
@@ -478,17 +478,16 @@ export async function catchUp(viewer: Viewer, source: CatchUpSource): Promise<vo
     }
     const order = compareCursors(at, now.cursor);
     const missed = order < 0 ? now.recent.after(at) : [];
-    // Decide whether the viewer still needs a database read. Besides a cache miss, there are two reasons:
-    // - Its cursor is ahead of the feed. Either the feed missed a notification, or the cursor is from another database.
-    // - Its last read had more pages. It must read them all, because events without a cursor come last.
+    // The viewer needs a database read if the cache doesn't have everything that it missed, and in two more cases:
+    // - Its cursor is ahead of the feed's. Either the feed missed a notification, or the cursor is from another database.
+    // - Its last read had more pages. We must read to the last page, because events without a cursor come last.
     const isCaughtUp = last === undefined ? order <= 0 : !last.more;
     if (missed !== undefined && isCaughtUp) {
       for (const page of missed) viewer.sendChanges(page, page.cursor);
       viewer.at = laterCursor(at, now.cursor);
       for (const early of now.recent.early()) {
-        // Stop when the viewer's buffer is full. Sending more would get a slow viewer disconnected, and the same would happen on
-        // every reconnect. The viewer still gets the remaining events, because they have no cursor yet and the feed sends them
-        // again once they have one.
+        // Stop when the viewer's buffer is half full. Otherwise a slow viewer would be disconnected here every time it
+        // reconnects. The skipped events aren't lost: they have no cursor yet, and the feed sends them again when they get one.
         if (!viewer.hasRoom) break;
         viewer.sendChanges(early, viewer.at);
       }
@@ -571,8 +570,8 @@ export class RecentChanges {
 }
 
 /**
- * Filters a page down to the events that are still waiting for a cursor, and their jobs. `stable` holds the ids of the events
- * that have now received one. We drop those, because the latest page has them along with their jobs' newer state.
+ * Keeps only the events in a page that are still waiting for a cursor, and their jobs. `stable` has the ids of events that have
+ * just received a cursor. We drop our old copies of those events, because the latest page has them again, with newer job states.
  */
 function onlyEarly({ events, jobs }: LogChanges, stable: ReadonlySet<string>): LogChanges {
   const left = events.filter(({ cursor, id }) => cursor === null && !stable.has(id));

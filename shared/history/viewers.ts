@@ -22,7 +22,7 @@ import type { ViewerRequest } from './log.ts';
 /** Encoded messages, shared by viewers with the same filter. */
 export type SharedTexts = Map<string, Uint8Array | undefined>;
 
-/** Why a stream was closed. `replaced` means that the actor opened another stream while already at its limit. */
+/** Why a stream was closed. `replaced` means that the same caller opened too many streams, and this was the oldest. */
 type HandOverReason = 'time' | 'token' | 'replaced';
 
 interface ViewerOptions {
@@ -80,7 +80,7 @@ export class Viewer {
   }
 
   /**
-   * @param cursor the viewer's position in the event log after this message. It then has every event up to that position
+   * @param cursor the viewer's new position in the event log. With this message, the viewer has every event up to that position
    * @param texts a cache of encoded messages, shared by all viewers that receive these changes
    */
   sendChanges(changes: LogChanges, cursor: string, texts: SharedTexts = new Map()): void {

@@ -52,8 +52,9 @@ export interface Receipt {
   /** How the consumer handles event versions. Default: `any`. */
   readonly policy?: InboxPolicy | undefined;
   /**
-   * Identifies the sender, in up to 200 characters, so that different senders can use the same ids and aggregates. Take this
-   * value from the sender's credential, not from the event. Default: empty, which is fine if there is only one sender.
+   * Identifies the sender, in up to 200 characters. It keeps different senders' events apart, even if they have the same ids or
+   * aggregates. Take this value from the sender's credential, not from the event. Default: empty, which is fine if there is only
+   * one sender.
    */
   readonly sender?: string | undefined;
 }

@@ -51,8 +51,8 @@ export function describeError(thrown: unknown): AttemptError {
 }
 
 /**
- * Picks the `code` that errors are grouped by. Library codes are too coarse for grouping, since any service that is down can
- * cause `ECONNRESET`. We store those as `own_code` instead, and group the errors by message.
+ * Picks the `code` that errors are grouped by. A library's code is too coarse for that: `ECONNRESET` could come from any service
+ * that is down. So we store a library's code as `own_code`, and such errors are grouped by their message.
  */
 function readCodes(thrown: unknown): { code: string; own_code?: string | number } {
   if (!isObject(thrown)) return { code: NO_CODE };
@@ -152,7 +152,8 @@ export function attemptError(reported: unknown): AttemptError {
       room,
     ),
   };
-  // Spread `code` and `message` last, so that another property whose name sanitizes to one of these can't overwrite them.
+  // Spread `code` and `message` last, so that nothing overwrites them. Property names are sanitized too, so a name like "code"
+  // followed by U+0000 would otherwise replace the real code.
   return { ...fittingMembers(details, room, 1), ...required };
 }
 

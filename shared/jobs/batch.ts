@@ -28,9 +28,9 @@ export function toBatchJson(items: readonly unknown[], field = 'jobs'): string {
 }
 
 /**
- * Serializes jobs, adding a random nonce. If a job's id already exists, the database compares nonces. The same nonce means that
- * the driver retried this call, so the outcome is still `created`. A different nonce means a separate call, so the outcome is
- * `exists`.
+ * Serializes jobs, and adds a random number (a nonce) that identifies this call. If a job's id already exists, the database
+ * compares the nonces. If they match, the driver has resent this same call, so the outcome is still `created`. If they differ,
+ * another call added the job, so the outcome is `exists`.
  */
 export function toJobsJson(jobs: readonly object[]): string {
   if (jobs.length < SHARED_FROM)

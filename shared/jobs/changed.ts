@@ -16,8 +16,8 @@ export interface Changed {
   /** True if the outbox has new events to relay. */
   readonly relay?: boolean;
   /**
-   * Resolves to the time when the crash recovery timer will fire. `armDuringEnqueue` sets this timer while the jobs are being
-   * added. We tell the workers that we start about it, so that they don't have to set it themselves.
+   * Resolves to the time of the wake-up that will recover these jobs if their worker dies. `armDuringEnqueue` schedules this
+   * wake-up during the enqueue. We pass its time to the workers that we start, so that they don't schedule another.
    */
   readonly watchdog?: Promise<number | undefined> | undefined;
 }

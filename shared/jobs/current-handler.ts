@@ -7,8 +7,8 @@ import { pickChain } from './middleware.ts';
 import type { Chain } from './middleware.ts';
 
 /**
- * Checks a handler's call to `enqueue` or `publish`. Returns undefined to allow the call. To block it, returns a promise for the
- * handler that either rejects or never settles.
+ * Checks a handler's call to `enqueue` or `publish`. Returns undefined to allow the call. To block the call, it returns a promise
+ * that rejects or never settles, and the handler gets that promise as the call's result.
  */
 type Check = (verb: 'enqueue' | 'publish', args: unknown[]) => Promise<never> | undefined;
 
@@ -24,8 +24,8 @@ export const currentHandler = /* @__PURE__ */ createAsyncScope<{
 
 /**
  * Blocks a handler's call to `jobs.enqueue` or `jobs.publish` if a replay would repeat it.
- * The check is disabled on Deno. There, once a handler imports a module, its async context leaks into incoming requests. We would
- * mistake an unrelated request for the handler, which would hang that request and fail the job.
+ * The check is off on Deno, where a handler's async context leaks into incoming requests once the handler has imported a module.
+ * If such a request added a job, we would take it for the handler. The request would hang, and the handler's job would fail.
  */
 export const checkCaller: Check = (verb, args) =>
   'Deno' in globalThis ? undefined : currentHandler.get()?.check?.(verb, args);

@@ -4,8 +4,8 @@
  * `defineEvent` declares an event's name and data, and a job subscribes with `on: [event]`. `publish` adds a job for each
  * listener in the app's `jobs`, in a single statement (shared/transaction/publish.ts). An event with `outbox` is also sent to
  * other services (shared/outbox/events.ts). An event with `key` is stored, and can wake or cancel jobs
- * (migrations/routines/steps/keyed_events.sql). Other events aren't stored as rows. Their jobs refer to the event in `origin`,
- * and share a tag.
+ * (migrations/routines/steps/keyed_events.sql). An event with neither option isn't stored itself. The jobs that it adds record
+ * the event in their `origin`, and all get the same tag.
  */
 import type { TxOption } from '../database/adapters.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';

@@ -8,8 +8,8 @@ import type { Duration } from '../lib/time.ts';
 /** A limit's settings, which apply to each key separately. Specify `rate`, `concurrency` or both. */
 export interface LimitValues {
   /**
-   * A token bucket that refills at a rate of `units` every `per`. Usage over any period is at most the amount refilled in that
-   * period plus `burst`.
+   * A token bucket that refills at a rate of `units` every `per`. In any period, work can use at most `burst` units plus the
+   * units that were refilled during that period.
    */
   readonly rate?: {
     /**
@@ -149,8 +149,8 @@ export function isCost(value: unknown): value is number {
 }
 
 /**
- * Caps and rounds a cost, to avoid overflow and underflow errors in Postgres. It rounds down so that rounding can't push the cost
- * above the burst.
+ * Caps and rounds a cost, to avoid overflow and underflow errors in Postgres. We round down, because rounding up could make a
+ * cost larger than the limit's `burst`.
  */
 export function roundCost(cost: number): number {
   return Math.floor(Math.min(cost, 1e12) * 1e6) / 1e6;

@@ -41,8 +41,8 @@ export interface DefinedOptions<Payload> {
   /** Returns a key of 1 to 200 characters. The job is added only once per key. Adding it again returns the existing job, even if that job has finished. */
   readonly uniqueKey?: KeyFunction<Payload>;
   /**
-   * Runs only the last of a series of jobs with the same `key`, which is computed from the payload. That job starts after a quiet
-   * period of `wait`, or after `maxWait` at the latest.
+   * Runs only the last of a series of jobs with the same `key`, which is computed from the payload. That job starts once no new
+   * job has been added for `wait`, or after `maxWait` at the latest.
    */
   readonly debounce?: Debounce<KeyFunction<Payload>>;
   /** A deadline for starting, counted from when the job first became due. After that, the job is cancelled instead of being started or retried. */
@@ -55,8 +55,9 @@ export interface DefinedOptions<Payload> {
   readonly fairShare?: (payload: Payload) => string;
   /**
    * The limits from `defineLimit` that apply to this job. Pass one limit, a list of limits to acquire together, or a function
-   * such as `({ tenant }) => plan.for(tenant)`. If a limit is used up, the job waits without spending an attempt. During a sleep
-   * or another wait, the job doesn't count towards a concurrency limit, and resuming doesn't count towards a rate limit.
+   * such as `({ tenant }) => plan.for(tenant)`. If a limit is used up, the job waits without spending an attempt. While a job is
+   * sleeping or in another wait, it doesn't count towards a concurrency limit. When it resumes, it isn't charged against a rate
+   * limit again.
    */
   readonly limit?: LimitUses | ((payload: Payload) => LimitUses | undefined);
   /** Cancels the job when one of these events is published with a matching key. `key` computes the key from the job's payload. Up to 20 events. */
@@ -108,8 +109,8 @@ export function withDefinedOptions(
     const message = `The ${option} of "${definition.type}" must return a string without control characters.`;
     throw new LeaseholdError('invalid_request', message, { cause });
   };
-  // A job can't have both a debounce key and a dedup key, because they share a column. So the caller's dedup key overrides the
-  // definition's debounce key, and the caller's debounce key overrides the definition's dedup key.
+  // A job can't have both a debounce key and a dedup key, because they share a column. If the caller passes one kind and the
+  // definition has the other, the caller's key wins.
   const debounce = call.dedup_key === undefined ? definition.debounce : undefined;
   const debounceKey = call.debounce_key ?? key('debounce.key', debounce?.key);
   const waits = debounceKey === undefined ? undefined : debounce;

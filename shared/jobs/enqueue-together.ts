@@ -11,14 +11,14 @@ import type { EnqueuedJob } from './enqueue.ts';
 import type { NewJob } from './options.ts';
 
 /**
- * Jobs with any of these options aren't batched. Waiting for a key's lock would delay the rest of the batch, and batching shifts
- * each `run_at` by a few microseconds.
+ * Jobs with any of these options aren't batched. A job with a key may have to wait for that key's lock, which would hold up the
+ * whole batch. A job with `run_at` would have that time shifted by a few microseconds.
  */
 const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_at'] as const;
 
 /**
- * Like `enqueue`, but batched. The job's id must be freshly generated, because an open transaction that added the same id would
- * block the whole batch.
+ * Like `enqueue`, but batched. Use it only for a job whose id was just generated. If another open transaction had added the same
+ * id, the whole batch would have to wait for that transaction.
  */
 export type EnqueueTogether = (job: NewJob) => Promise<EnqueuedJob>;
 

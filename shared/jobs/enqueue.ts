@@ -5,9 +5,9 @@
  * validates the payload and converts the options (options.ts). Other services call `POST /v1/jobs` (shared/api/jobs.ts), whose
  * body already uses the SQL field names.
  *
- * `leasehold.enqueue_batch` stores the jobs and returns an `EnqueuedJob` for each. This file calls it in a separate transaction,
- * while transaction.ts calls it in the app's transaction. After the commit, `afterCommit` starts workers for the new jobs, and
- * the app receives an `Enqueued`.
+ * `leasehold.enqueue_batch` stores the jobs and returns an `EnqueuedJob` for each. This file calls it in a transaction of its
+ * own. To add jobs in the app's transaction, `shared/transaction/transaction.ts` calls it instead. After the commit,
+ * `afterCommit` starts workers for the new jobs, and the app receives an `Enqueued`.
  *
  * The caller generates the job id. This makes the call idempotent, so it's safe to retry after a lost response.
  */
@@ -40,8 +40,8 @@ export interface Enqueued<J = unknown> {
 
 /**
  * The payload and options arguments. The payload is optional if the job doesn't take one.
- * The first branch must use `payload?: Input`, not `payload?: undefined`, because it is also chosen when `Input` is `any`.
- * Otherwise, jobs defined with another copy of this package would fail to type-check.
+ * The first branch also applies when `Input` is `any`, so it must say `payload?: Input`. With `payload?: undefined`, jobs defined
+ * with another copy of this package would fail to type-check.
  */
 export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [undefined]
   ? [payload?: Input, options?: Options & NoTimeout]
@@ -116,8 +116,8 @@ export function checkList(
   mark: '~args' | '~event',
   options: object,
 ): void {
-  // Reject unknown options. If a transaction were passed as `tx` instead of `{ tx }`, or under the wrong name, it would be
-  // ignored and the jobs would survive a rollback.
+  // Reject unknown options. A caller might write `tx` instead of `{ tx }`, or misspell the option. If we ignored that, the jobs
+  // would be added outside the transaction, and would survive a rollback.
   checkKnownOptions('a list', options, ['tx']);
   if (!list.every((entry) => mark in Object(entry)))
     throw new LeaseholdError(
@@ -244,10 +244,9 @@ const toIso = (time: string) => `(to_json(${time} at time zone 'UTC') #>> '{}') 
 export const UNGROUPED = `select job_id, outcome, queue, type, priority, max_attempts, ${toIso('run_at')}, ${toIso('created_at')} from ${CALL}`;
 
 /**
- * The minimum batch size for using the `GROUPED` statement, which returns one row per group of similar jobs instead of one per
- * job.
- * In a large batch, most rows differ only in id and timestamps, and parsing them all takes a fifth of the total time. Grouping
- * also keeps 100,000 jobs within Neon's response size limit. For a small batch, it isn't worth the extra planning time.
+ * Batches with at least this many jobs use the `GROUPED` statement, which returns one row per group of similar jobs.
+ * With one row per job, most rows differ only in id and timestamps, and parsing them takes a fifth of the total time. And the
+ * rows for 100,000 jobs would exceed Neon's response size limit. For a small batch, grouping isn't worth the planning time.
  */
 const GROUPED_FROM = 20;
 const toMs = (time: string) =>

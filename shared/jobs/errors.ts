@@ -65,8 +65,8 @@ export function isErrorCode(code: unknown): code is string {
 }
 
 /**
- * The property that holds the stored error code on a step's recorded error. It's separate from `code`, which may hold a library's
- * original code.
+ * When we rebuild a step's error from the database, this property holds the code that we stored it under, such as
+ * `handler_error`. The error's `code` keeps its original value, such as `ECONNRESET`.
  */
 export const RECORDED_CODE = Symbol.for('leasehold.v1.recordedCode');
 
@@ -89,8 +89,8 @@ export class PermanentError extends ClassedError {
 
   /**
    * Makes `instanceof` work for a step's error on replay. That error is rebuilt from JSON, so it has lost its class, and we
-   * compare class names instead. On a match, we also restore its prototype. We can't do that earlier, because we have no
-   * reference to the app's subclass until now.
+   * compare class names instead. If a name matches, we also restore the error's prototype. This is our first chance to do so,
+   * because only `instanceof` gives us the app's subclass.
    */
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (super[Symbol.hasInstance](value)) return true;
@@ -233,7 +233,7 @@ export type StopReason =
  */
 export class JobStopped extends DOMException {
   /**
-   * Why the signal was aborted. `interrupted` means that a step ended the attempt, because the job is waiting, was paused or has
+   * Why the signal was aborted. `interrupted` means that the attempt ended at a step: the job has to wait, was paused or has
    * failed.
    */
   readonly why: StopReason | 'interrupted';

@@ -95,8 +95,8 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   /** The results of the job's finished steps, keyed by step name. Excludes waits, child jobs and past loop iterations. */
   readonly stepResults: Readonly<Record<string, unknown>>;
   /**
-   * The names of finished steps that are missing from `stepResults`. A step is omitted if its result couldn't be stored, or falls
-   * outside the newest 1 MiB of results.
+   * The names of finished steps that are missing from `stepResults`. A step is missing if its result couldn't be stored, or
+   * didn't fit: only the newest 1 MiB of results is returned.
    */
   readonly omittedSteps: readonly string[];
 }
@@ -146,11 +146,11 @@ export interface CancelOptions {
 }
 
 /**
- * - `cancelled`: the job ended immediately. It was pending, was waiting for a person, or was cancelled by the person who had
- *   claimed it.
- * - `cancel_requested`: the job is running, and finds out at its next write or heartbeat (within 10 seconds by default). The job then
- *   ends as cancelled, even if the worker reports success. With `{ tx }`, you also get this outcome for a job that has started, has a
- *   parent or `cancelOn`, or needs a person.
+ * - `cancelled`: the job ended immediately. This applies to a job that was pending or waiting for a person. It also applies if a
+ *   person cancels a job that they had claimed.
+ * - `cancel_requested`: the job is running, and finds out at its next write or heartbeat (within 10 seconds by default). The job
+ *   then ends as cancelled, even if the worker reports success. If you pass `{ tx }`, some jobs that aren't running get this
+ *   outcome too, and end after your commit: jobs that have started before, have a parent, use `cancelOn` or need a person.
  * - `descendants_cancelled`: the job had already ended, but it had unfinished descendants to cancel.
  * - `already_ended`: the job had already succeeded, been cancelled or failed permanently. To cancel a dead job, pass
  *   `state: 'dead'`.
@@ -168,8 +168,8 @@ export type CancelOutcome =
 
 /**
  * Returns true if an object selects one job by its id. It can be a plain `{ id }`, or an object that Leasehold returned, such as
- * a job, a finished child or the result of `enqueue`. Something like `{ id, tag }` doesn't qualify, because the caller would
- * expect `tag` to be checked, and it wouldn't be.
+ * a job, a finished child or the result of `enqueue`. We don't accept something like `{ id, tag }`, because the caller would
+ * expect us to check the tag too.
  */
 export function isIdRef(ref: object): ref is { readonly id: string } {
   const isJob =

@@ -73,9 +73,9 @@ export function parseRef(given: unknown): Ref {
 /** Uses the app's job definitions to decide where a unique key applies. */
 export interface KeyScope {
   /**
-   * Returns the app name to use when looking up a job's unique key. With the name, the database also searches the job type's
-   * previous queue, so that moving a type to another queue doesn't allow duplicates. Returns undefined if the job has no unique
-   * key, or isn't in the queue that this app defines for its type.
+   * Returns the app name to pass to the database along with a job's unique key. Given this name, the database also looks for the
+   * key in the queue that the job's type used before. Otherwise moving a type to another queue would allow duplicates.
+   * Returns undefined if the job has no unique key, or if its queue isn't the one that this app defines for its type.
    */
   getApp?(job: Partial<Key>): string | undefined;
 }
@@ -95,7 +95,7 @@ export async function findIds({ sql, declared }: KeyPorts, ref: Ref): Promise<st
     ...ref,
     app: declared?.getApp?.(ref),
   });
-  // Filter by type, because dedup keys are scoped to the queue, so the key may belong to a job of another type.
+  // A dedup key applies to a whole queue, so it may belong to a job of another type. Leave such jobs out.
   return rows.filter(({ type }) => type === (ref.type ?? type)).map((row) => row.job_id);
 }
 

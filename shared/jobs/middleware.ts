@@ -108,8 +108,8 @@ async function addWithHooks<Job extends Addable, Stored>(
         hooks.push(running);
       }),
   );
-  // All jobs are stored in one write. Start it here so that it runs in the caller's async context, rather than inside one job's
-  // hooks.
+  // Store all the jobs in one write, once each job has passed through its hooks. We set up the write here so that it runs in the
+  // caller's async context. If a hook's `next` started it, it would run in that hook's context.
   const stored: Promise<Stored> = Promise.all(arrivals).then(store);
   await Promise.allSettled([stored, ...hooks]);
   await Promise.all(hooks);

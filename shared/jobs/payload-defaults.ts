@@ -47,16 +47,15 @@ export async function findDefaults({
   const all = [...found];
   const stored = (defaults: Default[]) => ({
     payload: withDefaults(copy(), defaults),
-    // The database compares the defaults with the stored payload, so characters that `jsonb` can't hold must be escaped the same
-    // way in both.
+    // `encode` escapes the characters that `jsonb` can't store. The payload is escaped that way too, and the two must match
+    // because the database compares them.
     defaults: JSON.parse(encode(defaults.map(toJsonDefault))[0] as string) as PayloadDefault[],
   });
   if (all.length > 0 && (await runWith(all)) === first) return stored(all);
 
-  // Store only the defaults that the schema accepts as input. For example, `z.string().transform(Number).default(0)` would reject
-  // its own default.
-  // We store even defaults that look constant, because a default that reads the clock can also return the same value twice in a
-  // row.
+  // Find out which defaults the schema accepts as input, and store only those. For example,
+  // `z.string().transform(Number).default(0)` would reject its own default.
+  // We can't skip a default just because it looks constant. It may read the clock, and return the same value twice by chance.
   const valid: Default[] = [];
   for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
     let named = all.filter(({ path }) => path.at(-1) === name);
@@ -78,9 +77,9 @@ export async function findDefaults({
   }
   if (valid.length > 0 && (await runWith(valid)) === first) return stored(valid);
   const second = await runAgain(copy());
-  // Every attempt must get the same payload, and storing defaults didn't achieve that. So accept the schema only if it returns
-  // the same output twice in a row. Allow a third run, in case the schema reads the clock and the time changed between the first
-  // two.
+  // We found no defaults that reproduce the output, but every attempt must still get the same payload. So accept the schema only
+  // if it returns the same output twice in a row. If it reads the clock, the time may have changed between the first two runs, so
+  // allow a third.
   if (second === first || second === (await runAgain(copy()))) return undefined;
   throw reject({
     path: formatJsonPath(inside),
@@ -90,10 +89,12 @@ export async function findDefaults({
 }
 
 /**
- * Prepares `probe`, a copy of the input, for telling schema defaults apart from fields that a transform adds. We store only
- * defaults, because a transform's fields may be large or secret.
- * A schema tries to read a field before it applies that field's default. So for each field that appears only in the output, we
- * add a getter to `probe`. The caller then runs the schema on `probe`, and each getter that is called adds its field to `found`.
+ * Helps to find out which of the output's new fields are defaults. The other new fields come from a transform, and we don't store
+ * those, because they may be large or secret.
+ *
+ * A schema tries to read a field before it applies that field's default. So we take `probe`, a copy of the input, and add a
+ * getter for each field that only the output has. When the caller runs the schema on `probe`, each getter that gets called adds
+ * its field to `found`.
  *
  * @returns true if the output contains a value that isn't in the input
  */

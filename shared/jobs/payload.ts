@@ -1,9 +1,10 @@
 /**
  * Validates and serializes job payloads and results.
  *
- * We store the schema's input rather than its output, and run the schema again on each attempt. This lets a transform return
- * non-JSON values. Defaults are stored with the input, so that every attempt gets the same value (docs/internals/jobs.md). Dates
- * and other non-JSON types are stored as JSON plus separate type annotations (`shared/lib/values.ts`).
+ * We store the schema's input rather than its output, and run the schema again on each attempt. That way, a transform can return
+ * values that we couldn't store. We do fill the schema's defaults into the stored input, so that a default such as a random id is
+ * the same in every attempt (docs/internals/jobs.md). Dates and other non-JSON types are stored as JSON plus separate type
+ * annotations (`shared/lib/values.ts`).
  */
 import { defined } from '../lib/collections.ts';
 import { LeaseholdError } from '../lib/errors.ts';
@@ -66,7 +67,7 @@ let findDefaults: typeof FindDefaults | undefined;
 export function encodePayload(name: string, payload: unknown): EncodedPayload {
   try {
     const [text, types] = encode(payload ?? null, 'payload');
-    // `text` is undefined if the payload is a function or a symbol. Calling `trim` makes that case throw into the catch below.
+    // If the payload is a function or a symbol, `text` is undefined. We call `trim` only so that this case throws too.
     return [(text as string).trim(), types];
   } catch (error) {
     const message = `The payload of "${name}" cannot be written as JSON${explainUnstorable(error)}.`;
@@ -179,8 +180,8 @@ export function newestVersion({ schemaVersions }: PayloadRules): number | undefi
 }
 
 /**
- * Rejects arguments that Postgres would fail to parse, because the caller would get only a bare SQLSTATE. All other validation is
- * left to the SQL functions, which raise descriptive errors.
+ * Rejects arguments that Postgres couldn't parse. If we sent them, the caller would get a SQLSTATE with no explanation. All other
+ * validation is left to the SQL functions, which raise descriptive errors.
  *
  * @param fields the values to check, keyed by their user-facing names. Undefined values are skipped
  * @throws {LeaseholdError} `invalid_request` with the name of the invalid field

@@ -1,7 +1,7 @@
 /**
  * Batches the polling reads of callers that are waiting for a job or watching it. Within a process, reads of the same kind share
- * a statement, and at most two of those statements run at a time. As a result, a large number of readers only slow each other
- * down, and don't affect other queries.
+ * a statement, and at most two of those statements run at a time. So when there are many readers, they slow each other down but
+ * leave connections free for other queries.
  */
 import { callValue } from '../database/call-sql.ts';
 import type { Args } from '../database/call-sql.ts';

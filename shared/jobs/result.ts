@@ -188,7 +188,7 @@ function parseTarget([first, second, third]: readonly unknown[]): Target {
     : { id: field ?? '', type: undefined, options: second ?? {} };
 }
 
-/** Reads a job. A job of a different type is treated as not found, because its result wouldn't match the declared return type. */
+/** Reads a job. A job of an unexpected type counts as not found, because its result wouldn't have the declared return type. */
 async function findJob(
   read: ReadJob,
   { id, type }: Target,

@@ -54,8 +54,8 @@ export const WAIT_CAUSES = [
   'no_worker',
 ] as const;
 /**
- * A child is `duplicate` if it was deduplicated against another job with the same key, or was replaced by another job. Shortly
- * afterward, the child takes on that other job's state.
+ * The states of a child job. A child is `duplicate` if another job stands in for it, because that job already had the child's key
+ * or has replaced the child. Shortly afterward, the child takes on the other job's state.
  */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 
@@ -237,8 +237,8 @@ const jobStep = named(
     /** Type annotations for dates and other non-JSON values in the result, as JSON text. Only set if `kind` is `step`. */
     result_types_json: z.string().nullable(),
     /**
-     * True if `result_json` was omitted, either to limit the response size or because the step is a join of children that the
-     * caller isn't allowed to read.
+     * True if `result_json` was omitted. That happens if the response would be too large, or if the step holds the results of
+     * child jobs that the caller isn't allowed to read.
      */
     result_left_out: z.boolean(),
     /** Why a finished step's result couldn't be stored, or null. */
@@ -400,8 +400,8 @@ export const job = named(
     ...shownJobOptions,
     unique_key: z.string().nullable(),
     /**
-     * Set if the job is debounced. Newer jobs can't postpone its start past `latest_at`, which is null if there is no such
-     * deadline.
+     * Set if the job is debounced. `latest_at` is the latest time to which newer jobs can postpone its start, or null if there is
+     * no limit.
      */
     debounce: z.object({ latest_at: instantText.nullable() }).nullable(),
     expires_in_seconds: z.number().nullable(),

@@ -57,8 +57,8 @@ export function getState(
 }
 
 /**
- * Removes the suffix, such as `@1a2b3c4d`, that identifies the failed step in an error fingerprint. `leasehold.error_fingerprint`
- * adds this suffix if the error has a custom code.
+ * Removes the step suffix from an error fingerprint, the string that groups similar errors. If an error with a custom code is
+ * thrown in a step, `leasehold.error_fingerprint` appends a hash of the step's name, as in `card_declined@1a2b3c4d`.
  */
 export function withoutStep(fingerprint: string): string {
   return fingerprint.replace(/@[0-9a-f]{8}$/, '');

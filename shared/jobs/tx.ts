@@ -14,8 +14,8 @@ export interface OwnTransaction extends Transaction {
   /** Makes the transaction wait for `call` before committing, and roll back if it fails, even if the callback doesn't await it. */
   track<Value>(call: Promise<Value>): Promise<Value>;
   /**
-   * Calls `start(changed)` after the commit. If an app registers several changes, they are merged into one call. `app` can be any
-   * object that identifies the app.
+   * Calls `start(changed)` after the commit. If the same app calls this several times, its changes are merged and `start` runs
+   * once. `app` can be any object that identifies the app.
    */
   afterCommit(start: (changed: Changed) => Promise<void>, changed: Changed, app: object): void;
 }
@@ -73,8 +73,8 @@ export function runCallback<Value>(run: () => Promise<Value>): Promise<Value> {
 }
 
 /**
- * Runs a job attempt with `isInCallback` reset to false. If a transaction's callback wakes a worker, the worker inherits its
- * async context, and would otherwise appear to be inside that transaction.
+ * Runs a job attempt with `isInCallback` reset to false. Suppose a transaction's callback wakes a worker. The worker inherits the
+ * callback's async context, so without this reset its jobs would seem to be inside that transaction.
  */
 export function outsideCallback<Value>(run: () => Promise<Value>): Promise<Value> {
   return callbacks.exit(run);

@@ -71,8 +71,7 @@ export function failed(code: string, message: string, failureClass: FailureClass
 
 /**
  * Creates the result for a payload that fails validation. The result is `declined` rather than `failed`, because another build of
- * the app might accept the payload. The database knows which builds are running, and fails the job permanently if there is no
- * other.
+ * the app might accept the payload. If no other build is running, the database fails the job permanently.
  */
 export function invalidPayload(problems: readonly FieldProblem[]): HandlerResult {
   const listed = problems.map(({ path, message }) => ({

@@ -40,9 +40,9 @@ export class HeldLease implements Lease, LeaseArgs {
   }
 
   /**
-   * A record of the writes that the database has acknowledged. We send it with each new write, which the database rejects if a
-   * failover has lost an earlier one. After `giveUp`, the record includes a step that can't exist. That makes every write fail,
-   * even if the lease is still valid.
+   * A record of the writes that the database has acknowledged. We send it with each new write. If a failover has lost one of the
+   * recorded writes, the database rejects the new write.
+   * After `giveUp`, the record names a step that can't exist, so that every write fails even if the lease is still valid.
    */
   get seen(): Seen | undefined {
     return this.#state === 'given_up' ? { ...this.#seen, position: 0, name: '' } : this.#seen;

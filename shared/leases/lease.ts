@@ -247,7 +247,7 @@ async function beat(
 }
 
 /**
- * Sends a hedged request, starting another try each time a quarter of `timeoutMs` passes without a response. A connection can go
+ * Sends a request, and sends it again each time a quarter of `timeoutMs` passes without a response (hedging). A connection can go
  * silent without closing, and the driver wouldn't time out until after the lease expired. Earlier tries aren't cancelled, because
  * the database may just be slow.
  */
@@ -288,8 +288,8 @@ interface ConfirmLeaseInput extends WaitPorts {
  */
 export async function confirmLease(input: ConfirmLeaseInput): Promise<boolean> {
   const { clock, timer, log, local } = input;
-  // Keep trying until the lease must have expired. It had `lengthMs` left when the database responded, so it can't have more than
-  // that left now.
+  // Keep trying until the lease has certainly expired. It had `lengthMs` left when the database responded, so it ends at most
+  // `lengthMs` from now.
   let endsAt = Math.min(clock.now() + local.lengthMs, input.until);
   while (clock.now() < endsAt) {
     const sentAt = clock.now();

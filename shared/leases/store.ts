@@ -206,7 +206,8 @@ export interface StepStore {
     known: number,
   ): Promise<readonly (StepWritten | StillOpen)[]>;
   /**
-   * Acquires or releases limits for 1 to 100 jobs or steps. Only `acquire_limits` returns one row per request, in the same order.
+   * Acquires or releases limits for 1 to 100 jobs or steps. `acquire_limits` returns one row per request, in the same order, but
+   * `release_limits` doesn't.
    */
   callLimits(
     routine: 'acquire_limits' | 'release_limits',
@@ -362,9 +363,8 @@ export type LoadedStep = StepRecord & {
    */
   readonly is_used_up?: boolean | null;
   /**
-   * True if this row is left over from before a rollback, after which the job was retried from an earlier step. The row is only
-   * kept so that the step's `check` callback can run. The handler will redo the earlier steps first, so that work doesn't mean
-   * that the replay has diverged.
+   * True if the job was rolled back and then retried from an earlier step, and this row was only kept so that the step's `check`
+   * can run. The handler will redo the earlier steps before it gets here, so `BranchGuard` doesn't wait for this step.
    */
   readonly is_redone?: boolean | null;
   readonly is_built_on?: boolean | null;

@@ -12,8 +12,8 @@ const MAX_WAIT_MS = 50;
 /** After this long, a batch stops counting towards `maxInFlight`, because its connection may be hung. */
 const STALLED_MS = 1000;
 /**
- * The maximum number of batches in flight. Writes of job output and each kind of read are counted separately. The limit is low,
- * to leave connections free for claims and the app.
+ * The maximum number of batches in flight for job output, and separately for each kind of job read. It is low, to leave
+ * connections free for claims and for the app.
  */
 export const MAX_BULK_IN_FLIGHT = 2;
 /** A step or new job above this size is sent in its own statement, because it would slow down the rest of a batch. */

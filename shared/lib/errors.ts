@@ -173,8 +173,8 @@ export function isRejection(error: unknown): boolean {
 }
 
 /**
- * Throws if there is an unknown option. Without type checking, it would be silently ignored, for example a `tx` passed to a call
- * that doesn't support transactions.
+ * Throws if `options` has an unknown option. In untyped code, the mistake would otherwise go unnoticed. For example, a call that
+ * doesn't support transactions would silently ignore `tx`.
  */
 export function checkKnownOptions(call: string, options: object, known: readonly string[]): void {
   const unknown = Object.keys(options).find((name) => !known.includes(name));

@@ -32,8 +32,8 @@ export const MAX_JSON_DEPTH = 64;
 /** Maximum nesting depth of a payload or result. It is below `MAX_JSON_DEPTH` to leave room for the enclosing message. */
 export const MAX_PAYLOAD_DEPTH = 60;
 /**
- * Maximum keys and values per request body. Both limits are high enough for the largest payload. Keys are limited separately,
- * because parsing one key takes as long as parsing ten numbers.
+ * The maximum number of JSON keys, and of JSON values, in a request body. Both are high enough for the largest payload. Keys have
+ * a lower limit, because parsing one key takes as long as parsing ten numbers.
  */
 export const MAX_JSON_KEYS = 250_000;
 export const MAX_JSON_VALUES = 600_000;
@@ -58,8 +58,8 @@ export const MAX_PAGE_SIZE = 200;
 export const DEFAULT_MAX_CONCURRENCY = 100;
 export const MAX_CONCURRENCY = 10_000;
 /**
- * A producer can start workers directly, without waiting for the dispatcher. These limit how many it starts per commit, and how
- * many such workers can be running per process.
+ * Code that adds jobs can start workers itself (a poke), without waiting for the dispatcher. These are the maximum number of
+ * pokes per commit, and of running workers that one process has started this way.
  */
 export const MAX_POKES_PER_COMMIT = 5;
 export const MAX_POKED_WORKERS = 50;
@@ -104,8 +104,8 @@ export const WAKE_BATCH_MS = 50;
  */
 export const WAKE_TIMEOUT_MS = 10_000;
 /**
- * An alarm that is overdue by more than this is considered lost. An alarm can fire a minute late when the platform moves its
- * Durable Object.
+ * On Cloudflare, the wake-up timer is a Durable Object alarm. We consider the alarm lost once it is this overdue. This is more
+ * than a minute, because an alarm can fire a minute late when Cloudflare moves the object.
  */
 export const WAKE_STUCK_MS = 90_000;
 /** Minimum interval between timer firings. */
@@ -125,7 +125,7 @@ export const MAX_SAFETY_SWEEP_MINUTES = 7 * 24 * 60;
 /** Minimum polling interval while work is due. The interval increases as long as nothing changes. */
 export const MIN_POLL_MS = 100;
 
-/** Maximum length of ordering keys, dedup keys and effect keys. */
+/** Maximum length of a job's keys, such as its ordering key, dedup key or unique key. */
 export const MAX_KEY_CHARS = 200;
 export const MAX_TAGS = 20;
 export const MAX_TAG_CHARS = 100;
@@ -144,7 +144,7 @@ export const MAX_WEIGHT = 100;
 export const MIN_SECONDS_PER_JOB = 0.001;
 export const MAX_SECONDS_PER_JOB = 60 * 60;
 export const MAX_ERROR_CODE_CHARS = 100;
-/** An error fingerprint consists of an error code, plus 9 characters that identify the step. */
+/** A fingerprint groups similar errors. The longest kind is an error code plus 9 characters that identify the step. */
 export const MAX_FINGERPRINT_CHARS = 109;
 /** Maximum length of a worker's explanation of why a result wasn't stored. */
 export const MAX_RESULT_PROBLEM_CHARS = 200;
@@ -168,7 +168,10 @@ export const MAX_RETRIES_PER_SECOND = 1000;
 /** Limits that a worker checks before it starts a step. They are duplicated in `leasehold.step_limit`. */
 export const MAX_STEPS = 1000;
 export const MAX_STEP_NAME_CHARS = 500;
-/** Defaults for `suspendGrace`. The shorter one is used on hosts that bill for the time an invocation spends waiting. */
+/**
+ * Defaults for `suspendGrace`: how long an invocation stays alive after its job is suspended. The shorter one is for hosts that
+ * bill for this time.
+ */
 export const SUSPEND_GRACE_MS = 3000;
 export const BILLED_SUSPEND_GRACE_MS = 1000;
 /** Maximum JSON size of a step result that a person enters manually. */
@@ -241,15 +244,18 @@ export const STREAM_LINGER_MS = 15 * 1000;
 /** Viewers reconnect after a random delay in this range, to avoid a thundering herd. */
 export const MIN_RECONNECT_MS = 500;
 export const MAX_RECONNECT_MS = 3000;
-/** Maximum events per live feed read. Events with a cursor and events still waiting for one are counted separately. */
+/**
+ * Maximum events per live feed read. It applies separately to events that have a cursor and events that don't have one yet (see
+ * `shared/history/log.ts`).
+ */
 export const MAX_FEED_EVENTS = 200;
 /** How often the live feed polls while it has viewers, on platforms without change notifications. */
 export const FEED_PACE_MS = 2000;
 /** How many recent events the live feed caches for reconnecting viewers. */
 export const MAX_RECENT_EVENTS = 2000;
 /**
- * Metrics are cached until something changes, but at least for `METRICS_CACHE_MS`. A cache that isn't notified of every change
- * also expires after `MAX_METRICS_CACHE_MS`.
+ * Metrics are cached for at least `METRICS_CACHE_MS`, and after that until something changes. Some caches aren't notified of
+ * every change, so those also expire after `MAX_METRICS_CACHE_MS`.
  */
 export const METRICS_CACHE_MS = 10_000;
 export const MAX_METRICS_CACHE_MS = 60 * 60 * 1000;

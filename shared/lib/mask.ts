@@ -1,6 +1,6 @@
 /**
- * Masks the secret part of signal URLs and watch tokens in outgoing data. Jobs can put these tokens in payloads, results, logs
- * and errors, and read access to that data must not let anyone use the tokens (docs/internals/security.md).
+ * Masks the secret part of signal URLs and watch tokens in outgoing data. A job can put these tokens in its payload, result, logs
+ * or errors. Someone who may only read that data must not be able to use the tokens (docs/internals/security.md).
  *
  * A token starts with a prefix followed by its signature: `lh_signal_<40 hex digits>.<claims>`. This lets us find the secret even
  * in truncated text. Masking preserves the first 8 digits and the length. `leasehold.matching_messages` also depends on this
@@ -10,8 +10,8 @@ export const SIGNATURE_DIGITS = 40;
 const SECRET = /(lh_(?:signal|watch)_[\da-f]{8})([\da-f]{1,32})/gi;
 const MASKED = /lh_(?:signal|watch)_[\da-f]{8}\*{32}/;
 /**
- * How much earlier text we need to recognize a token that spans stream chunks: the longest token prefix plus a signature.
- * `leasehold.watch_job` uses the same length.
+ * A token can be split across stream chunks, so we remember this many characters of earlier text. That is enough for the longest
+ * prefix plus a signature. `leasehold.watch_job` uses the same length.
  */
 const LOOK_BACK_CHARS = 50;
 

@@ -64,8 +64,8 @@ export type Scope = (typeof SCOPES)[number];
 export type RouteScope = Scope | 'wake';
 
 /**
- * Whether a token with these scopes has to say which queues it may use, either as a list or as "all". If "all" were the default,
- * the token would silently gain access to every job type that is added later.
+ * Whether a token with these scopes must say which queues it may use. It can list them, or explicitly allow all queues. We don't
+ * default to all queues, because the token would then silently gain access to every job type that is added later.
  */
 export function needsQueues(scopes: readonly string[]): boolean {
   return scopes.includes('enqueue') || scopes.includes('work');

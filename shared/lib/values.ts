@@ -9,7 +9,7 @@
  *     annotations  { "at": "Date", "ids": ["Set", { "0": "BigInt" }] }
  *
  * `jsonb` can't store U+0000 or lone surrogates. If any string or key contains one, the whole value is annotated as `Escaped`.
- * Each of those characters, and U+FFFD itself, is then stored as U+FFFD followed by the character's four hex digits.
+ * Each such character is then stored as U+FFFD followed by its four hex digits. A real U+FFFD is escaped in the same way.
  *
  * Plain JSON has no annotations. Payloads, results, steps and signals all go through `encode` and `decode`.
  */
@@ -70,8 +70,8 @@ type Opaque =
 /**
  * Causes a compile error if `Value` contains something that can't be stored, looking up to four levels deep. Otherwise it
  * resolves to `unknown`.
- * The `any` is needed when `Value` is a type parameter. The compiler can't pick a branch then, so it would normally reject the
- * value. But it ignores a branch of type `any`, which leaves only 'yes'.
+ * The `any` is for generic code, where `Value` is a type parameter. There the compiler can't tell which branch applies, so it
+ * considers both, and would reject the value. But it ignores a branch of type `any`, which leaves only 'yes'.
  */
 export type IfStorable<Value> = ({ yes: unknown } & Record<
   string,
@@ -165,7 +165,7 @@ export function fitsJsonb(text: string): boolean {
 }
 
 function escape(text: string): string {
-  // Match escaped backslashes too, so that a "u" that follows one isn't mistaken for a Unicode escape.
+  // Also match `\\` and leave it unchanged. Otherwise we would mistake the end of `\\u0000` for a Unicode escape.
   return text.replaceAll(/\\\\|\\u(?=0000|d)|\ufffd/g, (found) =>
     found === '\\u' ? '\ufffd' : found === '\ufffd' ? '\ufffdfffd' : found,
   );

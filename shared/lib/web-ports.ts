@@ -16,8 +16,8 @@ export const webIds: Ids = /* @__PURE__ */ createIds(webClock);
 /** Each id has a 12-bit counter that orders it within its millisecond. */
 const IDS_PER_MS = 0x1000;
 /**
- * How far id timestamps may run ahead of the clock. If the clock jumps back by more than this, the ids jump back too, because the
- * database rejects ids that are far in the future.
+ * If the clock is set back, we keep using the last id's timestamp, so that ids stay in order. But if it is set back by more than
+ * this, we start over from the clock, because the database rejects ids that are far in the future.
  */
 const MAX_ID_LEAD_MS = 10_000;
 
@@ -102,7 +102,8 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
  */
 export function createAsyncScope<Entry extends object>() {
   const storage = createAsyncStorage<Entry | undefined>();
-  // Use a WeakSet to avoid a leak. If a job is suspended in the middle of `run`, that call never finishes or removes its entry.
+  // If a job is suspended in the middle of `run`, that call never finishes, so its entry is never removed. A WeakSet lets the
+  // entry be garbage collected anyway.
   const running = new WeakSet<Entry>();
   let count = 0;
   return {

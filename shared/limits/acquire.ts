@@ -99,9 +99,9 @@ export async function acquire(
       cost: ('value' in end ? getActual(input, uses[index], end.value) : undefined) ?? cost,
       ...(index === 0 && { pause_ms }),
     }));
-    // A job can skip the release query if it has no concurrency slot to free, no pause to set and no cost to correct. That leaves
-    // a row in `permits`, which is deleted with the job. A step never skips the query, because those rows would pile up in a long
-    // loop.
+    // Skip the release query if these are the job's own limits and there is nothing to do: no concurrency slot to free, no pause
+    // to set and no cost to correct. Skipping leaves a row in `permits` until the job is deleted. Steps never skip the query,
+    // because a long loop would pile up such rows.
     const hasChanged = ended.some(({ cost }, index) => cost !== limits[index]?.cost);
     if (!(step !== '' || row.has_permit || pause_ms || hasChanged)) return;
     await sendUntilKnown(input, getUntil, () =>

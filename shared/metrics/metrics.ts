@@ -23,7 +23,8 @@ interface MetricsPorts {
 }
 
 /**
- * Creates a metrics cache backed by a shared store. The cache has no maximum age, so its owner must be notified of every change.
+ * Creates a metrics cache backed by a shared store. The cache has no maximum age, so you must call its `changed` method after
+ * every change.
  */
 export function createStoredMetrics(ports: MetricsPorts, store: MetricsStore): MetricsCache {
   return new MetricsCache({ store, clock: ports.clock, read: () => readMetrics(ports) });
@@ -141,7 +142,7 @@ export function createMemoryStore(): MetricsStore {
 export interface Metrics extends Problems {
   /** How long the database took to read the metrics. */
   readonly read_ms: number;
-  /** The cap on job counts. A count of this value plus one means that the cap was exceeded. */
+  /** Jobs are only counted up to this number. If there are more, the count is this number plus one. */
   readonly counted_up_to: number;
   readonly queues: readonly QueueMetrics[];
   /** The number of queues omitted from `queues`. */

@@ -6,8 +6,8 @@ import { toComparable } from '../lib/values.ts';
 
 /**
  * Removes the fields that the schema doesn't know from `sent`, so that the outbox never signs and delivers unvalidated data.
- * The schema's output has no unknown fields either, but we can't send that. It is already transformed, and a receiver with the
- * same schema would transform it again.
+ * We can't just send the schema's output, although it has no unknown fields. The output has already been transformed, and a
+ * receiver with the same schema would transform it a second time.
  *
  * @param sent the validated payload as JSON, with or without its defaults
  */

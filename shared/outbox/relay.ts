@@ -32,9 +32,7 @@ import { SteadyClock } from '../lib/steady-clock.ts';
 import type { PublishedEvent } from './events.ts';
 import type { Publisher, PublishOutcome } from './publish.ts';
 
-/**
- * How long a batch keeps sending events before their outcomes are recorded. After a crash, only unrecorded events are sent again.
- */
+/** After this long, a batch starts no more sends and records its outcomes. This limits how much is resent after a crash. */
 const RELAY_BATCH_MS = 5000;
 /**
  * How many events a relay publishes concurrently, each from a different aggregate. This stays below Cloudflare Workers' limit of

@@ -9,9 +9,9 @@
  * field, and the browser reconnects with its last event id. This means that watching a waiting job doesn't tie up a function, and
  * the database can soon go to sleep.
  *
- * The cursor comes from end users, who could defeat the sharing by sending arbitrary cursors. A normal reader is at the start of
- * the output, at a page boundary reached from the start, or at the end. We call a read at any other position a "seek", and
- * rate-limit seeks per job.
+ * End users send the cursor, so an attacker could make up a different one for each request, and no query would be shared. Normal
+ * readers only use three kinds of position: the start of the output, the page boundaries that follow from the start, and the end.
+ * We call a read at any other position a "seek", and rate-limit seeks per job.
  */
 import { readTogether } from '../jobs/read-together.ts';
 import type { ReadPorts } from '../jobs/read-together.ts';
@@ -53,8 +53,8 @@ const SEEK_EVERY_MS = 2000;
  */
 const OPEN_SEEKS = { max: 4, ms: MAX_RESPONSE_MS };
 /**
- * How many recent end positions we remember for each job's output. Reads from these positions aren't rate-limited. We keep
- * several, because the output keeps growing and a reader may be slightly behind.
+ * Reads from the end of a job's output aren't rate-limited. The end keeps moving, and a reader may be slightly behind, so we
+ * remember this many recent end positions per job.
  */
 const KNOWN_ENDS = 4;
 /** Pages above this size are cached for the full `MAX_SHARED_MS`, even if the next poll is due sooner. */
@@ -71,8 +71,8 @@ export interface WatchRequest {
   readonly endsAt: number;
   /**
    * The maximum number of database reads per response, for hosts that limit subrequests.
-   * It is 1 on hosts that buffer responses, because there the client sees nothing until the response ends. We send that first
-   * read even if it found no output, because the job's state may have changed since the client last saw it.
+   * On hosts that buffer responses, this is 1, because the client sees nothing until the response ends. The first read is always
+   * sent, even if it found no output, because the job's state may have changed since the client last saw it.
    */
   readonly maxReads?: number | undefined;
 }
@@ -91,7 +91,7 @@ export interface WatchUpdate {
   readonly result_types: unknown;
 }
 
-/** A page of a job's output, from `leasehold.watch_job`. It omits the `before` field, which is only needed to mask secrets. */
+/** A page of a job's output, as `readPage` returns it. `leasehold.watch_job` describes the fields. */
 type WatchPage = WatchUpdate & {
   readonly resets: number;
   readonly position: number;
@@ -200,8 +200,8 @@ async function* follow(
 }
 
 /**
- * @param plannedAt the time that this poll was scheduled for. If the timer fires slightly early, we check the cache's expiry
- * against this time. Otherwise the poll would get the previous poll's cached page
+ * @param plannedAt the time that this poll was scheduled for. A cached page expires at about that time, so if the timer fires
+ * slightly early, the poll would get the previous page again. To avoid that, we treat `plannedAt` as already reached
  */
 async function readShared(
   ports: ReaderPorts,
@@ -254,7 +254,7 @@ function getBudget(budgets: Shared['budgets'], jobId: string, now: number): Budg
 }
 
 /**
- * Takes the cursor that a read returned, and exempts it from rate limiting if normal readers will use it too. That applies to:
+ * Exempts the cursor that a read returned from rate limiting, if normal readers will use that cursor too. That applies to:
  * - a cursor at the end of the output
  * - a cursor that was reached by paging from the start
  */

@@ -5,8 +5,8 @@
  *                               this file   under the lease    reader.ts      shared/api/        shared/client/
  *
  * Three rules ensure that a reader ends up with exactly the right text:
- * 1. Output is stored before the result of its step or job, because we call `flush` before saving a result. If the result can't
- *    wait for the flush, the output is marked as truncated.
+ * 1. Output is stored before the result of its step or job, because we call `flush` before saving a result. If we have to save
+ *    the result before the flush is done, the output is marked as truncated.
  * 2. When an attempt ends, the database deletes any output that the next attempt will write again, and readers start over.
  * 3. A replay reruns the code between finished steps. That code's output is already stored, so `steps/replay.ts` discards it.
  *
@@ -54,8 +54,8 @@ export interface Stream {
 export type JobLog = Readonly<Record<keyof Logger, (message: unknown, details?: unknown) => void>>;
 
 /**
- * How long each kind of chunk is buffered. For streams, the time is measured from the last send, so that the first words go out
- * immediately.
+ * How long each kind of chunk is buffered before it is sent. For streams, we count from the previous send rather than from the
+ * write, so the first words go out immediately.
  */
 const PAUSE_MS = { stream: 120, progress: 500, log: 1000 };
 const LIMITS = { stream: MAX_STREAM_BYTES, progress: Infinity, log: MAX_LOG_BYTES };
@@ -174,8 +174,9 @@ export class OutputWriter {
   }
 
   /**
-   * Lets the database detect lost output. The attempt's next write will include these chunks' sequence numbers. If the chunks
-   * themselves haven't arrived by then, the database marks the output as truncated.
+   * Tells the database to expect these chunks, so that it can detect lost output. We note their sequence numbers on the lease,
+   * and the attempt's next write carries them along. If the chunks haven't arrived by then, the database marks the output as
+   * truncated.
    */
   expect(chunks = this.#buffer): void {
     for (const chunk of chunks) {
@@ -238,8 +239,8 @@ export class OutputWriter {
         const age_ms = kind === 'log' ? Math.max(0, Math.round(clock.now() - at)) : undefined;
         chunks.push({ seq, kind, step, after_call, is_alone, name, value, age_ms });
       }
-      // Read the retry deadline only once, so that lease renewals can't extend it. The attempt can't report its outcome until
-      // these retries end.
+      // Read the retry deadline only once. Otherwise each lease renewal would extend it, and the attempt can't report its outcome
+      // until these retries end.
       const until = getUntil();
       const send = () => append(chunks);
       try {

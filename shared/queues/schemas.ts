@@ -89,8 +89,8 @@ const queueFields = {
   /** The rate limit's interval, from 100 ms to 1 day. Default: 1 minute. */
   rate_limit_per_ms: count,
   /**
-   * With `ordered` (the default), a job blocks later jobs with the same ordering key until it ends. With `fair`, it only blocks
-   * them while it is due or running.
+   * With `ordered` (the default), a job blocks later jobs with the same ordering key until it ends. With `fair`, a job only
+   * blocks later jobs while it is due or running itself.
    */
   key_mode: openEnum(['ordered', 'fair']),
   /** How many jobs per ordering key may be in progress, from 1 to 100. The default of 1 keeps them in strict order. */

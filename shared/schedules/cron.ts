@@ -137,8 +137,8 @@ function readField(text: string, { min, max, names = '', simplify }: Field): num
     if (match === null) return undefined;
     const [, only, from = only, to = only, step = '1'] = match;
     const [first, last] = from && to ? [toNumber(from), toNumber(to)] : [min, max];
-    // A step such as `/2` can't exceed the field's number of values. For months and weekdays, get that number by counting the
-    // names. The range 0-7 would give eight weekdays, because Sunday is both 0 and 7.
+    // A step such as `/2` can't be larger than the number of values in the field. For months and weekdays, we count the names.
+    // Counting from 0 to 7 would give eight weekdays, because Sunday is both 0 and 7.
     const count = names ? names.split(' ').length : max - min + 1;
     if (first < min || first > last || Number(step) < 1 || Number(step) > count) return undefined;
     for (let value = first; value <= last; value += Number(step)) {

@@ -188,8 +188,8 @@ async function fireOne(
 /**
  * Computes the defaults and keys for the jobs that a schedule is about to add. They are computed once per job, so that each job
  * gets fresh values.
- * If the payload no longer matches the schema, the job is still added, because another deployed version may accept it. Otherwise
- * the job fails, which makes the problem visible.
+ * If the payload no longer matches the schema, we still add the job, because another deployed version may accept the payload. If
+ * none does, the job fails, which makes the problem visible.
  */
 async function defaultsPerJob(
   sql: Sql,
@@ -205,8 +205,8 @@ async function defaultsPerJob(
   return (await Promise.allSettled(checks)).map((check) => {
     if (check.status === 'rejected') return {};
     const { defaults, payload_types } = check.value;
-    // Drop the definition's unique key. All of a schedule's jobs have the same payload, and therefore the same key, so only the
-    // first job would be added.
+    // Drop the definition's unique key. All of a schedule's jobs have the same payload, so they would all get the same key, and
+    // only the first job would ever be added.
     const { unique_key: _uniqueKey, ...options } = check.value.options;
     // Include the new `payload_types`, because a default value may be a `Date`.
     return { defaults, options: { ...options, payload_types }, updated_at: stored.updated_at };

@@ -207,8 +207,9 @@ function newestOutside(
 }
 
 /**
- * A scheduled job's id is a UUIDv7 built from its scheduled time. If that time is more than this far in the past, we use the
- * current time instead. The database rejects ids that are more than a day old, and we leave an hour for clock skew.
+ * A scheduled job's id is a UUIDv7 with the scheduled time as its timestamp. If that time is further in the past than this, we
+ * use the current time instead, because the database rejects ids that are more than a day old. The last hour is a margin for
+ * clock skew.
  */
 const OWN_TIME_MS = 23 * 60 * 60 * 1000;
 
@@ -217,7 +218,8 @@ const OWN_TIME_MS = 23 * 60 * 60 * 1000;
  * job.
  *
  * The id is a UUIDv7 whose timestamp is the slot's time. Slots older than about a day use the current time instead, because the
- * database rejects older ids. In that case, only the slot's record in the database prevents a duplicate job.
+ * database rejects older ids. Two ticks can then compute different ids, so we rely on the database's record of the slot to
+ * prevent a duplicate job.
  *
  * @param input.slot,input.now milliseconds since the epoch. `now` comes from the database's clock
  * @param input.round starts at 0. Increment it if the id is already taken by another job

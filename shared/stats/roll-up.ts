@@ -1,6 +1,6 @@
 /**
- * Aggregates new events into the `stats` table. This is separate from `stats.ts` to keep cold starts fast, because the
- * maintenance code always loads it.
+ * Aggregates new events into the `stats` table. The maintenance code always loads this file, so we keep it apart from `stats.ts`
+ * to keep cold starts fast.
  */
 import { callValue } from '../database/call-sql.ts';
 import type { Sql } from '../lib/ports.ts';

@@ -26,7 +26,7 @@ type Scale = Readonly<Record<'stepSeconds' | 'steps', number>>;
 
 /**
  * Smaller time buckets for an app's first few minutes. `leasehold.read_stats` computes them from the newest 10,000 events. Each
- * job has at least three events, so that covers at most 3,333 jobs.
+ * job has at least three events, so these buckets can cover at most 3,333 jobs.
  */
 const FINE_SCALES = [3, 5, 15].map((stepSeconds) => ({ stepSeconds, steps: 60 }));
 const MAX_FINE_OUTCOMES = 3333;
@@ -49,8 +49,8 @@ const NOTHING = { done: 0, retried: 0, dead: 0, expired: 0, caught: 0, waits: '0
 type Sums = typeof NOTHING;
 
 // `done_before` is the previous period's total, for comparison. The current period's last time bucket is still in progress, so we
-// prorate the previous period to match. For example, if that bucket is a third over, we count a third of the previous period's
-// last bucket (step -1).
+// count only part of the previous period's last bucket (step -1). If we are a third of the way through the current bucket, we
+// count a third.
 const READ_STATS = `${WITH_PERIOD},
   found as (
     select s.step, s.name, s.done, s.retried, s.dead, s.expired, s.caught, s.waits, s.runs, s.retried + s.dead + s.expired + s.caught as failed

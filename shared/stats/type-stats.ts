@@ -149,8 +149,8 @@ function compareSuccess(before: Side, after: Side): Change | undefined {
 /**
  * Detects a job type whose jobs keep arriving but don't finish. The success rate misses this, because jobs that are hanging,
  * retrying or waiting for a worker have no outcome yet.
- * Some healthy types finish in bursts, for example once an hour. To avoid flagging them, we use `before` to predict how many time
- * buckets in `after` should contain a success, and require at least three.
+ * Some healthy types only finish in bursts, for example once an hour. So we use `before` to predict how many of the time buckets
+ * in `after` should have had a success, and only report the type if that is at least three.
  */
 function compareFinishing(before: Side, after: Side): Change | undefined {
   const share = Math.min(after.steps_with_arrivals / before.steps_with_arrivals, 1);
@@ -161,10 +161,10 @@ function compareFinishing(before: Side, after: Side): Change | undefined {
 }
 
 /**
- * Detects a large change in the median run time. With a mix of short and long jobs, the median can jump by chance, so the change
- * must also show in three quarters of the jobs:
- * - For a slowdown, they must take at least twice the old median.
- * - For a speedup, they must take at most half the old median.
+ * Detects a large change in the median run time. With a mix of short and long jobs, the median can jump by chance. So we also
+ * require that three quarters of the jobs take:
+ * - at least twice the old median, for a slowdown
+ * - at most half the old median, for a speedup
  */
 function compareRunTime(before: Side, after: Side): Change | undefined {
   const old = percentileMs(before.runs, 50);
@@ -185,8 +185,8 @@ function compareArrivals(before: Side, after: Side, stepMs: number): Change | un
   if (before.steps_with_arrivals * Math.min(share, 1) < 4) return undefined;
   if (after.added === 0) return 'stopped';
   const expected = before.added * share;
-  // Ignore small differences. Also require arrivals in at least half of the earlier buckets, because otherwise one large batch
-  // could distort the rate.
+  // Ignore differences of fewer than 20 jobs. Also skip the type unless jobs arrived in at least half of the time buckets in
+  // `before`, because one large batch could have distorted the old rate.
   if (Math.abs(after.added - expected) < 20 || before.steps_with_arrivals * stepMs < before.ms / 2)
     return undefined;
   if (after.added >= FACTOR * expected) return 'more';

@@ -2,11 +2,12 @@
  * Detects a replay that takes a different branch than the earlier attempt did. Suppose that code outside a step throws, and the
  * `catch` block refunds an order. That error isn't checkpointed, so the replay might not throw, and would ship the refunded
  * order.
- * The guard is used after an error outside a step, and after a manual retry. It blocks new work, and keeps the job from ending,
- * until the handler has reached its checkpointed steps. The handler may skip a step if it reaches a later one, as when it loops
- * over a list that has become shorter.
+ * The guard is used after an error outside a step, and after a manual retry. Until the replay has reached the steps that earlier
+ * attempts checkpointed, no new work starts and the job can't end. Reaching a later step also counts for the steps before it, so
+ * a handler may loop over a list that has become shorter.
  *
- * All other attempts run without a guard, because if they diverge, it is usually because a deploy added or renamed a step.
+ * All other attempts run without a guard. When they take a different path, the cause is usually a deploy that added or renamed a
+ * step.
  */
 import type { LoadedStep } from '../leases/store.ts';
 
@@ -16,7 +17,7 @@ export class BranchGuard {
    * stored.
    */
   readonly #ahead = new Map<string, number>();
-  /** New work is blocked until the replay has passed every stored step in `#ahead`. These callbacks then unblock it. */
+  /** Callbacks that unblock new work. They are called once the replay has passed every step in `#ahead`. */
   readonly #held: (() => void)[] = [];
 
   constructor(steps: Iterable<LoadedStep>) {

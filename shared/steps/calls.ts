@@ -9,10 +9,10 @@ export type StepKey = Pick<LoadedStep, 'name' | 'kind'>;
 export interface Task {
   readonly wait?: Wait | undefined;
   /**
-   * Runs the step, after `wait` is over if there is one. It does one of the following:
+   * Runs the step. If `wait` is set, this is only called once that wait is over. It does one of the following:
    * - checkpoints the step's result
    * - returns a `PendingRetry` if the step must run again later
-   * - returns `throttled` if a limit is holding the step back. It is called again when the step is first in line
+   * - returns `throttled` if a limit is holding the step back. `work` is called again when the step is first in line
    * Errors thrown here never reach the handler.
    */
   readonly work?: (running: Running) => Promise<PendingRetry | 'throttled' | void>;
@@ -60,7 +60,7 @@ export interface PendingRetry {
 export interface Running {
   /** The call's state. Its `work` function must not store anything once this is no longer `running`. */
   readonly state: CallState;
-  /** The sequence number of the last step result that the handler received before making this call. */
+  /** The `position` (number in commit order) of the last step result that the handler received before making this call. */
   readonly calledAtPosition: number;
   /** Called when the task's `work` function should stop. `work` sets this callback itself. */
   onAbort?: (reason?: unknown) => void;
@@ -90,8 +90,8 @@ export interface StepCall extends Running, StepKey {
   readonly reject: (error: unknown) => void;
   begin?: () => void;
   /**
-   * The error that is blocking this call. If `dueAt` is set, the step has already scheduled its own retry for that time.
-   * Otherwise the error counts as a failed attempt of the job.
+   * Why this call is in the `blocked` state. If `dueAt` is set, the step has already scheduled its own retry for that time.
+   * Without `dueAt`, the error counts as a failed attempt of the job.
    */
   reason?: { readonly thrown: unknown; readonly dueAt?: number };
 }

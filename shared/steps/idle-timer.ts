@@ -1,7 +1,8 @@
 /**
- * Decides how long the scheduler waits for an inactive handler. Such a handler may be blocked on its steps and waits. But it may
- * also be awaiting its own I/O, such as a `fetch`, because it isn't sandboxed like a Temporal workflow. We can't tell these cases
- * apart. So where it matters, the scheduler gives the handler some time to continue before moving on (see also `late-code.ts`).
+ * Decides how long the scheduler waits for a handler that shows no activity. The handler may be blocked on its steps and waits,
+ * or it may be awaiting its own I/O, such as a `fetch`. We can't tell which, because handlers aren't sandboxed like Temporal
+ * workflows. So where it matters, the scheduler gives the handler some time to continue before moving on (see also
+ * `late-code.ts`).
  */
 import { pause, waitAtMost } from '../lib/async.ts';
 import { misuse } from './errors.ts';
@@ -11,8 +12,8 @@ import type { LateCodeInput } from './late-code.ts';
 
 export class IdleTimer {
   /**
-   * True while we still expect the replaying handler to call the steps that earlier attempts saved. If it takes too long to reach
-   * one, we assume that a deploy removed that step. This then stays false for the rest of the attempt.
+   * True while we still expect the replaying handler to call the steps that earlier attempts saved. If the handler takes too long
+   * to reach such a step, we assume that a deploy removed it. The flag then stays false for the rest of the attempt.
    */
   expectsReplay = true;
   /** How much of the idle timeout has elapsed. Any activity resets this to zero. */
@@ -85,7 +86,7 @@ export class IdleTimer {
   /**
    * Returns how long the handler must be inactive before we treat it as idle.
    * - Normally, this is `atLeastMs`.
-   * - If an earlier attempt gave up too soon (`handler_late`), we use the longer timeout that it stored.
+   * - If an earlier attempt ended while the handler was still busy (`handler_late`), we use the longer timeout that it stored.
    * - It is never more than half of the attempt's remaining time, so that waiting can't make the job time out.
    */
   getTimeoutMs(atLeastMs: number): number {

@@ -2,8 +2,8 @@
  * Recovers from an attempt that ended too early. In `Promise.all([ctx.sleep(…), query().then(…)])`, the scheduler only sees the
  * sleep, so it suspends the job while the query is still pending. We call the code that runs after the query "late code".
  *
- * To detect late code, the invocation stays alive for `suspendGrace` after the job is suspended, is paused or starts a step's
- * backoff. It doesn't use a concurrency slot during that time. A long-lived process keeps watching even after that.
+ * We watch for late code whenever the job is suspended, pauses, or waits to retry a step. A serverless invocation stays alive for
+ * `suspendGrace` to do so, without using a concurrency slot. A long-lived process keeps watching even after that.
  * If the handler continues, we make the job due again, and the next attempt is more patient. For example, if the query took 2
  * seconds, that attempt waits more than 4 seconds before it suspends the job.
  */
@@ -45,8 +45,8 @@ export class LateCode {
     this.#input = input;
     this.#journal = journal;
     const since = input.clock.now() - silentMs;
-    // Record how long the handler was inactive at the moment it continues. Measuring later, in `#resume`, would add the time it
-    // takes to report the attempt. That inflated delay could make us give up on resuming the job.
+    // Measure the handler's inactive time at the moment it continues. `#resume` runs later, so measuring there would add the time
+    // it takes to report the attempt. The inflated number could make us give up on resuming the job.
     this.#activity = new Promise((resolve) => {
       this.note = (activity) => resolve({ ...activity, after_ms: input.clock.now() - since });
     });
@@ -75,16 +75,16 @@ export class LateCode {
     const { log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
     const { idleMs, hasProgress } = this.#journal;
     const fields = { ...activity, advice: ADVICE };
-    // Shortly after suspending a job, we abort its handler's signal with the reason `interrupted`. That abort can itself make the
-    // handler continue. If we resumed the job then, every attempt would repeat the cycle, forever. An abort for another reason,
-    // such as a timeout, may be a coincidence, so it doesn't prevent a resume.
+    // Don't resume the job if our own abort may have made the handler continue. We abort its signal with the reason `interrupted`
+    // shortly after every suspension, so the job would be suspended and resumed forever. An abort for another reason, such as a
+    // timeout, may be a coincidence, so it doesn't prevent a resume.
     const mayBeDueToAbort =
       hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
-    // Decide whether resuming the job again is pointless. `idleMs` is how long we let a handler be inactive before we suspend its
-    // job. It grows with each resume, but the actual wait is capped at half the attempt's time limit. So we give up if `idleMs`
-    // has passed that cap and the job still isn't making progress.
-    // With a short time limit, one slow query could be enough to pass the cap. So if the handler was inactive for less than
-    // `MIN_IDLE_MS`, we allow about `BRIEF_TRIES` resumes anyway. Each of them adds `MIN_IDLE_MS` to `idleMs`.
+    // Give up if a longer wait can no longer help. Each resume raises `idleMs`, the time that we wait before suspending the job.
+    // But an attempt never waits more than half of its time limit. So once `idleMs` is above that half and the job still makes no
+    // progress, another resume is pointless.
+    // With a short time limit, one slow query could push `idleMs` that high. So if the handler was inactive for less than
+    // `MIN_IDLE_MS`, we allow about `BRIEF_TRIES` resumes anyway. Each resume adds `MIN_IDLE_MS` to `idleMs`.
     const leastMs = fields.after_ms < MIN_IDLE_MS ? BRIEF_TRIES * MIN_IDLE_MS : 0;
     const fitsNoAttempt = !hasProgress && idleMs > Math.max((deadlineAt - startedAt) / 2, leastMs);
     if (mayBeDueToAbort || fitsNoAttempt) {

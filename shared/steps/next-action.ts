@@ -7,7 +7,7 @@
 export type CallState =
   /** The call's result is checkpointed, but hasn't been delivered to the handler yet. */
   | 'recorded'
-  /** The call is an open wait, a step waiting for a limit, or a step backing off after failing in an earlier attempt. */
+  /** The call is one of: an unfinished wait, a step waiting for a limit, or a step waiting out its retry delay. */
   | 'waiting'
   /** The call's work is ready to start. */
   | 'ready'
@@ -44,8 +44,8 @@ export interface Situation {
   /** True if the handler caught a step's error and continued, and we haven't recorded that in the database yet (see `trail.ts`). */
   readonly hasHandledErrors: boolean;
   /**
-   * True if the replay may have taken a different branch than the earlier attempt. The handler requested new work before it
-   * reached its checkpointed steps, so `branch-guard.ts` is holding that work back.
+   * True if the replay may have taken a different branch than the earlier attempt. The handler asked for new work before reaching
+   * all of its checkpointed steps, so `branch-guard.ts` is holding that work back.
    */
   readonly mayHaveDiverged: boolean;
   /**
@@ -147,7 +147,8 @@ export function nextAction(situation: Situation): Action {
   const awaitOrEnd = handler === 'maybe_idle' ? 'await_idle' : 'end';
   if (phase === 'pausing') return ready > 0 ? 'begin' : isBusy ? 'await_change' : awaitOrEnd;
 
-  // Try `suspend` before `poll`. Suspending also polls, so a job with a single wait only needs one statement.
+  // Try `suspend` before `poll`. The statement that suspends a job also checks its waits, so a job with a single wait needs no
+  // separate poll.
   if (!isBusy && handler === 'idle' && blocked === 0) return 'suspend';
   // Store waits before starting any steps, because a step may trigger the signal that a concurrent wait is expecting.
   if (waiting > 0 && (poll === 'due' || (poll === 'repoll' && !isBusy))) return 'poll';

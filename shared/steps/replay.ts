@@ -4,9 +4,9 @@
  * 1. Output is dropped until the handler has called all checkpointed steps and waits, because up to that point it is repeating an
  *    earlier attempt.
  * 2. Code that runs in parallel with a step or wait can write output after the last checkpointed call, so rule 1 misses it. We
- *    store this "concurrent output" with `after_call`, the name of the preceding call in the same scope. A replay loads these
- *    chunks, and drops the first repeat of each. The same is done for ordinary log lines if the job was paused or released before
- *    its next step was checkpointed.
+ *    tag this "concurrent output" with `after_call`, the name of the last step or wait that the handler or loop iteration called.
+ *    A replay loads the tagged chunks, and drops each one the first time that the handler writes it again. Ordinary log lines are
+ *    handled the same way if the job was paused or released before its next step was checkpointed.
  *
  * `leasehold.drop_unfinished_streams` deletes any stored chunks that neither rule covers.
  *
@@ -34,9 +34,8 @@ export class Replay {
    */
   #held: Output[] = [];
   /**
-   * The name of the last step or wait called in each scope, such as a loop iteration. The key is the prefix that the scope's step
-   * names share. Stored output is tagged with this name, so that a replay can tell which output belongs to finished iterations
-   * and leave it out.
+   * Maps each scope (the handler or a loop iteration) to the last step or wait that it called. The key is the scope's step name
+   * prefix. Stored output is tagged with the call's name, so that a replay can leave out the output of finished iterations.
    */
   readonly #lastCalls = new Map<string, string>();
   #isOver = false;
@@ -105,9 +104,9 @@ export class Replay {
     const { kind, name, value } = output;
     if (this.#concurrent.length === 0 || value === undefined) return output;
     const isText = kind === 'stream' && typeof value === 'string';
-    // Output normally counts as a repeat only if it follows the same step or wait as the stored chunk did. But parallel branches
-    // may replay in a different order, so the last call can differ. We therefore ignore `after_call` at the very end of the
-    // replay, when the handler has reached every checkpoint but has no new result yet.
+    // Normally, output only counts as a repeat if it follows the same step or wait as the stored chunk (`after_call`). We drop
+    // that condition at the very end of the replay, when the handler has reached every checkpoint but has no new result yet.
+    // Parallel branches may have replayed in a different order, so by then the last call can differ.
     const fitsAnyCall = !this.isBehind && !this.#isOver;
     let text = kind === 'log' ? safeText(value, MAX_MESSAGE_CHARS) : toText(value);
     do {

@@ -116,8 +116,8 @@ export class StepFunction {
   }
 
   /**
-   * Aborts the step function's signal. If the reason is a time limit, we also give up on the function after `overtimeMs`. That
-   * happens even if the signal was already aborted, although the signal keeps its first reason.
+   * Aborts the step function's signal. If the reason is a time limit, we also give up on the function after `overtimeMs`. If the
+   * signal was already aborted, it keeps its first reason, but we still start that countdown.
    */
   stop(reason: JobStopped): void {
     if (this.#phase.is === 'running') this.#phase = { is: 'stopping', reason };
@@ -162,8 +162,8 @@ export class StepFunction {
 
   #onReturn(value: unknown, knowsSignal: boolean): void {
     const phase = this.#phase;
-    // Discard a value returned after an abort, because the function may have done only part of its work. If the job was
-    // cancelled, checkpoint the value anyway, because the step's undo needs it.
+    // A function that has read its abort signal may return early, with only part of its work done. So discard a value that it
+    // returns after the abort. The exception is a cancelled job, because the step's undo needs the value.
     const mayBeCutShort =
       phase.is === 'stopping' && phase.reason.why !== 'cancelled' && knowsSignal;
     this.#settle('returned', mayBeCutShort ? { thrown: phase.error ?? phase.reason } : { value });

@@ -1,6 +1,6 @@
 /**
- * Tracks which step results the handler has acted on ("built on"). A result counts as acted on once the handler makes another
- * call after receiving it.
+ * Tracks which step results the handler has acted on (`is_built_on` in SQL). A result counts as acted on once the handler makes
+ * another call after receiving it.
  *
  * This matters because checkpoints are sometimes discarded, so that their steps run again:
  * - A manual retry discards step errors.
@@ -30,7 +30,9 @@ export class Trail {
    */
   readonly handledErrors: string[] = [];
   readonly #journal: StepJournal;
-  /** The names of steps that have thrown an error to the handler since it last called a step or wait, or had a side effect. */
+  /**
+   * Failed steps whose errors the handler has just received. Its next step, wait or side effect moves them to `handledErrors`.
+   */
   #newErrors: string[] = [];
   /** Maps each checkpointed error that the handler has received to the name of its step. */
   #errors: WeakMap<object, string> | undefined;
@@ -59,8 +61,8 @@ export class Trail {
   noteValue(call: StepCall, position: number): void {
     const journal = this.#journal;
     this.#noteResult(position);
-    // A handler can reject a `provisional` step's result by throwing before its next step. But don't allow that if there are more
-    // checkpoints left to replay, because then an earlier attempt has already accepted this result and moved on.
+    // A handler can reject a `provisional` step's result by throwing before its next step. That doesn't apply to a replayed
+    // result with more checkpoints still to come, because an earlier attempt already accepted that result and moved on.
     if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasReplayedAll))
       this.provisional.push(call);
   }

@@ -14,7 +14,7 @@ import type { Situation } from './next-action.ts';
  */
 const POLL_MS = { first: 500, max: 2000, maxWithBudget: 10_000 };
 
-/** Called when it is time to poll again. `dueMs` is the time from the previous poll until the first wait is due to end. */
+/** Called when it is time to poll again. `dueMs` is how soon the earliest wait ends, counted from the previous poll. */
 type OnDue = (dueMs: number) => void;
 
 export class WaitPoller {
@@ -46,9 +46,8 @@ export class WaitPoller {
       ({ name, task }): Wait => task.wait ?? { name, kind: 'step' },
     );
     const { over, dueMs } = await this.#journal.wait(waits, suspend, isReplaying);
-    // An invocation may only run a limited number of steps, and finishing a wait counts as one. The end of a step's retry delay
-    // (kind `step`) is free, because it stores nothing. If it counted, the attempt could use up its budget without making
-    // progress, and would fail.
+    // Count a finished wait against the number of steps that this invocation may run. Don't count the end of a step's retry delay
+    // (kind `step`), which stores nothing. If it counted, the attempt could use up its budget without making progress, and fail.
     if (waits.some(({ name, kind }) => kind !== 'step' && over.includes(name)))
       stepBudget.left -= 1;
     if (over.length > 0) {

@@ -32,8 +32,8 @@ interface Holder extends Writer {
 const FINISHING = new WeakSet<Lease>();
 
 /**
- * Runs the app's transaction, and records the step as part of it. An error doesn't prove that the commit failed. The caller
- * learns what happened from its next database call, when it reads the step's row or tries to save the step's error.
+ * Runs the app's transaction, and records the step as part of it. If this throws, the commit may still have succeeded. The caller
+ * finds out in its next database call, when it reads the step's row or tries to save the step's error.
  */
 export async function commitStep(
   holder: Holder,
@@ -72,8 +72,8 @@ export async function finish(
     // lost.
     if (!isCompleted || !isRepeat) throw leaseLost();
   }
-  // The transaction has completed the job, so give up the lease to keep the worker from completing it again. A second completion
-  // isn't harmless: if a failover lost our commit, it would mark the job as done even though the app's writes are gone.
+  // The transaction has completed the job, so give up the lease to keep the worker from completing it again. Suppose that a
+  // failover lost our commit. A second completion would then mark the job as done even though the app's writes are gone.
   lease.giveUp();
   return value as never;
 }
@@ -122,8 +122,8 @@ function asConnectionUser({ text, values }: Statement): Statement[] {
 }
 
 /**
- * Saves the current role, and switches to the login user if that role isn't allowed to call `complete`. Setting the role to null
- * does the switch. We don't always switch, because some pools log in as an unprivileged user and then set a more privileged role.
+ * Saves the current role. If that role isn't allowed to call `complete`, switches to the login user by setting the role to null.
+ * We don't always switch, because some pools log in as an unprivileged user and then set a more privileged role.
  */
 const LEAVE_ROLE = `select case
   when pg_catalog.set_config('leasehold.role', pg_catalog.current_setting('role'), true) = 'none' then null

@@ -1,14 +1,14 @@
 /**
  * Makes `ctx.finish` and `ctx.transaction` work at the `repeatable read` and `serializable` isolation levels.
  *
- * Both end by updating the job's row. At these levels, that update fails if anything else changed the row during the transaction,
- * and heartbeats and concurrent steps do change it.
+ * Both functions end by updating the job's row. At these levels, that update fails if a heartbeat, a concurrent step or anything
+ * else changed the row during the transaction.
  * So the transaction runs exclusively. We renew the lease, and then block the attempt's other writes until the transaction ends
  * (`LocalLease.write`). Heartbeats must resume shortly before the lease would expire, so the callback has to finish by then.
  *
  * Other conflicts are still possible, such as a cancellation, or two jobs whose steps share an index page. So we retry after a
- * serialization failure. A retry always blocks the other writes, because the pool or the callback may have raised the isolation
- * level without our knowledge.
+ * serialization failure. Retries block the other writes even if the options don't ask for a higher isolation level, because the
+ * pool or the callback may have raised the level without our knowledge.
  */
 import { errorWithState } from '../database/adapters.ts';
 import { JobStopped, TransientError } from '../jobs/errors.ts';
@@ -112,8 +112,8 @@ async function excludeWrites(
       resume();
     },
   };
-  // A missing lease is only an error on a retry. On the first try, it may mean that an earlier `finish` call completed the job
-  // but its response was lost, so we continue.
+  // If the heartbeat found no lease, throw only if we are retrying after a serialization failure. On the first try, the lease may
+  // be gone because an earlier `finish` call completed the job and its response was lost, so we continue.
   const isLost = isRepeat && sent.kind === 'value' && held === undefined;
   if (!isLost && !held?.cancel_requested) return exclusion;
   exclusion.end();

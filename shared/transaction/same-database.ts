@@ -19,7 +19,7 @@ const IDENTIFY = {
 };
 /**
  * How long to wait when we ask the pool which database it connects to. That query blocks if the app's transaction is holding the
- * pool's last connection. We then skip this check, and cache the late result for the next one.
+ * pool's last connection. After this time we skip the check. If the answer arrives later, we cache it for the next check.
  */
 const WAIT_MS = 1000;
 

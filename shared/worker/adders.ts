@@ -2,9 +2,9 @@
  * Handles `ctx.enqueue` and `ctx.publish` in jobs that have steps. The handler reruns from the start after each wait, so an
  * unnamed call would enqueue its job again every time. Giving the call a name makes it a step (`shared/transaction/add-step.ts`).
  *
- * Names are optional in a job that has no steps, because requiring them would turn it into a workflow. But if an attempt uses
- * both a step and an unnamed call, in either order, the job fails. The handler can't catch this error, because it could then keep
- * enqueuing duplicates.
+ * A job without steps may leave out the name, because a named call would turn that job into a workflow. But if an attempt uses
+ * both a step and an unnamed call, in either order, the job fails. We don't let the handler catch this error, because it could
+ * then keep enqueuing duplicates.
  *
  * The same rule applies to `jobs.enqueue` and `jobs.publish`, which find the current attempt through the async context (see
  * `watch`).
@@ -97,8 +97,8 @@ export class Adders {
     [first, ...args]: unknown[],
   ): Promise<unknown> {
     if (typeof first === 'string') {
-      // A named call is a step, and steps can't run inside a transaction. Return a rejected promise here. Our usual way of
-      // failing a job leaves the handler waiting forever, which would keep its transaction open.
+      // A named call is a step, and steps can't run inside a transaction. Reject rather than use `~fail`, whose promise never
+      // settles and would keep the handler's transaction open.
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
           invalid(

@@ -73,8 +73,8 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
       timeLeftMs,
       progress,
       get signal() {
-        // Reading `context.signal` has a side effect: it tells the job's attempt that the handler may return early on an abort.
-        // The same is true of a handler that reads the batch's signal, so trigger the getter for every job.
+        // A handler that reads this signal may return early on an abort, and each job's attempt needs to know that. An attempt
+        // finds out when its `context.signal` getter is called, so call that getter for every job.
         for (const job of jobs) void job.context.signal;
         return stop.signal;
       },

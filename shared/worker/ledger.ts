@@ -10,14 +10,14 @@ import type { Claim, Mode, QueueState, RecoveredJobs } from './policy.ts';
  */
 const CLAIMING_MS = 1000;
 /**
- * If the dispatcher hasn't reported a queue for this long, the queue has no due jobs. We know this because the dispatcher polls
- * at least once a second while jobs are due.
+ * If no dispatcher poll has found due jobs in a queue for this long, we treat the queue as empty. That is safe, because the
+ * dispatcher polls at least once a second while jobs are due.
  */
 const SEEN_DUE_MS = 2000;
 const AVERAGED_CALLS = 8;
 /**
- * We estimate the round-trip time from the fastest of this many recent claims. This ignores occasional lock waits, but still
- * adapts if the database moves.
+ * We estimate the round-trip time from the fastest of this many recent claims. That filters out occasional lock waits, but still
+ * adapts if the latency changes, for example because the database moved.
  */
 const TIMED_CLAIMS = 8;
 
@@ -44,8 +44,8 @@ export interface LedgerOptions {
   readonly maxCalls?: number;
   readonly claimsUntil?: number;
   /**
-   * Counts the claimed jobs that are being rerun after a crash. All workers in the process share these counts, because another
-   * crash would affect them all. By default, the worker keeps its own counts.
+   * Counts the claimed jobs that are being rerun after a crash. Pass the same object to every worker in the process, because
+   * another crash would take them all down. By default, the worker keeps its own counts.
    */
   readonly recovered?: RecoveredJobs | undefined;
 }
@@ -84,8 +84,8 @@ export class Ledger {
   readonly #state;
   #claimsUntil: number;
   /**
-   * For fair scheduling, each queue has a `virtualTime` that grows by 1/weight per claim. This is the value for the queue that we
-   * last claimed from. When an idle queue gets jobs again, its value is raised to this one.
+   * The `virtualTime` of the queue that we last claimed from. A queue's `virtualTime` grows by 1/weight per claim, so that queues
+   * take fair turns. When an idle queue gets jobs again, it catches up to this value.
    */
   #virtualTime = 0;
   #tripsMs: number[] = [];
@@ -118,8 +118,8 @@ export class Ledger {
       queue.polled = { at: this.#clock.now(), isLimited: hints.is_limited };
     }
     queue.wakes += 1;
-    // After a claim comes up short, `hasReturnedSlots` holds back further claims until finished jobs have been reported. Clear it
-    // on each wake-up, so that one slow report can't block all queues.
+    // When a claim gets fewer jobs than it asked for, `hasReturnedSlots` blocks further claims until finished jobs have been
+    // reported. Clear it on each wake-up, so that one slow report can't block all queues.
     if (this.#state.mode === 'shared') this.#state.hasReturnedSlots = false;
     if (this.#state.due.includes(queue)) return;
     this.#state.due.push(queue);
@@ -164,7 +164,8 @@ export class Ledger {
    * Replaces a claim's reservation with the jobs that it actually returned.
    *
    * @param claimed undefined if the claim failed
-   * @param toRun the claimed jobs that the worker will actually run. Only these count as a risk of crashing the process
+   * @param toRun the claimed jobs that the worker will actually run. Only these are added to the `recovered` counts, because a
+   *   job that doesn't run can't crash the process
    */
   endClaim(
     claim: SentClaim,
@@ -218,8 +219,8 @@ export class Ledger {
   }
 
   /**
-   * Ends a handler call, and updates the queue's average run time. `tookMs` is undefined if the jobs were released while still
-   * waiting to start. That resets the average.
+   * Ends a handler call, and updates the queue's average run time. If the jobs were released before they started, omit `tookMs`,
+   * which resets the average.
    */
   endCall(queue: Queue, tookMs?: number): void {
     queue.calls -= 1;

@@ -9,9 +9,9 @@
  * - Prefetch. With fast jobs, slots would spend most of their time waiting for claims. So the worker also claims jobs that it
  *   expects to start within about 25 ms plus three round trips. A prefetch never takes a job that wouldn't be retried after a
  *   crash (see `migrations/routines/leases/prefetch.sql`).
- * - Crash isolation. A job is *recovered* if one of its leases has expired. It may have crashed its worker, and may do so again,
- *   which would cost every job in the process an attempt. So a recovered job that has only one attempt left never shares a
- *   process with another recovered job.
+ * - Crash isolation. A job is *recovered* if one of its leases has expired. It may have crashed its worker, and a second crash
+ *   would cost every job in the process an attempt. So if a recovered job is on its last attempt, no other recovered job runs in
+ *   the same process.
  *
  * These rules only allocate slots within one process. Per-queue and per-key limits that apply across processes are enforced in
  * `leasehold.claim_as_app`.
@@ -20,10 +20,7 @@ import type { QueueJobs } from '../handlers/registry.ts';
 import { MAX_CLAIM_BATCH, REPORT_MARGIN_MS } from '../lib/limits.ts';
 
 const PREFETCH_MS = { least: 25, most: 250 };
-/**
- * Prefetch enough work for three round trips: one for the claim in flight, one for the claim waiting behind it, and one for
- * jitter.
- */
+/** Prefetched work should last three round trips: one for the claim in flight, one for the next claim, and one for jitter. */
 const PREFETCH_TRIPS = 3;
 const MAX_CLAIMS_IN_FLIGHT = 3;
 /**
@@ -40,11 +37,11 @@ export const MAX_UNREPORTED = 1000;
 /**
  * Where a worker's slots come from:
  * - `own`: the slots belong to the worker's process.
- * - `shared`: all processes share `maxConcurrency` slots, which the database enforces by counting leases. So a slot isn't free
- *   until the report is stored, and a prefetched job would occupy a slot. The worker sends one claim at a time, so that a scarce
- *   slot goes to the right queue.
- * - `invocation`: the dispatcher grants a single slot. It is limited to a few calls and a short time, so that other queues get a
- *   turn.
+ * - `shared`: all processes share `maxConcurrency` slots, which the database enforces by counting leases. A job therefore takes
+ *   up a slot from its claim until its report is stored, so we don't prefetch. The worker sends one claim at a time, so that a
+ *   scarce slot goes to the right queue.
+ * - `invocation`: the worker is a serverless invocation with a single slot. It only claims for a few calls and a short time, so
+ *   that other queues get a turn.
  */
 export type Mode = 'own' | 'shared' | 'invocation';
 
@@ -108,9 +105,9 @@ export function nextClaim<Queue extends QueueState>(
   const { mode, inFlight, unreported, recovered } = state;
   if (inFlight.length >= (mode === 'shared' ? 1 : MAX_CLAIMS_IN_FLIGHT)) return undefined;
   if (unreported > MAX_UNREPORTED) return undefined;
-  // The last claim got fewer jobs than it requested, possibly because `maxConcurrency` was reached. A slot will open up once a
-  // finished job's report is stored, so wait for that. If we moved on to the next queue now, it could take the slot that the
-  // previous queue should get.
+  // Wait for pending reports if the last claim got fewer jobs than it requested. Say queue A got none because `maxConcurrency`
+  // was reached. A slot opens up as soon as a finished job's report is stored. If we moved on to queue B now, B could take the
+  // slot that A should get.
   if (mode === 'shared' && state.hasReturnedSlots && unreported > 0) return undefined;
 
   const candidates = state.due.filter((queue) => mayClaimFrom(queue, state));
@@ -151,9 +148,9 @@ function mayClaimFrom(
 ): boolean {
   if (calls >= slots) return false;
   if (timeLeftMs <= (jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS) return false;
-  // A job that has crashed before and is on its last attempt can only be claimed with `recovered: 'any'`. Only one claim in
-  // flight can use that value. If this queue may have crashed jobs, wait until it can use `'any'` itself. Otherwise a busy queue
-  // could monopolize `'any'`, and those jobs would never run.
+  // If this queue may have recovered jobs (jobs whose lease once expired), wait until its claim can use `recovered: 'any'`. No
+  // other value can claim such a job on its last attempt, and only one claim in flight can use `'any'`. If we didn't wait, a busy
+  // queue could always be the one using it, and those jobs would never run.
   return !(mayHaveRecovered && inFlight.some(({ recovered }) => recovered === 'any'));
 }
 

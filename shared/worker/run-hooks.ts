@@ -95,8 +95,8 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
     willRetry: async () => {
       if (seen === undefined)
         throw new LeaseholdError('config_invalid', 'Call ctx.willRetry() after next() has ended.');
-      // Send the attempt's outcome to the database now, because its response tells us whether the job will be retried. We
-      // normally wait for the hooks to finish first, but this hook is waiting for us, so that would deadlock.
+      // Let the worker report the attempt now, because only the database's response says whether the job will be retried. The
+      // report normally waits for the hooks to finish. But this hook is waiting for the report, so that would deadlock.
       isSealed = true;
       conclude(seen);
       return await input.willRetry();

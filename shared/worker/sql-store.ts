@@ -138,8 +138,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       },
       callLimits: async (routine, requests) => {
         const rows = (await callSql(sql, routine, { owner, requests }).catch((error: unknown) => {
-          // Despite the error, the call may have committed and unblocked jobs that were waiting for a limit. A retry wouldn't
-          // report those jobs again, so wake the dispatcher to find them.
+          // Despite the error, the call may have committed and unblocked jobs that were waiting for a limit. Only the lost
+          // response listed those jobs, and a retry wouldn't list them again. So wake the dispatcher to find them.
           wake({ dispatch: true });
           throw error;
         })) as unknown as (Acquired & { wake: { at?: string; queues?: string[] } | null })[];
@@ -219,8 +219,8 @@ function isStartedByPoke({ handlers }: SqlStoreDeps, jobs: readonly NewJob[]): b
 }
 
 /**
- * Extends the query that stores a job's outcome, so that it also checks whether another job is waiting to run in its place. This
- * saves a round trip.
+ * Extends the query that stores a job's outcome, so that it also checks whether another job is waiting for the slot that this job
+ * frees. This saves a round trip.
  */
 function withMoreDue(sql: Sql, served: readonly string[]): Sql {
   return {

@@ -100,14 +100,11 @@ export class Worker {
   readonly #complete: Completer;
   readonly #claims = new Set<Promise<void>>();
   /**
-   * This is an array because a `Set`'s old backing tables would keep finished attempts in memory until V8's next full garbage
-   * collection.
+   * The running attempts. Don't use a `Set`: when it resizes, its old internal table keeps finished attempts in memory until V8's
+   * next full garbage collection.
    */
   readonly #attempts: Attempt[] = [];
-  /**
-   * Callbacks that end the waits in `#holdBack`, where a newly claimed job waits for its previous attempt's handler to stop.
-   * There is one per job.
-   */
+  /** One callback for each job that `#holdBack` has set aside until its old handler stops. Calling it ends that job's wait. */
   readonly #heldBack = new Set<() => void>();
   /** Prefetched calls that are waiting for a slot. */
   #waiting: HandlerCall[] = [];
@@ -211,12 +208,12 @@ export class Worker {
       limit,
       lease_seconds: queue.jobs.leaseSeconds,
       lease_at_most: deadline === undefined ? undefined : leaseAtMost(clock.now(), deadline),
-      // `claim` assumes that jobs run one after another, and returns only as many as would finish within the lease. We run jobs
-      // concurrently, so we pass the shortest allowed time per job to get more of them.
+      // The SQL function `claim` assumes that jobs run one after another, and returns only as many as would finish within the
+      // lease. We run jobs concurrently, so we pass the shortest allowed time per job to get more of them.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
-      // Prefetching is paused while the queue has jobs on their last attempt. Passing `false` rather than `undefined` asks the
-      // claim whether any are left, so that we know when to resume.
+      // We stop prefetching while the queue has jobs on their last attempt. During that time, pass `false` rather than
+      // `undefined`. The claim then tells us whether such jobs remain, so that we know when to prefetch again.
       prefetch: isPrefetch || (queue.lastJobs === 'last_attempts' ? false : undefined),
     };
     // We need `aheadMs` to convert the store's `sentAt` from wall-clock time to our own clock. Read it before the claim, because
@@ -258,8 +255,8 @@ export class Worker {
   /** Starts the claimed calls, and queues those that have no slot yet. */
   #accept(calls: HandlerCall[], isPrefetch: boolean): void {
     if (this.#deps.stopping.aborted) return this.#release(calls, SHUTTING_DOWN.reason);
-    // If a job is on its last attempt, start it now, or release it if no slot is free. It must not wait here, because a crash
-    // would use up that attempt before the job had even run. A slot is normally free, except after a long poll, or if a
+    // If a job is on its last attempt, start it now, or release it if no slot is free. If it waited here and the process crashed,
+    // the job would lose its last attempt without having run. A slot is normally free, except after a long poll, or if a
     // `runBatch` claim splits into several calls.
     const last = calls.filter(({ jobs }) => jobs.some(isLastAttempt));
     const others = last.length === 0 ? calls : calls.filter((call) => !last.includes(call));
@@ -428,7 +425,7 @@ function toCalls(queue: Queue, jobs: readonly ClaimedJob[], claimSentAt: number)
   const calls = new Map<object, HandlerCall>();
   for (const job of jobs) {
     const definition = queue.jobs.find(job.type);
-    // Run a job's final retry in a separate call, because its earlier failures may have been caused by another job in the batch.
+    // Give a job its own call for its final retry, because another job in the batch may have caused its earlier failures.
     const isLastRetry =
       job.attempt > 1 && (job.recovered ? isLastAttempt(job) : job.attempt >= job.max_attempts);
     const key = definition?.runBatch === undefined || isLastRetry ? job : definition;

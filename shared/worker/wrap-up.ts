@@ -37,7 +37,7 @@ interface Handled extends Ended, Pick<ReportInput, 'steps' | 'minDelayMs'> {
   readonly runMs: number;
   /** Set if the attempt failed because the worker stopped it. */
   readonly stopError: Error | undefined;
-  /** Once time is running out (see `hurry`), how long to wait for each cleanup stage before reporting the job's result. */
+  /** How long each cleanup stage may still delay the report once `hurry` has been called. */
   readonly graceMs: number;
   readonly deferred: (() => unknown)[] | undefined;
   readonly hooks: OpenHooks | undefined;
@@ -68,7 +68,7 @@ export class WrapUp {
   async run(handled: Handled): Promise<ReportResult> {
     const { clock, timer, log, job, lease, store, complete, getUntil, stopping } = this.#input;
     const { deferred, hooks, runMs, graceMs, steps, minDelayMs } = handled;
-    // A handler that we aborted may hang or return instead of throwing. There is then no error for `onError`, so give it the
+    // If we aborted the handler and it hung or returned instead of throwing, `onError` has no error to receive. So pass it the
     // abort reason.
     if (this.#tracking === undefined && handled.stopError) this.track(handled.stopError);
     if (deferred !== undefined) await this.#delayReport(this.cleanUp(deferred), graceMs);
@@ -121,9 +121,7 @@ export class WrapUp {
     }
   }
 
-  /**
-   * Call this when time is running out. Reporting the job's result then waits at most `graceMs` for each remaining cleanup stage.
-   */
+  /** Call this when time is running out. From then on, each cleanup stage can delay the report by at most `graceMs`. */
   hurry(): void {
     this.#isHurried = true;
     this.#onHurry?.();

@@ -135,8 +135,8 @@ export function theJobs(count: number): string {
 }
 
 /**
- * Whether the job can be retried. A question can't be, because it needs an answer instead. Neither can a job that a person has
- * claimed, because that person decides when to return it to the queue.
+ * Whether the job can be retried. A question needs an answer instead of a retry. And if a person has claimed an escalated job,
+ * that person decides when it goes back to the queue.
  */
 export function canRetry({ state, escalated, lease }: JobSummary): boolean {
   return (

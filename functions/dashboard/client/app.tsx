@@ -42,7 +42,7 @@ function Sheet() {
   const where = 'id' in here ? `${here.page} ${here.id}` : here.page;
   const seen = useRef(where);
   useEffect(() => document.querySelector<HTMLElement>(':popover-open')?.hidePopover(), [here]);
-  // Scroll to the top in a layout effect, because a regular effect could run after a list has restored its scroll position.
+  // Scroll each new page to the top. A regular effect could run too late, after the job list has restored its scroll position.
   useLayoutEffect(() => {
     if (seen.current !== where) scrollTo(0, 0);
   }, [where]);

@@ -44,8 +44,8 @@ export let session: Session;
 export const memory = changeMemory();
 export const connection = signal<StreamState>('connecting');
 /**
- * A counter that makes views reload. It is incremented whenever their data may have missed a change. While it is still 0, views
- * hold off on their first load.
+ * Views reload whenever this counter goes up, which happens when they may have missed a change. It is 0 while the event stream is
+ * first opening, and views don't load until it has gone up.
  */
 export const generation = signal(0);
 /** The server's current time in milliseconds, updated every second. */
@@ -126,10 +126,12 @@ export async function startDashboard(): Promise<void> {
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
-    // Outbox changes don't appear in the event stream, so reload the overview to see whether a write fixed an outbox problem.
+    // If the overview shows an outbox problem, reload it after each write, which may have fixed the problem. The event stream
+    // wouldn't tell us, because it doesn't cover the outbox.
     if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null)) loadOverview();
     hasSent = false;
-    // The stream only sends a new overview after events, and there is no event when workers stop, so fall back to polling.
+    // Poll for problems that the stream can't report. It only sends a new overview after an event, and if the workers stop, there
+    // are no more events.
     const seen = overview.peek();
     const now = clock.peek();
     if (document.hidden || !seen || now - Math.max(Date.parse(seen.at), polledAt) < POLL_MS) return;

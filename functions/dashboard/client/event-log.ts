@@ -38,9 +38,8 @@ export function withNews(
   const all = inOrder(list.events, events);
   if (all.length <= most) return { events: all, older: list.older };
   const gone = places(all.slice(most)).at(-1) ?? '';
-  // We are about to drop the oldest events, and need a cursor to load them again. The oldest remaining event's cursor may not
-  // work, because we sort by time and the server sorts by transaction. So pick a cursor that the server sorts after every dropped
-  // event.
+  // Find a cursor from which the dropped events can be loaded again. It must come after all of them in the log. The oldest event
+  // that we keep may not qualify, because this list is sorted by time, while the log is sorted by transaction.
   const older = places(all.slice(0, most)).find((place) => byPlace(gone, place) < 0);
   return older === undefined
     ? { events: all, older: list.older }

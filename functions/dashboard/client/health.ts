@@ -1,4 +1,4 @@
-/** Health information derived from the overview. Only `leasehold.problems` decides whether a queue has a problem. */
+/** Health information derived from the overview. Whether a queue has a problem is decided in SQL, by `leasehold.problems`. */
 import type { Problem } from '../../../shared/health/problems.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
 import type { CappedCount } from '../../../shared/lib/fields.ts';
@@ -23,8 +23,8 @@ export function hasCritical(problems: readonly Problem[]): boolean {
 }
 
 /**
- * Returns the success rate to display, or null if it is unknown. The rate only counts jobs that have ended, so 100% would be
- * misleading while other jobs keep failing and retrying. In that case, the rate is treated as unknown.
+ * Returns the success rate to display, or null if it is unknown. The rate only counts jobs that have ended, so it can be 100%
+ * while other jobs keep failing and retrying. That would be misleading, so we return null then too.
  */
 export function getSuccessRate(ofEnded: number | null, isFailing = false): number | null {
   return isFailing && percent(ofEnded) === percent(1) ? null : ofEnded;

@@ -39,7 +39,7 @@ export function withChanges(kind: ListKind, list: JobList, jobs: readonly JobSum
   return { rows: [...kept, ...coming].toSorted(kind.order), next: list.next };
 }
 
-/** Defines a list of jobs that are waiting for a decision, with the longest wait first. */
+/** Defines a list of jobs that are waiting for a person's decision, with the longest wait first. */
 export function waitingJobs(
   since: (job: JobSummary) => string | undefined,
   queue: string | undefined,

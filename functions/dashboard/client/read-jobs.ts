@@ -23,8 +23,8 @@ export interface ReadJobs extends JobSearchPage {
 interface ReadOptions {
   readonly signal: AbortSignal;
   /**
-   * How many jobs to find. The result may contain more, because trimming the last page would make the cursor skip jobs. Default:
-   * the query's `limit`.
+   * How many jobs to find. Default: the query's `limit`. The result may have more, because we keep the whole last page. The
+   * cursor points to the end of that page, so any jobs that we cut off would be skipped.
    */
   readonly wanted?: number;
   readonly onPage?: (found: ReadJobs) => void;

@@ -58,15 +58,18 @@ export async function signOut({ dashboard }: Mount): Promise<void> {
 // The dashboard and API paths as the browser sees them. Behind a proxy, they can differ from the paths that the app serves.
 
 export interface PublicMount extends Mount {
-  /** The home page's path. Behind a proxy it has a trailing slash, because a rule for `/ops/queue/*` may not match `/ops/queue`. */
+  /**
+   * The home page's path. Behind a proxy it has a trailing slash, because a proxy that forwards `/ops/queue/*` may not forward
+   * `/ops/queue`.
+   */
   readonly home: string;
   /** The dashboard's path as the app sees it. */
   readonly own?: string | undefined;
 }
 
 /**
- * Works out the browser-facing paths from the data attributes that the server rendered. `dashboard` and `api` are the server's
- * own paths, and `depth` is the number of path segments after the dashboard's root.
+ * Works out the dashboard and API paths as the browser sees them, from the page's data attributes. `dashboard` and `api` are the
+ * paths as the server sees them. `depth` is how many segments of the current path come after the dashboard's root.
  */
 export function findMount({ dashboard: own, api, depth }: DOMStringMap): PublicMount {
   const parts = location.pathname.split('/').filter(Boolean);

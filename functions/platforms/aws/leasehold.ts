@@ -118,8 +118,8 @@ export function leasehold<const List extends readonly Job[]>(
   let current: HandlerRun | undefined;
   let hasTime = false;
   /**
-   * Shared across invocations, because job code that is still running when one invocation ends is frozen and resumes during the
-   * next.
+   * The jobs whose code is still running. Invocations share this map, because Lambda freezes such code when an invocation ends,
+   * and resumes it in the next.
    */
   const liveJobs: LiveJobs = new Map();
 

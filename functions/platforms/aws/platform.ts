@@ -3,8 +3,8 @@
  * aren't signed, because IAM controls who may invoke that function.
  *
  * - **The timer.** EventBridge Scheduler can fire up to a minute late. So if work is due within `LEADER_WAIT_MS`, we invoke a
- *   dispatcher immediately, which becomes the leader and waits until the work is due. Without Scheduler, work that is due later
- *   is picked up by the recurring schedule.
+ *   dispatcher immediately, and one dispatcher (the leader) stays running until the work is due. Without Scheduler, work that is
+ *   due later is picked up by the recurring schedule.
  * - **Loops.** Lambda's loop detection drops an event after about 16 chained invocations, and only notifies the account owner. So
  *   each event carries its depth in the chain. Unless the function allows recursive loops, we end a chain before the limit and
  *   let the timer start a new one.
@@ -28,13 +28,13 @@ const MAX_DEPTH = 14;
 const GRID_MS = 10_000;
 /** Schedules are set at least this far ahead, because creating one takes time and a schedule in the past may never fire. */
 const LEAD_MS = 5000;
-/** A container invokes roughly one dispatcher per interval of this length, no matter how many commits it makes. */
+/** A container invokes a dispatcher about this often at most, no matter how many commits it makes. */
 const COALESCE_MS = 250;
 /** The maximum number of concurrent invoke requests. Stays below the AWS client's limit of 50 sockets. */
 const INVOKES_AT_ONCE = 25;
 /**
- * The share of the account's concurrency quota that workers may use. It doesn't include dispatchers, which need little, because
- * only one keeps polling and the others exit quickly.
+ * The share of the account's concurrency quota that workers may use. Dispatchers come on top of this. They need little of the
+ * quota, because only one keeps polling and the others exit quickly.
  */
 const WORKERS_SHARE = 0.4;
 
@@ -120,8 +120,8 @@ export function createLaunchers(
       await invokeFunction(workerFunction, { ...fields, app: name, depth: next });
     };
     /**
-     * Invokes a dispatcher, coalescing bursts of calls. The first call starts a dispatcher immediately. A call shortly afterward
-     * starts a second one with a delay, which also covers all calls made during that delay.
+     * Invokes a dispatcher, coalescing bursts of calls. The first call starts a dispatcher immediately. If a second call follows
+     * soon after, its dispatcher waits `COALESCE_MS` before polling. Calls during that wait don't need another dispatcher.
      */
     const invokeDispatcher = (): Promise<void> => {
       const now = clock.now();
@@ -153,9 +153,9 @@ export function createLaunchers(
     return {
       leaderWaitMs: LEADER_WAIT_MS,
       sweepMs: config.safetySweepMs,
-      // With up to this many workers, the dispatcher can exit and let a finishing worker invoke it again. Each worker may then
-      // briefly need three invocations from the quota: its own, a dispatcher and the next worker. Use 0 if those two extra calls
-      // would exceed Lambda's limit on chained invocations.
+      // If no more than this many workers are running, the dispatcher may exit, because a worker invokes it again on finishing.
+      // For a moment, that worker, the dispatcher and the next worker all run at once, hence a third of the quota. Use 0 if two
+      // more invocations would exceed `MAX_DEPTH`.
       maxWakingWorkers: room < 2 || !config.timedWakes ? 0 : quota / 3,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());

@@ -21,15 +21,15 @@ import { TIMER, createPlatform, getObject, mounted, TASK_HEADER, TIME_LIMIT } fr
 import type { Isolate, MountedApp, SelfProps, UserRequest, Workers } from './platform.ts';
 
 /**
- * The minimum time between an isolate's checks of the wake-up timer. The first value applies to requests for Leasehold's routes,
- * and the second to requests for the app's routes.
+ * Incoming requests make the isolate check the wake-up timer. It checks at most every `OWN_CHECK_MS` on Leasehold's routes, and
+ * at most every `APP_CHECK_MS` on the app's routes.
  */
 const OWN_CHECK_MS = 1000;
 const APP_CHECK_MS = 60_000;
 /**
- * The hourly cron trigger from the setup guide. The unusual `0-23` instead of `*` lets us recognize it, because Cloudflare passes
- * us the expression exactly as written. We don't forward this trigger to the app's `scheduled` handler, which might mistake it
- * for one of its own.
+ * The hourly cron trigger from the setup guide. We don't forward it to the app's `scheduled` handler, which might mistake it for
+ * one of the app's own triggers. Cloudflare passes us the expression exactly as written, so the unusual `0-23` instead of `*`
+ * lets us recognize it.
  */
 const OWN_CRON = '7 0-23 * * *';
 
@@ -119,8 +119,8 @@ export function leasehold<const List extends readonly Job[]>(
       await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
     },
   };
-  // A Worker may create each app twice: in the framework's bundle, and in the main file's bundle. Only the main file's copy runs
-  // jobs, so each bundle keeps a separate list of apps.
+  // Keep a separate list of apps per bundle, by using this bundle's `mounted` object as the key. A Worker may create each app
+  // twice, in the framework's bundle and in the main file's bundle, and only the main file's copy runs jobs.
   const key = isInNode() ? 'cloudflare' : mounted;
   const isTest = isInNode() && globals['process']?.env['NODE_ENV'] === 'test';
   const apps = joinApps(options, { key, routesBy: ['name', 'path'], isTest }, own);

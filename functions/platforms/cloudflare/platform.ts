@@ -57,8 +57,8 @@ const CALLS_PER_RUNNER = 5;
  */
 const STEPS = { free: 10, paid: 2000 };
 /**
- * How many runners (Durable Objects that run tasks) to choose from on each try. We first pick one of 16 at random. If it is busy,
- * we pick one of 64, and so on.
+ * How many runners `startRunner` chooses from on each try. We first pick one of 16 at random. If it is busy, we pick one of 64,
+ * and so on.
  */
 const RUNNERS = [16, 64, 256, 1024, 4096, 16_384, 65_536];
 /** A fixed `Retry-After`, because Cloudflare's rate limiting binding doesn't report when its one-minute window resets. */
@@ -163,8 +163,9 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
     await getObject(isolate, TIMER).wakeAt(time, keep);
   const isMuted = (): boolean => clock.now() < isolate.mutedUntil;
   const notify = async (): Promise<void> => {
-    // If the live feed has no viewers, we stop notifying it for `MUTE_MS`. The feed tracks the same period, and polls during it
-    // if a viewer connects. Start our period before the call, so that we resume notifying before the feed stops polling.
+    // If the live feed has no viewers, we stop notifying it for `MUTE_MS`. If a viewer connects in that time, the feed polls
+    // instead, until its own `MUTE_MS` is up. Start counting before the call, so that we notify again before the feed stops
+    // polling.
     const until = clock.now() + MUTE_MS;
     if (!isMuted() && !(await getObject(isolate, FEED).changed())) isolate.mutedUntil = until;
   };

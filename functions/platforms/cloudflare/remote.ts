@@ -11,7 +11,7 @@ import { FEED_BATCH_MS, FEED_HINT_TIMEOUT_MS } from '../../../shared/lib/limits.
 import type { Clock, EventFeed, Timer } from '../../../shared/lib/ports.ts';
 import type { Metrics, MetricsSource } from '../../../shared/metrics/metrics.ts';
 
-/** How many batches one request may send in `sendBatched` before it leaves the sending to a later request. */
+/** In `sendBatched`, one request sends at most this many batches. After that, a later request takes over. */
 const MAX_WAKE_BATCHES = 8;
 
 /** The HTTP status that the feed's Durable Object returns when it can't accept another stream. */
@@ -112,8 +112,8 @@ export interface Batch<Value> {
   /** The values that are waiting to be sent, merged into one. */
   waiting?: Value | undefined;
   /**
-   * When the last batch was sent. One request at a time sends batches on behalf of the others, and this is undefined if no
-   * request is doing so.
+   * One request at a time sends batches for all the others. This is when it last sent a batch, or undefined if no request is
+   * sending.
    */
   sentAt?: number | undefined;
 }

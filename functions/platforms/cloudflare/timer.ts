@@ -43,8 +43,8 @@ const TIMER_RETRY_MS = 15_000;
  */
 const WATCH_READS = 40;
 /**
- * How often the live feed polls while it can't rely on change notifications. The Worker's isolates pause those when nobody is
- * watching, so a new viewer needs polling until the pause ends.
+ * While the live feed has no viewers, the Worker's isolates pause their change notifications. If a viewer then connects, the feed
+ * polls this often until the pause ends.
  */
 const MUTED_POLL_MS = 500;
 
@@ -193,7 +193,8 @@ class Runner {
     try {
       const isolate = getIsolate(this.#app);
       // Start all calls to the Worker right away, before this object can receive another request. Cloudflare attributes each
-      // outgoing call to the latest incoming request, so a later call would count toward that request's limit on nested calls.
+      // outgoing call to the object's latest incoming request. If we waited, our calls could count toward another request's limit
+      // on nested calls, instead of this alarm's.
       const share = { deadline: webClock.now() + RUNNER_MS, calls: tasks.length };
       await Promise.all(tasks.map((task) => callWorker(isolate, task, share)));
       if (tasks.length > 0) return;
@@ -239,10 +240,10 @@ class Feed {
   }
 
   async metrics(options: { readonly fresh: boolean }): Promise<MetricsResult> {
-    // The metrics cache is invalidated by change notifications. While those are paused, we could miss a change, so mark the cache
-    // stale after each read.
-    // Unlike `#pollWhileMuted`, don't assume a pause just because this object recently started. It may restart for every metrics
-    // scrape, so every scrape would query the database and keep it awake.
+    // While isolates have paused their change notifications, we can't tell when the cached metrics go stale. So mark them stale
+    // after each read.
+    // Unlike `#pollWhileMuted`, don't assume that a pause began when this object started. The object may restart for every
+    // metrics scrape, and then every scrape would query the database and keep it awake.
     const isMuted = webClock.now() < this.#mutedUntil;
     const result = await toMetricsResult(() => this.#storedMetrics().read(options));
     if (isMuted) await this.#storedMetrics().changed();
@@ -264,8 +265,8 @@ class Feed {
 
   /**
    * Polls for changes on behalf of viewers who have just connected. While nobody was watching, we told the Worker's isolates to
-   * pause their change notifications, and they may still be paused. A restart makes this object forget those pauses, so we also
-   * assume that one began at startup. The last poll runs after all pauses have ended, so no change is missed.
+   * pause their change notifications, and they may still be paused. This object forgets those pauses when it restarts, so it also
+   * polls for its first `MUTE_MS`. The last poll runs after all pauses have ended, so no change is missed.
    */
   async #pollWhileMuted(hub: FeedHub): Promise<void> {
     this.#isPolling = true;

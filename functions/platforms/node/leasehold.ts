@@ -132,8 +132,8 @@ export function createNodeJobs<const List extends readonly Job[]>(
 ): { readonly jobs: NodeJobs<List>; readonly getDeps: () => Promise<DispatchDeps> } {
   const { path = '/leasehold', wakeUrl } = options;
   const isDev = host?.isDev ?? isDevServer();
-  // `routesBy` lists the options used to look up a `leasehold()` instance. Node normally needs no lookup, because each instance
-  // has its own worker and request handler. The exception is a dev server, which finds the instance by name after a hot reload.
+  // Apps in one Node process normally don't need different names or paths, because each has its own worker and request handler.
+  // In a dev server they need different names, because we find an app by name after a hot reload.
   const routesBy = isDev ? (['name'] as const) : [];
   const isTest = process.env['NODE_ENV'] === 'test' && !isDev;
   const core = createCore(options, {

@@ -5,13 +5,13 @@
  * of these options that works:
  *
  * 1. Send the message through a message queue. The queue can also delay messages, so it doubles as the wake-up timer.
- * 2. Send a request to the app's own cron route. The cron then acts as the timer, and the lead dispatcher waits for work that is
- *    due soon.
+ * 2. Send a request to the app's own cron route. The cron then acts as the timer. If work is due soon, one dispatcher (the
+ *    leader) stays running until then.
  * 3. Do the work in the current invocation, as long as half of its time remains. This only happens during a request, because a
  *    script or build runs undeployed code and may exit at any time. Otherwise the work waits for the next wake-up.
  *
- * HTTP requests reach the newest deployment, but queue messages return to the deployment that sent them. So a deployment forwards
- * each wake-up message as an HTTP request. Otherwise an old deployment would keep waking itself forever.
+ * A queue message returns to the deployment that sent it, so an old deployment could keep waking itself forever. To prevent that,
+ * a deployment forwards each wake-up message as an HTTP request, which reaches the newest deployment.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
@@ -79,8 +79,8 @@ const WAKE = { task: 'wake' } as const;
  */
 const CRON_LEADER_WAIT_MS = 30_000;
 /**
- * Delayed queue messages are too imprecise for short delays, because they can arrive 2 s early and are deduplicated per second.
- * So if work is due within this time, one dispatcher stays running and waits for it.
+ * If work is due within this time, one dispatcher stays running and waits for it. Queue messages are too imprecise for such short
+ * delays, because they can arrive 2 s early and are deduplicated per second.
  */
 const QUEUE_LEADER_WAIT_MS = 3000;
 /**
@@ -107,9 +107,9 @@ interface Invocation {
   readonly isRequest: boolean;
   hasFailedToSend?: boolean;
   /**
-   * The number of tasks in progress. Undefined before the first task, and 0 once the invocation is over. With Deno's `node:http`,
-   * a new request can inherit a finished request's context, whose `waitUntil` may no longer work. A count of 0 tells us not to
-   * reuse that context.
+   * The number of tasks in progress. Undefined before the first task, and 0 once the invocation is over. We never reuse an
+   * invocation whose count is 0. This matters with Deno's `node:http`, where a new request can inherit a finished request's async
+   * context, whose `waitUntil` may no longer work.
    */
   tasks?: number;
 }
@@ -238,8 +238,8 @@ export function createFunctionHost(settings: FunctionSettings) {
       for (const message of left) waitUntil(run(invocation, message));
     };
 
-    // A deployment's first request starts its wake-up timer, and later requests restore the timer if it was lost. Repeating this
-    // is harmless, because the queue deduplicates messages by key.
+    // Queue a wake-up for now, and another for the next safety sweep. This starts a new deployment's timer on its first request,
+    // and later restores the timer if it was lost. Repeats are harmless, because the queue deduplicates them.
     const sweepMs = settings.sweeps ? config.safetySweepMs : undefined;
     const period = Math.min(sweepMs ?? Infinity, MAX_SWEEP_MS);
     const sweepAt = Math.ceil((webClock.now() + EARLY_MS) / period) * period;
@@ -355,9 +355,9 @@ function parseMessage(body: unknown): Message | undefined {
 }
 
 /**
- * Wraps a queue so that it signs outgoing messages and rejects unsigned ones, because the queue's route is public unless its
- * trigger is configured. Rotating the secret doesn't lose messages, because each message returns to the deployment that signed
- * it.
+ * Wraps a queue so that it signs outgoing messages and rejects unsigned ones. We need this because anyone can call the queue's
+ * route if the app hasn't configured a queue trigger for it. Rotating the secret doesn't lose messages, because each message
+ * returns to the deployment that signed it.
  */
 function withSignatures(queue: MessageQueue, secret: string, name?: string): MessageQueue {
   const key = `leasehold-queue ${secret}`;

@@ -208,9 +208,9 @@ function accepts(
 }
 
 /**
- * Returns true if a client is connected to a server in this process. We use this to tell a request from a script in plain Node
- * and Next's Pages Router, which have no request context. Node's diagnostics channel is no alternative, because we would
- * subscribe too late to see the request that first imports the app.
+ * Returns true if a client is connected to a server in this process. Plain Node and Next's Pages Router have no request context,
+ * so this is how we tell a request from a script. Node's diagnostics channel wouldn't work. If a request is what first imports
+ * the app, we would subscribe too late to see that request.
  */
 function hasClient(): boolean {
   const node = process as { _getActiveHandles?(): { server?: unknown }[] };

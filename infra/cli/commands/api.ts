@@ -59,7 +59,7 @@ function addCall(api: CliCommand, call: DescribedCall, fields: readonly Field[])
   const command = api.command(dashed(call.id)).summary(call.summary);
   command.description(`${call.summary}. ${call.description}`);
   const params = Object.keys(call.params ?? {});
-  // Call a job id argument `job`, because `command.runs` accepts abbreviated ids for arguments with that name.
+  // If a parameter is a job id, name its argument `job`. `command.runs` then accepts a short id for it.
   for (const name of params) {
     const isJob = name === 'id' && /^\/v1\/(jobs|dead-jobs|leases)\//.test(call.path);
     command.argument(`<${isJob ? 'job' : dashed(name)}>`);
@@ -220,7 +220,10 @@ async function toValue(
   return kind === 'number' ? Number(value) : value;
 }
 
-/** Validates path parameters. The service can't, because an empty value or `..` would send the request to another route. */
+/**
+ * Validates path parameters. We can't leave this to the service, because an empty value or `..` changes the URL, and the request
+ * would go to another route.
+ */
 function checkPath({ params = {} }: DescribedCall, path: Readonly<Record<string, unknown>>): void {
   for (const [name, schema] of Object.entries(params)) {
     const problem = schema.safeParse(path[name]).error?.issues[0];

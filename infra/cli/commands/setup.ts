@@ -96,8 +96,8 @@ Examples
         const { env, err } = cli.terminal;
         const { dev } = await import('../../dev/dev.ts');
         const print = (line: string): void => err(`· ${line}\n`);
-        // Use `process.cwd()` rather than `terminal.folder`, because `npm run` runs scripts in the app's root folder, no matter
-        // which subfolder the user typed the command in.
+        // We need the app's root folder. `npm run` always runs scripts there, so use `process.cwd()`. `terminal.folder` is where
+        // the user typed the command, which may be a subfolder.
         cli.endWith(
           await dev({
             command,

@@ -86,7 +86,10 @@ export async function checkSchema(query: Query): Promise<Finding[]> {
   ];
 }
 
-/** Reports risky settings that `leasehold.schema_version` tolerates because they may be temporary or deliberate. */
+/**
+ * Reports risky settings, such as a read-only database or `fsync = off`. `leasehold.schema_version` doesn't reject these
+ * settings, because they may be temporary or deliberate.
+ */
 async function settingsFinding(query: Query): Promise<Finding> {
   const check = 'database.settings';
   const [row] = await query<{ is_read_only: boolean; lossy: string | null }>(
@@ -229,7 +232,10 @@ async function logFinding(query: Query): Promise<Finding> {
 
 const RESTORE_RIGHTS = 'Run "npx leasehold migrate". It restores the privileges of each role.';
 
-/** Duplicates `leasehold.role_holders` and `leasehold.role_grants`, because only the owner may call those functions. */
+/**
+ * Lists who has each Leasehold role, and which functions they should be able to call. This is a copy of `leasehold.role_holders`
+ * and `leasehold.role_grants`, because only the owner may call those functions.
+ */
 const ROLE_GRANTS = `holders as (
     select t.attname::text as role, t.attnum, a.grantee from pg_attribute t, aclexplode(t.attacl) a
     where t.attrelid = 'leasehold.roles'::regclass and a.privilege_type = 'REFERENCES'
@@ -374,8 +380,8 @@ export async function checkReplication(query: Query): Promise<Finding> {
 }
 
 /**
- * Checks that new events will sort after existing events, which a restore can break. If they don't, readers that use a cursor
- * will skip them.
+ * Checks that new events will sort after existing events. After a restore, the server's transaction ids or sequences may be lower
+ * than the stored ones. New events would then sort before a reader's cursor, and the reader would skip them.
  */
 export async function checkRestore(query: Query): Promise<Finding[]> {
   const check = 'database.restore';
@@ -389,8 +395,9 @@ export async function checkRestore(query: Query): Promise<Finding[]> {
        (select max(xact_id) from leasehold.outbox_events),
        (select xact_id from leasehold.maintenance where kind = 'cursor' and name = 'stats'))`,
   );
-  // Find sequences that are behind their tables. No index gives us the highest stored value, so sample the newest rows, which
-  // normally contain it. Also check the oldest row, which reveals a sequence that was restarted.
+  // Find sequences whose current value is lower than a value already stored in their table. No index gives us the highest stored
+  // value, so we sample the newest rows, which normally contain it. If a sequence was restarted, though, the newest rows have low
+  // values, so we check the oldest row too.
   const behind = await query<{ name: string; stored: string }>(
     `select name, max(stored)::text as stored
      from (

@@ -170,8 +170,8 @@ export async function checkWork(query: Query): Promise<Finding[]> {
   );
   const nowMs = tick?.now.getTime() ?? 0;
   const broken = await query<Routines['quarantined_jobs']['row']>(
-    // Select only Postgres errors, whose codes have five characters. The other quarantined jobs have an unknown type, and
-    // `checkHealth` already reports those.
+    // Select only the jobs that were quarantined for a Postgres error, whose code is a five-character SQLSTATE. The others were
+    // quarantined because no worker knows their type, and `checkHealth` already reports those.
     'select job_id, error_code, message, retry_at from leasehold.quarantined_jobs(1000) where length(error_code) = 5 limit $1',
     [MAX_JOBS],
   );

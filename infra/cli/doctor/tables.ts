@@ -15,8 +15,8 @@ const CHECK = 'database.plans';
 const FORBIDDEN = '42501';
 const NO_PARAMETER = '42P02';
 /**
- * Below this size, `job_state` counts as small. Autovacuum analyzes the table after this many changes, which makes Postgres
- * replan its queries.
+ * With fewer rows than this, `job_state` counts as small. We use this number because autovacuum analyzes the table after this
+ * many changes, and Postgres then replans its queries for the larger table.
  */
 const SMALL_TABLE_ROWS = 5000;
 

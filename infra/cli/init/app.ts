@@ -67,7 +67,10 @@ export function findManager({ folder }: Draft): string {
   return 'npm';
 }
 
-/** Returns `npx`, or `yarn` under Yarn Plug'n'Play, which has no node_modules for `npx` to find the package in. */
+/**
+ * Returns the command that runs a package's executable. That is normally `npx`, but `npx` needs node_modules, so apps that use
+ * Yarn Plug'n'Play get `yarn`.
+ */
 export function findRunner({ folder }: Draft): string {
   return existsSync(join(findWorkspace(folder), '.pnp.cjs')) ? 'yarn' : 'npx';
 }
@@ -121,8 +124,8 @@ export function listAppSources({ sources }: Draft): SourceFile[] {
 }
 
 /**
- * Returns the path to display for a page in docs/. Prefers the path through the app's node_modules/leasehold, because with pnpm
- * the resolved path is very long.
+ * Returns the path of a docs page, to show to the user. We prefer the app's node_modules/leasehold to the package's real
+ * location, because with pnpm the real path is very long.
  */
 export function findPage(folder: string, page: string): string {
   const linked = [folder, findWorkspace(folder)]
@@ -151,8 +154,8 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `Could not tell which of these is your database: ${others.join(', ')}. Jobs use DATABASE_URL. Set it, or pass "database" to leasehold().`,
     );
-  // Choose which file to suggest for the database URL. Prefer .env if the app already keeps database variables there. Many
-  // servers don't load .env.local, so they would only get the URL when started through "leasehold dev".
+  // Choose which file to suggest for the database URL. If the app already keeps database variables in .env, suggest that file.
+  // Many servers don't load .env.local, so a URL in .env.local would only reach them through "leasehold dev".
   const file =
     names.length === 0 && others.some((one) => one.endsWith(' .env')) ? '.env' : '.env.local';
   if (local)
@@ -163,8 +166,8 @@ export function listPrerequisites(draft: Draft): string[] {
     notes.push(
       `"leasehold dev" gives your app a new, empty database, without your tables or extensions such as vector. To use your own local one, set ${names[0]?.name ?? 'DATABASE_URL'} in ${file}.`,
     );
-  // These notes deliberately don't tell the user to run the app's own migrations, because the app's migration tool might connect
-  // to the remote database.
+  // We deliberately never tell the user to run the app's own migrations. The app's migration tool might connect to the remote
+  // database instead of the local one.
   if (hasRemote)
     notes.push(
       'Your settings point to a remote database. If a script lets its config files override environment variables, it will still connect to that database under "leasehold dev".',

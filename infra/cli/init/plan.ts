@@ -2,9 +2,9 @@
  * Plans the changes that `leasehold init` will make to an app. This module never writes files.
  *
  * 1. `detectStack` chooses a recipe, which is a section of the docs, and `findRecipe` extracts its files (recipes.ts).
- * 2. Those files are adapted to the app's folders, imports, server (server.ts), packages and database (app.ts), and renamed if
- *    their names are taken. The user gets a note about anything we can't determine from the app's files, and about any other
- *    queues and services that the app uses (services.ts).
+ * 2. The `fit…` functions adapt those files to the app's folders, imports, server (server.ts), packages and database (app.ts).
+ *    They also rename a file if its name is taken. If the app's files don't tell us something, we add a note for the user. We
+ *    also add notes about other queues and services that the app uses (services.ts).
  * 3. For a Cloudflare Worker, the required settings are added to the wrangler configuration.
  *
  * See docs/internals/package.md for what `init` is allowed to change.
@@ -168,8 +168,8 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
 function checkTypeScript(draft: Draft): void {
   const config = readText(join(draft.folder, 'tsconfig.json'));
   if (config === '') return;
-  // Suggest the oldest TypeScript version that works, because 5.7 and later can reject the app's own `Buffer` code if its
-  // `@types/node` is old.
+  // Suggest TypeScript 5.4, the oldest version that works, rather than the latest. If the app has an old `@types/node`, upgrading
+  // to 5.7 or later can break the app's own code that uses `Buffer`.
   if (isOlder(draft, 'typescript', '5.4'))
     throw rejected(
       'no_recipe',
@@ -274,9 +274,9 @@ function fitCheckJs(draft: Draft): void {
 }
 
 /**
- * Adds eslint-disable comments if the app uses typescript-eslint, which would reject the untyped code and `@ts-` comments in the
- * generated files. Other apps are left alone, because ESLint reports an error when a comment disables a rule that it doesn't
- * know.
+ * If the app uses typescript-eslint, adds eslint-disable comments to the generated files. Otherwise their untyped code and `@ts-`
+ * comments would fail the app's lint. Other apps don't get these comments, because disabling an unknown rule is itself an ESLint
+ * error.
  */
 function fitLinter(draft: Draft): void {
   if (
@@ -334,8 +334,8 @@ function getLintCommand(draft: Draft, changes: readonly Change[]): string | unde
 }
 
 /**
- * Changes the generated `NODE_ENV !== 'test'` check to a prefix match if the app declares its own `ProcessEnv` type. That type
- * might allow 'testing' but not 'test', in which case the exact comparison wouldn't compile.
+ * If the app declares its own `ProcessEnv` type, rewrites our `NODE_ENV !== 'test'` check to use `startsWith`. The app's type
+ * might allow 'testing' but not 'test', and then comparing with 'test' wouldn't compile.
  */
 function fitNodeEnv(draft: Draft): void {
   if (draft.sources.some(({ text }) => /\binterface ProcessEnv\b/.test(text)))
@@ -403,7 +403,8 @@ function fitAstro(draft: Draft, route: string): void {
     if (!/\boutput:\s*['"](?:server|hybrid)/.test(readConfig(draft, 'astro')))
       draft.notes.push("Before Astro 5, the new routes need output: 'hybrid' in astro.config.");
   }
-  // Extend existing middleware. A new src/middleware.js would shadow src/middleware/index.ts and bypass the app's login.
+  // If the app already has middleware, have the user add our code to that file. A new src/middleware.js would take precedence
+  // over src/middleware/index.ts, which would turn off the app's login check.
   const own = draft.sources.find(({ path }) => /^src\/middleware(?:\/index)?\.\w+$/.test(path));
   if (own === undefined) return;
   move(draft, (path) => (path === 'src/middleware.js' ? own.path : path));
@@ -462,7 +463,7 @@ function fitNuxt(draft: Draft): void {
   move(draft, (path) => posix.join(server, posix.relative('server', path)));
 }
 
-/** Moves the files to `serverDir`, the only place Nitro loads plugins and routes from. `routesDir` is relative to it. */
+/** Moves the files to `serverDir`, because Nitro loads plugins and routes only from there. `routesDir` is inside `serverDir`. */
 function fitNitro(draft: Draft): void {
   const vite = readConfig(draft, 'vite');
   // Start reading at the Nitro plugin, because earlier Vite plugins may have options with the same names.
@@ -531,7 +532,10 @@ function findNestPrefix(draft: Draft): string {
   );
 }
 
-/** Throws if the path is outside the project or inside node_modules, which a symlink or a Worker's `main` can cause. */
+/**
+ * Throws if the path is outside the project or inside node_modules. That can happen through a symlink, or because of where a
+ * Worker's `main` setting points.
+ */
 function checkInside(draft: Draft, path: string): void {
   const { folder } = draft;
   let existing = join(folder, path);
@@ -554,7 +558,8 @@ function typeRequestBody(draft: Draft): void {
 
 function fitNext(draft: Draft, route: string): void {
   const has = (path: string): boolean => existsSync(join(draft.folder, path));
-  // Use src/ only if the project root has no app/ or pages/, because otherwise Next.js ignores it.
+  // Put the files under src/ if the app keeps its routes there. If the project root has an app/ or pages/ folder, Next.js ignores
+  // the ones in src/.
   if (!has('app') && !has('pages') && (has('src/app') || has('src/pages')))
     move(draft, (path) => path.replace(/^(?:app|lib)\//, 'src/$&'));
   if (isOlder(draft, 'next', '15.1')) {
@@ -584,8 +589,8 @@ function fitNext(draft: Draft, route: string): void {
         `On your own server, call jobs.start() in your ${path}: see "Self-hosting" in ${findPage(draft.folder, draft.page)}`,
       );
   }
-  // Sleeps, retries and crons need no setup under `leasehold dev`. Without this note, the user wouldn't learn that they need
-  // setup until the app is in production.
+  // Tell the user now that sleeps, retries and crons need extra setup in production. They just work under `leasehold dev`, so the
+  // user wouldn't notice until after deploying.
   if (draft.stack === 'Next.js')
     draft.notes.push(
       `Once deployed, sleeps, retries and crons need Queues or a cron on Vercel, or jobs.start() on your own server: see ${findPage(draft.folder, draft.page)}`,
@@ -621,7 +626,7 @@ interface Wrangler {
 /** The compatibility flags that Leasehold needs, each with the date from which it is enabled by default. */
 const FLAGS = { nodejs_compat: '2026-08-04', enable_ctx_exports: '2025-11-17' };
 
-/** Older wrangler versions ship a runtime without `exports`, which a Worker needs in order to call its timer. */
+/** The Worker calls its timer (a Durable Object) through `exports`, which the runtime in older wrangler versions lacks. */
 const OLDEST_WRANGLER = '4.54';
 
 const TIMER_EXPORT = { type: 'durable-object', storage: 'sqlite' };
@@ -670,7 +675,8 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   const { main } = parse(block) as Wrangler;
   if (main !== undefined) {
     const wrapper = main === base?.main ? wrapMain(draft, main, own.main) : main;
-    // Import the app's current `main` file, because it may already be a wrapper around the generated Worker.
+    // The recipe imports the Worker that OpenNext generates. Import the app's current `main` file instead, because the app may
+    // already have its own wrapper around that Worker.
     if (own.main) replace(draft, /\.open-next\/worker\.js/g, posix.normalize(own.main));
     set(['main'], wrapper);
     summary += `main: "${wrapper}", which imports "${own.main}"\n`;
@@ -734,7 +740,10 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
 
-/** Moves the generated files next to the app's main file, and returns the path of the new wrapper around the main file. */
+/**
+ * Moves the generated files into the folder of the Worker's main file. Returns the path of our wrapper, which imports that file
+ * and replaces it as `main`.
+ */
 function wrapMain(draft: Draft, wrapper: string, main: string | undefined): string {
   const { folder } = draft;
   const code = main !== undefined && existsSync(join(folder, main)) ? read(folder, main) : '';
@@ -778,7 +787,10 @@ function move(draft: Draft, toPath: (path: string) => string): void {
   }));
 }
 
-/** Finds an existing file even if its extension differs, because a new `hooks.js` would shadow the app's `hooks.ts`. */
+/**
+ * Finds the app's file at `path`, or at the same path with another extension. Both count as a conflict, because a new `hooks.js`
+ * would shadow the app's `hooks.ts`.
+ */
 function findFile(folder: string, path: string): string | undefined {
   if (existsSync(join(folder, path))) return path;
   return ['.js', '.ts', '.mjs', '.mts', '.jsx', '.tsx']

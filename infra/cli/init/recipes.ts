@@ -115,7 +115,8 @@ const IMAGE_OR_VERCEL =
 /** Detects the app's stack. If no recipe matches, returns just the docs page for manual setup. */
 export function detectStack(folder: string, manifest: Manifest): Stack | { readonly page: string } {
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.devDependencies });
-  // Only look on disk for names with a dot or slash, so that a folder named `next` isn't mistaken for Next.js.
+  // A `sign` is a package name or a file path. It only counts as a path if it has a dot or slash, so that a folder named `next`
+  // isn't mistaken for Next.js.
   const has = (sign: string): boolean =>
     packages.includes(sign) || (/[./]/.test(sign) && existsSync(join(folder, sign)));
   const fits = ({ sign }: Stack): boolean => sign === undefined || has(sign);
@@ -134,8 +135,8 @@ export function detectStack(folder: string, manifest: Manifest): Stack | { reado
 }
 
 /**
- * True if the folder is a monorepo root with no source code of its own. Workspace config alone doesn't prove that, because an app
- * may have it too, for example for an SDK package or for pnpm settings.
+ * True if the folder is a monorepo root with no source code of its own. Checking for workspace config isn't enough, because an
+ * ordinary app can have it too, for example to hold an SDK package or pnpm settings.
  */
 export function isOnlyWorkspace(folder: string): boolean {
   const isSource = (name: string): boolean =>

@@ -31,7 +31,10 @@ const HANDLES_SIGTERM =
 const LISTENS = /\.listen\(|\b(?:Bun|Deno)\.serve\(|\bserve\(\{/;
 const IMPORTS = /\b(?:from |import\(|require\()['"]([^'"]+)['"]/g;
 const TYPE_IMPORTS = /^import type [^'"]*['"].*/gm;
-/** Test runners that don't set NODE_ENV. Each is paired with an expression that is false while its tests are running. */
+/**
+ * Test runners that don't set NODE_ENV. Each entry has a pattern that finds the runner in the app's npm scripts, and a condition
+ * for the generated code that is false under that runner.
+ */
 const OUTSIDE_TESTS = [
   [/\b(?:mocha|jasmine)\b/, "!('describe' in globalThis)"],
   [/ --test(?![\w-])/, "!process.env['NODE_TEST_CONTEXT']"],
@@ -118,8 +121,9 @@ ${toStartLine(draft)}
 }
 
 /**
- * Picks the npm script that starts the server in development. `start` is the last resort, because it often runs a build that
- * won't include the code we add. If `dev` only runs the compiler, then `start` must be running a build, so we never pick it.
+ * Picks the npm script that starts the server in development. `start` is the last resort, because it often runs compiled output,
+ * which won't include the code we add. If `dev` only runs the compiler, we know that `start` runs compiled output, so we don't
+ * pick `start` at all.
  */
 function findScript(scripts: Readonly<Record<string, string>>): string | undefined {
   const runningSources = Object.entries(scripts)
@@ -133,10 +137,10 @@ function findScript(scripts: Readonly<Record<string, string>>): string | undefin
 }
 
 /**
- * Some projects create the app in one file and call `listen` in another. Returns that second file, or undefined if one file does
- * both.
- * The worker should start in the second file. Scripts also import the first, for example to list its routes, and a running worker
- * would keep them from exiting.
+ * Returns the file that calls `listen`, if the app is created in a different file (`own`). Otherwise returns undefined.
+ *
+ * The worker should start in the file that listens. Scripts may import `own` too, for example to list its routes, and a running
+ * worker would keep those scripts from exiting.
  */
 function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFile | undefined {
   const serves = (text: string): boolean => LISTENS.test(text) || SERVES.test(text);
@@ -150,8 +154,8 @@ function findEntry(own: SourceFile, candidates: readonly SourceFile[]): SourceFi
 
 /**
  * Returns an instruction that tells the user where to start the worker, or undefined if anywhere will do. If `listen` is called
- * inside a block, such as an `if`, the worker must start there too. The file may also run as a one-off command, and a worker
- * would keep it from exiting.
+ * inside a block, such as an `if`, the worker must start there too. Such a file may also run as a one-off command that skips the
+ * block, and a worker would keep that command from exiting.
  */
 function findStartPlace({ text }: SourceFile): string | undefined {
   const lines = text.split('\n');

@@ -144,9 +144,9 @@ async function untilDoneOrGone<Result>(
  * SQL that resets a session. It clears transactions, cursors, settings, the role, listeners, session locks, temporary tables and
  * sequence state. Neon's proxy does the same, except that it doesn't reset the role.
  *
- * The statements are sent as one simple query, so that a transaction pooler runs them all on the same server connection. The
- * pooler may pick a different connection than the request used. We accept that, because session state is unreliable behind such a
- * pooler anyway.
+ * We send the statements as one simple query, so that a transaction pooler runs them all on the same server connection. That may
+ * not be the connection that served the request. We accept this, because session state is unreliable behind such a pooler anyway.
+ *
  * We avoid `discard all`, because it can't run in a multi-statement query and would drop the pooler's prepared statements.
  */
 export const RESET_SESSION = [

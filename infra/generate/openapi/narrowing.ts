@@ -72,8 +72,8 @@ const MAX_DEPTH = 20;
  * Lists everything that `wide` allows but `narrow` may reject, with its location. Differences that we can't analyze are reported
  * too.
  *
- * For a request, `wide` is the old schema. For a response, `wide` is the new schema, because an old client must be able to read
- * every new response. `words` supplies the phrasing for each case.
+ * For a request, `wide` is the old schema, because every old request must still be accepted. For a response, `wide` is the new
+ * schema, because an old client must be able to read every new response. `words` supplies the wording of the messages.
  *
  * @example findNarrowing({ document, schema: { maximum: 9 } }, { document, schema: { maximum: 5 } }, REQUEST_WORDS,
  * 'limit')

@@ -66,8 +66,8 @@ export const COST_TABLES = {
 };
 
 /**
- * Estimates how long Neon stays awake. Neon sleeps 5 minutes after the last job or hourly sweep. Each job keeps it awake for
- * another 32 s, because of the wake-up that checks for a crashed worker. Job arrivals are modeled as a Poisson process.
+ * Estimates how long Neon stays awake. Neon sleeps 5 minutes after the last job or hourly sweep. Each job adds 32 s to those 5
+ * minutes, because a later wake-up checks whether its worker crashed. Job arrivals are modeled as a Poisson process.
  */
 function neonTable(): string {
   return markdownTable(
@@ -136,7 +136,8 @@ function jobTable(): string {
 }
 
 /**
- * Builds the table of idle waiting costs. Cloudflare bills idle time only in a runner (a Durable Object), not in a user's
+ * Builds the table of what each wait costs. When a workflow starts to wait, its function stays up for `suspendGrace`, and the
+ * host bills that idle time. Cloudflare bills it only if the job runs in a Durable Object, and not if it runs in a user's
  * request.
  */
 function waitTable(): string {

@@ -1,10 +1,10 @@
 -- leasehold.merge_declarations: merges and stores the declarations of all of an app's live versions, and returns whether anything
 -- changed. The caller must hold the declarations lock. Internal.
 --
--- - If versions disagree, the one that was most recently introduced to the database wins. So rolling back a deploy only takes
---   effect once the newer version has stopped.
+-- - If versions disagree, the newest wins, judging by when the database first saw each version. So rolling back a deploy
+--   only takes effect once the newer version has stopped.
 -- - If an old version stops and later restarts alongside a newer version, the old version's schedules aren't restored. This only
---   applies to apps that have a name. Without one, the two versions could really be different apps.
+--   applies to apps that have a name, because two unnamed versions could really be different apps.
 -- - When the last version stops, the stored declarations are left unchanged.
 create or replace function leasehold.merge_declarations(p_app text) returns boolean
 language plpgsql
@@ -64,7 +64,7 @@ $$;
 -- exceptions:
 -- - If no version has ever specified the setting, it isn't returned. This keeps the default from overwriting a manual change.
 -- - If the app has no name, omitting a setting doesn't reset it, because we can't tell a new version from a different unnamed
---   app. Fair scheduling is still turned off by omitting it, but only for queues that the app has handlers for.
+--   app. An unnamed app can still turn off fair scheduling by omitting it, but only in queues that it has handlers for.
 -- - If another app also declares the omitted setting, that app's value is restored.
 create or replace function leasehold.merge_settings(p_app text, p_moves jsonb) returns jsonb
 language sql
@@ -73,8 +73,8 @@ as $$
   named as (
     select q.key as queue, k as name, substring(k from ':(.*)') as type,
       -- Omitting a setting normally resets it. But a process that only enqueues to a queue doesn't apply the app's "defaults", so
-      -- it omits settings that the queue's workers still want. It may therefore only reset a setting that an enqueue-only process
-      -- declared.
+      -- it omits settings that the queue's workers still want. Such a process may therefore only reset a setting that was
+      -- declared by an enqueue-only process (is_from_producer).
       bool_or(not leasehold.runs_queue(v, q.key)) as is_from_producer,
       (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
         and not exists (select from leasehold.code_versions o where o.is_merged and o.app <> p_app and o.queues -> q.key ? k) as may_reset

@@ -64,8 +64,8 @@ as $$
 $$;
 
 -- leasehold.limit_backlogs: finds the jobs and steps that are waiting for shared limits, and returns one backlog per job type. If
--- a type is on several wait lists, it reports an overdue list, or else the longest. It samples 500 groups of waiting work from
--- limit_flows.
+-- a type is on several wait lists, it reports an overdue list, or else the longest. It samples 500 rows of limit_flows, each of
+-- which is a group of similar waiting work.
 -- A list doesn't count as overdue while:
 -- - it is waiting for the token bucket to refill,
 -- - the jobs that hold the concurrency permits are making progress,
@@ -141,8 +141,8 @@ language sql
 stable
 as $$
   select f.since <= statement_timestamp() - interval '30 seconds' and a.last_at > statement_timestamp() - interval '5 minutes' and (
-    -- The growth that steady_growth reports includes delayed and sleeping jobs, which aren't a backlog. So also check that enough
-    -- jobs are really waiting: about half of that growth or 50 jobs, whichever is less.
+    -- steady_growth also counts delayed and sleeping jobs, which aren't a backlog. So require that enough jobs are really
+    -- waiting: about half as many as steady_growth reports, or 50, whichever is less.
     a.waiting >= int8smaller(50, (leasehold.steady_growth(f.queue, p_stats, '9 minutes') + 3) / 2)
     -- steady_growth misses a backlog whose jobs arrive minutes apart. To catch that case, check whether more jobs have recently
     -- joined the backlog than have left it.
@@ -169,9 +169,9 @@ as $$
     select coalesce(sum(s.done + s.waited), 0) from unnest(p_stats) s
     where s.queue = f.queue and s.step_kind = '' and s.at > statement_timestamp() - interval '3 minutes'
   ) and (
-    -- Check that workers are reaching the old jobs: some claimed job must have waited at least half as long as the backlog's
-    -- oldest job. Skip the check until three different minutes have had claims, because the first few may be urgent jobs that
-    -- jumped the line.
+    -- Check that workers are getting to the old jobs: they must have claimed a job that had waited at least half as long as the
+    -- backlog's oldest job. The first few claims may be urgent jobs that jumped the line, so skip this check until the stats have
+    -- claims in three different minutes.
     -- s.waits is a histogram packed into one number, with 12 digits per bin, so its length tells us the longest wait.
     select count(distinct s.at) < 3 or bool_or(2 * 2 ^ ((length(s.waits::text) - 1) / 12 / 4.0) >= 1000 * extract(epoch from s.at - f.since))
     from unnest(p_stats) s
@@ -252,7 +252,7 @@ as $$
     -- divide the longest total by the average number of attempts per job.
     -- - s.runs is a histogram packed into one number, with 12 digits per bin. Its length therefore tells us the highest bin in
     --   use.
-    -- - Jobs that keep failing would inflate that average, so we never count more retries than there were successful jobs.
+    -- - The average counts at most one retry per successful job. Otherwise jobs that keep failing would inflate it.
     select s.type, max(2 ^ ((length(s.runs::text) - 1) / 12 / 4.0) / case s.step_kind when '' then s.attempts else 1 end) as ms
     from (
       select x.*, 1 + (sum(x.waited) over kind + least(sum(x.retried) over kind, sum(x.done) over kind)) / nullif(sum(x.done) over kind, 0) as attempts

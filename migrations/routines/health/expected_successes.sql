@@ -15,8 +15,8 @@ as $$
     select greatest(m.at, max(s.at)) from unnest(p_stats) s
     where (s.queue, s.type, s.step_kind, s.step_seconds) = (e.queue, e.type, '', 60) and s.done > 0
   ) l (since)
-  -- Skip expectSuccessEvery settings that no running code declares. If an app has no name, its settings stay in the database
-  -- after they are removed from the code, and would raise alerts forever.
+  -- Skip expectSuccessEvery settings that no running code declares. If an app has no name, a setting that is removed from its
+  -- code stays in the database, and would raise alerts forever.
   where (select bool_or(v.queues -> e.queue ? ('success:' || e.type) is true) from leasehold.code_versions v where v.processes <> '{}') is not false
 $$;
 

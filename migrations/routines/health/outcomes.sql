@@ -2,7 +2,7 @@
 
 -- leasehold.bad_streaks: finds job types that keep failing. Outcomes are grouped by minute, and the table below defines which
 -- minutes are good. A streak is the run of bad outcomes since the last good minute. A minute with no outcomes doesn't count as
--- good, because otherwise an outage would seem to end as its retries back off. Internal.
+-- good. During an outage, retries back off and leave minutes empty, which would otherwise look like a recovery. Internal.
 --
 --   cause      outcomes                         a good minute has     a streak is a problem
 --   ends       jobs that die                    less than 5 % bad     at 3 jobs, if clearly above 5 % for the last 15 minutes
@@ -14,16 +14,16 @@
 --   some_jobs  failures of one key or job       no success of a key   as for attempts, but while other jobs are succeeding
 --
 -- A streak could be bad luck. Three failures in a row are a problem for a type that never fails, but not for one that fails 30 %
--- of its attempts. Suppose that a type had n attempts, and a fraction p of them failed but were fixed by a retry. A streak of k
--- failures then has a probability of about n * p^k, and we only report it if that is below 0.001.
--- If the streak's jobs have already ended, no retry will clear the problem. Instead, it clears:
+-- of its attempts. Suppose that a type had n attempts, and its usual failure rate is p, counting only failures that a retry
+-- fixed. The chance of k failures in a row is then about n * p^k, and we only report the streak if that chance is below 0.001.
+-- If the streak's jobs have already ended, no retry can succeed and clear the problem. So it clears:
 -- - after a later good minute,
 -- - after 3 minutes, if someone retried or cancelled the dead jobs, or
 -- - after 15 minutes at the latest.
 --
 -- A streak is critical when most jobs of the type are failing. We count jobs and ordering keys rather than attempts, because one
--- customer's retries can outnumber all other work. Jobs that have ended only count if they ended during the current outage. The
--- outage began after the last minute that had at least 50 % good outcomes.
+-- customer's retries can outnumber all other work. A job that has ended only counts if it ended during the current outage, which
+-- is the time since the last minute with at least 50 % good outcomes.
 create or replace function leasehold.bad_streaks(p_tried leasehold.job_state[], p_stats leasehold.stats[]) returns setof leasehold.finding
 language sql
 stable
@@ -62,8 +62,8 @@ as $$
     where r.rank <= 30
   ),
   lately as materialized (
-    -- Find the types that had a dead job, an expired job or a caught step error in the last 16 minutes. Anything older is no
-    -- longer reported, so we can avoid sorting the stats of all other types.
+    -- Find the types that had a dead job, an expired job or a caught step error in the last 16 minutes. We don't report older
+    -- failures, so this saves us from sorting the stats of all other types.
     select s.queue, s.type, sum(s.dead) > 0 as has_dead, sum(s.expired) > 0 as has_expired, sum(s.caught) > 0 as has_caught
     from unnest(p_stats) s
     where s.dead + s.expired + s.caught > 0 and s.at > statement_timestamp() - interval '16 minutes'
@@ -120,8 +120,8 @@ as $$
     group by 1, 2, 3, 4, 5, 6
   ),
   attempts as materialized (
-    -- Compute "unlikely", the number of failures in a row that is too many to be bad luck. With n successes and a usual failure
-    -- rate p, k failures in a row have a probability of about n * p^k. We solve n * p^k = 0.001 for k.
+    -- Compute "unlikely": how many failures in a row it takes to rule out bad luck. With n successes and a usual failure rate p,
+    -- k failures in a row have a probability of about n * p^k. We solve n * p^k = 0.001 for k.
     -- - To estimate p, we add 12 imaginary attempts with 1 failure. That keeps p above 0, and stable in a small sample.
     -- - We cap p at 0.8, because k grows without bound as p nears 1.
     select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
@@ -135,8 +135,8 @@ as $$
   repeat_failures as materialized (
     -- Find the ordering keys, and the individual jobs without a key, that have failed too often for chance to explain.
     select a.queue, a.type, f.key, f.job_id, f.jobs, f.first_at,
-      -- Require other jobs to have succeeded between these failures. Otherwise we would report every job that is still backing
-      -- off after an outage.
+      -- True if other jobs succeeded between these failures. We only report the failures in that case. Otherwise, after an
+      -- outage, we would report every job that is still backing off.
       exists (
         select from minutes m
         where (m.queue, m.type, m.cause) = (a.queue, a.type, a.cause) and m.good > 0 and m.at > f.first_at and m.at + interval '1 minute' <= f.last_at
@@ -156,7 +156,8 @@ as $$
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
       'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
         -- The problem is critical if failing jobs outnumber successes.
-        -- - Our sample may contain only 50 of the failing jobs. So if 90 % of attempts are failing, we cap the successes at 49.
+        -- - We may have sampled only 50 of the failing jobs, and 50 could never outnumber a busy queue's successes. So if 90 % of
+        --   attempts are failing, we count at most 49 successes.
         -- - The failures must span at least 30 seconds, so that one incident, such as a deploy killing a worker, doesn't count as
         --   an outage.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
@@ -212,11 +213,11 @@ as $$
     ) then 4 else 16 end
   ) e (ends_at)
   cross join lateral (values
-    -- The share of dead jobs must be three standard deviations above the 5 % threshold, because a steady rate of 3 % often
-    -- exceeds 5 % in a small sample.
+    -- Report dying jobs only if their share is three standard deviations above the 5 % threshold. In a small sample, a true rate
+    -- of 3 % often shows up as more than 5 %.
     (s.first_at, s.good, s.bad, null, s.cause <> 'ends' or s.bad >= 0.05 * s.window_total + 3 * sqrt(0.05 * s.window_total)),
-    -- Report an outage only if there are too many failures to be bad luck (see the function's header). If just one of a job's
-    -- steps keeps failing and the handler catches the error, that isn't an outage, because the rest of the job still runs.
+    -- Report an outage only if there are too many failures to be bad luck (see the function's header). Caught errors in a single
+    -- kind of step are never an outage, because the rest of the job still runs.
     (s.outage_at, s.outage_good, s.outage_bad, s.outage_at + interval '1 minute', s.step_kind = '' and s.cause <> 'sla'
       and s.outage_bad - s.outage_good >= greatest(3,
         ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.2, (s.all_bad - s.outage_bad + 1) / (s.all_good + 12)))))
@@ -275,9 +276,9 @@ as $$
   limit 1
 $$;
 
--- leasehold.recent_stats: returns the stats for p_queues. It also covers any other queue that had a dead, expired or late job, or
--- a caught step error, in the last 16 minutes. The stats are per minute for the last three hours, and only show successes before
--- that. Events that aren't in the stats table yet are counted too, up to the newest 5,000. Internal.
+-- leasehold.recent_stats: returns the stats for p_queues. It adds any other queue that had a dead, expired or late job, or a
+-- caught step error, in the last 16 minutes. The last three hours have per-minute stats, and older rows only show when jobs were
+-- succeeding. The result includes the newest 5,000 events that aren't in the stats table yet. Internal.
 create or replace function leasehold.recent_stats(p_queues text[]) returns setof leasehold.stats
 language sql
 stable
@@ -412,8 +413,8 @@ as $$
     union
     select x.job_id, x.lane, x.run_at
     from (select y.* from leasehold.job_state y order by y.job_id limit p_cap) x
-    -- Skip this scan while vacuum is being held back, because the scan would have to step over many dead index entries. We know
-    -- that vacuum is being held back if has_watermarks is set on any queue.
+    -- Skip this scan if any queue has has_watermarks set. That flag means that vacuum is being held back, so the scan would have
+    -- to step over many dead index entries.
     where x.queue = p_queue and x.lane <> leasehold.lane('dead') and not exists (select from leasehold.queues q where q.has_watermarks)
   ) s
   cross join lateral (select x.type, x.run_at from leasehold.jobs x where x.id = s.job_id offset 0) j

@@ -57,9 +57,9 @@ begin
 end
 $$;
 
--- leasehold.root_cause: returns the message of an error's innermost cause, or else of the first error in an AggregateError. This
--- distinguishes errors with a generic message such as "fetch failed". The result is null if there is no cause, or if the error's
--- own message already includes it. Internal.
+-- leasehold.root_cause: returns the message of an error's innermost cause. Without a cause, it uses the first error in an
+-- AggregateError. This tells errors apart that have the same generic message, such as "fetch failed". The result is null if there
+-- is no cause, or if the error's own message already includes it. Internal.
 create or replace function leasehold.root_cause(p_error jsonb) returns text
 language sql
 immutable

@@ -2,8 +2,9 @@
 --
 -- We store transaction ids to track how far feeds, charts and claims have read, and readers keep them in their cursors. But each
 -- server has its own transaction counter, so after a restore, new ids could be lower than the stored ones. To prevent that, we
--- add 2^48 to new ids for each restore so far. This restore count is called the generation, and it goes up before anything is
--- written. Routines must therefore get ids from log_xact_id, and snapshots from log_snapshot. All functions here are internal.
+-- add 2^48 to new ids for each restore so far. The number of restores is called the generation, and it goes up before anything is
+-- written on the new server. To include the offset, routines must get ids from log_xact_id, and snapshots from log_snapshot. All
+-- functions here are internal.
 
 -- leasehold.log_offset: returns the offset to add to this server's transaction ids. Only a restore changes the offset, so the
 -- function is declared immutable. Postgres then calls it once per plan instead of once per job. If you edit the restore count

@@ -6,8 +6,8 @@
 --
 -- With "replace", a new job takes over the dedup key. What happens depends on the old job:
 --   it has not begun                it is cancelled immediately
---   it is running                   the new job waits until the old job ends. The old job is only retried if it records a step or
---                                   a wait
+--   it is running                   the new job waits until the old job ends. If the running attempt fails before it has recorded
+--                                   a step or a wait, the old job isn't retried
 --   it has progress (has_begun.sql) the new job is parked until the old job ends, including all its waits and retries
 -- A dedup key therefore has at most two live jobs, and the second one has after_job_id set. Any later job is deduplicated against
 -- that second job, or replaces it.
@@ -77,9 +77,9 @@ begin
     v_after_job_id := r.after_job_id;
     r.replaced_by := n.id;
     if r.waits_for is not null or r.has_steps then
-      -- The new job inherits the old job's tickets, which are its places in line for rate or concurrency limits. The old job may
-      -- itself have inherited a ticket for one of its steps. If it then ran without reaching that step, don't pass the ticket on
-      -- again.
+      -- The new job inherits the old job's tickets, which are its places in line for rate or concurrency limits. There is one
+      -- exception. Say the old job had itself inherited a ticket for a step, and then ran without reaching that step. We don't
+      -- pass that ticket on again.
       select array_agg(t) into v_tickets from leasehold.tickets t
       where t.job_id = r.job_id and case t.step when '' then r.waits_for = leasehold.limit_wait()
         else r.fencing_token = 0 or exists (select from leasehold.steps x where x.job_id = r.job_id and x.name = t.step) end;
@@ -136,8 +136,8 @@ end
 $$;
 
 -- leasehold.app_of_type: returns the app that runs a job type in a queue, judging by the workers seen so far. Returns null if
--- there are several such apps. A new version may enqueue jobs before any of its workers has started, so if there is no such app
--- yet, it returns p_app, the app that is enqueuing. Internal.
+-- there are several such apps. If there is none, it returns p_app, the app that is enqueuing, because a new version may enqueue
+-- jobs before any of its workers has started. Internal.
 create or replace function leasehold.app_of_type(p_type text, p_queue text, p_app text) returns text
 language sql
 stable
@@ -196,10 +196,10 @@ $$;
 --   p_if_begun  if true, also lock a job that started earlier and is now waiting to continue
 -- A worker may claim the job while we are waiting for its row lock. Keeping the lock would then block that worker. So we lock in
 -- a subtransaction, and roll it back if the job was claimed.
--- Committing more than 64 subtransactions in one transaction overflows a Postgres cache and slows down all sessions, so we only
--- commit 16. After that, we always roll back, and lock the row again outside the subtransaction, without waiting.
--- This leaves a small race. If a worker claims the job between the two locks, its heartbeats and report are blocked until our
--- caller commits.
+-- If the job wasn't claimed, we keep the lock by committing the subtransaction, but only 16 times per transaction. Committing
+-- more than 64 overflows a Postgres cache and slows down all sessions. From the 17th time on, we always roll back, and then lock
+-- the row again outside the subtransaction, without waiting. This leaves a small race: if a worker claims the job between the two
+-- locks, its heartbeats and report are blocked until our caller commits.
 create or replace function leasehold.lock_if_waiting(r leasehold.job_state, p_if_begun boolean) returns leasehold.job_state
 language plpgsql
 as $$
@@ -307,9 +307,9 @@ end
 $$;
 
 -- leasehold.lock_keys: locks dedup and unique keys, given their ids from leasehold.key_lock_id, until the transaction ends. Call
--- it before locking any row. It works by inserting a row and deleting it again. Another insert of the same value into the unique
--- index still has to wait for our transaction. Unlike advisory locks, these locks use no shared memory, so a transaction can hold
--- any number of them. Internal.
+-- it before locking any row. To lock a key, we insert its id into key_locks and delete it again. Another transaction that inserts
+-- the same id then has to wait for ours to end, because of the unique index. Unlike advisory locks, these locks use no shared
+-- memory, so a transaction can hold any number of them. Internal.
 create or replace function leasehold.lock_keys(p_ids bigint[]) returns void
 language plpgsql
 as $$

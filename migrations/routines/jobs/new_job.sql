@@ -131,8 +131,8 @@ $$;
 
 -- leasehold.with_declared: makes new jobs use the queue settings from the producer's code, which are in each job's "declared"
 -- field. Jobs normally copy their settings from the queue's row, but that row may be out of date right after a deploy.
--- - If a value differs from queues.declared, the row hasn't caught up yet, so we set the value as a job option.
--- - If it matches, we use the row's setting, because a person may have overridden it.
+-- - If the job's value differs from queues.declared, the row hasn't caught up yet, so we set the value as a job option.
+-- - If the two match, we use the row's setting, because a person may have overridden the declared value.
 -- Internal.
 create or replace function leasehold.with_declared(p_jobs jsonb) returns jsonb
 language plpgsql

@@ -3,8 +3,8 @@
 --   p_lease_at_most    caps the lease at the caller's remaining run time, 1 to 3600 seconds
 --   p_launch_id        identifies the dispatcher's record that this worker is starting up. The claim deletes that record. See
 --                      leasehold.add_launches
---   p_recovered        whether the caller accepts jobs that previously had a lease expire: "none", "any" (default) or "not_last",
---                      which excludes those on their last attempt. See leasehold.may_take
+--   p_recovered        whether the caller accepts jobs whose lease has expired before: "none", "any" (default) or "not_last",
+--                      which leaves out jobs on their last attempt. See leasehold.may_take
 --   p_worker_id        a UUID for a worker that runs one handler at a time, so that all its leases count as one slot (default:
 --                      one slot per lease)
 --   p_max_concurrency  the total number of slots across the queues in p_served, at least 1 (default: no limit)
@@ -12,11 +12,11 @@
 --   p_spare_only       if true, only takes slots that aren't needed by due jobs in other queues
 --   p_by_token         true if the worker is calling through the API. Such a worker gets an error if the app has its own handler
 --                      for the queue
---   p_prefetch         true if the worker is claiming jobs before it has slots for them. The claim then stops before the first
---                      job that one more crash would kill or escalate (see prefetch.sql). With either true or false, a final
---                      all-null row says that such a job was found. Null (the default) skips the check
+--   p_prefetch         true if the worker is claiming jobs before it has slots for them. The claim then stops at the first job
+--                      that can't afford another crash (see prefetch.sql), and ends the result with an all-null row. If false,
+--                      the claim takes that job too, but still adds the row. Null (the default) skips the check
 --   p_declared         the name of any one setting that the app's code declares for this queue. Raises LH001 if the database has
---                      lost that setting, for example in a reset. Otherwise jobs could run without their limits
+--                      lost that setting, for example in a reset, so that jobs don't run without their limits
 --
 -- In the result, is_limited is true if other jobs may be waiting for this job's slot (see dispatch/wake_successors.sql).
 -- is_first_lease is true if the job has never run, so the worker has no saved state to load.

@@ -48,9 +48,9 @@ begin
       from (values ('stream', 'text'), ('log', 'warn')) k (kind, name)
       where p_seen ? k.kind;
     exception
-      -- Under repeatable read or serializable, output can look missing just because it is newer than our snapshot. The write
-      -- above then fails with one of these errors. Ignore them, because the call that stored the newer output already checked for
-      -- lost chunks.
+      -- Under repeatable read or serializable, output can look missing just because it is newer than our snapshot. Marking the
+      -- gap above then fails with one of these errors. Ignore them, because the call that stored the newer output already checked
+      -- for lost chunks.
       when unique_violation or serialization_failure then null;
     end;
   end if;

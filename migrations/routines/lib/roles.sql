@@ -13,11 +13,11 @@
 --   deleter   deletes finished jobs and their history
 --   service   is for the app itself. It includes all of the above, plus ticks and internal jobs (see queues/internal.sql)
 --
--- These aren't Postgres roles, because membership in those applies to every database on the server. Instead, the leasehold.roles
--- view has one column per role. A user has a role if it has the "references" privilege on that column, and apply_grants then lets
--- it execute the role's routines.
+-- These aren't Postgres roles, because membership in a Postgres role applies to every database on the server. Instead, the
+-- leasehold.roles view has one column per role. A user has a role if it has the "references" privilege on that column, and
+-- apply_grants then lets the user execute the role's routines.
 -- Column privileges work better than a table of user names: they survive renames, are inherited, and are removed by "drop owned".
--- Nor can "alter default privileges" grant one, because it can't target a single column.
+-- And "alter default privileges" can't hand out a role by accident, because it can't target a single column.
 
 -- leasehold.grant_role: grants a Leasehold role to a user or group in this database. Only the owner can call it. Raises LH001.
 -- Example: select leasehold.grant_role('producer', 'shop');

@@ -32,8 +32,8 @@ returns void
 language plpgsql
 as $$
 declare
-  -- A job can expire or be replaced while a request to cancel it is still pending. Record the cancel request as the reason in
-  -- that case. Otherwise the person who cancelled the job could look it up and get its replacement.
+  -- A job can expire or be replaced while someone's request to cancel it is still pending. In that case, record it as cancelled
+  -- by that person. If we recorded it as replaced, they could look up the job that they cancelled and get its replacement.
   c constant leasehold.jobs_to_cancel := case when p_reason in ('replaced', 'expired') then leasehold.pending_cancel(r.job_id, r.is_linked) end;
   v_details jsonb;
 begin
@@ -206,8 +206,8 @@ begin
     return null;
   end if;
   select * into j from leasehold.jobs where id = r.job_id;
-  -- Claims could miss the new job if we read its due time from the clock before this transaction has an id (see
-  -- leasehold.claim_watermarks). That can't happen here, because the caller has already written a row, which assigns an id.
+  -- The transaction must have an id before we read the clock, or claims could miss the new job (see leasehold.claim_watermarks).
+  -- It already has one, because the caller has written a row.
   v_now := clock_timestamp();
   j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
     'id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)

@@ -38,8 +38,8 @@ $$;
 -- entry can belong to:
 -- - The job itself, or one of its ancestors.
 -- - The job that enqueued it, if the cancel came from an event that matches both jobs' cancel_on (see steps/keyed_events.sql).
--- We don't check first whether the table is empty. While an old snapshot is open, that check scans every deleted entry, so
--- lookups by key are faster.
+-- It would seem cheaper to check first whether the table is empty. But while an old snapshot is open, that check scans every
+-- deleted entry, so we go straight to lookups by key.
 --   p_is_linked  the job's is_linked flag. Only linked jobs can have a parent
 create or replace function leasehold.pending_cancel(p_job_id uuid, p_is_linked boolean) returns leasehold.jobs_to_cancel
 language plpgsql
@@ -55,8 +55,8 @@ begin
     select x.* into c from leasehold.jobs_to_cancel x where x.job_id = v_id limit 1;
     exit when found or p_is_linked is not true;
     v_id := (select x.parent_id from leasehold.children x where x.child_id = v_id and x.is_own);
-    -- A job without a parent can still inherit a cancel through cancel_on. Check whether a matching event is cancelling the job
-    -- that enqueued this one.
+    -- This job has no parent, but it can still inherit a cancel. Say job A enqueued it, and an event is now cancelling A. If that
+    -- event also matches this job's cancel_on, it cancels this job too.
     if v_id is null and v_depth = 0 then
       select x.* into c
       from leasehold.jobs j

@@ -54,8 +54,8 @@ $$;
 
 -- leasehold.try_move: blocks or unblocks a pending job (according to p_lane), sets its due time, and returns true. Returns false
 -- if another transaction has locked the row, or has changed it since the caller read r.
--- The caller must get its transaction id before reading the clock for p_run_at. Claims skip due times before a moving cutoff,
--- which assumes that no transaction writes a due time from before it got its id. Internal.
+-- The caller must get its transaction id before reading the clock for p_run_at. Otherwise claims could start their index scans
+-- after that time, and miss the job (see leasehold.claim_watermarks). Internal.
 create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
 language plpgsql
 as $$
@@ -81,9 +81,9 @@ begin
     dedup_key = p_dedup_key,
     lane = case
       when r.ordering_key is null or r.lane not between leasehold.lane('urgent') and leasehold.lane('low') then r.lane
-      -- A job with an ordering key normally has to wait for that key again in the new queue. The exception is a job that has
-      -- already started and is moving to an ordered queue, where it stays in front. Fair-share queues make no exception, because
-      -- each queue counts a tenant's slots separately.
+      -- A job with an ordering key has to wait for that key again in the new queue, unless the job has already begun and the new
+      -- queue is ordered. In a fair-share queue, even a job that has begun must wait, because each queue counts a tenant's slots
+      -- separately.
       when leasehold.has_begun(r) and (select q.key_mode from leasehold.queues q where q.name = p_to) = 'ordered' then r.lane
       else leasehold.lane('parked')
     end,

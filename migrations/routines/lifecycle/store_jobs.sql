@@ -22,8 +22,7 @@ returns setof leasehold.enqueued_job
 language plpgsql
 as $$
 declare
-  -- Note where the history's ids stand now. repeated_jobs uses this to recognize the jobs that this call adds, because their
-  -- "created" events get higher ids.
+  -- Take the next event id now, so that repeated_jobs can tell which jobs this call added: their "created" events get higher ids.
   v_event_id constant bigint := nextval('leasehold.job_event_id');
   -- The queues' settings, held in arrays because an array lookup is cheaper than a join for each job.
   q record;

@@ -40,8 +40,8 @@ end
 $$;
 
 -- leasehold.count_tickets_ahead: estimates how many entries are ahead of t in a limit key's wait list. Similar jobs wait as a
--- group, and groups with the same priority are served round-robin. So if 5 entries are ahead of t in its own group, about 5 from
--- each of the other groups are too. Counting stops once it exceeds p_cap. Internal.
+-- group, and groups with the same priority take turns. So if t has 5 entries ahead of it in its own group, about 5 entries from
+-- each other group will also go first. Counting stops once it exceeds p_cap. Internal.
 create or replace function leasehold.count_tickets_ahead(t leasehold.tickets, p_key_id text, p_cap int) returns bigint
 language plpgsql
 stable

@@ -51,9 +51,9 @@ declare
   v_is_settled boolean := true;
 begin
   v_changed := array(select x.id from leasehold.limits x where strpos(x.id, ':') = 0 and x.has_stale_lists);
-  -- When a limit changes, another transaction may still be using the old values to decide when to check the limit's wait list
-  -- next (check_at). That time could be far too late. So wait for the transaction to commit, and let the query below request a
-  -- new check. If an app keeps the transaction open too long, we time out and the next call tries again.
+  -- If a limit has changed, wait for the transactions that are advancing wait lists. One of them may have used the old values to
+  -- schedule a list's next check (check_at), possibly far too late. Once it has committed, the query below sees that list and
+  -- requests a new check. If an app keeps its transaction open too long, we time out and the next call tries again.
   if v_changed <> '{}' then
     v_is_settled := leasehold.wait_for_promotions();
     update leasehold.limits x set has_stale_lists = false where x.id = any (v_changed) and v_is_settled;

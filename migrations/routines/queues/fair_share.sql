@@ -113,10 +113,10 @@ begin
 end
 $$;
 
--- leasehold.check_deferred_tenants: gives tenants' free concurrency slots to their waiting jobs. A claim does this on behalf of
--- the producers that added the jobs.
--- Assigning slots locks the tenant until the commit is on disk, so producers that did it themselves would have to commit one at a
--- time. If the claim can't process a tenant, the dispatcher takes over, so that later claims aren't delayed. Internal.
+-- leasehold.check_deferred_tenants: gives tenants' free concurrency slots to their waiting jobs. A claim does this for producers
+-- that added jobs but found the tenant locked.
+-- Producers don't wait for that lock. It is held until a commit is on disk, so waiting would make them commit one at a time. If
+-- the claim can't process a tenant either, it leaves the tenant to the dispatcher, so that later claims aren't delayed. Internal.
 create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns void
 language plpgsql
 as $$
@@ -145,8 +145,8 @@ begin
 end
 $$;
 
--- leasehold.claims_check_tenants: returns true if a producer may leave it to the next claim to assign a tenant's slots to new
--- jobs. That is allowed in fair-share queues with no concurrency or rate limit. With a limit, the claim would hold the tenant's
+-- leasehold.claims_check_tenants: returns true if a producer may skip assigning a tenant's slots, and leave that to the next
+-- claim. This is allowed in fair-share queues with no concurrency or rate limit. With a limit, the claim would hold the tenant's
 -- lock while waiting for other locks. Internal.
 create or replace function leasehold.claims_check_tenants(p_queue text) returns boolean
 language plpgsql
@@ -160,8 +160,8 @@ begin
 end
 $$;
 
--- leasehold.waits_for_key: given a job that is hidden from claims ("parked"), returns true if it is waiting behind other jobs
--- with the same key. Returns false only in a fair-share queue, for a job that simply isn't due yet. Internal.
+-- leasehold.waits_for_key: returns true if a parked job is waiting behind other jobs with the same key. That is nearly always so.
+-- The exception is a job in a fair-share queue that simply isn't due yet. Internal.
 create or replace function leasehold.waits_for_key(r leasehold.job_state) returns boolean
 language sql
 stable

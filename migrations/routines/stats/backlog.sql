@@ -1,8 +1,8 @@
 -- These functions provide the data for the backlog chart. No event is logged when a job becomes due, so we sample the waiting
 -- jobs whenever stats are aggregated.
 -- Gaps between samples are filled in from the jobs' wait times. For example, a job that has waited ten minutes counts toward each
--- of the last ten minutes. This can undercount. But repeating the previous sample would be worse: while the database was asleep,
--- the chart would keep showing a backlog that had already drained.
+-- of the last ten minutes. This can undercount, because it misses jobs that have already started. Repeating the previous sample
+-- would be worse. The chart would show a backlog that had already drained, for as long as the database was asleep.
 
 -- leasehold.read_backlog: returns the backlog over a time range. The parameters are the same as for leasehold.read_stats.
 -- Returns {"count", "oldest_at"} for the current backlog, plus a "series" with one value per time bucket: the sum of each queue's

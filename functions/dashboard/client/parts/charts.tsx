@@ -200,8 +200,8 @@ function getBacklog({ backlog, series, total }: Stats, step: number | undefined)
   if (step !== undefined) return { values, value, note: 'Highest value seen' };
   if (backlog.oldest_at === null) return { values, value, note: 'Nothing is waiting' };
   const waitMs = clock.value - Date.parse(backlog.oldest_at);
-  // The percentiles only include jobs that have started, so they look deceptively good when a queue is stuck. Add a caveat if the
-  // oldest job has been waiting longer than they suggest.
+  // The wait time percentiles only include jobs that have started, so they look deceptively good when a queue is stuck. Add a
+  // caveat if the oldest job in the backlog has already waited longer than the 95th percentile.
   const isLonger = waitMs > Math.max(60_000, total.wait_p95_ms ?? Infinity);
   return {
     values,
@@ -432,8 +432,8 @@ type Values = readonly (number | null)[];
 const LOWEST_BAR = 4;
 
 /**
- * Returns a bar's inset within its time bucket, and its width. The inset is smaller when there are only a few bars, so that the
- * gaps don't widen along with the bars.
+ * Returns the gap on each side of a bar (`inset`) and the bar's width, as fractions of a time bucket. A chart with few buckets
+ * draws them wider, so it uses a smaller fraction to keep the gaps narrow.
  */
 function getBarBox({ length }: Values): readonly [inset: number, width: number] {
   const inset = Math.min(0.15, length / 256);
@@ -513,7 +513,7 @@ export function useWorkers(queue?: string): Loaded<WorkerList> {
   return useLive('listWorkers', { queue }, getEvents(['claimed', ...OUTCOMES], queue));
 }
 
-/** Returns the code versions that have served the queue, each with the time when it first ran a job in any queue. */
+/** Returns the code versions that have run jobs in this queue. `at` is when the version ran its first job in any queue. */
 export function useVersions(queue: string | undefined) {
   return (useWorkers().value?.versions ?? [])
     .filter(({ queues }) => !queue || queues.includes(queue))
@@ -528,7 +528,7 @@ export function useErrors(filter: ApiInput<'listErrors'>): Loaded<ErrorGroups> {
 /** Returns an error group's title. This is normally the sample job's error message, but that job may have been deleted. */
 export function getTitle({ sample, fingerprint, expired }: ErrorGroup): string {
   if (fingerprint === OTHER) return 'Other errors';
-  // Use a generic title, because the sample's message includes an attempt number and a time that only apply to one job.
+  // Use a generic title, because the sample job's message includes that one job's attempt number and time.
   if (fingerprint === 'lease_expired') return 'The worker stopped reporting';
   return sample.message || (expired > 0 ? 'Expired before it could run' : fingerprint);
 }

@@ -109,8 +109,9 @@ export const OUTCOME_STEP = '/outcome';
 /** Returns a step's display name: "mails/joined" → "Wait for mails". */
 export function stepTitle(name: string): string {
   if (name === OUTCOME_STEP) return 'Outcome of the step to undo';
-  // Only reword suffixes that we added, as in "mails/joined". Those names have an even number of segments, because each enclosing
-  // loop adds two. "pages/7/joined" has three, so it is a step that the user named "joined", in iteration 7 of a loop.
+  // Leave the name alone if the user chose its last segment. A user's step has an odd number of segments, because each enclosing
+  // loop adds two: "pages/7/joined" is a step named "joined" in iteration 7 of the loop "pages". A suffix that Leasehold added,
+  // as in "mails/joined", makes the number even.
   if (name.split('/').length % 2 === 1) return name;
   return name
     .replace(/^(.*)\/joined$/, 'Wait for $1')

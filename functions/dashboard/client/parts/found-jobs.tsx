@@ -9,8 +9,8 @@ export function useJobs(query: JobQuery) {
 }
 
 /**
- * A search can give up before it has checked all jobs. In that case, this shows how far back in time it searched. If several
- * searches gave up, it shows the one that covered the shortest period.
+ * Shows how far back in time a search got, if it gave up before it had checked all jobs. If several searches gave up, shows the
+ * search that covered the least time.
  */
 export function SearchGap({ of }: { readonly of: readonly (ReadJobs | undefined)[] }) {
   const at = of

@@ -104,7 +104,9 @@ export function Modal(props: {
   readonly label: string;
   readonly describedBy?: string;
   readonly class?: string;
-  /** Whether clicking outside the dialog closes it. Don't use this for forms, because users could lose their input. */
+  /**
+   * Whether clicking outside the dialog closes it. Don't set this on a dialog with a form, because users could lose their input.
+   */
   readonly light?: boolean;
   readonly onClose: () => void;
   readonly children?: ComponentChildren;

@@ -27,7 +27,7 @@ const LOOKS = {
 
 export type Look = keyof typeof LOOKS;
 
-/** Shows a state as an icon and a label. Children replace the label, and `bare` hides it except from screen readers. */
+/** Shows a state as an icon and a label. Pass children to replace the label, or `bare` to give it only to screen readers. */
 export function State(props: {
   readonly look: Look;
   readonly bare?: boolean;
@@ -90,8 +90,8 @@ const REASONS: Readonly<Record<string, string>> = {
 /**
  * Explains why a pending job isn't running.
  *
- * @param reason the server's explanation of why the job or its queue is waiting. Unlike `job`, it isn't updated live, so it may
- * be stale. We ignore it if a pause is involved, or if it disagrees with `job` about whether an ordering key is the cause.
+ * @param reason the server's explanation of why the job or its queue is waiting. It may be stale, because the event stream only
+ * updates `job`. So we ignore `reason` if either of the two reports a pause, or if only one of them blames an ordering key.
  */
 export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | null): string {
   const { waiting_for, run_at } = job;
@@ -120,7 +120,9 @@ export function waitsForTime({ waiting_for, state }: JobSummary): boolean {
   return state === 'retrying' || waiting_for === 'time' || waiting_for === 'snooze';
 }
 
-/** Whether the job is suspended at a wait inside its handler. If so, its last error is no longer relevant. */
+/**
+ * Whether the handler has suspended the job, for example to sleep or wait for a signal. If so, the last error no longer matters.
+ */
 export function waitsInStep({ waiting_for, state }: JobSummary): boolean {
   return (
     state !== 'retrying' &&

@@ -68,8 +68,8 @@ const getBand = ({ dead, settled, expired, caught }: ErrorGroup) =>
   BANDS[dead > settled ? 0 : dead > 0 ? 3 : expired + caught > 0 ? 1 : 2];
 
 /**
- * Returns the job list filter that finds an error group's jobs. If a job expired or its handler caught the error, only the job's
- * history has the error. For those groups we use the `past_error` filter, which searches the history.
+ * Returns the job list filter that finds an error group's jobs. If a job expired, or its handler caught the error, the error is
+ * only recorded in the job's history. So such groups need the `past_error` filter, which searches the history.
  */
 export function toJobFilter({ queue, type, fingerprint, dead, expired, caught }: ErrorGroup) {
   if (dead > 0) return { queue, type, fingerprint, state: 'dead' } as const;

@@ -89,8 +89,8 @@ function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
 function Numbers({ metrics }: { readonly metrics: OutboxMetrics }) {
   const bold = (text: string) => (text === '0' ? text : <b>{text}</b>);
   const numbers = {
-    // Show pending and held (blocked) events as one number. Separate counts would mislead, because a blocked event still counts
-    // as pending until the relay gets to it.
+    // Show pending and held events as one number. An event that is blocked by an earlier event only becomes `held` when the relay
+    // (which publishes events) reaches it. Until then it counts as pending, so separate numbers would mislead.
     Waiting: bold(counted(total([metrics.pending, metrics.held]))),
     'Published (last 5 min)': bold(wholeNumber(metrics.last_minutes.published)),
     'Failed (last 5 min)': bold(wholeNumber(metrics.last_minutes.failures)),

@@ -132,7 +132,9 @@ function Activity(props: {
   );
 }
 
-/** The headline mentions each of these problem kinds if it occurs, so that one outage doesn't hide another. */
+/**
+ * The headline always mentions problems of these kinds, even if another problem is worse, so that one outage can't hide another.
+ */
 const OUTAGES = ['no_worker', 'failing', 'missed_schedule'] as const;
 
 function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Overview }) {
@@ -180,7 +182,7 @@ const COUNTED = ['scheduled', 'queued', 'running', 'waiting', 'retrying'] as con
 
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
 const WELL = 'Keeping up';
-/** If there are more queues than this, healthy queues after the first few rows are collapsed to keep the charts in view. */
+/** With more queues than this, the table hides the healthy queues below its first few rows, to keep the charts in view. */
 const MOST_UNFOLDED = 12;
 const FIRST_ROWS = 6;
 /** The minimum number of time buckets in a sparkline. With fewer, a single bar could take up most of its width. */
@@ -272,8 +274,8 @@ function QueueTable(props: {
 }
 
 /**
- * Returns the status for a queue that has no problems. "Keeping up" requires a recent success and no warning signs, and "Idle"
- * requires an empty queue.
+ * Returns the status for a queue that has no problems. It is only "Keeping up" if a job succeeded recently and `hasDoubt` finds
+ * no warning signs. It is only "Idle" if it is empty.
  */
 function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number): Status {
   const { expired, caught } = hour?.parts.find(({ name }) => name === queue.name)?.total ?? {};
@@ -419,8 +421,8 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
 };
 
 /**
- * Shows the latest event for each job or queue, with similar events deduplicated. The list stops updating while it is hovered or
- * has focus.
+ * Shows the latest event for each job or queue. If several events have the same type, queue and job type, only the newest is
+ * shown. The list stops updating while it is hovered or has focus.
  */
 function Feed() {
   const live = latestEvents.value;

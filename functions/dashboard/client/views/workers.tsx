@@ -17,8 +17,8 @@ const MAX_LOST_JOBS = 20;
 type Row = WorkerList['workers'][number];
 
 /**
- * The Workers page, which lists the workers that ran jobs recently. Idle workers don't send heartbeats, so the page never claims
- * that a worker is up or down.
+ * The Workers page, which lists the workers that ran jobs recently. It doesn't say whether a worker is up or down. We can't know,
+ * because idle workers don't send heartbeats.
  */
 export function WorkersView({ query }: { readonly query: Filters }) {
   const { queue } = query;

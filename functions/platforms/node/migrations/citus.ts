@@ -1,6 +1,6 @@
 /** Migration steps for a node in a Citus cluster, where our schema stays local to the node (docs/internals/sharding.md). */
 
-/** SQL that reads the Citus settings that would propagate our objects to other nodes. Evaluates to null without Citus. */
+/** SQL that reads the current value of each setting that would make Citus copy our objects to other nodes. Null without Citus. */
 export const CITUS_SETTINGS = `(
   select jsonb_object_agg(name, current_setting(name))
   from unnest('{citus.enable_ddl_propagation, citus.enable_schema_based_sharding, citus.use_citus_managed_tables}'::text[]) name
@@ -12,8 +12,9 @@ export const TABLES_WITHOUT_TRIGGER = `
     select from pg_trigger t where t.tgrelid = c.oid and t.tgname = 'force_two_phase' and t.tgenabled in ('O', 'A'))`;
 
 /**
- * Sets `v_is_cluster`, and creates the empty distributed table that `force_two_phase` needs. The table is in a separate schema
- * shared by all apps, because Citus copies a distributed table's schema to every node.
+ * Sets `v_is_cluster`, and creates an empty distributed table, which the `force_two_phase` trigger uses to make Citus commit
+ * atomically across nodes. The table is in a separate schema shared by all apps, because Citus copies a distributed table's
+ * schema to every node.
  */
 export const JOIN_CLUSTER = `if to_regclass('pg_catalog.pg_dist_node') is not null then
     v_is_cluster := exists (select from pg_dist_node);

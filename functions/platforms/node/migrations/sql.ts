@@ -54,8 +54,8 @@ export const CATALOG_HASH = `(
   ) lines)`;
 
 /**
- * Drops obsolete functions. A migration only renames them, because a statement that started before the migration may still be
- * calling them. They are safe to drop once every open snapshot is newer than that migration.
+ * Drops the obsolete functions that a migration renamed to `retired_…`. The migration can't drop them itself, because a statement
+ * that started earlier may still call them. They are safe to drop once every open snapshot is newer than that migration.
  */
 export const DROP_RETIRED = `declare
     v_retired regprocedure;
@@ -189,9 +189,9 @@ export function buildStatement(
   if (lockTimeoutSeconds !== undefined && !(lockTimeoutSeconds >= 1 && lockTimeoutSeconds <= 600))
     throw new Error('lockTimeoutSeconds: must be a number from 1 to 600.');
   const known = migrations.map((one) => `(${one.version}, '${one.name}', '${one.hash}')`);
-  // Builds SQL that renames the functions that this release no longer has, so that they can be dropped later. We find them by
-  // their `ctid` in `pg_proc`. The install rewrites every function in the release, which gives it a new `ctid`, so any function
-  // that kept its `ctid` is obsolete.
+  // Builds SQL that renames the functions that this release no longer has, so that they can be dropped later. `v_unwritten` holds
+  // each function's `ctid` in `pg_proc` from before the install. Rewriting a function gives it a new `ctid`, and the install
+  // rewrites every function in this release. So a function that kept its `ctid` is obsolete.
   const retire = (condition: string): string => `for v_text in
           select format('alter function %s rename to %I', p.oid::regprocedure, concat('retired_', p.oid, '_', p.proname))
           from ${CURRENT} and p.ctid = any (v_unwritten) and ${condition}

@@ -52,8 +52,8 @@ function askAnswer(id: string, question: string, choice?: string): void {
         ? [{ name: 'answer', label: 'Your answer', required: true, lines: 4, max: 4000 }]
         : [],
     async run({ answer }) {
-      // Passing `lease: null` makes `report` claim the job before completing it, or reuse the user's lease if they already have
-      // one. Claiming this late is safe, because the question can't have changed since the user read it.
+      // With `lease: null`, `report` claims the job before completing it. If the user already holds the lease, the claim reuses
+      // it. It is safe to wait until now to claim, because the question can't have changed since the user read it.
       await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
       return 'The answer was saved.';
     },
@@ -121,8 +121,8 @@ export function askResolveStep({ id, undos }: Job, name: string, happened: boole
 }
 
 /**
- * Parses a field as JSON, falling back to plain text. Returns undefined if the field is empty, and keeps a number as text if it
- * would be rounded. Throws a `Problem` if the text looks like a malformed object or array.
+ * Parses a field as JSON, falling back to plain text. A number that would be rounded also stays text, and an empty field gives
+ * undefined. Throws a `Problem` if the text looks like a malformed object or array.
  */
 export function jsonOrText(text = ''): JsonValue | undefined {
   const { value, problem } = readJson(text);

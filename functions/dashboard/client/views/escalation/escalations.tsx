@@ -100,9 +100,10 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
 }
 
 /**
- * Decides which escalated job to show. After the user answers one, the oldest remaining job opens.
- * If a colleague answers the open job first, we open nothing and return that job's id as `lost`. Otherwise the question could
- * change just as the user clicks, and they would answer one that they haven't read.
+ * Decides which escalated job to show. After the user answers the open job, the oldest remaining job opens.
+ *
+ * If a colleague answers first, we open nothing and return the answered job's id as `lost`. Otherwise the next question could
+ * appear just as the user clicks, and they would answer it without having read it.
  */
 function useOpenJob(live: Loaded<JobList>, query: Filters) {
   const { rows, next } = live.value ?? EMPTY_LIST;
@@ -116,8 +117,7 @@ function useOpenJob(live: Loaded<JobList>, query: Filters) {
   });
   const find = (id?: string) => rows.find((row) => row.id === id);
   const kept = find(query['job']) ?? find(visit.id);
-  // If the URL refers to a job, keep loading pages until we find it or run out. It won't be listed if it has already been
-  // answered.
+  // If the URL names a job, keep loading pages until we find the job. If we run out of pages, it has already been answered.
   const sought = kept || visit.id ? undefined : query['job'];
   useEffect(() => {
     if (sought) live.loadMore();
@@ -225,8 +225,8 @@ function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
     // The user may have claimed this job earlier, but that lease could have expired. Passing no lease makes `report` claim the
     // job again before it submits the answer.
     const free = { id: job.id, lease: null };
-    // Sending the job back won't help if the server would reject the retry, or if failed steps would just rethrow their stored
-    // errors. In those cases, open a dialog that explains the problem and offers alternatives.
+    // Open a dialog that explains the problem and offers alternatives if simply sending the job back wouldn't help: either the
+    // server would reject the retry, or failed steps would just rethrow their stored errors.
     if (retry?.refused || retry?.kept_errors.length)
       return askSendBack({ ...job, ...free }, { typed: text });
     if (question) await report(me(), free, 'complete', { result: text });

@@ -48,7 +48,7 @@ export function Changes({ query, change }: TabProps) {
     async load(signal, cursor, before) {
       if (!cursor) setHasNews(false);
       const page = await call('listChanges', { queue, actor, limit: 100, cursor }, { signal });
-      // Record the visit as no earlier than the newest change, because `clock` only updates once per second and may lag.
+      // Record the time of this visit. `clock` only updates once per second, so use the newest change's time if that is later.
       if (!(cursor ?? queue ?? actor))
         lastVisit.value = String(
           Math.max(clock.peek(), ...page.changes.map(({ at }) => Date.parse(at))),

@@ -253,7 +253,7 @@ function wording(decision: Decision, count: number, fromStep?: string) {
   };
 }
 
-/** @param changed how many jobs changed. Needed for requests by filter, where `outcomes` only lists the unchanged jobs. */
+/** @param changed how many jobs changed. Pass it after acting on a filter, because `outcomes` then only lists unchanged jobs. */
 function resultText(
   decision: Decision,
   outcomes: readonly ResolvedJob[],
@@ -332,8 +332,8 @@ export function priorityAction(jobs: Jobs): AskedAction {
 }
 
 /**
- * Returns an action that applies an edit to each job. Jobs that already had the requested value are skipped, because a redundant
- * request could overwrite a colleague's change, and would make a due job lose its place in the queue.
+ * Returns an action that applies an edit to each job. It skips jobs that had the requested value when the dialog opened. Sending
+ * that value again could overwrite a colleague's change, and would make a due job lose its place in the queue.
  */
 function edit(
   jobs: Jobs,
@@ -446,9 +446,9 @@ function inParts<T>(jobs: readonly NamedJob[], size: number) {
 }
 
 /**
- * Returns a function that sends a dialog's requests idempotently. If the previous request's outcome is unknown, the function
- * resends that request with the same `Idempotency-Key` instead of sending a new one. This way, nothing is applied twice and the
- * response has the correct count.
+ * Returns a function that sends a dialog's requests idempotently. Suppose that a response gets lost, and the user confirms again.
+ * The function then resends the earlier request, with the same `Idempotency-Key`, instead of the new request. So nothing is
+ * applied twice, and the response has the correct count.
  */
 function idempotent<T>() {
   let open: (() => Promise<T>) | undefined;

@@ -226,7 +226,7 @@ function useJob(id: string): Loaded<Job> {
     },
   });
   const { value, reload } = loaded;
-  // Steps and children can finish many times per second, so their events only mark the job as stale. The timer below reloads it.
+  // Steps and children can finish many times per second, so their events only set `stale`. The timer below then reloads the job.
   const stale = useRef(false);
   const ticks = useRef(0);
   useTicks(() => {
@@ -248,9 +248,8 @@ function useJob(id: string): Loaded<Job> {
   useChanges(({ jobs, events }) => {
     const types = events.filter((event) => event.job_id === id).map(({ type }) => type);
     if (types.includes('step') || jobs.some((one) => one.parent_id === id)) stale.current = true;
-    // If this job has dead children, reload it whenever any job is retried or cancelled, because that job may be one of them. We
-    // can't filter by `parent_id`. A child that was deduplicated against an existing job doesn't have this job as its
-    // `parent_id`.
+    // If this job has dead children, any job that is retried or cancelled may be one of them, so reload. We can't tell from
+    // `parent_id`: if a child was deduplicated, it is a job that already existed, and its `parent_id` doesn't point to this job.
     if (
       value?.dead_children &&
       events.some(({ type }) => type === 'retried' || type === 'cancelled')
@@ -273,8 +272,8 @@ type Sentence = string | false | null | undefined;
 function JobAnswer({ job }: { readonly job: Job }) {
   const { queue, type, dead, last_error } = job;
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
-  // The job may be stuck because no worker knows its type. Check for that here, because workers only report unknown types in the
-  // queues that they serve.
+  // If no worker is picking up the job, warn if the app doesn't define its type. We can't leave this to the workers, because they
+  // only report unknown types in the queues that they serve.
   const isLeftAlone = !job.lost_worker && /^(?:no_)?worker$/.test(job.wait_reason?.cause ?? '');
   const warning = isLeftAlone && getTypeWarning(type.replace(/\.on(?:Dead|Cancel)$/, ''), known);
   const [first, ...rest] = [...toSentences(job, clock.value), describeUndos(job), warning].flatMap(
@@ -420,12 +419,12 @@ function Others({ group }: { readonly group: Record<'queue' | 'type' | 'fingerpr
 function JobActions({ job }: { readonly job: Job }) {
   const state = may('operate') ? job.state : undefined;
   const isLive = isPending(job.state) || job.state === 'running';
-  // Don't offer edits while the job still has an expired lease, because the database would reject them. Edits also wouldn't help
-  // a job that is blocked by dead children.
+  // Don't offer edits if the job has lost its worker. The job still has the expired lease, so the database would reject them.
+  // Edits also wouldn't help a job that is blocked by dead children.
   const mayEdit =
     may('operate') && isPending(job.state) && !job.lost_worker && job.dead_children === 0;
   const deadChildren = plural(job.dead_children, 'child', 'children');
-  // An operator can retry or cancel an escalated saga or undo job without claiming it first.
+  // If an escalated job is a saga or an undo, an operator can retry or cancel it without claiming it first.
   const isStoppedSaga =
     state === 'escalated' && !job.lease && (job.undos.length > 0 || job.undoes !== null);
   const isStopped = state === 'dead' || isStoppedSaga;

@@ -50,8 +50,8 @@ export function withSteps(
       `Keeps its error, so that the job takes the same branch: ${listSteps(kept_errors)}.`,
   ].filter((item) => item !== false);
   const list = items.length > 0 ? { title: 'Steps', items } : undefined;
-  // The handler may have caught a step's error and then thrown its own. A normal retry would replay the saved error instead of
-  // rerunning the step, so the job might fail the same way.
+  // Suppose that the handler caught a step's error and then threw its own error. A normal retry wouldn't run that step again. The
+  // step would rethrow its stored error, so the job might fail the same way.
   const mayNotHelp =
     failed_step === null &&
     runs_again.length === 0 &&
@@ -136,7 +136,7 @@ function explainNotUndone(job: JobSummary & Partial<Job>): AskedAction {
   };
 }
 
-/** Returns a confirm button for an informational dialog. The button only navigates to a job's page. */
+/** Returns the confirm button for a dialog that only explains something. The button just opens a job's page. */
 function leadTo(confirm: string, id: string): Pick<AskedAction, 'confirm' | 'run'> {
   return {
     confirm,

@@ -40,8 +40,8 @@ const COVERED = new Set([
 ]);
 
 /**
- * Builds the timeline entries, oldest first, except that a wait for child jobs comes right after the step that spawned them.
- * `events` must also be sorted oldest first.
+ * Builds the timeline entries, oldest first. A wait for child jobs is the exception: it comes right after the step that spawned
+ * them. Pass `events` oldest first.
  */
 export function toEntries(
   job: Job,
@@ -92,8 +92,8 @@ export function toEntries(
       queued_ms: queued.get(lease.fencing_token),
     });
   }
-  // A waiting step doesn't prove that the job is suspended, because a parallel branch may have failed the attempt. So check the
-  // last attempt's outcome too.
+  // Check the last attempt's outcome as well as the steps. A step can still be waiting after a parallel branch has failed the
+  // attempt, and then the job isn't suspended.
   const isSuspended = last?.outcome === 'suspended' && job.steps.some(isWaiting);
   if (lease === null && (isPending(job.state) || job.escalated) && !isSuspended) {
     entries.push({
@@ -111,8 +111,8 @@ export function toEntries(
   );
   for (const step of job.steps) {
     const state = step.state === 'open' ? 'waiting' : step.state;
-    // If a step has no end time, assume that it stopped when its attempt did. An unfinished wait or backoff instead lasts until
-    // the job ends.
+    // A step may have no end time. If it was running, assume that it stopped when its attempt did. If it was waiting or backing
+    // off, it lasts until the job ends.
     const stopped =
       step.kind === 'step' && step.until === null && step.state !== 'waiting'
         ? attempts.find((one) => one.fencing_token === step.fencing_token)
@@ -142,8 +142,8 @@ export function toEntries(
 }
 
 /**
- * The shortest delay, in the queue or between steps, that the timeline shows individually. Shorter delays are normal, and only
- * count toward the total.
+ * The timeline only points out a delay, in the queue or between steps, if it lasts at least this long. Shorter delays are normal,
+ * and only count toward the total.
  */
 export const NOTABLE_MS = 1000;
 
@@ -172,14 +172,14 @@ export function isRoutine({ steps }: Job, { attempt, byPerson, queued_ms = 0 }: 
   return Math.max(queued_ms, attempt.run_ms - inSteps) < NOTABLE_MS;
 }
 
-/** Whether the step is an open wait, is backing off before a retry, or is waiting for a shared limit. */
+/** Whether the step is an unfinished wait (such as a sleep), is backing off before a retry, or is waiting for a shared limit. */
 export function isWaiting({ kind, state, until }: JobStep): boolean {
   return state === 'open'
     ? kind !== 'loop' && kind !== 'race'
     : state === 'waiting' || (state === 'retrying' && until !== null);
 }
 
-/** Whether this spawn step has dead children that the job is still waiting to join. */
+/** Whether the job is stuck waiting for this spawn step's children, because some of them are dead. */
 export function holdsUpJob({ steps }: Job, spawn: JobStep): boolean {
   return (
     Boolean(spawn.children?.dead) &&
@@ -215,8 +215,7 @@ function attemptStart(job: Job, number: number, before: JobAttempt | undefined) 
 }
 
 function attemptName(number: number, before: JobAttempt | undefined): string {
-  // Say "Continued" if the attempt number didn't go up. That happens because waits don't use up attempts, and finishing a step
-  // resets the count.
+  // Say "Continued" if the attempt number didn't go up. A wait doesn't use up an attempt, and finishing a step resets the count.
   const wasQueued =
     before !== undefined && isPending(before.next_state) && before.outcome !== 'sent_back';
   return wasQueued && number <= before.attempt ? 'Continued' : `Attempt ${number}`;

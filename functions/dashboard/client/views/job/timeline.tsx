@@ -39,7 +39,7 @@ import { OutcomeButtons } from './undos.tsx';
 
 /** Ruler segments narrower than this have no duration label, because it wouldn't fit. */
 const MIN_LABEL_PERCENT = 11;
-/** How many of the latest spawn steps show their first children by default. This is capped because each needs a request. */
+/** This many spawn steps, the latest ones, list their children without a click. Each list costs a request, hence the limit. */
 const PREVIEWED_SPAWNS = 10;
 
 type History = ApiResult<'getJobHistory'>;
@@ -88,8 +88,8 @@ export function Timeline({ job }: { readonly job: Job }) {
     { from: to, to: othersEnd },
   ]);
   const queuedMs = work.reduce((sum, one) => sum + (one.queued_ms ?? 0), 0);
-  // Add up the handler's run time rather than the time from claim to report. A short job spends most of the latter waiting for
-  // the other jobs in its batch.
+  // Add up the handler's run times, not the times from claim to report. Workers handle jobs in batches, so between claim and
+  // report, a short job is mostly waiting for the rest of its batch.
   const workMs = work
     .map((one) => one.attempt?.run_ms ?? Math.max(0, Date.parse(now) - Date.parse(one.started_at)))
     .reduce((sum, ms) => sum + ms, 0);
@@ -213,7 +213,7 @@ function BarRow(props: {
   // Draw a step's tries on top of an idle bar, so that the gaps between tries show as idle time.
   const parts = step?.kind === 'step' ? spans.flatMap((span) => span.bars) : [];
   const whole = toBar(parts.length > 0 ? 'idle' : tone, started_at, ended_at);
-  // Only draw the handler's run time as work, because the time from claim to report includes waiting for the rest of the batch.
+  // Draw only the handler's run time as work. The attempt lasts longer, because it also waits for the other jobs in its batch.
   const runMs = attempt && !entry.byPerson ? attempt.run_ms : Infinity;
   const bars = [
     ...(waited_from ? [toBar('idle', waited_from, ended_at)] : []),
@@ -328,8 +328,8 @@ export function StepNeeds({ job, step }: Props) {
         <OutcomeButtons job={job} />
       </div>
     ) : null;
-  // If a step's outcome is unknown, we ask the user whether it took effect. Once the step's undo has been triggered, that
-  // question moves to the undo job, so don't ask it here.
+  // If a step's outcome is unknown, ask the user whether it took effect. But once the step is due to be undone, its undo job asks
+  // that question instead.
   const undo = job.undos.findLast((one) => one.step === name);
   const isUncertain =
     state === 'uncertain' && (!undo || undo.state === 'held' || undo.state === 'open');

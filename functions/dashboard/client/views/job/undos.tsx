@@ -127,8 +127,8 @@ function Correction({ job }: { readonly job: Job }) {
 type SagaProps = { readonly job: Job; readonly only?: 'correction' | 'payload' | undefined };
 
 /**
- * Shows the saga's payload next to one of its undos or questions. Those run as separate jobs, so the user otherwise couldn't tell
- * what they are about, such as which customer order.
+ * Shows the saga's payload next to one of its undos or questions. Each undo or question is a separate job, so without the saga's
+ * payload, the user couldn't tell which customer order it concerns, for example.
  */
 export function SagaOf({ job, only }: SagaProps) {
   const id = job.undoes?.job_id ?? (job.type === 'leasehold.question' && job.added_by);
@@ -150,8 +150,8 @@ function Saga({ id, job, only }: SagaProps & { readonly id: string }) {
 }
 
 /**
- * An undo may not know whether its step took effect. If it has no `find` callback to check, it asks a person. This returns that
- * question, without the trailing instructions for answering through the API.
+ * Returns the question "did the step happen?" if this undo is asking it. An undo asks a person when its step's outcome is unknown
+ * and it has no `find` callback to check with. We cut off the end of the text, which explains how to answer through the API.
  */
 export function getOutcomeQuestion(job: Job): string | undefined {
   if (job.escalated?.reason !== 'asked_for_human' || !isOutcomeUnknown(job)) return undefined;

@@ -274,10 +274,9 @@ function selectedJobs({ rows, selected }: ListState): JobSummary[] {
 }
 
 /**
- * Opens a bulk action's dialog for the selected jobs that currently qualify. Those jobs may change state before the user
- * confirms:
- * - When cancelling dead jobs, we abort if their number has changed, because someone else must be working on them.
- * - Pending jobs can start at any time, so we just skip any that no longer qualify.
+ * Opens a bulk action's dialog for the selected jobs that the action applies to. They may change state before the user confirms:
+ * - If we are cancelling dead jobs and their number has changed, we abort, because someone else must be working on them.
+ * - Pending jobs can start at any time, so we just skip any that have started or ended.
  */
 function askForSelected(list: StillList, { applies, dialog }: BulkAction): void {
   const all = selectedJobs(list.state.peek());

@@ -118,7 +118,7 @@ export async function findJobs(
   };
   // Search for dead jobs separately. Otherwise newer matches, such as the same customer's later jobs, would crowd them out.
   const searches = [read('dead'), read()];
-  // Let both searches settle before throwing. Otherwise, a late result from one search would overwrite the other's error.
+  // Wait for both searches before throwing. If one failed and the other reported results later, they would replace the error.
   await Promise.allSettled(searches);
   await Promise.all(searches);
   report(true);

@@ -152,8 +152,9 @@ function createStillList(filter: Filters) {
 
   function onStreamStart(): void {
     if (!state.peek().page) return void load();
-    // The stream may have missed events, so refetch the first page. That won't update later pages, or reveal jobs that no longer
-    // match a state filter. If either case applies, also mark the list as stale.
+    // The stream may have missed events, so refetch the first page. That isn't enough if there are more pages. Nor is it enough
+    // with a state filter, because a job that has left the state is just missing from the response. So in those cases, also mark
+    // the list as stale.
     set({ stale: state.peek().rows.length > (filter['state'] ? 0 : MAX_PAGE_SIZE) });
     void compareWithServer();
   }

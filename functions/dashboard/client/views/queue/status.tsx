@@ -76,8 +76,8 @@ export function getStatus(
   if (worst !== undefined) {
     const own = groups.filter((group) => group.queue === name);
     const countBad = ({ trend }: ErrorGroup) => trend.reduce((sum, count) => sum + count);
-    // If the problem is that jobs are dying, rank fatal errors first. An error that goes away on retry isn't the cause, no matter
-    // how common it is.
+    // If jobs are dying (the cause is `ends`), put the errors that killed the most jobs first. An error that goes away on retry
+    // isn't to blame, however common it is.
     const countFatal = (group: ErrorGroup) => (worst.cause === 'ends' ? group.dead : 0);
     const details: Partial<Record<Problem['kind'], string>> = {
       failing: commonErrors(
@@ -162,8 +162,7 @@ function commonErrors(groups: readonly ErrorGroup[]): string {
 
 /** Explains why a queue's jobs aren't starting. Returns an empty string if no jobs are waiting or if some started recently. */
 export function whyWaiting({ wait_reason: reason }: QueueOverview, nowMs: number): string {
-  // Don't rely on `wait_reason` to report a pause, because it can be stale. The dashboard learns about pauses and resumes sooner
-  // from the event stream.
+  // Ignore a pause in `wait_reason`, which can be stale. The event stream tells the dashboard about pauses and resumes sooner.
   if (!reason || reason.cause === 'backlog' || reason.cause === 'pause') return '';
   const isFresh =
     reason.cause === 'worker' && secondsSince(reason.since ?? '', nowMs) < FRESH_SECONDS;

@@ -45,8 +45,8 @@ export function Changes({ queue, type }: Scope) {
   );
   const [isOpen, setOpen] = useState(false);
   const [isWhole, setWhole] = useState(false);
-  // Skip periods that began before the first job was added. There is no earlier data to compare with, and their rates would be
-  // misleading: a few minutes of traffic might be averaged over a whole day.
+  // Skip a period if the first job was only added during it. There is nothing earlier to compare with, and the period's rates
+  // would be misleading: a few minutes of traffic might be averaged over a whole day.
   const comparisons = (value?.comparisons ?? []).filter(({ types }) =>
     types.some(({ before }) => before.added_per_hour > 0 || before.success_rate !== null),
   );
@@ -74,8 +74,8 @@ export function Changes({ queue, type }: Scope) {
       })),
     ),
   );
-  // Show one line per metric, even if it changed in several of the compared periods. Prefer the first period in the list, because
-  // it may link the change to a deploy. Use another period only if the change is clearly worse there.
+  // A metric may have changed in several periods, such as the last hour and the last day. Show only one line for it. Prefer the
+  // first period in the list, which may tie the change to a deploy, unless the change is clearly worse in another period.
   const lines = [
     ...Map.groupBy(all, ({ row, figure }) => `${row.queue} ${row.type} ${figure}`).values(),
   ]
