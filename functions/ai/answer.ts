@@ -6,12 +6,13 @@
  * receive each chunk only once, and must drop the chunks of any work that is rerun. Each chunk is one line in the job's stream,
  * and rerunning a step deletes that step's lines. So it matters which step a line belongs to:
  *
- *     origin               its line belongs to   a later attempt
- *     the model            the model's step      reads the chunk from the stored answer, and doesn't stream it
- *     `writer` in a tool   the tool's step       reads the chunk from the tool's stored result, and doesn't stream it
- *     the result of a tool the model's step      streams the chunk again under the same name, because tool results arrive after
- *                                                the step is stored
- *     `writer` elsewhere   no step               reruns that code, and streams the chunk under the same name
+ *     the chunk comes from   its line belongs to   what a later attempt does
+ *     the model              the model's step      reads the chunk from the stored answer, and doesn't stream it
+ *     `writer` in a tool     the tool's step       reads the chunk from the tool's stored result, and doesn't stream it
+ *     a tool's result        the model's step      streams the chunk again, because tool results arrive after that step is stored
+ *     `writer` elsewhere     no step               reruns that code, and streams the chunk again
+ *
+ * A chunk that is streamed again normally keeps its `source` and `count` (see `Line`), so the browser can skip it.
  */
 import * as sdk from 'ai';
 import type {
@@ -67,8 +68,8 @@ export class AnswerWriter {
   /** The parts that tools wrote in earlier attempts. */
   readonly #replayed: WrittenPart[] = [];
   /**
-   * The latest entry for each data part that has an id. Updates overwrite the entry, so that we don't keep every version of a
-   * growing document.
+   * The latest item in `#entries` for each data part that has an id. An update can then overwrite that item, so that we don't
+   * keep every version of a growing document.
    */
   readonly #updates = new Map<string, Entry>();
   /** The JSON of the last chunk streamed for each `source` (see `Line`). The next chunk is sent as a diff against it. */
@@ -125,9 +126,9 @@ export class AnswerWriter {
     if (!isTransient(chunk)) this.#keep(chunk, key, tool);
     if (tool)
       this.#show(tool.step, this.#toSource(`${tool.step.name} ${key ?? chunk.type}`), chunk, true);
-    // If the part has an id, give it a `source` that is unique to this attempt. The browser skips any line whose source and
-    // number it has already seen. So if attempt 1 sent updates 1 to 3 under a shared source, the browser would skip the retry's
-    // updates 1 and 2. With a unique source, it may apply an update twice, which is harmless.
+    // If the part has an id, give it a `source` that is unique to this attempt, because the browser skips any line whose `source`
+    // and `count` it has already seen. Say attempt 1 sends three updates, and attempt 2 sends only two. If both used the same
+    // source, the browser would skip those two. With a unique source, it may apply an update twice, which is harmless.
     else this.#show(this.#ctx, key ? this.#toSource(key) : chunk.type, chunk);
   }
 

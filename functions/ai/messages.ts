@@ -11,8 +11,8 @@ import type { ChatMetadata } from './turn.ts';
 type Part = UIMessage['parts'][number];
 
 /**
- * If the job that answers a message dies, an oversized message part may be the cause. Later prompts therefore truncate each part
- * of that message and its answer to this length.
+ * If the job that was answering a user's message died, an oversized part of the message or its answer may have been the cause. So
+ * in later prompts, we limit each part of both to this length.
  */
 const MAX_DEAD_PART_CHARS = 20_000;
 

@@ -137,8 +137,8 @@ export async function openChat<Message extends UIMessage = UIMessage>(
         const state = await call<State>('GET', { headers: request.headers, query: 'resume' });
         // Don't resume if this page sent a message in the meantime, because it is already streaming that answer.
         if (sending !== before) return null;
-        // Our last send may have failed only because its response was lost. If the server has that message, update the version as
-        // if the send had succeeded.
+        // Our last send may have reached the server even though we got no response. If the server has that message, catch up with
+        // the server's chat version, as we would after a successful send.
         if (state.messages.some(({ id }) => id === sentId))
           [version, sentId] = [(state.turn ?? state).version, undefined];
         const hasMissed =

@@ -119,8 +119,8 @@ class LineReader {
   /** The text that the app's `onError` returned for the latest error. */
   errorText: string | undefined;
   /**
-   * The parts after the last `step-start` in the message that this job continues, if any. If a retry makes us send `reset-step`
-   * before our first model call, `useChat` drops these parts too, so we have to resend them.
+   * If this job continues an existing message, these are that message's parts after its last `step-start`. A retry can make us
+   * send `reset-step` before our first model call. `useChat` then drops these parts too, so we keep them to resend.
    */
   readonly #earlier: readonly Part[];
   /** The complete lines received so far. */

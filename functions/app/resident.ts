@@ -1,10 +1,11 @@
 /**
- * The *resident* worker runs inside a long-running process. When the process adds a job, it wakes the worker directly. The
- * dispatcher finds all other jobs. It runs on each poll, when a job becomes due, and when another process calls `POST /v1/wake`.
+ * The *resident* worker runs inside a long-running process. When the process adds a job, it wakes the worker directly. All other
+ * jobs are found by the dispatcher, which runs on each poll, when a job becomes due, and when another process calls
+ * `POST /v1/wake`.
  *
  * A dev server re-evaluates the app's code after each edit, which calls `leasehold()` again in the same process. If two of these
  * calls have the same `name` and a job type in common, we treat them as versions of one app. Only the newest version runs a
- * worker, and older versions delegate to it. `apps.ts` rejects a copy that uses a different database.
+ * worker, and older versions delegate to it. `apps.ts` rejects a version that uses a different database.
  */
 import { callSql } from '../../shared/database/call-sql.ts';
 import { ensureSchema, reportMismatch } from '../../shared/database/schema.ts';

@@ -12,8 +12,8 @@ import { checkKnownOptions, getErrorCode } from '../../shared/lib/errors.ts';
 import { getPauseMs, readPage } from '../../shared/output/reader.ts';
 
 /**
- * The maximum time between polls. A browser can wait longer than this, because it also polls as soon as the user returns to the
- * tab.
+ * The maximum time between polls. Browsers may leave longer gaps, but only because they also poll as soon as the user returns to
+ * the tab.
  */
 const MAX_PAUSE_MS = 5000;
 const OUTAGE_PAUSE_MS = 1000;

@@ -54,8 +54,8 @@ export function dashboardPage(
 
 /** Returns the URL of the script or stylesheet, relative to the requested page. */
 export function toAssetAddress(context: RouteContext, name: string): string {
-  // On the root page, request the asset with a query parameter, because we can't build a relative path. From `/ops/queue`, the
-  // path would be `queue/assets/…`. But behind a proxy, we can't see that the browser's URL ends in `queue`.
+  // On the root page, request the asset with a query parameter, because we can't build a relative path. If the dashboard is at
+  // `/ops/queue`, that path would be `queue/assets/…`. But behind a proxy, we can't see that the browser's URL ends in `queue`.
   if (countPathParts(context) === 0) return `?asset=${name}`;
   return `${'../'.repeat(context.req.path.split('/').length - 3)}assets/${name}`;
 }

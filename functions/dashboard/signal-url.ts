@@ -71,8 +71,8 @@ export const sendSignal: Route = {
     const payload = await readPayload(context);
     await ensureSchema(deps.sql, deps.schema);
     const giveBack = takePermit(deps.config, token, deps.clock.now(), USES);
-    // Respond with 429 if this URL has been used too often. Answering `ended` without asking the database could be wrong, because
-    // the job may have been retried and be waiting for the signal again.
+    // Respond with 429 if this URL has been used too often. We can't just say that the job has ended without asking the database,
+    // because the job may have been retried and be waiting for the signal again.
     if (!giveBack) {
       if (isPerson) return await showPage(context, 'Already used', html`<p>${USED}</p>`, 429);
       throw new LeaseholdError('rate_limited', USED, { retryAfterSeconds: USES.ms / 1000 });

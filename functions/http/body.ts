@@ -60,8 +60,8 @@ const REPORTED = new Set<string | number | undefined>([
 ]);
 
 /**
- * Returns the position of the field name in a JSON path. It is 2 for a batch (`reports[0].result`) or an MCP tool call
- * (`params.arguments.result`), and 0 otherwise.
+ * Returns which segment of a JSON path names the request's field, such as `result`. That is normally segment 0. It is segment 2
+ * in a batch (`reports[0].result`) and in an MCP tool call (`params.arguments.result`).
  */
 function fieldLevel([first, second]: JsonPath): number {
   return first === 'reports' || (first === 'params' && second === 'arguments') ? 2 : 0;
@@ -79,8 +79,8 @@ function parseBody(bytes: Uint8Array): JsonTextOutcome {
   if (!json.ok) return json;
   for (const path of spoiled.values()) {
     const report = valueAt(json.value, path) as Record<string, unknown>;
-    // Only workers may send a result that can't be stored, and they always include a fencing token. For anyone else, such as a
-    // person entering a step's result, parse the body again strictly so that it is rejected.
+    // We only tolerate an unstorable result if it comes from a worker, which always sends a fencing token. For anyone else, such
+    // as a person entering a step's result, parse the body again strictly so that the request is rejected.
     if (report['fencing_token'] === undefined) return parseJsonBytes(bytes);
     delete report['result'];
     report['result_problem'] =

@@ -184,7 +184,8 @@ function listErrorCodes(operation: DescribedCall): ErrorCode[] {
   if (params || query) codes.push('invalid_request');
   if (body) codes.push('invalid_json', 'unsupported_media_type');
   if (hasKey) codes.push('idempotency_key_in_flight', 'idempotency_key_reused');
-  // An idempotency key is stored with a hash of the body, so body errors are possible even if the operation doesn't take a body.
+  // If a request has an idempotency key, we read and hash its body. So these errors are possible even if the operation doesn't
+  // take a body.
   if (body || hasKey) codes.push('invalid_request', 'body_too_large', 'body_timeout');
   return ERROR_CODES.filter((code) => codes.includes(code));
 }

@@ -119,8 +119,8 @@ async function readInput(
 
 const ASTERISK = 0x2a;
 /**
- * Request fields that may contain a masked signal URL or watch token. We allow it here, because a person may have pasted text
- * from a response.
+ * The request fields in which a masked signal URL or watch token is allowed, because a person may have pasted text from a
+ * response into them.
  */
 const QUOTING = new Set(['reason', 'note', 'filter']);
 

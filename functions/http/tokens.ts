@@ -57,7 +57,7 @@ const appsClaim = z.union([z.literal('all'), z.array(z.string())]).default('all'
 /**
  * Checks that a JWT was signed with the deployment's secret and is valid for this app.
  *
- * @param letsSleep true to accept a matching cached app id, so that the check doesn't wake the database (see `isOwnAppId`)
+ * @param letsSleep if true, a token that names the app's cached id is accepted without waking the database (see `isOwnAppId`)
  */
 export async function verifyToken(
   token: string,

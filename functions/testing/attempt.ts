@@ -69,8 +69,8 @@ export interface TestRun {
 
 export interface Watch {
   /**
-   * Resolves when the test stops watching for handler code that outlives its attempt. We don't abort the handler until then,
-   * because its reaction to the abort would look like such code.
+   * Resolves when the test stops watching for handler code that runs after the attempt has ended. We delay aborting the handler
+   * until this resolves. Otherwise the test would report the code that reacts to the abort.
    */
   readonly ended: Promise<void>;
   /** Called when handler code runs after its attempt has ended. Receives the fields of the `handler_late` warning. */

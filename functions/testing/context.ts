@@ -71,8 +71,8 @@ interface Surroundings {
 }
 
 /**
- * A test's overrides normally replace the context properties of the same name. These four are handed to the real attempt instead,
- * which uses them to build those properties.
+ * A test's overrides normally replace the context properties of the same name. These four are instead passed as inputs to the
+ * code that runs the attempt, which builds the context properties from them.
  */
 const PASSED_ON = new Set(['signal', 'log', 'stream', 'fetch']);
 

@@ -48,8 +48,8 @@ export type RerunOutcome = 'added' | Exclude<RetryOutcome, 'retried' | 'no_such_
  * - `not_ended`: the job is waiting, is running or needs a person.
  * - `in_use`: an unfinished job, such as its parent or its `onDead` job, still depends on this job.
  * - `undo_pending`: the job is needed by an undo that may still run. Wait for the undo, or retry or cancel it if it is stuck.
- * - `shared`: this descendant also has another parent, because both parents added it with the same key. To delete it anyway, pass
- *   its id.
+ * - `shared`: the job is a descendant of a job that you are deleting, but also has a second parent, which added it with the same
+ *   key. To delete it anyway, pass its id.
  */
 export type DeleteOutcome =
   'deleted' | 'not_ended' | 'in_use' | 'undo_pending' | 'shared' | 'not_found';

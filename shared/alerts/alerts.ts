@@ -60,8 +60,8 @@ export function watchProblems(deps: DispatchDeps, poll: PollFacts | { error: unk
     const since = (state.poolFullSince ??= now);
     if (now >= Math.max(since + FULL_POOL_MS, state.checkedAt + ALERT_CHECK_MS)) {
       Object.assign(state, { checkedAt: now, activity: '' });
-      // The pool is exhausted, so use the spare connections to run the check and deliver the alert. They are normally reserved
-      // for running jobs.
+      // The pool is exhausted, so run the check and deliver the alert on the spare connections that are normally reserved for
+      // running jobs.
       const spare = { ...deps, sql: underLease(deps.sql) };
       platform.waitUntil(check(spare, state, now - since).then(() => runTask(spare, DELIVERY)));
     }

@@ -72,8 +72,8 @@ export async function record(
   if (failure && !cause) return;
   const deps = await app.getDeps();
   const proof = getProof(text);
-  // An exhausted connection pool counts as an outage only if this process runs no worker and was trying to store jobs. Otherwise
-  // we leave it to the dispatcher, which sends its own alert over a spare connection (`alerts.ts`).
+  // Ignore an exhausted connection pool, unless this process runs no worker and the statement was storing jobs. In the cases that
+  // we ignore, the dispatcher sends its own alert over a spare connection (`alerts.ts`).
   if (cause === POOL_EXHAUSTED && (deps.platform.worker || proof < PROOF.storesJobs)) return;
   await (cause ? onFailure(watch, app, deps, proof, cause) : onSuccess(watch, app, deps, proof));
 }

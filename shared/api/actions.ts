@@ -450,8 +450,8 @@ export const ACTION_API = {
 };
 
 /**
- * @param needsOneQueue if true, a caller whose token is restricted to several queues must pick one in `filter.queue`. Listing
- * dead jobs has the same rule
+ * @param needsOneQueue if true, a caller whose token is restricted to several queues must pick one in `filter.queue`, just as
+ * when listing dead jobs
  * @throws {LeaseholdError} `forbidden` if a key or the filter refers to a queue that the caller can't access
  */
 function select(call: CallContext, { job, jobs, filter }: Request, needsOneQueue: boolean) {

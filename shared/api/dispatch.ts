@@ -291,8 +291,8 @@ export const SERVICE_API = {
       idempotencyKey: 'ignored',
       responses: { 202: { description: 'The service starts the work.' } },
     },
-    // This handler only returns `changed`, and the wake-ups are sent after the response. Requests that arrive close together
-    // share one database query.
+    // This handler doesn't wake anything itself. It returns what to wake in `changed`, and the wake-ups are sent after the
+    // response. Requests that arrive close together share one database query.
     ({ queues, next_due_at: nextDueAt, events }, call: CallContext & DispatchDeps) => {
       for (const queue of queues) requireQueue(call, queue);
       if (events) requireAllQueues(call);
@@ -309,7 +309,9 @@ export const SERVICE_API = {
   ),
 };
 
-/** Shorter than a typical readiness probe's timeout. A database that is waking up may take more than one probe to become ready. */
+/**
+ * The readiness check's timeout, which is shorter than a typical probe's. A database that is waking up may need several probes.
+ */
 const READY_TIMEOUT_MS = 8000;
 const READY_RETRY_SECONDS = 5;
 const DELIVERY_MS = 120_000;

@@ -270,8 +270,8 @@ export const LOG_API = {
         'A stream of server-sent events with four message types. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream is ending, so reconnect with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null is sent again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
       access: 'read',
       queueCheck: 'handler',
-      // Skip the schema version check, so that a viewer can reconnect without touching the database. On some platforms, one
-      // shared object reads the log for all viewers, and that check would be the request's only query.
+      // Skip the schema version check, so that a viewer can reconnect without touching the database. On some platforms, the
+      // request needs no other query, because one shared object reads the event log for all viewers.
       database: false,
       letsSleep: true,
       query: z.strictObject({ cursor: logCursor, queue: queueName.optional() }),

@@ -184,9 +184,9 @@ function createStore(
     claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
       const fields = { claim_id, limit, lease_seconds, seconds_per_job, recovered };
       const request = fields as { claim_id: string };
-      // `recovered` says whether this claim may take jobs whose previous lease expired. Unless it is 'any', the claim may skip
-      // such jobs, and they would sit in the queue for the whole long poll. So keep the poll short, because the next claim may be
-      // allowed to take them.
+      // `recovered` says whether this claim may take jobs whose previous lease expired. Only a claim with 'any' takes all of
+      // them. Any other claim could leave them sitting in the queue for the whole long poll. So keep its poll short, because the
+      // next claim may be allowed to take those jobs.
       const waitMs = recovered === 'any' ? fullWaitMs : Math.min(fullWaitMs, SHORT_PAUSE_MS);
       // On shutdown, we abort the claim and send it again with the same id, to find and release any jobs that it leased. If we
       // did that too soon, the second request could overtake the first. The first would then lease jobs that we never learn
@@ -250,9 +250,9 @@ function createStore(
         snooze: () => snooze(client, lease, { delay_seconds: row.delay_ms / 1000, reason }, ONCE),
         release: () => release(client, lease, { reason }),
       };
-      // `send` lacks two kinds of report, `decline` and `pause`, but the cast is safe because neither can occur here. A worker
-      // declines only job types that it doesn't know, and this worker accepts every type. Pausing needs steps, which pull workers
-      // don't have.
+      // The `send` table above has no entry for `decline` or `pause` reports, but the cast is safe because neither can occur
+      // here. A worker declines only job types that it doesn't know, and this worker accepts every type. Pausing needs steps,
+      // which pull workers don't have.
       return (await toRow(send[name as keyof typeof send]())) as Reported;
     },
   };

@@ -235,7 +235,8 @@ export function createOpener<Db>(
 /**
  * If the connection is read-only, makes the `pg` pool close it on release, and returns true. This is needed after a failover,
  * when existing connections still point to the old primary. We raise the connection's use count, so that the pool treats it as
- * having reached `maxUses`. We keep a brand-new connection, because its replacement would be read-only too.
+ * having reached `maxUses`. If the connection has only just been opened, we keep it, because a replacement would be read-only
+ * too.
  */
 function retireIfReadOnly(tx: unknown, results: unknown): boolean {
   type Client = { _poolUseCount?: number; session?: { client?: Client } };

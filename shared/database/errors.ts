@@ -117,7 +117,7 @@ interface FailureContext {
  *
  * We can only be sure that nothing was committed if Postgres returned a SQLSTATE, and even then there are exceptions. Over HTTP,
  * the outcome is unknown after:
- * - status 400 without a SQLSTATE, because the proxy may have lost its connection during the commit;
+ * - status 400 without a SQLSTATE, because Neon's proxy may have lost its connection during the commit;
  * - status 500, which covers any failure between the proxy and the database;
  * - a response that is truncated, isn't JSON or never arrives.
  *
@@ -184,8 +184,8 @@ function isRejection(status: number): boolean {
 }
 
 /**
- * Returns the error's SQLSTATE, but only if it also has a severity, as real Postgres errors do. This rules out the system error
- * EPIPE, and the code that the proxy makes up when it cancels a query itself.
+ * Returns the error's SQLSTATE, but only if the error also has a severity, as real Postgres errors do. This rules out two codes
+ * that only look like a SQLSTATE: the system error EPIPE, and the code that Neon's HTTP proxy makes up when it cancels a query.
  */
 function getSqlState(error: unknown): string | undefined {
   const code = getTextField(error, 'code') ?? '';

@@ -100,8 +100,8 @@ function hasOwnEndpoint(host: string, port: string): boolean {
 }
 
 /**
- * Extracts the HTTP status from the driver's error message, because the driver doesn't expose it anywhere else. The message has
- * no status for a 400, but that is fine, because a 400 wouldn't tell us whether the statement ran.
+ * Extracts the HTTP status from the driver's error message, because the driver doesn't expose it anywhere else. For a 400, the
+ * message leaves the status out. We don't need it there, because a 400 wouldn't tell us whether the statement ran.
  * The message may also contain a JSON response body, which our logger would redact completely. To preserve the provider's
  * explanation, we replace the body with its `message` field.
  */

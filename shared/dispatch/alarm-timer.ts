@@ -50,9 +50,9 @@ const STATE = 'timer';
  *
  * Each tick discards the wake-ups that were requested before it started. That is normally safe, because the tick finds the same
  * work in the database and sets the timer again.
- * The exception is a wake-up requested before a claim, so that the job is recovered if its worker dies. An earlier tick may run
- * before the claim commits, and so find no lease to set the timer for. These wake-ups are requested with `keep`, and aren't
- * discarded.
+ * The exception is the wake-up that we request just before a claim, to recover the job if its worker dies. If a tick runs before
+ * the claim commits, it finds no lease, and wouldn't set the timer again. So we request these wake-ups with `keep`, and ticks
+ * don't discard them.
  *
  * If the alarm's handler fails or crashes, Cloudflare retries it, but only six times. So each retry starts by setting a new alarm
  * as a backup. The first try sets no backup, to save a write. If the alarm still gets lost or stuck, the next call to this class

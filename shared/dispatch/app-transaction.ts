@@ -30,8 +30,8 @@ const PAUSES_MS = [5, 10, 20, 30, 50, 75, 100, 150, 250, 400];
 /** Maximum time that we hold up the app's transaction while waiting for an operation outside it. */
 const WAIT_MS = 1000;
 /**
- * In case this process dies after the commit, we ask the deployment at `wakeUrl` to check for new jobs after this delay. It is
- * this long because a host with an imprecise timer would have to keep a function running for a shorter delay.
+ * We ask the deployment at `wakeUrl` to check for new jobs after this delay, in case this process dies after the commit. If the
+ * delay were shorter, a host with an imprecise timer would have to keep a function running for all of it.
  */
 const FORWARDED_WATCHDOG_MS = 40_000;
 
@@ -62,8 +62,8 @@ export async function useAppTransaction(
   const adapter: Transaction = {
     run: (statement) => watchAppStatement(deps, statement.text, plain.run(statement)),
   };
-  // `applyOnCancel` needs a second connection, but `tx` may be holding the last one in the pool. Limit the wait to avoid a
-  // deadlock. If the wait times out, the query runs after the commit instead.
+  // `applyOnCancel` tells the database which job types have an `onCancel` hook. It needs a second connection, but `tx` may hold
+  // the pool's last one, so limit the wait to avoid a deadlock. After a timeout, its query runs once `tx` has committed.
   await waitAtMost(timer, WAIT_MS, async () => await deps.declared?.applyOnCancel?.(deps));
   if (own)
     return {

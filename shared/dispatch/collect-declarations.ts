@@ -157,8 +157,8 @@ const DEFINED_LIMITS = [
 ] as const;
 
 /**
- * Copies limits from job definitions to their queues. Settings in `queues` take precedence. Throws if the queue is shared,
- * because the limit would also throttle the other job types.
+ * Copies limits from job definitions to their queues. Settings in `queues` take precedence. Throws if a job type with a limit
+ * shares its queue with other types, because the limit would throttle those too.
  */
 function withDefinedLimits(queues: Queues, jobs: readonly Job[]) {
   const limits = { ...queues };

@@ -54,8 +54,9 @@ export function createDeclared(app: App): Declared {
     if_new = false,
   ) => {
     const { sql, log, environment, build } = deps;
-    // With `check_stored`, the database recreates any declared queues and schedules that are missing. We only ask for this until
-    // it has accepted our declarations once. That way, a manually deleted schedule stays deleted until the process restarts.
+    // With `check_stored`, the database recreates any declared queues and schedules that are missing. We stop asking for that
+    // once the database has accepted our declarations, so that a manually deleted schedule stays deleted until the process
+    // restarts.
     const caller = {
       process,
       seconds,
@@ -84,9 +85,9 @@ export function createDeclared(app: App): Declared {
     getApp: ({ type = '', queue, unique_key }) => {
       if (!unique_key) return undefined;
       if (types[type] === queue) return app.name ?? '';
-      // Unique keys are scoped to an app, and this app has no handler for the job type. If it lists the type in `jobs` so that it
-      // can enqueue it, still use this app's name. If the app has no name, return undefined, because the key may belong to
-      // another service.
+      // Unique keys are scoped to an app, and this app has no handler for the job type. If the app lists the type in `jobs` just
+      // to enqueue it, scope the key to this app anyway. But if the app has no name, return undefined, because the key may belong
+      // to another service.
       return details.only_added[type] === queue ? app.name : undefined;
     },
     forJobs: new Map(

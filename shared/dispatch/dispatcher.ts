@@ -90,7 +90,8 @@ const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
 export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
   const last = deps.dispatcher.tick;
   const leftMs = last.state === 'due' ? 0 : last.until - deps.clock.now();
-  // Also tick if the wait is longer than `TICK_MS`. After a successful tick, that can only mean that the clock was set back.
+  // Also tick now if the next tick seems more than `TICK_MS` away. Unless the last tick failed, that means the clock was set
+  // back.
   if (leftMs <= 0 || (last.state !== 'failed' && leftMs > TICK_MS)) return await tick(deps, signal);
   await dispatch(deps, signal);
 }
@@ -141,8 +142,8 @@ async function runAndSetTimer(
 ): Promise<void> {
   const { clock, timer, dispatcher, platform, log } = deps;
   const { tick: before, activity } = dispatcher;
-  // If this run hangs, the host may kill it before it sets the next wake-up. Hosts with a precise timer then retry the run
-  // automatically. The others set `leaderWaitMs`, and there we schedule a retry ourselves as soon as the run looks slow.
+  // If this run hangs, the host may kill it before it sets the next wake-up. A host with a precise timer then retries the run
+  // automatically. On other hosts (those that set `leaderWaitMs`), we schedule a retry ourselves as soon as the run looks slow.
   const cancel = timer.after(SLOW_MS, () => {
     if (platform.leaderWaitMs !== undefined && dispatcher.activity === activity)
       platform.waitUntil(askTimer(deps, getRetryAt(deps, clock.now())));
@@ -180,8 +181,8 @@ function getRetryAt({ clock, platform }: DispatchDeps, since: number): number {
 /**
  * Returns when to run `tick` again, either to retry after a failure or to check on a deploy in progress. Returns Infinity if
  * neither is needed.
- * On hosts with an imprecise timer, the result is always more than `leaderWaitMs` away. A sooner wake-up would start a new
- * dispatcher immediately, which would request the same wake-up again, causing a busy loop.
+ * On hosts with an imprecise timer, the result is always more than `leaderWaitMs` away. For a shorter delay, these hosts skip the
+ * timer and start a new dispatcher immediately. That dispatcher would request the same wake-up, causing a busy loop.
  */
 function getNextTickAt(deps: DispatchDeps): number {
   const { clock, dispatcher, platform } = deps;
@@ -236,8 +237,8 @@ async function runPasses(deps: DispatchDeps, work: Work, signal?: AbortSignal): 
   if (leaderWaitMs === undefined) return await startWork(deps, work, signal);
   const needsLeader = work.load !== 'idle' || work.nextAt <= deps.clock.now() + leaderWaitMs;
   const dueAt = work.ours.filter(isDue).map(({ oldest_due_at: at }) => Number(at));
-  // Log how long the oldest due job has been waiting, so that monitoring can alert on it. This line is logged repeatedly even if
-  // the queue is stuck, because the timer keeps waking us to check for crashed dispatchers and workers.
+  // Log how long the oldest due job has been waiting, so that monitoring can alert on it. We still get here regularly when a
+  // queue is stuck, because the timer keeps waking us to check for crashed dispatchers and workers.
   if (needsLeader || dueAt.length > 0) {
     const waitedMs = Number(work.now) - Math.min(Number(work.now), ...dueAt);
     deps.log.info('dispatching', { oldest_due_seconds: Math.floor(waitedMs / 1000) });

@@ -102,8 +102,8 @@ function planLaunches(
     if (stalledMs !== undefined) return launching > 0 && sinceLaunchMs < probeMs;
     return launching > 0 || (isDue && (mustPoll || sinceLaunchMs < lingerMs));
   };
-  // The concurrency limit spans all queues, so a worker that is starting in one queue can hold up a job in another. Keep watching
-  // every queue as long as any job is due. If none is, there is nothing to watch.
+  // As long as a job is due in any queue, keep watching all queues. They share the concurrency limit, so a worker that is
+  // starting in one queue can hold up a job in another. If no job is due, there is nothing to watch.
   const relevant = demands.some(({ isDue }) => isDue) ? demands : [];
 
   const start: LaunchPlan['start'] = async () => {
@@ -218,8 +218,8 @@ function shareSlots({ config, random }: DispatchDeps, demands: readonly Demand[]
   let free = shares.reduce((left, { slots }) => left - slots, maxConcurrency);
   if (free < 0 && config.maxConcurrency === undefined) {
     // More workers are running than the default concurrency limit allows. This can last indefinitely, because producers start
-    // workers directly and claims don't enforce the default limit. So that a busy queue can't starve the others, pick a few
-    // queues that have no worker, and give each a worker despite the limit.
+    // workers directly and claims don't enforce the default limit. A busy queue could then starve the others. To prevent that,
+    // pick a few queues that have no worker, and give each a worker despite the limit.
     const served = shares.filter(({ slots, canStart }) => slots > 0 && canStart).length;
     const starved = byLot
       .filter(({ slots, missing }) => slots === 0 && missing > 0)

@@ -52,9 +52,9 @@ export async function runMaintenance(
 }
 
 /**
- * Deletes data that is past its retention period, once an hour. Never deletes live jobs, dead jobs or unpublished events, and can
- * safely be interrupted after any statement. If deleting jobs fails, the outbox and inbox are still cleaned up before the error
- * is thrown.
+ * Deletes data that is past its retention period, once an hour. Never deletes unfinished jobs or unpublished events, and can
+ * safely be interrupted after any statement. For when dead jobs are deleted, see `leasehold.retain`. If deleting jobs fails, the
+ * outbox and inbox are still cleaned up before the error is thrown.
  *
  * @returns `ran` is false if another tick already did this hour's cleanup. `finished` is false if the cleanup stopped at its
  * limit

@@ -65,8 +65,8 @@ export interface Platform {
    * Schedules a call to `wake` at `time`, in milliseconds on the local clock. The timer only has to remember the earliest
    * requested time, because the dispatcher schedules its next wake-up whenever it runs.
    *
-   * @param keep true if the timer must fire at this time even if an earlier wake-up comes first. Use it to check on a lease that
-   *   hasn't been claimed yet. An earlier dispatcher run wouldn't see the lease, and so wouldn't set the timer for it
+   * @param keep true if the timer must fire at this time even if an earlier wake-up comes first. Use it to check on a worker that
+   *   hasn't claimed its job yet. A dispatcher that runs before the claim sees no lease, and so sets no timer for its expiry
    * @throws {Error} if it isn't certain that the timer was set
    */
   wakeAt(time: number, keep?: boolean): Promise<void>;
@@ -326,7 +326,7 @@ export interface SentHints {
    * against `MAX_POKED_WORKERS`, and expires at `until`. `isRunning` is set if the worker is running in this process.
    */
   pokes: { until: number; isRunning?: true }[];
-  /** The wake-up times that the host's timer has accepted for checking whether a worker crashed. */
+  /** The times of the wake-ups that this process has already scheduled to check whether a worker crashed. */
   watchdogs: readonly number[];
 }
 
@@ -336,7 +336,7 @@ export interface Declarer {
   readonly process?: string;
   /**
    * How many seconds the database should consider this process alive without hearing from it again, or null if the process is
-   * stopping. Defaults to 0, so that a new deploy's schedules and limits can take over immediately.
+   * stopping. Defaults to 0, so that this process doesn't keep a new deploy's schedules and limits from taking over immediately.
    */
   readonly seconds?: number | null;
 }

@@ -68,7 +68,7 @@ type Deferred = {
   readonly cancelled?: number;
   /** Number of expired jobs and leases that were ended. This can also make other jobs due. */
   readonly expired?: number;
-  /** Jobs that wait for a shared rate or concurrency limit are kept on a wait list. This is the number of lists checked. */
+  /** The number of wait lists that were checked. A wait list holds the jobs waiting for a shared rate or concurrency limit. */
   readonly promoted?: number;
   /**
    * The queues where jobs blocked on a key may now be able to start. Call `leasehold.free_keys` for each queue in a separate

@@ -55,8 +55,9 @@ export function createSuccessorWaker(
     // - The worker is in-process, so it will claim the next job itself.
     // - Other jobs are waiting for a free slot, so the dispatcher must choose among them.
     const mayPoke = mayHaveParent || (isSuccess && !platform.worker && !isLimited);
-    // If other jobs can now start and a poke isn't allowed, wake the dispatcher without asking `wake_successors`, which would
-    // only tell us to do that. On hosts that elect a leader, we still ask, because a dispatcher may already be polling.
+    // If other jobs can now start and a poke isn't allowed, wake the dispatcher. There is no need to call `wake_successors`,
+    // which would only tell us to do the same. The exception is a host that elects a leader: there the query may find that a
+    // dispatcher is already polling.
     const dispatch = hasSuccessors && !mayPoke && platform.leaderWaitMs === undefined;
     if (dispatch || end.runAt) afterCommit(deps, { dispatch, runAt: end.runAt ? [end.runAt] : [] });
     // If workers are scarce, ask the database whether another job is waiting for the slot that this job just freed. There are two

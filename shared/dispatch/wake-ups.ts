@@ -54,8 +54,8 @@ export function afterCommit(deps: WakeDeps, changed: Changed): void {
   const isOurs = (queue: string): boolean =>
     handlers.serves(queue) || platform.forward !== undefined;
   const added = (changed.added ?? []).filter(({ queue }) => isOurs(queue));
-  // To tell whether a job is due, we need the current time on the database's clock. Use the newest job's `created_at`, because
-  // other entries may be older jobs that deduplication returned.
+  // To tell whether a job is due, we need the current time on the database's clock. Use the latest `created_at` in `added`. Not
+  // every job's `created_at` will do, because deduplication may have returned an old job instead of adding a new one.
   const addedAt = added.reduce((last, job) => Math.max(last, job.created_at.getTime()), -Infinity);
   const isDue = ({ run_at }: EnqueuedJob): boolean => run_at.getTime() - addedAt <= DUE_AT_ONCE_MS;
   const later = added.filter((job) => !isDue(job)).map(({ run_at }) => run_at);
@@ -123,15 +123,15 @@ const DEFAULT_LEASE_SECONDS = 30;
  */
 const WAIT_MS = 1000;
 /**
- * Lets only one request per second set a watchdog (a wake-up in case a worker dies). Requests can share a watchdog, but only once
- * the host's timer has accepted it. Without this limit, every request in a burst would set its own.
+ * Lets only one request per second set a watchdog (a wake-up in case a worker dies). A request can reuse another's watchdog, but
+ * not until the host has confirmed it. So without this limit, all the requests in a burst would set their own.
  */
 const ONE_PER_BURST = { max: 1, ms: WAIT_MS };
 /** A timer may fire up to this many milliseconds early. */
 const EARLY_MS = 2000;
 /**
  * Each claim needs a watchdog (a wake-up in case its worker dies). An existing watchdog can be reused if it is at least this far
- * in the future. If it fired before the claim committed, the dispatcher wouldn't see the lease.
+ * in the future. An earlier watchdog might fire before the claim commits, and the dispatcher wouldn't see the lease.
  */
 const CLAIM_MS = 10_000;
 

@@ -249,9 +249,9 @@ export class FeedHub implements LiveFeed {
       endReason: endsAt < boundAt ? 'token' : 'time',
       onGone: (gone) => this.#forget(gone),
     });
-    // While there were no viewers, we didn't read the log, so our position may be stale. If we discard it, the next read queries
-    // the database for the end of the log. Do that only if the log may have changed. Otherwise one viewer that reconnects every
-    // few minutes would keep the database awake.
+    // While there were no viewers, we didn't read the log, so our position may be stale. Discard it, but only if the log may have
+    // changed. Finding the end of the log again takes a query, so a viewer that reconnects every few minutes would otherwise keep
+    // the database awake.
     if (this.#viewers.size === 0 && (this.#isBehind || this.polls)) {
       this.#position = undefined;
       this.#isBehind = false;
@@ -570,8 +570,8 @@ export class RecentChanges {
 }
 
 /**
- * Keeps only the events in a page that are still waiting for a cursor, and their jobs. `stable` has the ids of events that have
- * just received a cursor. We drop our old copies of those events, because the latest page has them again, with newer job states.
+ * Filters a cached page down to the events that are still waiting for a cursor, and their jobs. `stable` has the ids of events
+ * that have just received a cursor. We drop those events too, because the latest page has them again, with newer job states.
  */
 function onlyEarly({ events, jobs }: LogChanges, stable: ReadonlySet<string>): LogChanges {
   const left = events.filter(({ cursor, id }) => cursor === null && !stable.has(id));

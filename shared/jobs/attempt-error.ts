@@ -51,8 +51,8 @@ export function describeError(thrown: unknown): AttemptError {
 }
 
 /**
- * Picks the `code` that errors are grouped by. A library's code is too coarse for that: `ECONNRESET` could come from any service
- * that is down. So we store a library's code as `own_code`, and such errors are grouped by their message.
+ * Picks the `code` that errors are grouped by. Codes from third-party libraries are too coarse for that: `ECONNRESET` could come
+ * from any service that is down. So we store such a code as `own_code` instead, and the error is grouped by its message.
  */
 function readCodes(thrown: unknown): { code: string; own_code?: string | number } {
   if (!isObject(thrown)) return { code: NO_CODE };

@@ -79,6 +79,8 @@ export function parseBackoff(
 }
 
 /**
+ * Returns the delay before the next retry, in milliseconds.
+ *
  * @param random a random number from 0 to 1
  * @param retryAfterMs the minimum delay requested by the error. Capped at an hour or the backoff's `max`, whichever is longer
  */

@@ -47,7 +47,7 @@ export type PayloadArgs<Input, Options = EnqueueOptions> = [Input] extends [unde
   ? [payload?: Input, options?: Options & NoTimeout]
   : [payload: Input, options?: Options & NoTimeout];
 
-/** Other libraries accept a timeout when you add a job. This type makes the compiler's error say where to set it in Leasehold. */
+/** People may pass `timeout` when they add a job, as in other libraries. This type makes the compiler say where it belongs. */
 type NoTimeout = {
   /** @deprecated You can't set a timeout when you add a job. Set it in `defineJob`. */
   readonly timeout?: 'Set `timeout` in defineJob. To drop a job that starts too late, use `expiresIn`';

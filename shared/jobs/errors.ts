@@ -65,8 +65,8 @@ export function isErrorCode(code: unknown): code is string {
 }
 
 /**
- * When we rebuild a step's error from the database, this property holds the code that we stored it under, such as
- * `handler_error`. The error's `code` keeps its original value, such as `ECONNRESET`.
+ * A property of a step's error that was rebuilt from the database. It holds the error code from the job's history, such as
+ * `handler_error`. The error's own `code` property keeps its original value, such as `ECONNRESET`.
  */
 export const RECORDED_CODE = Symbol.for('leasehold.v1.recordedCode');
 
@@ -88,9 +88,9 @@ export class PermanentError extends ClassedError {
   readonly failureClass = 'permanent';
 
   /**
-   * Makes `instanceof` work for a step's error on replay. That error is rebuilt from JSON, so it has lost its class, and we
-   * compare class names instead. If a name matches, we also restore the error's prototype. This is our first chance to do so,
-   * because only `instanceof` gives us the app's subclass.
+   * Makes `instanceof` work for a step's error on replay. That error is rebuilt from JSON and has lost its class, so we compare
+   * class names instead. If a name matches, we also restore the error's prototype. We can't do that earlier, because we have no
+   * reference to the app's subclass until the app passes it to `instanceof`.
    */
   static override [Symbol.hasInstance](value: unknown): boolean {
     if (super[Symbol.hasInstance](value)) return true;

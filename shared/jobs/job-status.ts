@@ -62,8 +62,8 @@ export interface JobStatus<Result = unknown> {
 }
 
 /**
- * A job's status and data, as returned by `get`. An error's `job` property holds only a `JobStatus`, because errors get logged
- * and payloads may be private.
+ * A job's status and data, as returned by `get`. Errors such as `JobFailedError` carry only a `JobStatus` in their `job`
+ * property, because errors get logged and payloads may be private.
  */
 export interface JobDetails<Result = unknown, Payload = unknown> extends JobStatus<Result> {
   /** The payload that the job was added with, with its schema's defaults filled in. */
@@ -82,8 +82,8 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
      * - `dropped`: the job passed a pivot (a point of no return).
      * - `stuck`: the undo job is dead or needs a person.
      * - `not_needed`: the step never took effect.
-     * - `skipped`: the step's effect may remain.
-     * A pivot is `open`, `passed`, or `asked` while a person is deciding.
+     * - `skipped`: a person cancelled or skipped the undo, so the step's effect may remain.
+     * A pivot step has its own states: `open` at first, then `passed`, or `asked` while a person decides whether it took effect.
      */
     readonly state: Job['undos'][number]['state'];
     /**

@@ -55,7 +55,7 @@ export async function findDefaults({
 
   // Find out which defaults the schema accepts as input, and store only those. For example,
   // `z.string().transform(Number).default(0)` would reject its own default.
-  // We can't skip a default just because it looks constant. It may read the clock, and return the same value twice by chance.
+  // We store a default even if it was the same in every run. It may read the clock, and have returned the same value by chance.
   const valid: Default[] = [];
   for (const name of [...new Set(all.map(({ path }) => path.at(-1)))].slice(0, MAX_DEFAULT_NAMES)) {
     let named = all.filter(({ path }) => path.at(-1) === name);
@@ -78,8 +78,8 @@ export async function findDefaults({
   if (valid.length > 0 && (await runWith(valid)) === first) return stored(valid);
   const second = await runAgain(copy());
   // We found no defaults that reproduce the output, but every attempt must still get the same payload. So accept the schema only
-  // if it returns the same output twice in a row. If it reads the clock, the time may have changed between the first two runs, so
-  // allow a third.
+  // if it returns the same output twice in a row. A schema that reads today's date, say, can differ between the first two runs by
+  // bad luck, so allow a third run.
   if (second === first || second === (await runAgain(copy()))) return undefined;
   throw reject({
     path: formatJsonPath(inside),

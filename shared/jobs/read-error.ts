@@ -21,8 +21,8 @@ const NOT_THE_APP =
   /node_modules[\\/]|[ (](?:node|ext|cloudflare(?:-internal)?):|[\\/]npm[\\/]|\/var\/runtime\/|\((?:<anonymous>|native|index \d+)\)/;
 
 /**
- * Parses a stored error. Accepts any value, because workers written in other languages can report errors in any shape. A stack
- * trace in an unrecognized format is kept as a single group.
+ * Parses a stored error. Accepts any value, because workers written in other languages can report errors in any shape. If we
+ * don't recognize a stack trace's format, all of its lines go into a single entry of `stack`.
  *
  * @example readError({ name: 'TypeError', message: 'fetch failed' }).title // 'TypeError: fetch failed'
  */

@@ -54,8 +54,8 @@ export const WAIT_CAUSES = [
   'no_worker',
 ] as const;
 /**
- * The states of a child job. A child is `duplicate` if another job stands in for it, because that job already had the child's key
- * or has replaced the child. Shortly afterward, the child takes on the other job's state.
+ * The states of a child job. A child is `duplicate` if the parent has to wait for another job instead. Either that job already
+ * had the child's key, or it has replaced the child. Shortly afterward, the child takes on the other job's state.
  */
 export const CHILD_STATES = ['open', 'succeeded', 'dead', 'cancelled', 'duplicate'] as const;
 

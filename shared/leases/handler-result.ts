@@ -46,8 +46,8 @@ export type HandlerResult =
    */
   | { readonly kind: 'paused' }
   /**
-   * The job started a wait, which already ended the lease, so there is nothing to report. `runAt` is null if the job is on a
-   * limit's wait list.
+   * The job started a wait. Storing the wait ended the lease, so the worker has nothing to report. `runAt` is null if the job is
+   * on a limit's wait list.
    */
   | { readonly kind: 'suspended'; readonly runAt: Date | null }
   /** The job tried to start a wait, but it had been cancelled, so the database ended it instead. */

@@ -236,7 +236,8 @@ export interface StepStore {
   };
   loadConcurrentOutput?(lease: LeaseArgs): Promise<readonly ConcurrentOutput[]>;
   /**
-   * Reads a page of a spawn's or join's children, skipping the first `after` entries. Only used if the step has no stored result.
+   * Reads a page of a spawn's or join's children, skipping the first `after` children. Only used if the list of children was too
+   * large to store as the step's result.
    */
   loadChildren?(
     lease: LeaseArgs,
@@ -363,8 +364,8 @@ export type LoadedStep = StepRecord & {
    */
   readonly is_used_up?: boolean | null;
   /**
-   * True if the job was rolled back and then retried from an earlier step, and this row was only kept so that the step's `check`
-   * can run. The handler will redo the earlier steps before it gets here, so `BranchGuard` doesn't wait for this step.
+   * True if this step was only kept so that its `check` can run, after the job was rolled back and retried from an earlier step.
+   * The handler will redo the earlier steps first, so `BranchGuard` doesn't wait for the replay to reach this step.
    */
   readonly is_redone?: boolean | null;
   readonly is_built_on?: boolean | null;
@@ -398,8 +399,8 @@ export type ConcurrentOutput = {
 export type StepWritten =
   | (StepRecord & {
       /**
-       * `exists` means that the step had already finished, so its stored result takes precedence. A `saved` response doesn't echo
-       * the result that was sent.
+       * `exists` means that the step had already finished, so use its stored result instead of the result that was sent. `saved`
+       * means that the result was stored, and the response doesn't repeat it.
        */
       readonly outcome: 'saved' | 'exists';
       readonly lease_remaining_ms: string;

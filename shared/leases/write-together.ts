@@ -37,8 +37,8 @@ interface WriteOptions {
 }
 
 /**
- * Returns a function that calls `routine` for one job. If the job is locked, that function retries, and its `signal` cancels the
- * retries.
+ * Returns a function that calls `routine` for one job, and retries while the job's row is locked. To cancel the retries, abort
+ * the `signal` that you pass to that function.
  */
 export function writeTogether<Row extends { readonly outcome: string }>(
   routine: Routine,

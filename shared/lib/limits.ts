@@ -245,8 +245,8 @@ export const STREAM_LINGER_MS = 15 * 1000;
 export const MIN_RECONNECT_MS = 500;
 export const MAX_RECONNECT_MS = 3000;
 /**
- * Maximum events per live feed read. It applies separately to events that have a cursor and events that don't have one yet (see
- * `shared/history/log.ts`).
+ * Maximum events per live feed read. An event only gets its cursor once all older transactions have ended, and this limit applies
+ * separately to events with and without a cursor (see `shared/history/log.ts`).
  */
 export const MAX_FEED_EVENTS = 200;
 /** How often the live feed polls while it has viewers, on platforms without change notifications. */

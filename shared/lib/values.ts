@@ -70,8 +70,9 @@ type Opaque =
 /**
  * Causes a compile error if `Value` contains something that can't be stored, looking up to four levels deep. Otherwise it
  * resolves to `unknown`.
- * The `any` is for generic code, where `Value` is a type parameter. There the compiler can't tell which branch applies, so it
- * considers both, and would reject the value. But it ignores a branch of type `any`, which leaves only 'yes'.
+ * The `any` keeps generic code compiling. If `Value` is a type parameter, the compiler can't resolve the condition, so it
+ * requires the value to fit both branches, which would always fail. But it ignores a branch of type `any`, so only the 'yes'
+ * branch is checked.
  */
 export type IfStorable<Value> = ({ yes: unknown } & Record<
   string,
@@ -157,8 +158,9 @@ export function encode(
 }
 
 /**
- * @param text must come from `JSON.stringify`, which never escapes a valid surrogate pair. Any escaped surrogate is therefore a
- * lone one, which `jsonb` rejects
+ * Returns false if JSON text contains U+0000 or a lone surrogate, which `jsonb` rejects.
+ *
+ * @param text must come from `JSON.stringify`, which never escapes a valid surrogate pair, so any escaped surrogate is a lone one
  */
 export function fitsJsonb(text: string): boolean {
   return !text.includes('\\u') || !/\\u(?:0000|d)/.test(text.replaceAll('\\\\', ''));

@@ -5,7 +5,7 @@ import type { JsonValue } from '../lib/json.ts';
 import { toComparable } from '../lib/values.ts';
 
 /**
- * Removes the fields that the schema doesn't know from `sent`, so that the outbox never signs and delivers unvalidated data.
+ * Returns `sent` without the fields that the schema doesn't know, so that the outbox never signs and delivers unvalidated data.
  * We can't just send the schema's output, although it has no unknown fields. The output has already been transformed, and a
  * receiver with the same schema would transform it a second time.
  *

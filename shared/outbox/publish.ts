@@ -56,8 +56,8 @@ export type PublishOutcome =
       readonly outcome: 'failed';
       readonly error: PublishError;
       /**
-       * True if the receiver was unavailable, so the event itself isn't at fault. As long as no other event gets published
-       * either, the event gets ten times the usual number of attempts before it is quarantined.
+       * True if the receiver was unavailable, so the event itself isn't at fault. The event then gets ten times the usual number
+       * of attempts before it is quarantined, unless other events are being published successfully.
        */
       readonly away?: true;
       /** The minimum retry delay that the receiver asked for, in milliseconds. */

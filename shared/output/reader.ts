@@ -200,6 +200,8 @@ async function* follow(
 }
 
 /**
+ * Reads a page of output, sharing the query and its cached result with other readers at the same cursor.
+ *
  * @param plannedAt the time that this poll was scheduled for. A cached page expires at about that time, so if the timer fires
  * slightly early, the poll would get the previous page again. To avoid that, we treat `plannedAt` as already reached
  */

@@ -174,9 +174,9 @@ export class OutputWriter {
   }
 
   /**
-   * Tells the database to expect these chunks, so that it can detect lost output. We note their sequence numbers on the lease,
-   * and the attempt's next write carries them along. If the chunks haven't arrived by then, the database marks the output as
-   * truncated.
+   * Tells the database to expect these chunks, so that it can detect lost output. We record their sequence numbers in
+   * `lease.seen`, which is sent with the attempt's next write. If that write arrives and the chunks are still missing, the
+   * database marks the output as truncated.
    */
   expect(chunks = this.#buffer): void {
     for (const chunk of chunks) {
@@ -239,8 +239,8 @@ export class OutputWriter {
         const age_ms = kind === 'log' ? Math.max(0, Math.round(clock.now() - at)) : undefined;
         chunks.push({ seq, kind, step, after_call, is_alone, name, value, age_ms });
       }
-      // Read the retry deadline only once. Otherwise each lease renewal would extend it, and the attempt can't report its outcome
-      // until these retries end.
+      // Read the retry deadline only once, because each lease renewal would extend it. The retries must not go on indefinitely,
+      // since the attempt waits for them before it reports its outcome.
       const until = getUntil();
       const send = () => append(chunks);
       try {

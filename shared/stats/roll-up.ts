@@ -10,8 +10,8 @@ export const MAX_ROLL_UP_EVENTS = 10_000;
 export const MAX_ROLL_UP_CALLS_PER_PASS = 10;
 export const MAX_ROLL_UP_CALLS_PER_READ = 5;
 /**
- * A stats request only writes new events to the `stats` table if there are at least this many. Fewer events are counted on the
- * fly.
+ * A request for stats only adds new events to the `stats` table if there are at least this many. If there are fewer, the query
+ * counts them on the fly.
  */
 export const MIN_ROLL_UP_EVENTS_PER_READ = 1000;
 

@@ -149,8 +149,8 @@ function compareSuccess(before: Side, after: Side): Change | undefined {
 /**
  * Detects a job type whose jobs keep arriving but don't finish. The success rate misses this, because jobs that are hanging,
  * retrying or waiting for a worker have no outcome yet.
- * Some healthy types only finish in bursts, for example once an hour. So we use `before` to predict how many of the time buckets
- * in `after` should have had a success, and only report the type if that is at least three.
+ * Some healthy types only finish in bursts, for example once an hour. So we only report a type if, judging by `before`, at least
+ * three of the time buckets in `after` should have had a success.
  */
 function compareFinishing(before: Side, after: Side): Change | undefined {
   const share = Math.min(after.steps_with_arrivals / before.steps_with_arrivals, 1);

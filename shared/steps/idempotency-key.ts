@@ -1,6 +1,6 @@
 /**
- * Returns a step's idempotency key, which is built from the job's key and the step's name. If the step is later undone, the
- * database appends `__` and a counter.
+ * Returns a step's idempotency key, which is built from the job's key and the step's name. If the step runs again after being
+ * undone, it needs a new key, so the database appends `__` and a counter.
  * The key must be safe in a URL, because a step's `check` callback may use it to look up a resource. A slash or percent sign
  * could lead to the wrong resource. So every byte of the name other than letters, digits and `-` is escaped as `_` plus two hex
  * digits.

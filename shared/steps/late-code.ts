@@ -75,9 +75,9 @@ export class LateCode {
     const { log, store, lease, signal, hasReadSignal, startedAt, deadlineAt } = this.#input;
     const { idleMs, hasProgress } = this.#journal;
     const fields = { ...activity, advice: ADVICE };
-    // Don't resume the job if our own abort may have made the handler continue. We abort its signal with the reason `interrupted`
-    // shortly after every suspension, so the job would be suspended and resumed forever. An abort for another reason, such as a
-    // timeout, may be a coincidence, so it doesn't prevent a resume.
+    // Don't resume the job if the handler may only be reacting to our own abort. Shortly after every suspension, we abort its
+    // signal with the reason `interrupted`. If that led to a resume, the job would be suspended and resumed forever. After any
+    // other abort, such as a timeout, the handler may have continued for an unrelated reason, so we still resume the job.
     const mayBeDueToAbort =
       hasReadSignal() && (signal.reason as JobStopped | undefined)?.why === 'interrupted';
     // Give up if a longer wait can no longer help. Each resume raises `idleMs`, the time that we wait before suspending the job.

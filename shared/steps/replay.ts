@@ -34,8 +34,8 @@ export class Replay {
    */
   #held: Output[] = [];
   /**
-   * Maps each scope (the handler or a loop iteration) to the last step or wait that it called. The key is the scope's step name
-   * prefix. Stored output is tagged with the call's name, so that a replay can leave out the output of finished iterations.
+   * The last step or wait that the handler called, and likewise for each loop iteration, keyed by the prefix of their step names.
+   * We tag stored output with that step's or wait's name, so that a replay can leave out the output of finished iterations.
    */
   readonly #lastCalls = new Map<string, string>();
   #isOver = false;

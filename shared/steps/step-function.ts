@@ -162,8 +162,9 @@ export class StepFunction {
 
   #onReturn(value: unknown, knowsSignal: boolean): void {
     const phase = this.#phase;
-    // A function that has read its abort signal may return early, with only part of its work done. So discard a value that it
-    // returns after the abort. The exception is a cancelled job, because the step's undo needs the value.
+    // If the function accessed its abort signal, it may react to an abort by returning early, with only part of its work done. So
+    // discard a value that it returns after the abort. If the job was cancelled, keep the value, because the step's undo needs
+    // it.
     const mayBeCutShort =
       phase.is === 'stopping' && phase.reason.why !== 'cancelled' && knowsSignal;
     this.#settle('returned', mayBeCutShort ? { thrown: phase.error ?? phase.reason } : { value });

@@ -22,7 +22,7 @@ export class Trail {
    * still reject their results by throwing.
    */
   provisional: StepCall[] = [];
-  /** Set when the handler receives a step's result or has a side effect. Cleared when it calls its next step or wait. */
+  /** True if the handler has received a step's result or caused a side effect, and hasn't called a step or wait since. */
   hasNoNewCall = false;
   /**
    * The names of failed steps whose errors the handler caught and then acted on, for example by running another step. The names
@@ -61,8 +61,8 @@ export class Trail {
   noteValue(call: StepCall, position: number): void {
     const journal = this.#journal;
     this.#noteResult(position);
-    // A handler can reject a `provisional` step's result by throwing before its next step. That doesn't apply to a replayed
-    // result with more checkpoints still to come, because an earlier attempt already accepted that result and moved on.
+    // A handler can reject a `provisional` step's result by throwing before its next step. But if we are replaying this result
+    // and later checkpoints exist, an earlier attempt already accepted it and moved on, so it can no longer be rejected.
     if (call.task.rejectResult && (position > journal.loadedUpTo || journal.hasReplayedAll))
       this.provisional.push(call);
   }

@@ -97,7 +97,7 @@ async function excludeWrites(
   const grantedAt = local.nextBeatAt - local.beatInterval;
   const [now, attemptMs] = [clock.now(), timeLeftMs()];
   // Decide how long the transaction may block heartbeats and other writes. Normally they must resume before the lease expires.
-  // But if the attempt will time out first, it needs no more heartbeats, so they can stay blocked until then.
+  // But if the attempt will time out before that, the lease needs no more renewals, so they can stay blocked until the timeout.
   const leftMs = now + attemptMs <= local.stopAt ? attemptMs : grantedAt + limitMs - now;
   const cancel = timer.after(Math.max(0, leftMs), () => {
     exclusion.hasExpired = true;
@@ -112,8 +112,8 @@ async function excludeWrites(
       resume();
     },
   };
-  // If the heartbeat found no lease, throw only if we are retrying after a serialization failure. On the first try, the lease may
-  // be gone because an earlier `finish` call completed the job and its response was lost, so we continue.
+  // If the heartbeat found no lease, throw only if we are retrying after a serialization failure. On the first try we continue,
+  // because the lease may be gone for a good reason: an earlier `finish` call completed the job, but its response was lost.
   const isLost = isRepeat && sent.kind === 'value' && held === undefined;
   if (!isLost && !held?.cancel_requested) return exclusion;
   exclusion.end();

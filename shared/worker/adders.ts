@@ -97,8 +97,8 @@ export class Adders {
     [first, ...args]: unknown[],
   ): Promise<unknown> {
     if (typeof first === 'string') {
-      // A named call is a step, and steps can't run inside a transaction. Reject rather than use `~fail`, whose promise never
-      // settles and would keep the handler's transaction open.
+      // Passing a name makes this call a step, and steps can't run inside a transaction. Return a rejected promise instead of
+      // failing the job with `~fail`, whose promise never settles and would keep the handler's transaction open.
       if (this.#isFinishing || isInCallback())
         return Promise.reject(
           invalid(

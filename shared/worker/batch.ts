@@ -73,8 +73,8 @@ export function createBatchCall(jobIds: readonly string[], stopping?: AbortSigna
       timeLeftMs,
       progress,
       get signal() {
-        // A handler that reads this signal may return early on an abort, and each job's attempt needs to know that. An attempt
-        // finds out when its `context.signal` getter is called, so call that getter for every job.
+        // A handler that reads the batch's signal may return early on an abort, so each job's attempt needs to know that the
+        // signal was read. The attempt tracks this in its own `context.signal` getter, so call that getter for every job.
         for (const job of jobs) void job.context.signal;
         return stop.signal;
       },

@@ -180,8 +180,8 @@ export class Ledger {
     state.inFlight = state.inFlight.filter((other) => other !== claim);
     this.#reserve(claim, -1);
     this.#reserve({ queue, calls, recovered: 'none' }, 1);
-    // Getting fewer jobs than requested usually means that the queue is empty. If large payloads were the cause instead, the next
-    // poll wakes the queue again.
+    // Getting fewer jobs than requested usually means that the queue is empty, so we stop claiming from it. The claim may instead
+    // have been cut short by large payloads. In that case, the dispatcher's next poll wakes the queue again.
     const isShort = (jobs?.length ?? 0) < claim.limit && !(claim.isPrefetch && metLastChance);
     if (jobs === undefined || (isShort && queue.wakes === claim.wakes)) {
       state.due = state.due.filter((other) => other !== queue);
@@ -268,8 +268,8 @@ export class Ledger {
 
   /**
    * Reserves capacity for a claim in flight, or frees it if `sign` is -1. We don't know yet what the claim will return, so we
-   * assume that it gets every job it requested. If the claim may return jobs that have crashed before, we also count one such
-   * job.
+   * assume that it gets every job it requested. If the claim accepts jobs that have crashed before, we assume that it gets one of
+   * those, and add it to the `recovered` counts.
    */
   #reserve({ queue, calls, recovered }: Claim<Queue>, sign: 1 | -1): void {
     queue.calls += sign * calls;

@@ -148,9 +148,9 @@ function mayClaimFrom(
 ): boolean {
   if (calls >= slots) return false;
   if (timeLeftMs <= (jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS) return false;
-  // If this queue may have recovered jobs (jobs whose lease once expired), wait until its claim can use `recovered: 'any'`. No
-  // other value can claim such a job on its last attempt, and only one claim in flight can use `'any'`. If we didn't wait, a busy
-  // queue could always be the one using it, and those jobs would never run.
+  // A job whose lease once expired, and which is on its last attempt, can only be claimed with `recovered: 'any'`. Only one claim
+  // in flight may use that value. So if this queue may have such jobs, wait until no other claim is using it. Otherwise a busy
+  // queue's claims could always be using `'any'`, and those jobs would never run.
   return !(mayHaveRecovered && inFlight.some(({ recovered }) => recovered === 'any'));
 }
 

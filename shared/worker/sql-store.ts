@@ -145,8 +145,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
         })) as unknown as (Acquired & { wake: { at?: string; queues?: string[] } | null })[];
         const { at, queues } = rows.at(-1)?.wake ?? {};
         changed();
-        // Only a long-running process starts workers for the unblocked queues here. On a serverless host the dispatcher starts
-        // them, so doing it here too would start two workers per job.
+        // `queues` lists the queues with newly unblocked jobs. Wake them only in a long-running process. On a serverless host,
+        // the dispatcher starts their workers, so waking them here too would start two workers per job.
         if (at ?? queues)
           wake({ runAt: at ? [new Date(at)] : [], queues: (!invocationId && queues) || [] });
         return rows;

@@ -212,8 +212,8 @@ export class Worker {
       // lease. We run jobs concurrently, so we pass the shortest allowed time per job to get more of them.
       seconds_per_job: MIN_SECONDS_PER_JOB,
       recovered,
-      // We stop prefetching while the queue has jobs on their last attempt. During that time, pass `false` rather than
-      // `undefined`. The claim then tells us whether such jobs remain, so that we know when to prefetch again.
+      // We stop prefetching while the queue has jobs on their last attempt. Neither `false` nor `undefined` prefetches, but
+      // `false` also makes the claim report whether any of those jobs remain, so that we know when to prefetch again.
       prefetch: isPrefetch || (queue.lastJobs === 'last_attempts' ? false : undefined),
     };
     // We need `aheadMs` to convert the store's `sentAt` from wall-clock time to our own clock. Read it before the claim, because
@@ -231,9 +231,9 @@ export class Worker {
   }
 
   /**
-   * If this process is still running the job's handler from an earlier lease, sets the job aside and returns true. The job waits
-   * for that handler to end, without occupying a slot. We then release the job instead of starting it, so that it gets its full
-   * time limit on the next claim.
+   * Sets a newly claimed job aside and returns true if this process is still running its handler from an earlier lease. We keep
+   * the new lease, without using a slot, until the old handler ends. We then release the job instead of starting it, so that it
+   * gets its full time limit on the next claim.
    */
   #holdBack(job: ClaimedJob, claimSentAt: number): boolean {
     const { clock, liveJobs, stopping } = this.#deps;

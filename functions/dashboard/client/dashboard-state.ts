@@ -126,12 +126,12 @@ export async function startDashboard(): Promise<void> {
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
-    // If the overview shows an outbox problem, reload it after each write, which may have fixed the problem. The event stream
-    // wouldn't tell us, because it doesn't cover the outbox.
+    // If the overview shows an outbox problem, reload the overview whenever this page has sent a write request, which may have
+    // fixed the problem. The event stream wouldn't tell us, because it doesn't cover the outbox.
     if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null)) loadOverview();
     hasSent = false;
-    // Poll for problems that the stream can't report. It only sends a new overview after an event, and if the workers stop, there
-    // are no more events.
+    // Poll for problems that the event stream can't report. The stream only sends a new overview after an event, so it goes quiet
+    // if the workers stop.
     const seen = overview.peek();
     const now = clock.peek();
     if (document.hidden || !seen || now - Math.max(Date.parse(seen.at), polledAt) < POLL_MS) return;

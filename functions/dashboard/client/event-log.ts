@@ -38,8 +38,9 @@ export function withNews(
   const all = inOrder(list.events, events);
   if (all.length <= most) return { events: all, older: list.older };
   const gone = places(all.slice(most)).at(-1) ?? '';
-  // Find a cursor from which the dropped events can be loaded again. It must come after all of them in the log. The oldest event
-  // that we keep may not qualify, because this list is sorted by time, while the log is sorted by transaction.
+  // Find a cursor from which we can page backwards to reload the dropped events, so it must come after all of them in the log.
+  // The cursor of the oldest event that we keep may be too early, because this list is sorted by time, while the log is sorted by
+  // transaction.
   const older = places(all.slice(0, most)).find((place) => byPlace(gone, place) < 0);
   return older === undefined
     ? { events: all, older: list.older }

@@ -118,8 +118,8 @@ export function leasehold<const List extends readonly Job[]>(
   let current: HandlerRun | undefined;
   let hasTime = false;
   /**
-   * The jobs whose code is still running. Invocations share this map, because Lambda freezes such code when an invocation ends,
-   * and resumes it in the next.
+   * The jobs whose handlers are still running. All invocations share this map, because Lambda freezes an unfinished handler when
+   * an invocation ends, and resumes it during the next invocation.
    */
   const liveJobs: LiveJobs = new Map();
 
@@ -279,8 +279,8 @@ export function leasehold<const List extends readonly Job[]>(
 }
 
 /**
- * Rejects a request to start a worker, because no worker function is configured. We can't fall back to invoking the current
- * function. Its handler only adds jobs, so it would add the same jobs again instead of running them.
+ * Rejects a request to start a worker when no worker function is configured. We can't invoke the current function instead,
+ * because its handler is the app's own code. That code would add the same jobs again, and wouldn't run them.
  */
 function refuseToInvokeSelf(): Promise<never> {
   const message =

@@ -153,9 +153,9 @@ export function createLaunchers(
     return {
       leaderWaitMs: LEADER_WAIT_MS,
       sweepMs: config.safetySweepMs,
-      // If no more than this many workers are running, the dispatcher may exit, because a worker invokes it again on finishing.
-      // For a moment, that worker, the dispatcher and the next worker all run at once, hence a third of the quota. Use 0 if two
-      // more invocations would exceed `MAX_DEPTH`.
+      // If no more than this many workers are running, the dispatcher may exit, because each worker invokes a new dispatcher when
+      // it finishes. For a moment, three invocations then overlap: that worker, the dispatcher and the next worker. So we allow a
+      // third of the quota. Use 0 if the last two of those invocations would exceed `MAX_DEPTH`.
       maxWakingWorkers: room < 2 || !config.timedWakes ? 0 : quota / 3,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());

@@ -163,9 +163,9 @@ export function createPlatform(isolate: Isolate, request?: UserRequest): Platfor
     await getObject(isolate, TIMER).wakeAt(time, keep);
   const isMuted = (): boolean => clock.now() < isolate.mutedUntil;
   const notify = async (): Promise<void> => {
-    // If the live feed has no viewers, we stop notifying it for `MUTE_MS`. If a viewer connects in that time, the feed polls
-    // instead, until its own `MUTE_MS` is up. Start counting before the call, so that we notify again before the feed stops
-    // polling.
+    // If the live feed has no viewers, we stop notifying it for `MUTE_MS`. The feed runs a `MUTE_MS` timer too, and if a viewer
+    // connects before that timer ends, the feed polls for changes. We start our timer before the call, so that ours ends first.
+    // That way, notifications resume before the feed stops polling.
     const until = clock.now() + MUTE_MS;
     if (!isMuted() && !(await getObject(isolate, FEED).changed())) isolate.mutedUntil = until;
   };

@@ -112,8 +112,8 @@ export interface Batch<Value> {
   /** The values that are waiting to be sent, merged into one. */
   waiting?: Value | undefined;
   /**
-   * One request at a time sends batches for all the others. This is when it last sent a batch, or undefined if no request is
-   * sending.
+   * When the last batch was sent, or undefined if no request is sending batches. One request at a time does the sending for all
+   * the others.
    */
   sentAt?: number | undefined;
 }

@@ -265,8 +265,9 @@ class Feed {
 
   /**
    * Polls for changes on behalf of viewers who have just connected. While nobody was watching, we told the Worker's isolates to
-   * pause their change notifications, and they may still be paused. This object forgets those pauses when it restarts, so it also
-   * polls for its first `MUTE_MS`. The last poll runs after all pauses have ended, so no change is missed.
+   * pause their change notifications, and they may still be paused. After a restart, this object no longer knows about such
+   * pauses, so it assumes that one lasts until `MUTE_MS` after the restart. The last poll runs after all pauses have ended, so no
+   * change is missed.
    */
   async #pollWhileMuted(hub: FeedHub): Promise<void> {
     this.#isPolling = true;

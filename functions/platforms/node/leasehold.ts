@@ -117,8 +117,8 @@ export function isDevServer(): boolean {
 }
 
 /**
- * Returns true if the app's dev script is running without `leasehold dev`. That script must keep working for a teammate who
- * hasn't created the job tables yet.
+ * Returns true if the app's dev script is running without `leasehold dev`. `start` then logs errors instead of throwing, so that
+ * the script keeps working for a teammate who hasn't created the job tables yet.
  */
 function isPlainDevScript(env: NodeJS.ProcessEnv): boolean {
   const watches = isWatchScript(env['npm_lifecycle_script']) && env['NODE_ENV'] !== 'production';

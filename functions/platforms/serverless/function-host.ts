@@ -201,8 +201,8 @@ export function createFunctionHost(settings: FunctionSettings) {
     }
     const { task } = message;
     if (task === 'relay' || task === 'maintenance') return await runTask(current, { task });
-    // Give the dispatcher only the first half of the invocation. If it fails to start workers in new invocations, they run in
-    // this one and need the second half.
+    // Give the dispatcher only the first half of the invocation's time. If it can't start workers in new invocations, the workers
+    // run in this invocation, and need the second half.
     const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
     const shortened = { ...current, platform: { ...platform, deadline } };
     try {
@@ -238,8 +238,8 @@ export function createFunctionHost(settings: FunctionSettings) {
       for (const message of left) waitUntil(run(invocation, message));
     };
 
-    // Queue a wake-up for now, and another for the next safety sweep. This starts a new deployment's timer on its first request,
-    // and later restores the timer if it was lost. Repeats are harmless, because the queue deduplicates them.
+    // Queue a wake-up for now, and another for the next safety sweep. This way, a new deployment's first request starts its
+    // timer, and a later request restores the timer if it was lost. The message queue deduplicates any repeated wake-ups.
     const sweepMs = settings.sweeps ? config.safetySweepMs : undefined;
     const period = Math.min(sweepMs ?? Infinity, MAX_SWEEP_MS);
     const sweepAt = Math.ceil((webClock.now() + EARLY_MS) / period) * period;

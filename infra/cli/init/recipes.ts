@@ -36,8 +36,8 @@ const on = (host: Host, sign: string, ...headings: string[]): Stack => ({
 });
 
 /**
- * Frameworks that control the app's build. If a framework has no entry for the app's host, we don't fall back to a generic
- * recipe, because it wouldn't work.
+ * Frameworks that control the app's build. If this list has no recipe for the app's combination of framework and host, we don't
+ * fall back to a generic recipe, because it wouldn't work.
  */
 const FULL_STACKS: readonly Stack[] = [
   { sign: 'next', hosts: ['server', 'vercel', 'netlify'], page: 'start-nextjs.md', headings: [] },

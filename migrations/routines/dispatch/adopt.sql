@@ -2,7 +2,8 @@
 --
 --   p_environment  the name of the new environment
 --   p_discard      if true, cancels unfinished jobs, skips unsent events and deletes schedules
---   p_force        if true, proceeds even if the database isn't a copy. We know that it isn't if an app has run against it
+--   p_force        if true, proceeds even if this is the original database rather than a copy. It counts as the original if an
+--                  app has already run against it
 --
 -- Returns the outcome, the previous environment, and how many jobs, events and schedules were discarded. The outcome is one of:
 --   adopted    the database now belongs to the environment. It also has a new leasehold.app_id, so that URLs issued for the

@@ -72,9 +72,9 @@ as $$
   with live as materialized (select v, v.app = p_app as is_own from leasehold.code_versions v where v.is_merged),
   named as (
     select q.key as queue, k as name, substring(k from ':(.*)') as type,
-      -- Omitting a setting normally resets it. But a process that only enqueues to a queue doesn't apply the app's "defaults", so
-      -- it omits settings that the queue's workers still want. Such a process may therefore only reset a setting that was
-      -- declared by an enqueue-only process (is_from_producer).
+      -- Omitting a setting normally resets it. But a process that only enqueues to a queue (a producer) doesn't apply the app's
+      -- "defaults", so it omits settings that the queue's workers still want. So when a producer omits a setting, we only reset
+      -- the setting if a producer also declared it (is_from_producer).
       bool_or(not leasehold.runs_queue(v, q.key)) as is_from_producer,
       (p_app <> '' or starts_with(k, 'key_') and bool_or(q.value ->> 'key_mode' = 'fair' and leasehold.runs_queue(v, q.key)))
         and not exists (select from leasehold.code_versions o where o.is_merged and o.app <> p_app and o.queues -> q.key ? k) as may_reset

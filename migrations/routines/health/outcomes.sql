@@ -7,11 +7,11 @@
 --   cause      outcomes                         a good minute has     a streak is a problem
 --   ends       jobs that die                    less than 5 % bad     at 3 jobs, if clearly above 5 % for the last 15 minutes
 --   expiry     jobs that expire                 none                  immediately, because expiry leaves no dead job to notice
---   step       caught errors of a kind of step  less than 80 %        at 3 errors. Across all of a type's steps, the thresholds
+--   step       caught errors of a kind of step  less than 80 % bad    at 3 errors. Across all of a type's steps, the thresholds
 --                                                                     are 50 % and 10 errors
 --   sla        jobs that end just too late      none                  immediately, and for 2 minutes
---   attempts   failed attempts                  less than 90 %        while a job is retrying, unless chance explains the streak
---   some_jobs  failures of one key or job       no success of a key   as for attempts, but while other jobs are succeeding
+--   attempts   failed attempts                  less than 90 % bad    while a job is retrying, unless chance explains the streak
+--   some_jobs  failures of one key or job       a key's own success   as for attempts, but while other jobs are succeeding
 --
 -- A streak could be bad luck. Three failures in a row are a problem for a type that never fails, but not for one that fails 30 %
 -- of its attempts. Suppose that a type had n attempts, and its usual failure rate is p, counting only failures that a retry
@@ -127,16 +127,16 @@ as $$
     select s.*, t.jobs, greatest(3, ln(0.001 / greatest(s.all_good, 1)) / ln(least(0.8, (n.mended + 1) / (n.mended + s.all_good + 12)))) as unlikely
     from streaks s
     join types t on (t.queue, t.type) = (s.queue, s.type)
-    -- Estimate how many failures were fixed by a retry: all failures, minus those of jobs that are still retrying. Cap the result
-    -- at 4 per success, which equals the maximum failure rate of 0.8 used above.
+    -- Estimate how many failures were fixed by a retry: all failures, minus the failures of jobs that are still retrying. Count
+    -- at most 4 failures per success, to match the cap of 0.8 on the failure rate above.
     cross join lateral (select least(greatest(s.all_bad - t.failures, 0), 4 * s.all_good)) n (mended)
     where s.cause = 'attempts'
   ),
   repeat_failures as materialized (
     -- Find the ordering keys, and the individual jobs without a key, that have failed too often for chance to explain.
     select a.queue, a.type, f.key, f.job_id, f.jobs, f.first_at,
-      -- True if other jobs succeeded between these failures. We only report the failures in that case. Otherwise, after an
-      -- outage, we would report every job that is still backing off.
+      -- True if other jobs succeeded between the first and last failure of this key or job. We require such a success before we
+      -- report the key or job. Otherwise, after an outage, we would report every job that is still backing off.
       exists (
         select from minutes m
         where (m.queue, m.type, m.cause) = (a.queue, a.type, a.cause) and m.good > 0 and m.at > f.first_at and m.at + interval '1 minute' <= f.last_at
@@ -156,8 +156,8 @@ as $$
     jsonb_build_object('cause', c.cause, 'type', a.type, 'key', l.key, 'keys', nullif(l.keys, 0), 'job_id', c.job_id,
       'samples', coalesce(case when c.job_id is null then n.samples end, array[l.job_id]), 'critical_at', case
         -- The problem is critical if failing jobs outnumber successes.
-        -- - We may have sampled only 50 of the failing jobs, and 50 could never outnumber a busy queue's successes. So if 90 % of
-        --   attempts are failing, we count at most 49 successes.
+        -- - Our sample may hold only 50 of the failing jobs, too few to ever outnumber a busy queue's successes. So when the
+        --   cause is "attempts" (90 % of attempts are failing), we count at most 49 successes.
         -- - The failures must span at least 30 seconds, so that one incident, such as a deploy killing a worker, doesn't count as
         --   an outage.
         when n.subjects >= 3 and n.span >= interval '30 seconds' and n.jobs > case c.cause when 'attempts' then least(a.good, 49) else a.recent_good end then c.since
@@ -213,8 +213,8 @@ as $$
     ) then 4 else 16 end
   ) e (ends_at)
   cross join lateral (values
-    -- Report dying jobs only if their share is three standard deviations above the 5 % threshold. In a small sample, a true rate
-    -- of 3 % often shows up as more than 5 %.
+    -- Report dying jobs only if clearly more than 5 % of jobs died, meaning three standard deviations more. Otherwise we would
+    -- often report a type that really loses 3 %, because a small sample can exceed 5 % by chance.
     (s.first_at, s.good, s.bad, null, s.cause <> 'ends' or s.bad >= 0.05 * s.window_total + 3 * sqrt(0.05 * s.window_total)),
     -- Report an outage only if there are too many failures to be bad luck (see the function's header). Caught errors in a single
     -- kind of step are never an outage, because the rest of the job still runs.
@@ -276,9 +276,10 @@ as $$
   limit 1
 $$;
 
--- leasehold.recent_stats: returns the stats for p_queues. It adds any other queue that had a dead, expired or late job, or a
--- caught step error, in the last 16 minutes. The last three hours have per-minute stats, and older rows only show when jobs were
--- succeeding. The result includes the newest 5,000 events that aren't in the stats table yet. Internal.
+-- leasehold.recent_stats: returns the rows of leasehold.stats that health checks need. They cover p_queues, and any other queue
+-- that had a dead, expired or late job, or a caught step error, in the last 16 minutes. The stats are per minute for the last
+-- three hours. For earlier times, they only show when jobs were succeeding. The newest 5,000 events that haven't been rolled up
+-- into the table yet are counted too. Internal.
 create or replace function leasehold.recent_stats(p_queues text[]) returns setof leasehold.stats
 language sql
 stable
@@ -362,9 +363,9 @@ begin
 end
 $$;
 
--- leasehold.tried_in_lists: samples the jobs that are waiting for a shared limit and have already had an attempt. It reads the
--- front of each wait list, because that is where retried jobs are placed. These jobs have no due time, so leasehold.tried_jobs
--- would miss them if the list is long. Internal.
+-- leasehold.tried_in_lists: samples the jobs that are waiting for a shared limit and have already had an attempt. These jobs have
+-- no due time, and leasehold.tried_jobs samples by due time, so it would miss them in a long wait list. We read the front of each
+-- wait list, because that is where retried jobs are placed. Internal.
 create or replace function leasehold.tried_in_lists(p_queues text[]) returns setof leasehold.job_state
 language sql
 stable

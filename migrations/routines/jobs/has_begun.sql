@@ -15,8 +15,8 @@ $$;
 -- - a finished step
 -- - a wait
 -- - a step that may have taken effect, if it has a `check` or `undo` option
--- Other steps don't count while they wait for a retry or a limit, just as that kind of wait doesn't count for a job without
--- steps. Internal.
+-- Any other step doesn't count if it is only waiting for a retry or a limit. A job without steps is treated the same way: waiting
+-- for a retry or a limit isn't progress. Internal.
 create or replace function leasehold.has_progress(p_job_id uuid) returns boolean
 language sql
 stable

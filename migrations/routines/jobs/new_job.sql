@@ -131,8 +131,9 @@ $$;
 
 -- leasehold.with_declared: makes new jobs use the queue settings from the producer's code, which are in each job's "declared"
 -- field. Jobs normally copy their settings from the queue's row, but that row may be out of date right after a deploy.
--- - If the job's value differs from queues.declared, the row hasn't caught up yet, so we set the value as a job option.
--- - If the two match, we use the row's setting, because a person may have overridden the declared value.
+-- So we compare each setting with queues.declared, which holds the values that the code declared earlier:
+-- - If they differ, the queue's row hasn't caught up yet, so we set the producer's value as a job option.
+-- - If they match, we use the setting in the queue's row, because a person may have overridden the declared value.
 -- Internal.
 create or replace function leasehold.with_declared(p_jobs jsonb) returns jsonb
 language plpgsql

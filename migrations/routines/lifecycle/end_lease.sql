@@ -48,8 +48,8 @@ as $$
 declare
   v_is_person constant boolean := r.lane = leasehold.lane('with_person');
   v_actor constant text := coalesce(p_actor, r.owner);
-  -- Apply any cancel that is listed in jobs_to_cancel but hasn't reached this job's row yet. There is no need if
-  -- p_actor is null: the caller is then the lease holder, and did this when it locked the row.
+  -- Apply any cancel that is listed in jobs_to_cancel but hasn't reached this job's row yet. Skip this if p_actor is null. The
+  -- caller is then the lease holder, which already applied such cancels when it locked the row.
   c constant leasehold.job_state := case when p_actor is null then r else leasehold.take_cancel(r) end;
   e leasehold.job_events;
 begin
@@ -91,7 +91,7 @@ begin
   elsif p_state <> 'pending' and not v_is_person then
     perform leasehold.bury(r, p_now, v_actor, r.stop_reason, p_error, p_state, p_step);
   else
-    -- The claim already counted this attempt. Give it back, unless a worker failed or crashed.
+    -- The claim already added this attempt to the attempt count. Subtract it again, unless a worker failed or crashed.
     -- After a failure, keep the count below max_attempts so that the job can run again. The count can reach that limit if the
     -- failing step allows more attempts than the job does.
     if p_type in ('failed', 'lease_expired') and not v_is_person then

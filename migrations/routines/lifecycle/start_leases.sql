@@ -1,7 +1,7 @@
 -- leasehold.start_leases: leases the given jobs, records that in the history, and returns them. p_lane says who is claiming them:
 -- "leased" for a worker, or "with_person" for a person. The caller must hold the row locks, which keeps the ctids valid.
--- We read the clock here instead of taking the caller's time. The time must be read after the transaction got its id (see
--- leasehold.refresh_claim_watermarks), and it may only have got one when the caller locked the rows.
+-- We read the clock here instead of taking the caller's time, because the time must be read after the transaction gets its id
+-- (see leasehold.refresh_claim_watermarks). The transaction may not have had an id until the caller locked the rows.
 -- Internal: claim, claim_as_app and claim_as_person call it.
 create or replace function leasehold.start_leases(
   p_ctids tid[],

@@ -39,9 +39,9 @@ begin
 end
 $$;
 
--- leasehold.count_tickets_ahead: estimates how many entries are ahead of t in a limit key's wait list. Similar jobs wait as a
--- group, and groups with the same priority take turns. So if t has 5 entries ahead of it in its own group, about 5 entries from
--- each other group will also go first. Counting stops once it exceeds p_cap. Internal.
+-- leasehold.count_tickets_ahead: estimates how many tickets are ahead of the ticket t in a limit key's wait list. Similar jobs
+-- wait as a group, and groups with the same priority take turns. So if t has 5 tickets ahead of it in its own group, about 5
+-- tickets from each other group will also go first. Counting stops once it exceeds p_cap. Internal.
 create or replace function leasehold.count_tickets_ahead(t leasehold.tickets, p_key_id text, p_cap int) returns bigint
 language plpgsql
 stable

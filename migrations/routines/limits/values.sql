@@ -90,8 +90,8 @@ end
 $$;
 
 -- leasehold.wait_for_promotions: waits for all transactions that are releasing work from a limit's wait list, and blocks new ones
--- until we commit. While we wait, no wait list can advance and no process can finish starting. So we give up after 250 ms and
--- return false. Internal.
+-- until we commit. It gives up and returns false after 250 ms, because waiting holds up every wait list, and every app process
+-- that is starting up. Internal.
 create or replace function leasehold.wait_for_promotions() returns boolean
 language plpgsql
 set lock_timeout = '250ms'

@@ -76,9 +76,10 @@ begin
 end
 $$;
 
--- leasehold.last_borrower: finds a job that can give up its concurrency slot to a job of the same tenant starting at p_start. It
--- picks the slot holder that is due last, ignoring the jobs in p_skipped. Returns null if none is due after p_start. "offset 0"
--- keeps Postgres from scanning all of the queue's delayed jobs in the claim index. Internal.
+-- leasehold.last_borrower: finds a job that should give up its concurrency slot, because another job of the same tenant can start
+-- earlier, at p_start. Of the jobs that hold a slot and aren't in p_skipped, it picks the one that is due last. Returns null if
+-- none is due after p_start. "offset 0" keeps Postgres from scanning all of the queue's delayed jobs in the claim index.
+-- Internal.
 create or replace function leasehold.last_borrower(p_queue text, p_key text, p_start timestamptz, p_skipped uuid[])
 returns leasehold.job_state
 language plpgsql
@@ -113,10 +114,11 @@ begin
 end
 $$;
 
--- leasehold.check_deferred_tenants: gives tenants' free concurrency slots to their waiting jobs. A claim does this for producers
--- that added jobs but found the tenant locked.
--- Producers don't wait for that lock. It is held until a commit is on disk, so waiting would make them commit one at a time. If
--- the claim can't process a tenant either, it leaves the tenant to the dispatcher, so that later claims aren't delayed. Internal.
+-- leasehold.check_deferred_tenants: called during a claim, to give tenants' free concurrency slots to their waiting jobs.
+-- A producer normally does this when it adds jobs. But if the tenant is locked, the producer leaves it to the next claim. The
+-- lock is held until a commit is on disk, so waiting for it would make producers commit one at a time.
+-- If the claim can't process a tenant either, it leaves the tenant to the dispatcher, so that later claims aren't delayed.
+-- Internal.
 create or replace function leasehold.check_deferred_tenants(p_queue text, p_actor text) returns void
 language plpgsql
 as $$
@@ -125,8 +127,8 @@ declare
   v_ids bigint[];
   v_keys text[];
 begin
-  -- Include tenants that another claim is already processing. The other claim may make more jobs claimable than it takes, and we
-  -- need to see the rest.
+  -- Include tenants that another claim is already processing. That claim may give slots to more jobs than it takes, and our claim
+  -- must be able to take the remaining jobs.
   select array_agg(l.id), array_agg(l.key) into v_ids, v_keys
   from (
     select c.id, c.key from leasehold.keys_to_check c where c.xact_id = '0' and c.claim_follows and c.queue = p_queue

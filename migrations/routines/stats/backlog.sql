@@ -98,8 +98,8 @@ as $$
   group by 1
 $$;
 
--- leasehold.backlog_steps: takes a row from leasehold.count_backlog, and returns how many of those jobs were already waiting in
--- each of the last 84 time buckets, which is the most that any chart shows. Internal.
+-- leasehold.backlog_steps: takes one queue's waiting jobs from leasehold.count_backlog, and returns how many of them were already
+-- waiting in each of the last 84 time buckets. No chart shows more buckets than that. Internal.
 create or replace function leasehold.backlog_steps(p_queue text, p_since timestamptz[], p_jobs int[], p_step_seconds int)
 returns setof leasehold.backlog_stats
 language sql

@@ -432,8 +432,8 @@ type Values = readonly (number | null)[];
 const LOWEST_BAR = 4;
 
 /**
- * Returns the gap on each side of a bar (`inset`) and the bar's width, as fractions of a time bucket. A chart with few buckets
- * draws them wider, so it uses a smaller fraction to keep the gaps narrow.
+ * Returns the gap on each side of a bar (`inset`) and the bar's width, as fractions of a time bucket. In a chart with few
+ * buckets, each bucket is wide, so we use a smaller `inset` to keep the gaps narrow.
  */
 function getBarBox({ length }: Values): readonly [inset: number, width: number] {
   const inset = Math.min(0.15, length / 256);

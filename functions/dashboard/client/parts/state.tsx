@@ -91,7 +91,7 @@ const REASONS: Readonly<Record<string, string>> = {
  * Explains why a pending job isn't running.
  *
  * @param reason the server's explanation of why the job or its queue is waiting. It may be stale, because the event stream only
- * updates `job`. So we ignore `reason` if either of the two reports a pause, or if only one of them blames an ordering key.
+ * updates `job`. So we ignore `reason` if it or `job` reports a pause, or if they disagree about a blocked ordering key.
  */
 export function waitingFor(job: JobSummary, now: number, reason?: WaitReason | null): string {
   const { waiting_for, run_at } = job;

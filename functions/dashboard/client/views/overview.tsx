@@ -421,8 +421,8 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
 };
 
 /**
- * Shows the latest event for each job or queue. If several events have the same type, queue and job type, only the newest is
- * shown. The list stops updating while it is hovered or has focus.
+ * Lists recent events, at most one per job (or per queue, for queue events). Similar events, with the same event type, queue and
+ * job type, are reduced to the newest. The list stops updating while it is hovered or has focus.
  */
 function Feed() {
   const live = latestEvents.value;

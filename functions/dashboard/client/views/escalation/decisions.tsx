@@ -52,8 +52,8 @@ function askAnswer(id: string, question: string, choice?: string): void {
         ? [{ name: 'answer', label: 'Your answer', required: true, lines: 4, max: 4000 }]
         : [],
     async run({ answer }) {
-      // With `lease: null`, `report` claims the job before completing it. If the user already holds the lease, the claim reuses
-      // it. It is safe to wait until now to claim, because the question can't have changed since the user read it.
+      // With `lease: null`, `report` first claims the job, or reuses the user's lease if they already hold one. We didn't need to
+      // claim it when the dialog opened, because the question can't have changed since the user read it.
       await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
       return 'The answer was saved.';
     },

@@ -74,8 +74,8 @@ export function Changes({ queue, type }: Scope) {
       })),
     ),
   );
-  // A metric may have changed in several periods, such as the last hour and the last day. Show only one line for it. Prefer the
-  // first period in the list, which may tie the change to a deploy, unless the change is clearly worse in another period.
+  // A metric may have changed in several periods, such as the last hour and the last day. Show only one line for it. Use the
+  // first period in the list, because it may link the change to a deploy. Only use a later period if its change is clearly worse.
   const lines = [
     ...Map.groupBy(all, ({ row, figure }) => `${row.queue} ${row.type} ${figure}`).values(),
   ]
