@@ -178,7 +178,10 @@ function toFailure(response: Response, text: string, nowMs: number): Error {
   const { status, headers } = response;
   const code = statusCode(status);
   if (isRedirectStatus(status))
-    return new PermanentError('The receiver sent a redirect, which is not followed.', { code });
+    return new PermanentError(
+      'The receiver sent a redirect, which is not followed. Use the final URL.',
+      { code },
+    );
   const message = `The receiver responded with ${status}${text === '' ? '' : `: ${text}`}`;
   if (!isTransientStatus(status)) return new PermanentError(message, { code });
   const seconds = parseRetryAfter(headers.get('retry-after'), nowMs);

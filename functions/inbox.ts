@@ -133,7 +133,10 @@ export async function processInOrder<Db, Event extends DeliveredEvent>(
 ): Promise<OrderedOutcome> {
   const { event: first } = receipt;
   if (!isOrdered(first)) {
-    throw new LeaseholdError('invalid_request', 'The event has no aggregate and version.');
+    throw new LeaseholdError(
+      'invalid_request',
+      'The event has no aggregate and version, which processInOrder needs. Use processOnce instead.',
+    );
   }
   const { schema, start } = await getHooks(receipt);
   const open = createOpener<Db>(db);

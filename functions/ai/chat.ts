@@ -268,7 +268,7 @@ async function checkFence(store: ChatStore, old: Parameters<ChatStore['save']>[0
   const { version } = (await store.load(old)) ?? NEW_CHAT;
   if (Number.isInteger(version) && version > old.version) return;
   throw new PermanentError(
-    '"save" must write only if its version is higher than the stored one, and "load" must return the stored version.',
+    '"save" must write only if the new version is higher than the stored one, and "load" must return the stored version.',
     { code: 'config_invalid' },
   );
 }

@@ -236,7 +236,7 @@ function parseWhere({ where, ...others }: { readonly where: JobFilter }): Filter
   const [other] = Object.keys(others);
   if (other !== undefined)
     throw invalid(
-      `"${other}" cannot be combined with "where". Specify one job, or put all conditions in "where". Options go last.`,
+      `"${other}" cannot be combined with "where". Specify one job, or put all conditions in "where". Pass options as a separate, last argument.`,
     );
   if (Object.keys(checkFilter(where)).length === 0)
     throw invalid('The filter is empty. Specify a field, such as "queue", "type" or "tag".');

@@ -112,7 +112,7 @@ export function postgresBinaries(
 ): string {
   if (installed === undefined) {
     throw new Error(
-      'The Postgres binaries are not installed. They may not be available for this platform.',
+      'The Postgres binaries are not installed. They may not be available for this platform. Set DATABASE_URL to use your own Postgres.',
     );
   }
   finishInstallation(installed.folder);
@@ -195,7 +195,7 @@ export function postgresUser(): PostgresUser | undefined {
   const user = lookUp('postgres') ?? lookUp('nobody');
   if (!user)
     throw new Error(
-      'Postgres cannot run as root, and the system has no user "postgres" or "nobody".',
+      'Postgres cannot run as root, and the system has no user "postgres" or "nobody". Run this command as another user.',
     );
   return user;
 }

@@ -60,7 +60,9 @@ export async function cancel(
   const states = getStates(input.filter);
   if (state === 'dead' || states.includes('dead')) {
     if (states.some((one) => one !== 'dead'))
-      throw wrongState('cannot mix dead jobs with others: cancel them in two calls');
+      throw wrongState(
+        'cannot mix dead jobs with others: use two calls, one for the dead jobs and one for the rest',
+      );
     return await cancelDead(context, input);
   }
   if (states.includes('succeeded') || states.includes('cancelled'))

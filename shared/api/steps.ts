@@ -154,7 +154,10 @@ export const STEP_API = {
             'This step cannot be resolved yet, because the worker may still report its outcome.',
           );
         case 'known':
-          throw new LeaseholdError('step_known', 'Only an uncertain step can be resolved.');
+          throw new LeaseholdError(
+            'step_known',
+            'The outcome of this step is already known. Only an uncertain step can be resolved.',
+          );
         case 'not_found':
           throw new LeaseholdError('not_found', 'The job has no step with this name.');
       }

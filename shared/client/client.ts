@@ -269,7 +269,7 @@ function encodeJson(payload: unknown): PayloadFields {
       value instanceof Error || value instanceof RegExp
         ? value.constructor.name
         : value?.[Symbol.toStringTag];
-    if (tag) throw new TypeError(`${tag} is not JSON: use createFullClient of leasehold/pull.`);
+    if (tag) throw new TypeError(`${tag} is not JSON: use createFullClient from leasehold/pull.`);
     return value;
   });
   return { payload: payload as JsonValue };
@@ -317,7 +317,7 @@ export type Sendable<Value, Values> = Values extends 'json' ? JsonOnly<Value> : 
 export type JsonOnly<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
-    ? { 'This is not JSON: use createFullClient of leasehold/pull': never }
+    ? { 'This is not JSON: use createFullClient from leasehold/pull': never }
     : Value extends readonly (infer Item)[]
       ? Item[] extends Value
         ? readonly JsonOnly<Item>[]

@@ -147,7 +147,7 @@ export function createApi<Names extends CallName>(
   const call = async (name: Names, input: never, options?: SendOptions): Promise<unknown> => {
     // Reject undefined filter values. JSON would drop them, and the write would affect more jobs than intended.
     if (Object.values(input?.['filter'] ?? {}).includes(undefined))
-      throw new TypeError('A filter value is undefined.');
+      throw new TypeError('A filter value is undefined. Set it or leave it out.');
     const response = send<CallName>(name, input, options).then(({ value }) => value);
     const known = orOn('lease_lost', { outcome: 'lease_lost' }, response);
     const mayBeGone = /^(GET|DELETE) .*\/:\w+$/.test(calls[name]);
@@ -417,10 +417,13 @@ export function toApiError(status: number, headers: Headers, text: string): Leas
     retryAfterSeconds: after >= 0 && after < Infinity ? after : undefined,
   };
   if (typeof detail !== 'string' || typeof code !== 'string') {
-    return new LeaseholdApiError(`The ${status} response is not from this API.`, {
-      ...details,
-      code: 'unexpected_response',
-    });
+    return new LeaseholdApiError(
+      `The ${status} response is not from Leasehold. Check the URL and any proxy.`,
+      {
+        ...details,
+        code: 'unexpected_response',
+      },
+    );
   }
   const facts = Object.entries(problem).filter(
     ([name, value]) => !KNOWN.includes(name) && (value === null || typeof value !== 'object'),

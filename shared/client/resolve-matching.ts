@@ -16,7 +16,10 @@ export async function resolveMatching(
 ): Promise<void> {
   do {
     const part = await send(total.next_cursor);
-    if (part.preview) throw new Error('The service responded with a dry run.');
+    if (part.preview)
+      throw new Error(
+        'The service unexpectedly treated this request as a dry run, so the request changed no jobs. Check that the client and the service use the same Leasehold version.',
+      );
     total.count += part.count;
     if (part.undos !== undefined) total.undos = (total.undos ?? 0) + part.undos;
     total.results.push(...part.results);
@@ -25,6 +28,9 @@ export async function resolveMatching(
 }
 
 export function toDryRun({ count, preview }: ActionResponse): DryRun {
-  if (preview === undefined) throw new Error('The service changed jobs in a dry run.');
+  if (preview === undefined)
+    throw new Error(
+      'The service did not treat this request as a dry run, so it may have changed jobs. Check the jobs, and that the client and the service use the same Leasehold version.',
+    );
   return { count, ...preview };
 }

@@ -108,7 +108,7 @@ export async function* watch<J>(
         if (status >= 500 || status === 429) throw new Error();
         if (!body || !response.headers.get('content-type')?.includes('event-stream')) {
           const problem = (await response.json().catch(() => ({}))) as { detail?: string };
-          const message = problem.detail ?? `Leasehold is not at ${url}. Pass its "url".`;
+          const message = problem.detail ?? `Leasehold is not at ${url}. Pass the correct "url".`;
           throw Object.assign(new Error(message), { status: response.ok ? 404 : status });
         }
         const reader = body.pipeThrough(new TextDecoderStream()).getReader();
@@ -155,7 +155,8 @@ export async function* watch<J>(
  */
 function getAddress(url: string): URL {
   const page = (globalThis as { location?: { href: string } }).location?.href;
-  if (!page && !/^https?:/.test(url)) throw new TypeError('Outside of a browser, pass the "url".');
+  if (!page && !/^https?:/.test(url))
+    throw new TypeError('Outside of a browser, pass an absolute "url".');
   return new URL(`${url.replace(/\/$/, '')}/v1/watch`, page);
 }
 

@@ -131,7 +131,7 @@ export async function work(
     {
       ...connection,
       log,
-      fetch: () => Promise.reject(new Error('A pull worker uses its own fetch.')),
+      fetch: () => Promise.reject(new Error('A pull worker has no ctx.fetch. Use your own fetch.')),
     },
     {
       concurrency,

@@ -131,7 +131,7 @@ export function createRegistry(
       )
         throw invalidJob(
           job,
-          `has ${handler}, so "${onEnd.type}" must be a valid type that no other job has`,
+          `has ${handler}, so it needs the job type "${onEnd.type}", but that name is too long or taken: rename the job`,
         );
       byType.set(onEnd.type, onEnd);
     }

@@ -41,7 +41,7 @@ export abstract class ClassedError extends Error {
     super(message, cause === undefined ? undefined : { cause });
     if (typeof options !== 'object' || !isErrorCode(code)) {
       const rule =
-        'An error takes (message, { code, cause }), with a code of up to 100 letters, digits and _-.:/';
+        'The error constructor takes (message, { code, cause }), with a code of up to 100 letters, digits and _-.:/';
       throw new LeaseholdError('invalid_request', rule, { cause: message });
     }
     this.code = code;

@@ -58,7 +58,7 @@ export function parseRef(given: unknown): Ref {
     Object.keys(unknown).length > 0
   )
     throw invalid(
-      'Specify the job by its id, by the result of enqueue, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey". A key is a string, and options go last. Only cancel, retry and delete take a filter, as { where: { tag } }.',
+      'Specify the job by its id, by the result of enqueue, by { queue, dedupKey }, or by { job } with one of "dedupKey", "debounceKey" and "uniqueKey". A key must be a string. Pass options as a separate, last argument. Only cancel, retry and delete take a filter, as { where: { tag } }.',
     );
   checkStorable({ queue, dedupKey, debounceKey, uniqueKey });
   return {

@@ -167,7 +167,7 @@ export async function applyDefinition(
   if (rules.schemaVersions?.includes(schemaVersion ?? 1) === false) {
     const path = formatJsonPath([...inside, 'schema_version']);
     const message = `must be ${rules.schemaVersions.join(' or ')}`;
-    throw invalidPayload(rules.type, 'has an old version', [{ path, message }]);
+    throw invalidPayload(rules.type, 'has an unsupported schema version', [{ path, message }]);
   }
   const encoded = [JSON.stringify(job.payload), types] as const;
   const { value, ...stored } = await parseNewPayload(rules, encoded, [...inside, 'payload']);

@@ -54,7 +54,9 @@ export async function getDetails(
   const named = await replaceKey(ports, args);
   const target = parseTarget(named);
   if (Object.keys(target.options).length > 0)
-    throw invalid('get takes no options or conditions. Check the job that it returns.');
+    throw invalid(
+      'get takes no options or conditions. Check the fields of the returned job instead.',
+    );
   const job = await findJob(read, target, 0);
   // If the job was replaced after we looked up its key, return the replacement, which now holds the key.
   if (named !== args && job?.replaced_by) return await getDetails(ports, [job.replaced_by]);

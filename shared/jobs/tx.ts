@@ -43,7 +43,9 @@ export function withoutTx(options: TxOption = {}, payload?: unknown, canJoin = t
   if (
     [misplaced, ...METHODS.map((name) => misplaced?.[name])].some((is) => typeof is === 'function')
   )
-    throw fail('"tx" is in the payload. Without a payload, pass undefined before { tx }.');
+    throw fail(
+      '"tx" is in the payload. Pass { tx } in the next argument. If there is no payload, pass undefined before { tx }.',
+    );
   if (!canJoin && tx !== null && ('tx' in options || isInCallback()))
     throw fail(
       'This call cannot join a transaction. Make it after the commit, or pass { tx: null }.',

@@ -117,7 +117,8 @@ function signedText(id: string, timestamp: string, body: string): Uint8Array<Arr
 
 function hmacKey(key: string): ReturnType<typeof crypto.subtle.importKey> {
   const bytes = decodeWebhookKey(key);
-  if (bytes === undefined) throw new RangeError('This is not a signing key.');
+  if (bytes === undefined)
+    throw new RangeError('A signing key must be "whsec_" + base64 of 24 to 64 bytes.');
   const algorithm = { name: 'HMAC', hash: 'SHA-256' };
   return crypto.subtle.importKey('raw', bytes, algorithm, false, ['sign', 'verify']);
 }

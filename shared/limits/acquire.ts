@@ -58,7 +58,7 @@ export async function acquire(
   const limits = toStoredUses(given);
   const uses: LimitUse[] = [given ?? []].flat();
   if (uses[0] === undefined) return async () => undefined;
-  if (store === undefined) throw invalidLimit(uses[0].name, 'does not work over HTTP');
+  if (store === undefined) throw invalidLimit(uses[0].name, 'cannot be used in a pull worker');
   const senders = getSenders(store, timer);
   const getUntil = (): number => Math.min(local.stopAt, deadlineAt);
   const send = async (): Promise<Acquired> => {

@@ -190,7 +190,7 @@ export function toPublishOutcome(
   if (isSuccessStatus(status)) return { outcome: 'published' };
   const text = safeText(response.text.trim(), MAX_FAILED_RESPONSE_CHARS);
   const message = isRedirectStatus(status)
-    ? 'The receiver responded with a redirect, which is not followed.'
+    ? 'The receiver responded with a redirect, which is not followed. Use the final URL.'
     : `The receiver responded with ${status}${text === '' ? '.' : `: ${text}`}`;
   const error = { code: statusCode(status), message };
   if (REJECTIONS.has(status)) return { outcome: 'rejected', error };

@@ -227,7 +227,10 @@ export function leasehold<const List extends readonly Job[]>(
    */
   const work = async (event: WorkEvent | undefined, deadline: number): Promise<void> => {
     try {
-      if (event === undefined) throw new TypeError('The event has an unknown shape.');
+      if (event === undefined)
+        throw new TypeError(
+          'The Lambda event has an unknown shape. Check what invokes this function.',
+        );
       const timeLimit = hasTime ? undefined : toTimeLimit(deadline - webClock.now());
       current = { deadline, event };
       const deps = await core.getDeps();

@@ -33,7 +33,10 @@ export function leasehold<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
 ): NextJobs<List> {
   if (typeof server.after !== 'function')
-    throw new LeaseholdError('config_invalid', 'Before Next.js 15.1, use leasehold/serverless.');
+    throw new LeaseholdError(
+      'config_invalid',
+      'leasehold/next needs Next.js 15.1 or later. Upgrade, or use leasehold/serverless.',
+    );
   const jobs = createServerlessJobs(options, (task) => server.after(task));
   const { fetch } = jobs;
   return {

@@ -132,7 +132,8 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
     );
     return;
   }
-  if (options.fromStep !== undefined) throw usageError('--from-step needs job ids.');
+  if (options.fromStep !== undefined)
+    throw usageError('--from-step needs job ids. It cannot be used with a filter.');
   const countMatching = async (): Promise<DryRun> => {
     const seen = toDryRun(await api.retryJobs({ filter, dry_run: true }));
     if (seen.count === 0) await rejectTypos(cli, options);

@@ -447,7 +447,9 @@ async function createToken(cli: Cli, options: TokenOptions): Promise<void> {
   const unknown = scopes.find((name) => !SCOPES.some((known) => known === name));
   if (unknown) throw usageError(`"${unknown}" is not a scope. Use ${SCOPES.join(', ')}.`);
   if (!isValidName(actor, MAX_OWNER_CHARS)) {
-    throw usageError(`Use --actor. The name ${nameRule(MAX_OWNER_CHARS)}.`);
+    throw usageError(
+      `Use --actor to name the user or worker that gets the token. The name ${nameRule(MAX_OWNER_CHARS)}.`,
+    );
   }
   if (queues?.some((queue) => !isValidName(queue, MAX_QUEUE_NAME_CHARS))) {
     throw usageError(`--queue ${QUEUE_NAME_RULE}.`);

@@ -454,7 +454,11 @@ function fitNuxt(draft: Draft): void {
       `(?:^(?: {0,2}|\\t)|Config\\(\\{\\s*)${key}\\b(?::\\s*['"]([\\w./-]+)['"])?`,
       'm',
     ).exec(config);
-    if (match && !match[1]) throw noRecipe(draft, `This app's ${key} is not a literal path.`);
+    if (match && !match[1])
+      throw noRecipe(
+        draft,
+        `This app's ${key} is not a literal path, so init cannot tell where to put the files.`,
+      );
     return match?.[1];
   };
   const isInSource = isOlder(draft, 'nuxt', '4') && !/compatibilityVersion:\s*4/.test(config);

@@ -115,7 +115,7 @@ const RIGHT = [
   'jobs.transaction(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
 ];
 
-const NOT_JSON = 'This is not JSON: use createFullClient of leasehold/pull';
+const NOT_JSON = 'This is not JSON: use createFullClient from leasehold/pull';
 
 /** The mark `‸` stands where the compiler must point. */
 const WRONG: readonly (readonly [code: string, message: string])[] = [

@@ -209,7 +209,7 @@ describe('leasehold/client has only JSON', () => {
     ['BigInt', 1n],
     ['Uint8Array', VALUE.file],
   ] as const)('a payload with a %s throws, and names the other client', async ([name, value]) => {
-    const message = `${name} is not JSON: use createFullClient of leasehold/pull.`;
+    const message = `${name} is not JSON: use createFullClient from leasehold/pull.`;
     const payload: unknown = { list: [value] };
     await expect(small.enqueue('echo', payload)).rejects.toThrow(message);
     await expect(small.enqueue([{ type: 'echo', payload }])).rejects.toThrow(message);
