@@ -125,7 +125,7 @@ async function useExisting(connectionString: string, running: Shutdown): Promise
   }
   if (!NO_TLS.has(url.searchParams.get('sslmode') ?? 'disable')) {
     throw new Error(
-      'DATABASE_URL requires TLS (sslmode), but the local /sql endpoint does not support it. Use a Neon host or sslmode=disable.',
+      'DATABASE_URL turns TLS on, but the local proxy that emulates Neon cannot use TLS. Set sslmode=disable, or use a Neon database, which needs no proxy.',
     );
   }
   const endpoint = await startSqlEndpoint({

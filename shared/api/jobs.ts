@@ -461,7 +461,7 @@ async function requireKnownQueue(call: CallContext, queue: string): Promise<void
   if (!found.has(queue) && (await callValue(sql, 'queue_document', { queue })) === null) {
     throw new LeaseholdError(
       'forbidden',
-      `This app has no queue "${queue}". Check "type" and "queue". To create the queue, define its job in the app, or use the scope "operate".`,
+      `This app has no queue "${queue}". Check "type" and "queue". To create the queue, define its job in the app, or send this request with a token that has the scope "operate".`,
     );
   }
   FOUND_QUEUES.set(handlers, found.add(queue));

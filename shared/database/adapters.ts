@@ -227,7 +227,7 @@ export function createOpener<Db>(
     }
     throw new LeaseholdError(
       'database_error',
-      `${LEFT_OPEN} Do not run queries between begin and the callback.`,
+      `${LEFT_OPEN} Check for code, such as a hook, that runs a query after BEGIN but before the transaction's callback.`,
     );
   };
 }

@@ -19,7 +19,10 @@ interface DueQuery {
   readonly withOutbox?: boolean;
 }
 
-/** The optional columns that failed, identified by their SQL function names. These columns are missing from the result. */
+/**
+ * The poll calls several optional SQL functions, each of which fills a column. If a function fails, its column is left out of the
+ * result, and `failed` lists the function's name as `task`.
+ */
 type Failures = { readonly failed: { task: string; sql_state: string | undefined }[] };
 
 export interface Poll extends PollFacts, Failures {

@@ -70,7 +70,10 @@ export interface JobDetails<Result = unknown, Payload = unknown> extends JobStat
   readonly payload: Payload;
   readonly tags: readonly string[];
   readonly headers: Job['headers'];
-  /** True if the job is a saga that deliberately gave up and has been fully undone. Only set for dead jobs. */
+  /**
+   * True if the job has undos, its handler gave up by throwing a `PermanentError` outside of its steps, and it has been fully
+   * undone. Only set for dead jobs.
+   */
   readonly settled?: boolean;
   /** The undos and pivots (points of no return) of the job's steps, oldest first. Up to 1,000 are listed. */
   readonly undos: readonly {

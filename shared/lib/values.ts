@@ -108,7 +108,7 @@ export type StoredItem<Item> = Item extends void | symbol | ((...args: never[]) 
   ? null
   : Stored<Item>;
 
-/** The plain JSON form of a `Stored` value, as seen by a client that ignores the type annotations. */
+/** What a `Stored` value looks like to a client that reads it as plain JSON. For example, a `Date` is a string. */
 export type JsonForm<Value> = Value extends JsonValue
   ? Value
   : Value extends Date | bigint | Uint8Array

@@ -9,8 +9,8 @@
  * field, and the browser reconnects with its last event id. This means that watching a waiting job doesn't tie up a function, and
  * the database can soon go to sleep.
  *
- * End users send the cursor, so an attacker could make up a different one for each request, and no query would be shared. Normal
- * readers only use three kinds of position: the start of the output, the page boundaries that follow from the start, and the end.
+ * The browser tells us its position, so an attacker could make up a different position for each request, and no query would be
+ * shared. We read the output one page at a time, so a normal reader is at the start, at the end of a page, or at the very end.
  * We call a read at any other position a "seek", and rate-limit seeks per job.
  */
 import { readTogether } from '../jobs/read-together.ts';

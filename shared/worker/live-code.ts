@@ -52,7 +52,7 @@ interface HoldInput extends WaitPorts {
 /**
  * Keeps renewing a lease until `code` finishes or runs out of time, the job is cancelled, or the lease can't be renewed.
  *
- * @param ends callbacks that the worker calls when it stops. This function adds one to end its wait
+ * @param ends callbacks that the worker calls when it stops. We add a callback to this set, so that a shutdown ends the renewals
  */
 export async function holdLease(
   code: LiveCode,
