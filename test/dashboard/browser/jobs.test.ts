@@ -65,11 +65,9 @@ withBrowser('the page of a job', () => {
 
   test('a copy shows a fraction of a second in the right unit', async () => {
     // In floating point, 2.01 * 1000 is not a whole number.
-    const { id } = await jobs.enqueue(greet, undefined, {
-      debounce: { key: 'eve', wait: '2010 ms' },
-    });
+    const { id } = await jobs.enqueue(greet, undefined, { delay: '1 day', expiresIn: '2010 ms' });
     await openLive(page, `/new-job?from=${id}`);
-    expect(await page.getByLabel('Debounce for').inputValue()).toBe('2010 ms');
+    expect(await page.getByLabel('Expires after').inputValue()).toBe('2010 ms');
   });
 
   test('says why a job has expired', async () => {
