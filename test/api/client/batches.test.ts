@@ -12,8 +12,12 @@ const { app } = network;
 const calls = (pathEnd: string): number =>
   network.sent.filter(({ path }) => path.endsWith(pathEnd)).length;
 
-/** Adds twelve jobs, and stops the worker during the tenth. The clock stands still, so all jobs count as short. */
-async function runTen(queue: string, batchSize = 50): Promise<void> {
+/**
+ * Adds twelve jobs, and stops the worker during the tenth that it runs. The clock stands still, so all jobs count as short.
+ * Returns the payloads in the order in which they ran. That order can vary, because two overlapping claims can return in either
+ * order.
+ */
+async function runTen(queue: string, batchSize = 50): Promise<unknown[]> {
   const ids = [];
   for (let at = 0; at < 12; at += 1) ids.push(await addJob(app, queue, { payload: at }));
   network.sent.length = 0;
@@ -21,11 +25,12 @@ async function runTen(queue: string, batchSize = 50): Promise<void> {
   const client = network.clientWith({ ports: { clock: { now: () => now } } });
   const stop = new AbortController();
   const ended: string[] = [];
+  const ran: unknown[] = [];
   await work(
     client,
     queue,
     ({ payload }) => {
-      if (payload === 9) stop.abort();
+      if (ran.push(payload) === 10) stop.abort();
       return payload;
     },
     {
@@ -35,14 +40,16 @@ async function runTen(queue: string, batchSize = 50): Promise<void> {
       onEnd: (_job, { outcome }) => ended.push(outcome),
     },
   );
+  expect([ran.length, new Set(ran).size]).toEqual([10, 10]);
   expect(ended.filter((outcome) => outcome !== 'released')).toEqual(
     Array.from({ length: 10 }, () => 'succeeded'),
   );
   expect(await Promise.all(ids.map((id) => readJob(app, id)))).toMatchObject(
     ids.map((_, result) =>
-      result < 10 ? { attempt: 1, result } : { state: 'queued', attempt: 0 },
+      ran.includes(result) ? { attempt: 1, result } : { state: 'queued', attempt: 0 },
     ),
   );
+  return ran;
 }
 
 test('work takes short jobs in batches, and gives back the rest when it stops', async () => {
@@ -81,7 +88,7 @@ test('work repeats the report of a batch after a lost answer', { tags: 'slow' },
 });
 
 test('with batchSize 1, work prefetches no job', { tags: 'slow' }, async () => {
-  await runTen('single', 1);
+  expect(await runTen('single', 1)).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
   expect(['/claims', '/release'].map(calls)).toEqual([10, 0]);
 });
 
