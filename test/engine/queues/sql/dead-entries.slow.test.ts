@@ -15,6 +15,8 @@ afterAll(async () => {
 let old: OldSnapshot;
 const queue = 'q';
 beforeEach(async () => {
+  // The fixture empties small tables with `delete`, which would leave the previous test's entries in the index that we measure.
+  await db.pool.query('truncate leasehold.job_state');
   old = await holdSnapshot(db.pool);
 });
 afterEach(() => old.release());
