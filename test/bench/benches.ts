@@ -12,6 +12,8 @@ import { limitsBench } from './limits.ts';
 import { loneJob } from './lone-job.ts';
 import { tickCost } from './tick.ts';
 import { oldSnapshot } from './old-snapshot.ts';
+import { neighbour } from './neighbour.ts';
+import { optionsBench } from './options.ts';
 import { packageBench } from './package.ts';
 import { sharedKeys } from './shared-keys.ts';
 import type { Bench } from './support/bench.ts';
@@ -23,6 +25,8 @@ import { workerCost } from './worker-cost.ts';
 export const BENCHES: readonly Bench[] = [
   packageBench,
   distance,
+  optionsBench,
+  neighbour,
   burst,
   limitsBench,
   bill,

@@ -97,7 +97,7 @@ interface Connected {
 }
 
 /** The part of BullMQ 6 that is used here. */
-interface Bullmq {
+export interface Bullmq {
   readonly createPostgresBackend: unknown;
   setDefaultBackendFactory(factory: unknown): void;
   readonly Queue: new (
@@ -111,6 +111,7 @@ interface Bullmq {
       data: Payload,
     ): Promise<{ waitUntilFinished(events: unknown): Promise<unknown> }>;
   };
+  readonly FlowProducer: new (options: object) => { add(tree: object): Promise<unknown> };
   readonly QueueEvents: new (name: string, options: object) => Connected;
   readonly Worker: new (name: string, run: unknown, options: object) => Connected;
 }

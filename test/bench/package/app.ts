@@ -1,5 +1,6 @@
 /** The process of one system. It loads that system's code, and then carries out the commands of the benchmark. */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { serveCommands } from '../support/app-process.ts';
 import { GAP_MS, LOADS, type Load, type SystemName } from './loads.ts';
 import { OPEN, type Payload } from './systems.ts';
 
@@ -45,11 +46,7 @@ const commands = {
   },
 };
 
-process.on('message', (name: keyof Commands) => {
-  void commands[name]().then((result) => process.send?.({ result }));
-});
-process.on('disconnect', () => process.exit());
-process.send?.({});
+serveCommands(commands);
 
 async function run({ index, addedAt }: Payload): Promise<void> {
   if (addedAt !== undefined) latencies.push(monotonicMs() - addedAt);

@@ -1,6 +1,4 @@
 /** Runs one load on one system: in a new process, on a fresh copy of a filled database. */
-import { fork } from 'node:child_process';
-import { once } from 'node:events';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -13,13 +11,12 @@ import { migrate } from '../../../infra/migrate.ts';
 import { AUTH_SECRET } from '../../hosts/support/host.ts';
 import { createApp } from '../../hosts/package/support/app.ts';
 import type { App } from '../../hosts/package/support/app.ts';
+import { startAppProcess, TIMEOUT_MS, type AppProcess } from '../support/app-process.ts';
 import type { BenchDatabase, BenchServer } from '../support/bench-database.ts';
 import { PEERS } from '../support/peer-module.ts';
 import type { AppOptions, Commands } from './app.ts';
 import type { Load, SystemName } from './loads.ts';
 
-/** A run that takes longer has lost a job. */
-const TIMEOUT_MS = 120_000;
 /** The unit of the times in `/proc/<pid>/stat`. */
 const TICK_MICROS = 10_000;
 
@@ -51,18 +48,26 @@ export interface Measured {
   readonly latencies: readonly number[];
 }
 
-/** Creates an app with the packed package and the peers. It is plain JavaScript, because stripping types costs memory. */
-export async function installApp(): Promise<App> {
+/** Creates an app with the packed package and the peers. `entry` becomes its `app.js`, in plain JavaScript, because stripping types costs memory. */
+export async function installApp(entry: URL): Promise<App> {
   const app = await createApp({}, ['pg']);
   linkPeers(app);
   await build({
-    entryPoints: [fileURLToPath(new URL('app.ts', import.meta.url))],
+    entryPoints: [fileURLToPath(entry)],
     outfile: join(app.folder, 'app.js'),
     bundle: true,
     platform: 'node',
     format: 'esm',
+    external: ['pg'],
   });
   return app;
+}
+
+/** Creates a database with the schema of the installed package, which `TEST_PACKAGE` can make differ from the sources. */
+export async function createMigrated(server: BenchServer, app: App): Promise<BenchDatabase> {
+  const database = await server.database('migrated');
+  await app.run('node', ['node_modules/.bin/leasehold', 'migrate'], { DATABASE_URL: database.url });
+  return database;
 }
 
 export function linkPeers(app: App): void {
@@ -91,7 +96,7 @@ export async function measure(trial: Trial, template: BenchDatabase): Promise<Me
   const database = await trial.server.database('package', template);
   const port = await freePort();
   const observer = await database.connect();
-  const processes: AppProcess[] = [];
+  const processes: AppProcess<Commands>[] = [];
   try {
     const worker = await startProcess(trial, database, port);
     processes.push(worker);
@@ -115,8 +120,7 @@ export async function measure(trial: Trial, template: BenchDatabase): Promise<Me
       jobsPerSecond: jobs / ((performance.now() - begun) / 1000),
       nodeMicrosPerJob: ((await worker.call('processorMicros')) - before.node) / jobs,
       postgresMicrosPerJob: (postgresMicros() - before.postgres) / jobs,
-      // Not `maxRSS`, which a process inherits from its parent.
-      peakMegabytes: Number(/VmHWM:\s*(\d+)/.exec(readProc(worker.pid, 'status'))?.[1]) / 1024,
+      peakMegabytes: readPeakMegabytes(worker.pid),
       latencies,
     };
   } finally {
@@ -126,51 +130,17 @@ export async function measure(trial: Trial, template: BenchDatabase): Promise<Me
   }
 }
 
-interface AppProcess {
-  readonly pid: number;
-  call<Name extends keyof Commands>(name: Name): Promise<Awaited<ReturnType<Commands[Name]>>>;
-  end(): Promise<void>;
-}
-
-/** Resolves when the process has loaded its code. */
-async function startProcess(
+function startProcess(
   { app, system, load, jobs }: Trial,
   database: BenchDatabase,
   port: number,
-): Promise<AppProcess> {
+): Promise<AppProcess<Commands>> {
   const options: AppOptions = { system, load: load.name, jobs, port };
-  const child = fork('app.js', [JSON.stringify(options)], {
-    cwd: app.folder,
-    execArgv: system === 'dbos' ? ['--no-deprecation'] : [], // DBOS uses an old form of `pg`
-    env: {
-      ...process.env,
-      NODE_ENV: 'production',
-      DATABASE_URL: database.url,
-      ...(system === 'leasehold-wake-url' && { LEASEHOLD_AUTH_SECRET: AUTH_SECRET }),
-    },
-    stdio: ['ignore', process.stderr, process.stderr, 'ipc'],
-    timeout: TIMEOUT_MS,
-    killSignal: 'SIGKILL',
+  return startAppProcess(app.folder, options, {
+    DATABASE_URL: database.url,
+    ...(system === 'dbos' && { NODE_OPTIONS: '--no-deprecation' }), // DBOS uses an old form of `pg`
+    ...(system === 'leasehold-wake-url' && { LEASEHOLD_AUTH_SECRET: AUTH_SECRET }),
   });
-  const exit = once(child, 'exit');
-  const nextResult = async (): Promise<never> => {
-    const message = await Promise.race([once(child, 'message'), exit.then(() => undefined)]);
-    if (message !== undefined) return (message[0] as { result: never }).result;
-    const cause = child.killed ? `took more than ${TIMEOUT_MS / 1000} s` : 'ended early';
-    throw new Error(`The process of ${system} ${cause} under the load ${load.name}.`);
-  };
-  await nextResult();
-  return {
-    pid: child.pid ?? 0,
-    call: (name) => {
-      child.send(name);
-      return nextResult();
-    },
-    end: async () => {
-      if (child.connected) child.disconnect();
-      await exit;
-    },
-  };
 }
 
 /**
@@ -197,6 +167,11 @@ export async function openPostgresTime(observer: pg.Client): Promise<() => numbe
         (sum, micros) => sum + micros,
         (stat(postmaster, 16) + stat(postmaster, 17)) * TICK_MICROS,
       );
+}
+
+/** Not `maxRSS`, which a process inherits from its parent. */
+export function readPeakMegabytes(pid: number): number {
+  return Number(/VmHWM:\s*(\d+)/.exec(readProc(pid, 'status'))?.[1]) / 1024;
 }
 
 /** Empty if the process has ended, or if this is not Linux. */

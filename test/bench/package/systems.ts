@@ -143,12 +143,15 @@ export interface PgBoss {
     start(): Promise<unknown>;
     createQueue(name: string, options: object): Promise<void>;
     insert(name: string, jobs: readonly { data: Payload }[]): Promise<unknown>;
+    flow(jobs: readonly object[]): Promise<unknown>;
+    resolveFlow(): Promise<void>;
+    complete(name: string, id: string, output: null, options: object): Promise<unknown>;
     notifyWorker(id: unknown): void;
     send(name: string, data: Payload): Promise<unknown>;
     work(
       name: string,
       options: object,
-      handler: (jobs: readonly { data: Payload }[]) => Promise<void>,
+      handler: (jobs: readonly { id: string; data: Payload }[]) => Promise<unknown>,
     ): Promise<unknown>;
   };
 }

@@ -6,6 +6,8 @@ export interface DatabaseProxy {
   readonly url: string;
   /** The first routine or table of Leasehold in each statement so far, such as `claim`. */
   readonly statements: string[];
+  /** How many queries Postgres has answered so far, whatever they named. `begin` and `commit` count too. */
+  responses(): number;
   /** How many connections the app has opened so far. */
   connections(): number;
   /** Holds back the next response that contains this text. Resolves then, with the function that delivers it. */
@@ -26,6 +28,7 @@ export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Prom
   const statements: string[] = [];
   const sockets = new Set<Socket>();
   let connections = 0;
+  let responses = 0;
   let isAway = false;
   let hold: { readonly text: string; resolve(deliver: () => void): void } | undefined;
   let isLost: ((name: string) => boolean) | undefined;
@@ -54,6 +57,7 @@ export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Prom
     else app.on('data', (bytes) => setTimeout(() => database.write(bytes), delayMs));
     let held: typeof hold;
     database.on('data', (bytes) => {
+      for (let at = 0; (at = bytes.indexOf(READY_FOR_QUERY, at) + 1) > 0;) responses += 1;
       if (isLosing) return void (bytes.includes(READY_FOR_QUERY) && app.destroy());
       if (hold !== undefined && bytes.includes(hold.text)) [held, hold] = [hold, undefined];
       // Pgpool-II reads the rows before it lets the statement commit, so only the end of the response is held back.
@@ -69,6 +73,7 @@ export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Prom
   return {
     url: url.href,
     statements,
+    responses: () => responses,
     connections: () => connections,
     holdResponse: (text) => new Promise((resolve) => (hold = { text, resolve })),
     loseResponses: (choose) => void (isLost = choose),
