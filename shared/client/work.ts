@@ -6,6 +6,7 @@ import { pickChain } from '../jobs/middleware.ts';
 import { readPayload } from '../jobs/payload.ts';
 import type { ClaimedJob, Heartbeat, Reported, Store } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';
+import { afterMicrotask, createBatcher } from '../lib/batcher.ts';
 import { defined } from '../lib/collections.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import { callUnawaited, guardLogger } from '../lib/guard-logger.ts';
@@ -169,6 +170,8 @@ function checkRange(name: string, value: number, most: number): void {
   throw new RangeError(`${name} must be an integer from 1 to ${most}`);
 }
 
+/** The API takes one failure per request, and each request needs one of the service's connections. */
+const MAX_REPORTS_IN_FLIGHT = 4;
 /** Disables the client's retries for reports, because the worker already retries them until the lease expires. */
 const ONCE = { maxAttempts: 1 };
 
@@ -179,9 +182,20 @@ function createStore(
   wakeAfter: (ms: number) => void,
 ): Store {
   const { clock, timer, send } = client['~connection'];
+  const join = createBatcher(
+    timer,
+    afterMicrotask,
+    (tasks: (() => unknown)[]) => Promise.all(tasks.map((task) => task())),
+    undefined,
+    MAX_REPORTS_IN_FLIGHT,
+  );
+  const inTurn = (task: () => unknown) => join(task, Infinity);
   return {
     owner: 'the subject of the token', // A placeholder. The service uses the token.
     claim: async ({ queue, claim_id, limit, lease_seconds, seconds_per_job, recovered }, stop) => {
+      // Let the waiting reports go first. Otherwise jobs that fail at once would pile up faster than we can report them.
+      await inTurn(() => undefined);
+      if (stop.aborted) return { jobs: [], sentAt: 0 };
       const fields = { claim_id, limit, lease_seconds, seconds_per_job, recovered };
       const request = fields as { claim_id: string };
       // `recovered` says whether this claim may take jobs whose previous lease expired. Only a claim with 'any' takes all of
@@ -253,7 +267,7 @@ function createStore(
       // The `send` table above has no entry for `decline` or `pause` reports, but the cast is safe because neither can occur
       // here. A worker declines only job types that it doesn't know, and this worker accepts every type. Pausing needs steps,
       // which pull workers don't have.
-      return (await toRow(send[name as keyof typeof send]())) as Reported;
+      return (await inTurn(() => toRow(send[name as keyof typeof send]()))) as Reported;
     },
   };
 }

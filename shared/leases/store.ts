@@ -119,6 +119,9 @@ export const LEASE_LOST = { outcome: 'lease_lost' } as const;
 /** The write was skipped because another transaction has locked the job's row. */
 export type Locked = { readonly outcome: 'locked' };
 
+/** The pause of a locked report doubles up to this length, because some hosts limit our requests. */
+export const MAX_LOCKED_PAUSE_MS = 500;
+
 export type Completed = Reported | Locked;
 
 export type Heartbeat = {

@@ -1,6 +1,6 @@
 /**
- * Batches heartbeats and output writes across a worker's jobs. With one statement per write, 1,000 jobs would need more round
- * trips than a connection pool can handle.
+ * Batches heartbeats, output writes and reports across a worker's jobs. With one statement per write, 1,000 jobs would need more
+ * round trips than a connection pool can handle.
  *
  * A batch never waits for a lock. It skips a locked job, and that job's write is retried in a later batch. Only a write that is
  * sent alone waits for the lock. As a result, locked jobs tie up at most one connection, no matter how many there are.
@@ -10,20 +10,22 @@ import type { Args } from '../database/call-sql.ts';
 import { afterMicrotask, createBatcher } from '../lib/batcher.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import { utf8Bytes } from '../lib/json.ts';
+import { MAX_RESULT_BYTES } from '../lib/limits.ts';
 import type { Sql, Timer } from '../lib/ports.ts';
-import { LEASE_LOST } from './store.ts';
+import { LEASE_LOST, MAX_LOCKED_PAUSE_MS } from './store.ts';
+import type { ReportName } from './store.ts';
 
 const LOCKED_PAUSE_MS = 50;
-/**
- * How many times to try a write while the job's row is locked. In total, this takes about as long as a single statement would
- * wait for the lock.
- */
-const MAX_LOCKED_TRIES = 300;
+/** How long to retry a write while the job's row is locked. A single statement would wait about as long for the lock. */
+const MAX_LOCKED_MS = 15_000;
+/** `report_batch` takes at most 50 requests, so each counts as at least a fiftieth of a full batch. */
+const MIN_REPORT_BYTES = Math.floor(MAX_RESULT_BYTES / 50);
 
-type Routine = 'heartbeat' | 'append_output';
+type Routine = 'heartbeat' | 'append_output' | 'wait' | ReportName;
 
 interface Write {
-  readonly request: Omit<Args<Routine>, 'owner'>;
+  /** The routine that takes this write if it goes alone, and its arguments. */
+  readonly request: Omit<Args<Routine>, 'owner'> & { readonly routine: Routine };
   readonly signal: AbortSignal | undefined;
 }
 
@@ -37,15 +39,21 @@ interface WriteOptions {
 }
 
 /**
- * Returns a function that calls `routine` for one job, and retries while the job's row is locked. To cancel the retries, abort
- * the `signal` that you pass to that function.
+ * Returns a function that sends one job's write, retries while the job's row is locked, and returns the write's rows. To cancel
+ * the retries, abort the `signal` that you pass to that function.
  */
 export function writeTogether<Row extends { readonly outcome: string }>(
-  routine: Routine,
+  batchRoutine: 'heartbeat_batch' | 'append_output_batch' | 'report_batch',
   { sql, timer, owner, isBatched, maxInFlight }: WriteOptions,
-): (request: Write['request'], signal?: AbortSignal) => Promise<Row> {
-  const send = (writes: Write[], isLone: boolean): Promise<unknown[]> => {
+): (
+  routine: Routine,
+  args: Omit<Args<Routine>, 'owner'>,
+  signal?: AbortSignal,
+) => Promise<[Row, ...Row[]]> {
+  const isReport = batchRoutine === 'report_batch';
+  const send = async (writes: Write[], isLone: boolean): Promise<object[][]> => {
     const requests = writes.map(({ request }) => request);
+    const [first] = requests;
     // Cancel the statement once all of its callers have aborted, so that a delayed retry can't renew a lease that the worker has
     // given up.
     const stop = new AbortController();
@@ -53,23 +61,31 @@ export function writeTogether<Row extends { readonly outcome: string }>(
     for (const { signal } of writes) signal?.addEventListener('abort', check);
     check();
     const options = { signal: stop.signal };
-    const rows: Promise<unknown[]> = isLone
-      ? callSql(sql, routine, { ...requests[0], owner } as never, options)
-      : callSql(sql, `${routine}_batch`, { owner, requests }, options);
-    return rows.finally(() => {
+    try {
+      if (first && isLone)
+        return [await callSql(sql, first.routine, { ...first, owner } as never, options)];
+      const rows: object[] = await callSql(sql, batchRoutine, { owner, requests }, options);
+      const perWrite = writes.map((): object[] => []);
+      // A wait can return several rows, so the rows of reports name their request.
+      rows.forEach((row: { request?: number }, at) => perWrite[row.request ?? at]?.push(row));
+      return perWrite;
+    } finally {
       for (const { signal } of writes) signal?.removeEventListener('abort', check);
-    });
+    }
   };
   const join = createBatcher(timer, afterMicrotask, send, undefined, maxInFlight);
-  return async (request, signal) => {
-    const write = { request, signal };
-    for (let tries = 0; tries < MAX_LOCKED_TRIES; tries += 1) {
-      const response = isBatched
-        ? await join(write, utf8Bytes(JSON.stringify(request)))
-        : (await send([write], true))[0];
-      const row = (response ?? LEASE_LOST) as Row;
-      if (row.outcome !== 'locked') return row;
-      await timer.sleep(LOCKED_PAUSE_MS, signal);
+  return async (routine, args, signal) => {
+    const write = { request: { ...args, routine }, signal };
+    let bytes = Math.max(utf8Bytes(JSON.stringify(args)), isReport ? MIN_REPORT_BYTES : 0);
+    let pauseMs = LOCKED_PAUSE_MS;
+    for (let waitedMs = 0; waitedMs < MAX_LOCKED_MS; waitedMs += pauseMs) {
+      const rows = isBatched ? await join(write, bytes) : (await send([write], true))[0];
+      const [row = LEASE_LOST, ...more] = rows as Row[];
+      // A rejected write fills the next batch by itself, and then gets its error.
+      if (row.outcome === 'rejected') bytes = Infinity;
+      else if (row.outcome !== 'locked') return [row as Row, ...more];
+      else await timer.sleep(pauseMs, signal);
+      if (isReport) pauseMs = Math.min(2 * pauseMs, MAX_LOCKED_PAUSE_MS);
     }
     throw new LeaseholdError(
       'database_unavailable',

@@ -1,5 +1,5 @@
 /**
- * Group commit for new jobs, completions, steps, heartbeats and output. Writes that arrive while a statement is in flight are
+ * Group commit for new jobs, reports, steps, heartbeats and output. Writes that arrive while a statement is in flight are
  * combined into the next statement. As a result, batches grow with the load, and writes aren't delayed when the process is idle.
  * Job reads are batched the same way.
  */
@@ -12,8 +12,8 @@ const MAX_WAIT_MS = 50;
 /** After this long, a batch stops counting towards `maxInFlight`, because its connection may be hung. */
 const STALLED_MS = 1000;
 /**
- * The maximum number of batches in flight for job output, and separately for each kind of job read. It is low, to leave
- * connections free for claims and for the app.
+ * The maximum number of batches in flight for job output, and separately for failures, for waits and for each kind of job read. It
+ * is low, to leave connections free for claims and for the app.
  */
 export const MAX_BULK_IN_FLIGHT = 2;
 /** A step or new job above this size is sent in its own statement, because it would slow down the rest of a batch. */
@@ -59,9 +59,9 @@ export function createBatcher<Write, Response>(
         batch.forEach((one, at) => one.resolve((responses[at] ?? missing) as Response)),
       (error: unknown) => {
         // If the database rejected the batch, retry each write separately, so that one bad write doesn't fail the rest.
-        for (const one of batch)
-          if (batch.length > 1 && isRejection(error)) void sendBatch([one], false);
-          else one.reject(error);
+        if (batch.length > 1 && isRejection(error))
+          unsent.unshift(...batch.map((one) => ({ writes: [one], bytes: Infinity })));
+        else for (const one of batch) one.reject(error);
       },
     );
   const flush = (): void => {
@@ -94,7 +94,7 @@ export function createBatcher<Write, Response>(
       }
       batch.bytes += bytes;
       const count = batch.writes.push({ write, resolve, reject });
-      if (count >= MAX_CLAIM_BATCH) return flush();
+      if (count >= MAX_CLAIM_BATCH || bytes > MAX_RESULT_BYTES) return flush();
       // Only the first write in a batch schedules the flush.
       if (count > 1) return;
       if (inFlight === 0) defer(flush);

@@ -214,7 +214,8 @@ export class Ledger {
   /**
    * Counts one more job whose outcome still has to be reported. Call it when the job's handler has finished or will never start.
    */
-  beginReport(): void {
+  beginReport(queue: Queue): void {
+    queue.unreported += 1;
     this.#state.unreported += 1;
   }
 
@@ -236,6 +237,7 @@ export class Ledger {
    */
   endReport(queue: Queue, job: ClaimedJob): boolean {
     const { mode, recovered, unreported } = this.#state;
+    queue.unreported -= 1;
     this.#state.unreported -= 1;
     const wasLimiting =
       queue.polled?.isLimited !== false || job.ordering_key !== null || job.recovered;
@@ -259,7 +261,7 @@ export class Ledger {
     const { getQueue, queueSlots } = this.#options;
     const [jobs, slots] = [getQueue(name), queueSlots ? queueSlots.get(name) : Infinity];
     if (jobs === undefined || slots === undefined) return undefined;
-    const counts = { weight: 1, calls: 0, virtualTime: 0, wakes: 0, samples: 0 };
+    const counts = { weight: 1, calls: 0, unreported: 0, virtualTime: 0, wakes: 0, samples: 0 };
     const latest = { callMs: undefined, lastJobs: 'plain', mayHaveRecovered: false } as const;
     const queue: Queue = { name, jobs, slots, ...counts, ...latest };
     this.#queues.set(name, queue);

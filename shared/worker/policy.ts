@@ -29,10 +29,12 @@ const MAX_CLAIMS_IN_FLIGHT = 3;
  */
 const MIN_SECOND_CLAIM = 30;
 /**
- * The worker stops claiming if more than this many reports are pending. Without this backpressure, reports would pile up if they
- * were failing while claims still succeeded.
+ * If more than this many reports are pending, the worker stops claiming from the queues that they belong to. Without this
+ * backpressure, reports would pile up if they were slow or locked while claims still succeeded.
  */
 export const MAX_UNREPORTED = 1000;
+/** A queue with fewer pending reports than this is not the cause, and may go on. */
+const FEW_UNREPORTED = 100;
 
 /**
  * Where a worker's slots come from:
@@ -58,6 +60,8 @@ export interface QueueState {
   weight: number;
   /** The number of this queue's handler calls that are running, waiting for a slot, or being claimed. */
   calls: number;
+  /** The number of this queue's jobs whose report hasn't been stored yet. */
+  unreported: number;
   /** Increases by 1 / weight with each claim, as in stride scheduling. Used to break ties between equally busy queues. */
   virtualTime: number;
   /** The moving average of a handler call's duration, or undefined if it hasn't been measured yet. */
@@ -104,7 +108,6 @@ export function nextClaim<Queue extends QueueState>(
 ): Claim<Queue> | undefined {
   const { mode, inFlight, unreported, recovered } = state;
   if (inFlight.length >= (mode === 'shared' ? 1 : MAX_CLAIMS_IN_FLIGHT)) return undefined;
-  if (unreported > MAX_UNREPORTED) return undefined;
   // Wait for pending reports if the last claim got fewer jobs than it requested. Say queue A got none because `maxConcurrency`
   // was reached. A slot opens up as soon as a finished job's report is stored. If we moved on to queue B now, B could take the
   // slot that A should get.
@@ -143,10 +146,11 @@ export function nextClaim<Queue extends QueueState>(
 type State = WorkerState<QueueState>;
 
 function mayClaimFrom(
-  { jobs, slots, calls, mayHaveRecovered }: QueueState,
-  { timeLeftMs, inFlight }: State,
+  { jobs, slots, calls, unreported, mayHaveRecovered }: QueueState,
+  { timeLeftMs, inFlight, unreported: allUnreported }: State,
 ): boolean {
   if (calls >= slots) return false;
+  if (allUnreported > MAX_UNREPORTED && unreported >= FEW_UNREPORTED) return false;
   if (timeLeftMs <= (jobs.timeoutSeconds ?? 0) * 1000 + REPORT_MARGIN_MS) return false;
   // A job whose lease once expired, and which is on its last attempt, can only be claimed with `recovered: 'any'`. Only one claim
   // in flight may use that value. So if this queue may have such jobs, wait until no other claim is using it. Otherwise a busy

@@ -65,14 +65,16 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   let { launchId } = options;
   let forSuccess = sql;
   const held = <Args>(lease: LeaseArgs, args: Args) => ({ ...args, ...toLeaseArgs(lease), owner });
-  // Don't batch writes in a serverless function, which runs too few jobs to benefit. Batching could also use up the host's
-  // subrequest limit, because a batched write is resent for as long as its job's row is locked.
+  // Don't batch heartbeats and output in a serverless function, which runs too few jobs to benefit. Batching could also use up the
+  // host's subrequest limit, because a batched write is resent for as long as its job's row is locked.
   const writes = { sql, timer: deps.timer, owner, isBatched: invocationId === undefined };
-  const heartbeat = writeTogether<Heartbeat>('heartbeat', writes);
-  const append = writeTogether<OutputStored>('append_output', {
-    ...writes,
-    maxInFlight: MAX_BULK_IN_FLIGHT,
-  });
+  const bulk = { ...writes, maxInFlight: MAX_BULK_IN_FLIGHT };
+  const heartbeat = writeTogether<Heartbeat>('heartbeat_batch', writes);
+  const append = writeTogether<OutputStored>('append_output_batch', bulk);
+  // A function does batch its reports, because all jobs of a `runBatch` call can fail at once.
+  const report = writeTogether<Reported>('report_batch', { ...bulk, isBatched: true });
+  // Waits have their own batches, so that a workflow doesn't queue behind the failures of other jobs.
+  const waitTogether = writeTogether<StepWritten | StillOpen>('report_batch', bulk);
   return {
     owner,
     claim: async (request) => {
@@ -117,7 +119,8 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       }
       return { jobs, sentAt, isCutShort };
     },
-    heartbeat: (request, signal) => heartbeat(request, signal).finally(changed),
+    heartbeat: async (request, signal) =>
+      (await heartbeat('heartbeat', request, signal).finally(changed))[0],
     complete: (reports, mayWait) => {
       const [only] = reports;
       const ends: Promise<Completed[]> =
@@ -126,13 +129,11 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
           : callSql(forSuccess, 'complete_batch', { reports, owner, wait: false });
       return ends.finally(changed);
     },
-    report: async (name, request) => {
-      const rows = await callSql(sql, name, { ...request, owner, build } as never).finally(changed);
-      return (rows[0] as Reported | undefined) ?? LEASE_LOST;
-    },
+    report: async (name, request) =>
+      (await report(name, { ...request, build } as never).finally(changed))[0],
     output: {
       intervalMs: deps.config.outputIntervalMs,
-      append: (lease, chunks) => append(held(lease, { chunks })),
+      append: async (lease, chunks) => (await append('append_output', held(lease, { chunks })))[0],
     },
     steps: {
       load: (lease, page) => callSql(sql, 'load_steps', held(lease, page)),
@@ -140,7 +141,10 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
       loadConcurrentOutput: (lease) => callSql(sql, 'load_concurrent_output', held(lease, {})),
       wait: (lease, waits, suspend, known) => {
         const args = held(lease, { waits, suspend, known });
-        return callSql<'wait', StepWritten | StillOpen>(sql, 'wait', args).finally(changed);
+        const rows: Promise<(StepWritten | StillOpen)[]> = suspend
+          ? waitTogether('wait', args)
+          : callSql(sql, 'wait', args);
+        return rows.finally(changed);
       },
       callLimits: async (routine, requests) => {
         const rows = (await callSql(sql, routine, { owner, requests }).catch((error: unknown) => {

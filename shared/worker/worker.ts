@@ -22,7 +22,7 @@ import type { QueueJobs } from '../handlers/registry.ts';
 import { Interruption, SHUTTING_DOWN } from '../leases/handler-result.ts';
 import { leaseAtMost } from '../leases/lease.ts';
 import type { ClaimedJob, Store } from '../leases/store.ts';
-import { inParallel, waitAtMost } from '../lib/async.ts';
+import { waitAtMost } from '../lib/async.ts';
 import { afterMicrotask } from '../lib/batcher.ts';
 import { HANDLER_GRACE_MS, MAX_CLAIM_BATCH, MIN_SECONDS_PER_JOB } from '../lib/limits.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
@@ -41,8 +41,6 @@ import type { Completer, ReportResult } from './report.ts';
 
 /** A prefetched job is released if it has waited this long for a slot. */
 const MAX_WAIT_MS = 1000;
-/** Maximum number of concurrent releases. A Cloudflare Worker only gets six connections, and running jobs need some of them. */
-const RELEASES_AT_ONCE = 3;
 /** Running jobs have their signals aborted this long before `stop` times out. */
 const STOP_NOTICE_MS = 1000;
 /** The reasons shown in a released job's history. */
@@ -338,7 +336,7 @@ export class Worker {
     let runaway: Promise<unknown> | undefined;
     this.#running += 1;
     return (stillRunning, hasLease) => {
-      this.#ledger.beginReport();
+      this.#ledger.beginReport(call.queue);
       // The dispatcher counts running serverless invocations by their leases. If we have lost our lease, it may already have
       // started a replacement invocation, so this one stops claiming.
       if (!hasLease) this.#ledger.stopClaiming();
@@ -392,17 +390,18 @@ export class Worker {
    * when its lease expires.
    */
   #release(calls: readonly HandlerCall[], reason: string): void {
-    if (calls.length === 0) return;
-    const jobs = calls.flatMap(({ queue, jobs: ofCall }) => {
+    for (const { queue, jobs } of calls) {
       this.#ledger.endCall(queue);
-      return ofCall.map((job) => ({ job, queue }));
-    });
-    const released = inParallel(jobs, RELEASES_AT_ONCE, async ({ job, queue }) => {
-      this.#ledger.beginReport();
-      this.#end(queue, job, await this.#sendRelease(job, reason));
-      this.wake(queue.name);
-    });
-    this.#track(released);
+      for (const job of jobs) {
+        this.#ledger.beginReport(queue);
+        this.#track(
+          this.#sendRelease(job, reason).then((outcome) => {
+            this.#end(queue, job, outcome);
+            this.wake(queue.name);
+          }),
+        );
+      }
+    }
   }
 
   #sendRelease(lease: ClaimedJob, reason: string): Promise<ReportResult> {

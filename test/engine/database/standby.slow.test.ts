@@ -78,6 +78,7 @@ const WRITES: Write[] = [
   ['claim_as_app', queued],
   ['heartbeat', () => leased({ step: 1 })],
   ['heartbeat_batch', () => batch('requests', { step: 1 })],
+  ['report_batch', () => batch('requests', { routine: 'fail', error: 'No.' })],
   ['save_step', () => leased({ name: 'a', state: 'done' })],
   ['save_steps', () => batch('steps', { name: 'a', state: 'done' })],
   ['add_as_step', () => leased({ name: 'a', jobs: [newJob()] })],

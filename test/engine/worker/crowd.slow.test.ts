@@ -73,9 +73,14 @@ test.each([
   async (routine, outcome, good, bad) => {
     const leases = await claimJobs(routine, 4);
     const { sql, rows } = countRows();
-    const send = writeTogether(routine, { sql, timer: webTimer, owner, isBatched: true });
+    const send = writeTogether(`${routine}_batch`, {
+      sql,
+      timer: webTimer,
+      owner,
+      isBatched: true,
+    });
     const write = async (at: number, args: object = good) =>
-      (await send({ ...leases[at], ...args } as never)).outcome;
+      (await send(routine, { ...leases[at], ...args } as never))[0].outcome;
     const unlock = await lockJob(leases[0]?.job_id);
 
     const locked = write(0);

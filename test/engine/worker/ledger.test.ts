@@ -49,7 +49,7 @@ test('a report wakes its queue only if the job may have held back another', () =
   const wakes = [{ ordering_key: 'k' }, { recovered: true }, {}].map((fields) => {
     const { ledger, queue, end } = beginClaim();
     end({ ...JOB, ...fields });
-    ledger.beginReport();
+    ledger.beginReport(queue);
     return ledger.endReport(queue, { ...JOB, ...fields } as never);
   });
   expect(wakes).toEqual([true, true, false]);

@@ -4,6 +4,8 @@ import { expect, test } from 'vitest';
 import { noteLocalEnd, onLocalEnd } from '../../../shared/jobs/local-ends.ts';
 import { readTogether } from '../../../shared/jobs/read-together.ts';
 import { writeTogether } from '../../../shared/leases/write-together.ts';
+import { createBatcher } from '../../../shared/lib/batcher.ts';
+import { LeaseholdError } from '../../../shared/lib/errors.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { ManualClock, settle } from '../../support/manual-clock.ts';
 
@@ -17,9 +19,9 @@ function setUp(isBatched = true) {
       }),
   };
   const ports = { sql, timer: time.timer, platform: { sharesPromises: isBatched } };
-  const write = writeTogether('heartbeat', { ...ports, owner: 'w', isBatched });
+  const write = writeTogether('heartbeat_batch', { ...ports, owner: 'w', isBatched });
   const beat = (signal?: AbortSignal) =>
-    write({ job_id: 'a', fencing_token: 1, step: 1 } as never, signal);
+    write('heartbeat', { job_id: 'a', fencing_token: 1, step: 1 } as never, signal);
   const read = () => readTogether(ports, 'job_status', { job_id: 'a' });
   return { time, sent, beat, read };
 }
@@ -43,7 +45,19 @@ test('only a locked job repeats its heartbeat, and one without a row has lost it
   sent[0]?.respond([{ outcome: 'locked' }, { outcome: 'held' }]);
   await time.advance(50);
   sent[1]?.respond([{ outcome: 'held' }]);
-  expect((await beats).map(({ outcome }) => outcome)).toEqual(['held', 'held', 'lease_lost']);
+  expect((await beats).map(([{ outcome }]) => outcome)).toEqual(['held', 'held', 'lease_lost']);
+});
+
+test('the writes of a rejected batch go alone, and still only two at a time', async () => {
+  const sizes: number[] = [];
+  const send = (writes: number[]) =>
+    sizes.push(writes.length) === 1
+      ? Promise.reject(new LeaseholdError('invalid_request', 'No.'))
+      : new Promise<number[]>(() => undefined);
+  const join = createBatcher(new ManualClock().timer, queueMicrotask, send, 0, 2);
+  for (let n = 0; n < 20; n += 1) void join(n, 0);
+  await settle();
+  expect(sizes).toEqual([20, 1, 1]);
 });
 
 test('a read that is left out twice still gets its job', async () => {

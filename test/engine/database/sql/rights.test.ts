@@ -22,7 +22,7 @@ const GRANTS: Record<string, string> = {
   signaler: `announce_commit signal signal_by_key`,
   worker: `append_output append_output_batch check_cancelled claim claim_as_app complete complete_batch decline end_race escalate fail
     has_due heartbeat heartbeat_batch keep_errors load_children load_concurrent_output load_steps next_iteration
-    pause quarantine_broken record_stall release resume save_step save_steps snooze wait`,
+    pause quarantine_broken record_stall release report_batch resume save_step save_steps snooze wait`,
   consumer: `accept_event aggregate_events events_since park_event parked_event`,
   reader: `aggregate_events app_id blocked_keys cancel_effects compare_stats dashboard_at due_queues events_since find_by_key
     get_job get_limit get_outbox_event get_schedule has_handler is_internal_queue job_events_before
@@ -101,6 +101,10 @@ const ROWS: Record<string, Row> = {
   check_cancelled: { gives: 'false', internal: 'works' },
   quarantine_broken: { gives: '[]' },
   heartbeat: { gives: 'held' },
+  report_batch: {
+    args: (job) => ({ requests: [{ ...job, routine: 'release' }] }),
+    gives: 'queued',
+  },
   heartbeat_batch: { args: (job) => ({ requests: [{ ...job, step: 1 }] }), gives: 'held' },
   complete: { gives: 'succeeded' },
   'complete in a transaction': { args: () => ({ raise: true }), gives: 'succeeded' },
