@@ -64,7 +64,11 @@ export const neighbour: Bench<
             name: `${row} at ${ms} ms`,
             measure: async () => {
               const database = await server.database('neighbour', template);
-              return measure(app, database, ms, options).finally(() => database.drop());
+              try {
+                return await measure(app, database, ms, options);
+              } finally {
+                await database.drop();
+              }
             },
           });
         }
@@ -89,7 +93,8 @@ async function fill(app: App, template: BenchDatabase, options: AppOptions): Pro
   const producer = await startAppProcess<Commands>(app.folder, options, {
     DATABASE_URL: template.url,
   });
-  await producer.call('fill').finally(producer.end);
+  await producer.call('fill');
+  await producer.end();
   const client = await template.connect();
   await client.query('vacuum (analyze)');
   await client.end();

@@ -25,7 +25,12 @@ export const optionsBench: Bench<typeof ALL & { repeats: number; jobs: number }>
   summary:
     'jobs that use keys, tenants, limits and other options, beside plain jobs and three peers',
   full: { ...ALL, repeats: 3, jobs: 3000 },
-  short: { ...ALL, repeats: 1, jobs: 30 },
+  short: {
+    ...ALL,
+    rows: ['plain', 'ordering-keys', 'log', 'children', 'fails-once', 'finish', 'combined'],
+    repeats: 1,
+    jobs: 30,
+  },
   run: async ({ server, progress }, { rows, systems, repeats, jobs, roundTrip }) => {
     progress.show('building and installing the package');
     const app = await installApp(new URL('options/app.ts', import.meta.url));
@@ -33,13 +38,16 @@ export const optionsBench: Bench<typeof ALL & { repeats: number; jobs: number }>
     try {
       for (const system of systems)
         templates.set(system, await createTemplate(server, app, system));
+      // With the whole list, BullMQ would take a quarter of the run.
+      const size = (system: SystemName) => (system === 'bullmq' ? Math.ceil(jobs / 3) : jobs);
       // Rows are compared with each other too, so each round goes through all of them.
       const variants = rows.flatMap((row) =>
         (['leasehold', ...ROWS[row]] as const)
           .filter((system) => systems.includes(system))
           .map((system) => ({
             name: `${row}, ${system}`,
-            measure: () => measure({ server, app, templates, roundTrip }, { system, row, jobs }),
+            measure: () =>
+              measure({ server, app, templates, roundTrip }, { system, row, jobs: size(system) }),
           })),
       );
       const rounds = await interleave(variants, { repeats, warmUps: 0, progress, what: 'options' });

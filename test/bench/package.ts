@@ -34,7 +34,7 @@ export const packageBench: Bench<{
   short: { ...ALL, repeats: 1, scale: 0.02 },
   run: async ({ server, progress }, { loads, systems, repeats, scale }) => {
     progress.show('building and installing the package');
-    const app = await installApp(new URL('package/app.ts', import.meta.url));
+    const app = await installApp();
     const results: LoadResult[] = [];
     try {
       for (const load of LOADS.filter(({ name }) => loads.includes(name))) {

@@ -111,7 +111,6 @@ export interface Bullmq {
       data: Payload,
     ): Promise<{ waitUntilFinished(events: unknown): Promise<unknown> }>;
   };
-  readonly FlowProducer: new (options: object) => { add(tree: object): Promise<unknown> };
   readonly QueueEvents: new (name: string, options: object) => Connected;
   readonly Worker: new (name: string, run: unknown, options: object) => Connected;
 }

@@ -28,7 +28,7 @@ const JOBS: Readonly<Record<SystemName, { open: string; succeeded?: string }>> =
 export interface Stage {
   readonly server: BenchServer;
   readonly app: App;
-  /** For each system, a database with its schema and no jobs. */
+  /** For each system, a database without jobs, which each round copies. */
   readonly templates: ReadonlyMap<SystemName, BenchDatabase>;
   readonly roundTrip: number;
 }
@@ -50,7 +50,7 @@ export async function createTemplate(
   if (system === 'leasehold') return createMigrated(server, app);
   const template = await server.database(`template_${system}`);
   const options: AppOptions = { system, row: 'plain', jobs: 0 };
-  // The peers create their tables when they connect.
+  // graphile-worker and BullMQ run their many migrations when the process starts. pg-boss has one, and runs it in `prepare`.
   await (await startAppProcess(app.folder, options, { DATABASE_URL: template.url })).end();
   return template;
 }
@@ -71,7 +71,8 @@ export async function measure(
   let worker: AppProcess<Commands> | undefined;
   try {
     const producer = await start();
-    const addMs = await producer.call('add').finally(producer.end);
+    const addMs = await producer.call('add');
+    await producer.end();
     [worker] = await Promise.all([start(), observer.query('analyze')]);
 
     const postgresMicros = await openPostgresTime(observer);

@@ -9,19 +9,23 @@ export const SYSTEMS = {
 };
 export type SystemName = keyof typeof SYSTEMS;
 
-/** The peers that run each row. */
+/**
+ * The peers that can be the best in each row. BullMQ needs a statement per job, and ran children at a tenth of pg-boss's rate,
+ * so it runs only what no other peer can. graphile-worker always waits 2.7 s before a first retry, which made it half as fast
+ * as pg-boss in `fails-once`.
+ */
 export const ROWS = {
-  plain: ['graphile', 'pg-boss', 'bullmq'],
+  plain: ['graphile', 'pg-boss'],
   priorities: ['graphile', 'pg-boss'],
   'dedup-keys': ['graphile', 'pg-boss'],
   'unique-keys': ['pg-boss'],
   tenants: ['pg-boss'],
   'ordering-keys': ['graphile', 'pg-boss'],
   log: ['bullmq'],
-  children: ['pg-boss', 'bullmq'],
+  children: ['pg-boss'],
   limit: ['bullmq'],
   enqueue: ['graphile', 'pg-boss'],
-  'fails-once': ['graphile', 'pg-boss'],
+  'fails-once': ['pg-boss'],
   finish: ['pg-boss'],
   combined: [],
 } satisfies Record<string, SystemName[]>;

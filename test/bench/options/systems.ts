@@ -67,6 +67,9 @@ async function openGraphile({ row, payloads, work }: Setup): Promise<System> {
   const { Logger, makeWorkerUtils, run } = await importPeer<Graphile>('graphile-worker');
   const shared = { connectionString, logger: new Logger(() => () => undefined) };
   const utils = await makeWorkerUtils(shared);
+  // A local queue of 500 and batched reports are the settings of its own benchmark. A batch takes one job per named queue, so
+  // it keeps their order, but then a size below the number of keys was a third faster.
+  const size = row === 'ordering-keys' ? 100 : 500;
   const job = async (payload: Payload, helpers: Pick<typeof utils, 'addJob'>): Promise<void> => {
     if (row === 'enqueue') await helpers.addJob('next', payload);
     await work(payload);
@@ -90,12 +93,14 @@ async function openGraphile({ row, payloads, work }: Setup): Promise<System> {
       run({
         ...shared,
         concurrency: SLOTS,
-        maxPoolSize: 10,
-        pollInterval: 10,
+        // Batches need few connections, but each `addJob` takes one.
+        maxPoolSize: row === 'enqueue' ? 30 : 10,
+        // A fetch finds nothing while all keys are busy, and then it waits for the next poll.
+        pollInterval: row === 'ordering-keys' ? 10 : 500,
         parsedCronItems: [],
         taskList: { job },
         preset: {
-          worker: { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 },
+          worker: { localQueue: { size }, completeJobBatchDelay: 0, failJobBatchDelay: 0 },
         },
       }),
   };
@@ -110,8 +115,9 @@ async function openPgBoss({ row, payloads, work }: Setup): Promise<System> {
   const { PgBoss } = await importPeer<PgBoss>('pg-boss');
   // Its maintenance and its cron would only slow it down.
   const boss = new PgBoss({ connectionString, max: 11, supervise: false, schedule: false });
-  await boss.start();
-  const [workers, batchSize] = [2, 250];
+  // A worker's slots are idle while it fetches and completes, so a batch holds five jobs per slot. That beat 1 × 1,000 and
+  // 10 × 50. With ordering keys, one worker that takes the first job of every key beat two or three workers.
+  const [workers, batchSize] = row === 'ordering-keys' ? [1, 1000] : [2, 250];
 
   const runOne = async (id: string, data: Payload): Promise<void> => {
     if (row === 'enqueue') await boss.send('next', data);
@@ -132,6 +138,7 @@ async function openPgBoss({ row, payloads, work }: Setup): Promise<System> {
       burstWhenBatchFull: true,
       pollingIntervalSeconds: 0.5, // the least that it allows
       perJobResults: row === 'fails-once', // otherwise one error fails the whole batch
+      // It has no fair share. The nearest thing is a cap per tenant, here high enough for full batches.
       ...(row === 'tenants' && { groupConcurrency: 20 }),
     };
     const worker = await boss.work('job', options, async (batch) => {
@@ -157,6 +164,7 @@ async function openPgBoss({ row, payloads, work }: Setup): Promise<System> {
   const node = (data: Payload) => ({ ref: ownKey(data), name: 'job', data });
   return {
     prepare: async () => {
+      await boss.start();
       await boss.createQueue('next', {});
       await boss.createQueue('job', {
         ...(row === 'dedup-keys' && { policy: 'stately' }), // one waits and one runs, as with our key
@@ -177,7 +185,8 @@ async function openPgBoss({ row, payloads, work }: Setup): Promise<System> {
               ...(row === 'tenants' && { group: { id: tenant(data) } }),
             })),
           ),
-    start: () => {
+    start: async () => {
+      await boss.start();
       // Its own timer, which releases a parent, counts in whole seconds.
       if (row === 'children') setInterval(() => void boss.resolveFlow(), 100);
       return Promise.all(Array.from({ length: workers }, startWorker));
@@ -193,10 +202,11 @@ function idOf({ index }: Payload): string {
 async function openBullmq({ row, payloads, work }: Setup): Promise<System> {
   const bullmq = await importPeer<Bullmq>('bullmq');
   bullmq.setDefaultBackendFactory(bullmq.createPostgresBackend);
-  const connection = { connectionString, max: 12 };
+  // Four workers with small pools were a fifth faster than one worker. A pool of 40 was slower than one of 12.
+  const workers = 4;
+  const connection = { connectionString, max: 3 };
   const queue = new bullmq.Queue('job', { connection: { ...connection, migrate: true } });
   await queue.waitUntilReady();
-  const node = (data: Payload) => ({ name: 'job', queueName: 'job', data });
   const run = async (job: {
     data: Payload;
     log(line: string): Promise<unknown>;
@@ -205,18 +215,16 @@ async function openBullmq({ row, payloads, work }: Setup): Promise<System> {
     await Promise.all([row === 'log' ? job.log('started') : undefined, work(job.data)]);
   };
   return {
-    add: () =>
-      row === 'children'
-        ? new bullmq.FlowProducer({ connection }).add({
-            ...node(PARENT),
-            children: payloads.map(node),
-          })
-        : queue.addBulk(payloads.map(node)),
+    add: () => queue.addBulk(payloads.map((data) => ({ name: 'job', data }))),
     start: () =>
-      new bullmq.Worker('job', run, {
-        connection,
-        concurrency: SLOTS,
-        ...(row === 'limit' && { limiter: { max: RATE_LIMIT, duration: 1000 } }),
-      }).waitUntilReady(),
+      Promise.all(
+        Array.from({ length: workers }, () =>
+          new bullmq.Worker('job', run, {
+            connection,
+            concurrency: SLOTS / workers,
+            ...(row === 'limit' && { limiter: { max: RATE_LIMIT, duration: 1000 } }),
+          }).waitUntilReady(),
+        ),
+      ),
   };
 }

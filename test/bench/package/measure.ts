@@ -49,7 +49,7 @@ export interface Measured {
 }
 
 /** Creates an app with the packed package and the peers. `entry` becomes its `app.js`, in plain JavaScript, because stripping types costs memory. */
-export async function installApp(entry: URL): Promise<App> {
+export async function installApp(entry = new URL('app.ts', import.meta.url)): Promise<App> {
   const app = await createApp({}, ['pg']);
   linkPeers(app);
   await build({

@@ -1,6 +1,7 @@
 /** Both ends of the channel between a benchmark and the Node process that it measures. */
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
+import { inspect } from 'node:util';
 
 /** A run that takes longer has lost a job. */
 export const TIMEOUT_MS = 120_000;
@@ -57,7 +58,7 @@ export function serveCommands(commands: AnyCommands): void {
     void commands[name]?.().then(
       (result) => process.send?.({ result }),
       (error: unknown) => {
-        console.error(error);
+        process.stderr.write(`${inspect(error)}\n`);
         process.exit(1);
       },
     );
