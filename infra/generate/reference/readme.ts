@@ -7,7 +7,9 @@ export const README_TABLES = {
   throughput: throughputTable,
   'start-latency': describeStartLatency,
   'function-hosts': hostTable,
-  distance: distanceTables,
+  distance: () => allTables('distance'),
+  'options-bench': () => allTables('options'),
+  neighbour: () => allTables('neighbour'),
 };
 
 function throughputTable(): string {
@@ -59,8 +61,8 @@ function hostTable(): string {
   return `${table}\n\nA cold start in Node takes ${start('leasehold/node and pg')} ms of CPU time with \`pg\` (pg-boss: ${start('pg-boss')} ms), and ${start('leasehold/node, and adding a first job')} ms including the first enqueue.\n`;
 }
 
-function distanceTables(): string {
-  const { machine, tables } = readBench('distance');
+function allTables(bench: string): string {
+  const { machine, tables } = readBench(bench);
   return [
     `This run had ${machine.processors} cores, with a load average of ${machine.loadAtStart} at its start. A load above the number of cores means that other programs slowed it down.`,
     ...tables.map(

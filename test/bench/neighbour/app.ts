@@ -68,7 +68,9 @@ const commands = {
       },
     });
     const producer = leasehold({ jobs: [waiting, parent] });
-    for (let added = 0; added < size; added += LIST_SIZE) {
+    // Children take longer to add and to end, so fewer are enough.
+    const wanted = row === 'children-die' ? 0.4 * size : size;
+    for (let added = 0; added < wanted; added += LIST_SIZE) {
       if (row === 'children-die') await producer.enqueue(parent).then(() => producer.runDue());
       else await producer.enqueue(list);
     }
