@@ -30,6 +30,7 @@ import type { AttemptControl, Env, Hooks } from '../../shared/handlers/context.t
 import type { Job } from '../../shared/handlers/define-job.ts';
 import { reportUnlisted } from '../../shared/handlers/registry.ts';
 import { unlessCancelled } from '../../shared/jobs/cancel-guard.ts';
+import type { EnqueueTogether } from '../../shared/jobs/enqueue-together.ts';
 import { checkCaller, currentHandler } from '../../shared/jobs/current-handler.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { Publish } from '../../shared/jobs/define-event.ts';
@@ -424,6 +425,8 @@ interface Writer {
   readonly sql: Sql;
   readonly start: Start;
   readonly own?: OwnTransaction | undefined;
+  /** Combines concurrent enqueues into one statement. Not set in a transaction, or on a host that doesn't batch. */
+  readonly together?: EnqueueTogether | undefined;
 }
 
 /**
@@ -442,7 +445,11 @@ function write<Value>(
     const rest = withoutTx(options, payload) as never;
     const deps = await (tx ? ports.deps() : depsToWrite(ports));
     const start = createStart(ports, deps);
-    if (!tx) return await run({ deps, sql: deps.sql, start }, rest);
+    if (!tx)
+      return await run(
+        { deps, sql: deps.sql, start, together: deps.platform.enqueueTogether },
+        rest,
+      );
     const { useAppTransaction } = await import('../../shared/dispatch/app-transaction.ts');
     const writer = await useAppTransaction(deps, tx, start, !!ports.flush, own);
     await (await createDatabaseCheck(ports, deps))?.inTransaction(tx);
@@ -478,6 +485,7 @@ function createAdders(
           what,
           payload,
           options,
+          jobId,
         );
         return (Array.isArray(what) ? results : results[0]) as never;
       });
@@ -500,21 +508,20 @@ function getChain({ enqueueHooks: chain }: DispatchDeps, added_by?: string): Cha
 }
 
 async function addJobs(
-  { deps, sql, start, own }: Writer,
+  { deps, sql, start, own, together }: Writer,
   chain: Chain | undefined,
   what: unknown,
   payload: unknown,
   options: { readonly id?: string },
+  adderId?: string,
 ) {
   const jobs = await createNewJobs(what, payload, options);
   if (jobs.length === 0) return [];
-  const { enqueueTogether } = deps.platform;
-  // Where possible, combine concurrent enqueues into one statement. A job is sent on its own in two cases:
-  // - It doesn't use the app's shared connection directly, because it is added with `tx` or from a running job.
-  // - The caller chose its id. Another transaction could be holding a lock on that id, which would block the whole batch.
+  // A job is sent on its own if the caller chose its id. Another transaction could be holding a lock on that id, which would
+  // block the whole batch.
   const addOne = async (job: NewJob) => [
-    await (enqueueTogether && sql === deps.sql && options.id === undefined
-      ? enqueueTogether(job)
+    await (together && options.id === undefined
+      ? together(job, sql, adderId)
       : enqueue(sql, { job, ...APP })),
   ];
   return await addThrough(chain, jobs, async (all) => {
@@ -531,11 +538,13 @@ async function addJobs(
 async function addEvents(
   { deps, sql, start }: Writer,
   enqueueHooks: Chain | undefined,
-  ...args: [unknown, unknown, object]
+  what: unknown,
+  data: unknown,
+  options: object,
 ) {
   const { createPublications } = await import('../../shared/transaction/publish.ts');
   const { publishEvents } = await import('../../shared/transaction/publish-events.ts');
-  const events = await createPublications(...args, deps.handlers.jobs);
+  const events = await createPublications(what, data, options, deps.handlers.jobs);
   return await publishEvents(sql, events, { enqueueHooks, start });
 }
 

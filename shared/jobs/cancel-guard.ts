@@ -8,6 +8,21 @@ import type { Sql, SqlOptions, SqlRow, SqlValue } from '../lib/ports.ts';
  * @param onCancelled called if the job was cancelled. Must throw
  */
 export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => never): Sql {
+  return onlyIf(sql, (id) => `not leasehold.check_cancelled(${id}::uuid)`, jobId, onCancelled);
+}
+
+/**
+ * Wraps `sql` so that statements run only if a condition holds.
+ *
+ * @param toCondition receives the placeholder for `value`, and returns the condition as SQL
+ * @param otherwise called if a statement returned no rows
+ */
+export function onlyIf(
+  sql: Sql,
+  toCondition: (placeholder: string) => string,
+  value: string,
+  otherwise: () => never[],
+): Sql {
   return {
     ...sql,
     query: async <Row extends SqlRow>(
@@ -15,15 +30,13 @@ export function unlessCancelled(sql: Sql, jobId: string, onCancelled: () => neve
       values: readonly SqlValue[],
       options?: SqlOptions,
     ) => {
-      // This condition references no columns, so Postgres evaluates it first, and skips the inner statement if the job was
-      // cancelled.
-      const check = `(select leasehold.check_cancelled($${values.length + 1}::uuid))`;
-      const guarded = `select * from (${text}) added where not ${check}`;
-      const rows = await sql.query<Row>(guarded, [...values, jobId], {
+      // This condition references no columns, so Postgres evaluates it first, and skips the inner statement if it is false.
+      const guarded = `select * from (${text}) added where (select ${toCondition(`$${values.length + 1}`)})`;
+      const rows = await sql.query<Row>(guarded, [...values, value], {
         ...options,
         outlastsBlip: 'always',
       });
-      return rows.length > 0 ? rows : onCancelled();
+      return rows.length > 0 ? rows : otherwise();
     },
   };
 }

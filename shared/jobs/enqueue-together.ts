@@ -6,6 +6,8 @@ import { createBatcher, MAX_SHARED_BYTES } from '../lib/batcher.ts';
 import type { Batcher } from '../lib/batcher.ts';
 import { utf8Bytes } from '../lib/json.ts';
 import type { Sql, Timer } from '../lib/ports.ts';
+import { createNonce } from '../lib/web-ports.ts';
+import { onlyIf } from './cancel-guard.ts';
 import { APP, enqueue, enqueueBatch } from './enqueue.ts';
 import type { EnqueuedJob } from './enqueue.ts';
 import type { NewJob } from './options.ts';
@@ -19,8 +21,16 @@ const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_a
 /**
  * Like `enqueue`, but batched. Use it only for a job whose id was just generated. If another open transaction had added the same
  * id, the whole batch would have to wait for that transaction.
+ *
+ * @param sql the connection to use if the job is sent alone
+ * @param adderId the running job that calls `ctx.enqueue`, if any. `sql` must then be wrapped in `unlessCancelled`
  */
-export type EnqueueTogether = (job: NewJob) => Promise<EnqueuedJob>;
+export type EnqueueTogether = (job: NewJob, sql: Sql, adderId?: string) => Promise<EnqueuedJob>;
+
+interface Call {
+  readonly job: NewJob;
+  readonly adderId: string | undefined;
+}
 
 /** @param defer schedules a callback to run after the tasks that are already queued on the event loop */
 export function createEnqueueTogether(
@@ -29,25 +39,42 @@ export function createEnqueueTogether(
 ): EnqueueTogether {
   /**
    * Keep one batcher per queue, so that a blocked queue doesn't delay the others. An enqueue can block if its queue is new and
-   * another open transaction is also creating it.
+   * another open transaction is also creating it. Running jobs have their own batchers, because their calls wait out a short
+   * outage, and other calls may have to fail fast.
    */
-  const batchers = new Map<string, Batcher<NewJob, EnqueuedJob>>();
+  const batchers = new Map<string, Batcher<Call, EnqueuedJob | undefined>>();
   const endTurn = (flush: () => void): void =>
     defer(() => {
       batchers.clear();
       flush();
     });
-  const send = async (jobs: NewJob[]): Promise<EnqueuedJob[]> =>
-    jobs.length === 1
-      ? [await enqueue(sql, { job: jobs[0] as NewJob, ...APP })]
-      : await enqueueBatch(sql, { jobs, ...APP });
+  /** Returns no rows if the jobs have to be sent alone. */
+  const send = async (calls: Call[]): Promise<(EnqueuedJob | undefined)[]> => {
+    if (calls.length === 1) return [];
+    const adderIds = calls.flatMap(({ adderId }) => adderId ?? []);
+    const guarded = adderIds.length > 0 ? unlessAnyCancelled(sql, adderIds) : sql;
+    return await enqueueBatch(guarded, { jobs: calls.map(({ job }) => job), ...APP });
+  };
 
-  return (job) => {
+  return async (given, alone, adderId) => {
+    // If a batch commits but its response is lost, the job may be resent alone. With the same nonce, it still counts as `created`.
+    const job = { nonce: createNonce(), ...given };
     const bytes = utf8Bytes(JSON.stringify(job));
     if (bytes > MAX_SHARED_BYTES || ALONE.some((field) => job[field] !== undefined))
-      return enqueue(sql, { job, ...APP });
-    const batcher = batchers.get(job.queue) ?? createBatcher(timer, endTurn, send);
-    batchers.set(job.queue, batcher);
-    return batcher(job, bytes);
+      return await enqueue(alone, { job, ...APP });
+    const key = `${adderId === undefined} ${job.queue}`;
+    const batcher = batchers.get(key) ?? createBatcher(timer, endTurn, send);
+    batchers.set(key, batcher);
+    return (await batcher({ job, adderId }, bytes)) ?? (await enqueue(alone, { job, ...APP }));
   };
+}
+
+/** Wraps `sql` so that a statement does nothing and returns no rows if any of these jobs is cancelled, locked or gone. */
+function unlessAnyCancelled(sql: Sql, jobIds: readonly string[]): Sql {
+  return onlyIf(
+    sql,
+    (ids) => `leasehold.lock_uncancelled(${ids}::jsonb)`,
+    JSON.stringify(jobIds),
+    () => [],
+  );
 }

@@ -1,4 +1,4 @@
-/** Concurrent calls of `jobs.enqueue` in a process with a worker share a statement, and still succeed or fail one by one. */
+/** Concurrent calls of `enqueue` in a process with a worker share a statement, and still succeed or fail one by one. */
 import { afterAll, expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
@@ -11,7 +11,20 @@ import { RecordingLog } from '../../support/recording-log.ts';
 const db = await useDatabase({ clock: 'running', resetPer: 'file' });
 const mail = defineJob({ type: 'mail', schema: unchecked<unknown>() });
 const sms = defineJob({ type: 'sms', schema: unchecked<unknown>() });
-const jobs = leasehold({ jobs: [mail, sms], database: db.pool, logger: new RecordingLog() });
+/** Hands its `ctx.enqueue` to the test, and runs until that call has settled. */
+const adders = new Map<string, () => Promise<Enqueued>>();
+const adder = defineJob({
+  type: 'adder',
+  run: ({ id }, ctx) =>
+    new Promise((resolve) => {
+      adders.set(id, () => {
+        const call = ctx.enqueue(mail, id);
+        resolve(call);
+        return call;
+      });
+    }),
+});
+const jobs = leasehold({ jobs: [mail, sms, adder], database: db.pool, logger: new RecordingLog() });
 const running = await jobs.start();
 afterAll(async () => {
   await running.stop();
@@ -71,4 +84,55 @@ test.each<[string, EnqueueOptions]>([
     expect(first).toBe('free');
   });
   await blocked;
+});
+
+async function startAdder() {
+  const { id } = await jobs.enqueue(adder);
+  await expect.poll(() => adders.has(id), { interval: 5 }).toBe(true);
+  return { id, add: adders.get(id) as () => Promise<Enqueued> };
+}
+
+test('running jobs share a commit for their ctx.enqueue, and each is recorded as the adder of its job', async () => {
+  const all = await Promise.all([startAdder(), startAdder(), startAdder()]);
+  expect(await readAdded(all.map(({ add }) => add()))).toEqual(
+    all.map(({ id }) => ({ payload: id, together: 3 })),
+  );
+  const { rows } = await db.pool.query(
+    'select from leasehold.jobs where added_by = any ($1) and payload = to_jsonb(added_by)',
+    [all.map(({ id }) => id)],
+  );
+  expect(rows).toHaveLength(3);
+});
+
+test.each(['cancel', 'cancel_at_commit'])(
+  'after leasehold.%s, a job adds nothing, but its neighbour does',
+  async (routine) => {
+    const [cancelled, other] = await Promise.all([startAdder(), startAdder()]);
+    await db.pool.query(`select leasehold.${routine}($1, 'test')`, [cancelled.id]);
+    expect(await Promise.allSettled([cancelled.add(), other.add()])).toMatchObject([
+      { reason: { why: 'cancelled' } },
+      { value: { outcome: 'created' } },
+    ]);
+    const { rows } = await db.pool.query('select from leasehold.jobs where added_by = $1', [
+      cancelled.id,
+    ]);
+    expect(rows).toEqual([]);
+  },
+);
+
+test('a job waits for a cancel that has locked it, and keeps no other job waiting', async () => {
+  const [locked, other] = await Promise.all([startAdder(), startAdder()]);
+  const tx = await db.pool.connect();
+  let blocked: Promise<unknown> | undefined;
+  try {
+    await tx.query('begin');
+    await tx.query('select from leasehold.job_state where job_id = $1 for update', [locked.id]);
+    await tx.query(`select leasehold.cancel($1, 'test')`, [locked.id]);
+    blocked = locked.add().catch((error: unknown) => error);
+    expect(await other.add()).toMatchObject({ outcome: 'created' });
+  } finally {
+    await tx.query('commit');
+    tx.release();
+  }
+  expect(await blocked).toMatchObject({ why: 'cancelled' });
 });
