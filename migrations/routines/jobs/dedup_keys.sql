@@ -12,6 +12,68 @@
 -- A dedup key therefore has at most two live jobs, and the second one has after_job_id set. Any later job is deduplicated against
 -- that second job, or replaces it.
 
+-- leasehold.add_jobs_with_keys: adds a list of validated jobs in order, and returns their result rows. The caller must have
+-- locked their keys. The parameters are the same as for leasehold.store_jobs. Internal.
+-- If no stored job and no earlier job in the list has a job's keys, there is nothing to decide. Consecutive jobs of that kind are
+-- stored by one statement. All other jobs go through leasehold.add_job_with_keys, which has the rules.
+create or replace function leasehold.add_jobs_with_keys(p_jobs jsonb, p_now timestamptz, p_actor text, p_key_seq bigint)
+returns setof leasehold.enqueued_job
+language plpgsql
+as $$
+declare
+  v_jobs jsonb;
+  v_run record;
+begin
+  -- For a single job, the query below would cost more than it saves.
+  if jsonb_array_length(p_jobs) = 1 then
+    return next leasehold.add_job_with_keys(p_jobs -> 0, 0, p_now, p_actor, p_key_seq);
+    return;
+  end if;
+  -- Force a copy. If the list came from a table in compressed form, Postgres would otherwise decompress it again for each run.
+  p_jobs := p_jobs || '[]';
+
+  for v_run in
+    with input as (
+      select i.ordinality::int - 1 as index, i.id, i.queue collate "C" as queue, i.type collate "C" as type, i.unique_key collate "C" as unique_key,
+        case when i.debounce_key is null then i.dedup_key else leasehold.debounce_dedup_key(i.type, i.debounce_key) end collate "C" as dedup_key,
+        case when i.debounce_key is not null then leasehold.debounce_deadline(p_now, i.max_wait_seconds) end as debounce_until
+      from rows from (jsonb_to_recordset(p_jobs) as (
+        id uuid, queue text, type text, dedup_key text, unique_key text, debounce_key text, max_wait_seconds double precision
+      )) with ordinality i
+    ),
+    judged as (
+      -- Postgres may answer "not exists" by reading a whole table, but it runs these subqueries as one index lookup per job.
+      select n.index, n.queue, n.debounce_until,
+        row_number() over (partition by n.id order by n.index) = 1
+        and (n.dedup_key is null or row_number() over (partition by n.dedup_key, n.queue order by n.index) = 1
+          and (select true from leasehold.job_state s where s.queue = n.queue and s.dedup_key = n.dedup_key limit 1) is null)
+        and (n.unique_key is null or row_number() over (partition by n.unique_key, n.type order by n.index) = 1
+          and (select true from leasehold.jobs j where j.type = n.type and j.unique_key = n.unique_key limit 1) is null) as is_free
+      from input n
+    )
+    -- Within a run of consecutive jobs, the index and the row number rise together, so their difference identifies the run.
+    select r.is_free, r.debounce_until, min(r.index) as first, max(r.index) as last, array_agg(distinct r.queue) as queues
+    from (select j.*, j.index - row_number() over (partition by j.is_free, j.debounce_until order by j.index) as run from judged j) r
+    group by r.is_free, r.debounce_until, r.run
+    order by first
+  loop
+    if v_run.is_free then
+      v_jobs := jsonb_path_query_array(p_jobs, '$[$first to $last]', to_jsonb(v_run));
+      if v_run.debounce_until is not null then
+        select jsonb_agg(leasehold.with_debounce(i.job, p_now, v_run.debounce_until) order by i.ord) into v_jobs
+        from jsonb_array_elements(v_jobs) with ordinality i (job, ord);
+      end if;
+      return query select e.job_id, e.outcome, e.queue, e.type, e.priority, e.max_attempts, e.run_at, e.created_at
+      from leasehold.store_jobs(v_jobs, v_run.queues collate "default", p_now, p_actor, p_key_seq + v_run.first, v_run.first, v_run.debounce_until) e;
+    else
+      for i in v_run.first .. v_run.last loop
+        return next leasehold.add_job_with_keys(p_jobs -> i, i, p_now, p_actor, p_key_seq + i);
+      end loop;
+    end if;
+  end loop;
+end
+$$;
+
 -- leasehold.add_job_with_keys: adds one validated job, or finds the existing job that it duplicates, and returns the result row
 -- for leasehold.enqueue_batch. The caller must have locked the job's keys. The other parameters are the same as for
 -- leasehold.store_jobs. Internal.
@@ -105,11 +167,8 @@ begin
 
   -- 3. Store the new job.
   if n.debounce_key is not null then
-    v_debounce_until := least(v_debounce_until, p_now + n.max_wait_seconds * interval '1 second', 'infinity');
-    p_job := p_job || jsonb_build_object('dedup_key', n.dedup_key, 'run_at', greatest(
-      coalesce(n.run_at, p_now + n.delay_ms * interval '1 millisecond'),
-      least(p_now + n.debounce_seconds * interval '1 second', v_debounce_until)
-    ));
+    v_debounce_until := least(v_debounce_until, leasehold.debounce_deadline(p_now, n.max_wait_seconds));
+    p_job := leasehold.with_debounce(p_job, p_now, v_debounce_until);
   end if;
   select * into v_stored
   from leasehold.store_jobs(jsonb_build_array(p_job), array[n.queue], p_now, p_actor, p_key_seq, p_index, v_debounce_until, v_after_job_id);
@@ -120,6 +179,28 @@ begin
     perform leasehold.take_position(n.id, r, p_actor);
   end if;
   return v_stored;
+end
+$$;
+
+-- leasehold.debounce_deadline: returns the latest time to which debouncing may postpone a series of jobs that begins at p_now.
+-- Internal.
+create or replace function leasehold.debounce_deadline(p_now timestamptz, p_max_wait_seconds double precision) returns timestamptz
+language sql
+stable
+return coalesce(p_now + p_max_wait_seconds * interval '1 second', 'infinity');
+
+-- leasehold.with_debounce: gives a debounced job its dedup key and its due time. p_until is the deadline of its series. Internal.
+create or replace function leasehold.with_debounce(p_job jsonb, p_now timestamptz, p_until timestamptz) returns jsonb
+language plpgsql
+stable
+as $$
+declare
+  n constant leasehold.new_job := jsonb_populate_record(null::leasehold.new_job, p_job);
+begin
+  return p_job || jsonb_build_object('dedup_key', leasehold.debounce_dedup_key(n.type, n.debounce_key), 'run_at', greatest(
+    coalesce(n.run_at, p_now + n.delay_ms * interval '1 millisecond'),
+    least(p_now + n.debounce_seconds * interval '1 second', p_until)
+  ));
 end
 $$;
 
@@ -222,15 +303,14 @@ $$;
 --   p_if_begun  if true, also lock a job that started earlier and is now waiting to continue
 -- A worker may claim the job while we are waiting for its row lock. Keeping the lock would then block that worker. So we lock in
 -- a subtransaction, and roll it back if the job was claimed.
--- If the job wasn't claimed, we keep the lock by committing the subtransaction, but only 16 times per transaction. Committing
--- more than 64 overflows a Postgres cache and slows down all sessions. From the 17th time on, we always roll back, and then lock
--- the row again outside the subtransaction, without waiting. This leaves a small race: if a worker claims the job between the two
--- locks, its heartbeats and report are blocked until our caller commits.
+-- If the job wasn't claimed, we keep the lock by committing the subtransaction, as long as leasehold.may_commit_subtransaction
+-- allows it. After that, we always roll back, and then lock the row again outside the subtransaction, without waiting. This
+-- leaves a small race: if a worker claims the job between the two locks, its heartbeats and report are blocked until our caller
+-- commits.
 create or replace function leasehold.lock_if_waiting(r leasehold.job_state, p_if_begun boolean) returns leasehold.job_state
 language plpgsql
 as $$
 declare
-  v_kept constant int := coalesce(nullif(current_setting('leasehold.subtransactions', true), ''), '0');
   v_seen leasehold.job_state;
 begin
   while r.stop_reason is null and r.lane <> leasehold.lane('leased') and (p_if_begun or not leasehold.has_begun(r)) loop
@@ -238,10 +318,7 @@ begin
     v_seen := r;
     begin
       select s.* into r from leasehold.job_state s where s.job_id = v_seen.job_id for no key update;
-      if r.fencing_token = v_seen.fencing_token and v_kept < 16 then
-        perform set_config('leasehold.subtransactions', (v_kept + 1)::text, true);
-        exit;
-      end if;
+      exit when r.fencing_token = v_seen.fencing_token and leasehold.may_commit_subtransaction();
       raise object_in_use;
     exception
       when object_in_use then null;
@@ -253,6 +330,22 @@ begin
     r := v_seen;
   end loop;
   return r;
+end
+$$;
+
+-- leasehold.may_commit_subtransaction: returns true the first 16 times in a transaction, because committing more than 64
+-- subtransactions overflows a Postgres cache and slows down all sessions. Call it inside the subtransaction, so that a rollback
+-- takes back the count. Internal.
+create or replace function leasehold.may_commit_subtransaction() returns boolean
+language plpgsql
+as $$
+declare
+  v_kept constant int := coalesce(nullif(current_setting('leasehold.subtransactions', true), ''), '0');
+begin
+  if v_kept < 16 then
+    perform set_config('leasehold.subtransactions', (v_kept + 1)::text, true);
+  end if;
+  return v_kept < 16;
 end
 $$;
 

@@ -5,7 +5,8 @@
 --   p_key_seq         the first job's key_seq (its position within its ordering key). The remaining jobs are numbered
 --                     consecutively
 --   p_index           the first job's index in its batch. Each job is due one microsecond after the previous job
---   p_debounce_until, p_after_job_id  only used when storing a single job. See leasehold.add_job_with_keys
+--   p_debounce_until  if the jobs are debounced, the deadline that they all have
+--   p_after_job_id    only used when storing a single job. See leasehold.add_job_with_keys
 --   p_details         the details to store in the "created" event
 create or replace function leasehold.store_jobs(
   p_jobs jsonb,
@@ -134,6 +135,7 @@ begin
   from jsonb_populate_recordset(null::leasehold.new_job, p_jobs) with ordinality i
   join leasehold.jobs j on j.id = i.id
   where (j.queue, j.type, leasehold.with_defaults(j.payload, i.defaults)) is distinct from (i.queue, i.type, coalesce(i.payload, 'null'))
+  order by i.ordinality
   limit 1;
   if found then
     raise exception using
@@ -143,8 +145,9 @@ begin
   end if;
 
   return query
-  select j.id, case when v_new ? j.id::text or j.nonce = i.nonce then 'created' else 'exists' end, j.queue, j.type, leasehold.lane_priority(j.home_lane),
-    j.max_attempts, j.run_at, j.created_at
+  select j.id,
+    case when v_new ? j.id::text and row_number() over (partition by i.id order by i.ord) = 1 or j.nonce = i.nonce then 'created' else 'exists' end,
+    j.queue, j.type, leasehold.lane_priority(j.home_lane), j.max_attempts, j.run_at, j.created_at
   from rows from (jsonb_to_recordset(p_jobs) as (id uuid, nonce int)) with ordinality as i (id, nonce, ord)
   join leasehold.jobs j on j.id = i.id
   order by i.ord;

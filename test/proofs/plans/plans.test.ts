@@ -163,6 +163,42 @@ describe('query plans of the most frequent calls', () => {
     },
   );
 
+  test.each([
+    ['dedup_key', 'read committed', {}],
+    ['unique_key', 'read committed', {}],
+    ['debounce_key', 'read committed', { debounce_seconds: 60 }],
+    ['dedup_key', 'repeatable read', {}],
+  ])(
+    'a list stores the jobs around a repeated %s in bulk, with statistics from before any such key (%s)',
+    async (field, level, more) => {
+      const call = `select * from leasehold.enqueue_batch($1, 'test')`;
+      const list = (length: number): string[] => {
+        const keys = Array.from({ length }, () => uuidv7());
+        return [
+          JSON.stringify(
+            keys
+              .with(50, keys[0] ?? '')
+              .map((key) => newJob({ queue: 'deep', [field]: key, ...more })),
+          ),
+        ];
+      };
+      await client.query(
+        `begin isolation level ${level}; analyze leasehold.jobs, leasehold.job_state`,
+      );
+      try {
+        await client.query(call, list(2_000));
+        const statements = await explain(client, call, list(100));
+        expect(planFaults(statements, { sortsItsInput: true })).toEqual([]);
+        expect(
+          statements.filter(({ text }) => /insert into leasehold\.jobs\b/.test(text)),
+        ).toHaveLength(field === 'debounce_key' ? 3 : 2);
+        expect(pagesOf(statements)).toBeLessThan(100 * 45);
+      } finally {
+        await client.query('rollback');
+      }
+    },
+  );
+
   test('refresh_claim_watermarks reads the claim index, and the listed leases by their key', async () => {
     // Watermarks are only refreshed after some time. The test clock changes no plan here, and this test counts no pages.
     const paused = await createTestDatabase();

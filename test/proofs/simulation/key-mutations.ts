@@ -13,17 +13,13 @@ export const KEY_MUTATIONS: readonly Mutation[] = [
     name: 'each debounced job begins the longest wait again',
     rule: 'debounce',
     shownBy: 28,
-    faults: [
-      { routine: 'add_job_with_keys', from: 'least(v_debounce_until, p_now', to: 'least(p_now' },
-    ],
+    faults: [{ routine: 'add_job_with_keys', from: 'least(v_debounce_until, ', to: 'least(' }],
   },
   {
     name: 'a debounced job ignores its longest wait',
     rule: 'debounce',
     shownBy: 28,
-    faults: [
-      { routine: 'add_job_with_keys', from: `'1 second', v_debounce_until)`, to: `'1 second')` },
-    ],
+    faults: [{ routine: 'with_debounce', from: `'1 second', p_until)`, to: `'1 second')` }],
   },
   {
     name: 'claim starts a job that has expired',

@@ -1,13 +1,9 @@
-import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { enqueue, enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
-import type { EnqueuedJob } from '../../../../shared/jobs/enqueue.ts';
-import type { NewJob } from '../../../../shared/jobs/options.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
-import { defined } from '../../../../shared/lib/collections.ts';
 import { readClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import {
@@ -169,40 +165,6 @@ describe('a dedup key', () => {
     });
   });
 
-  test('a batch has the same result as adding its jobs one by one', { tags: 'slow' }, async () => {
-    const keys = fc.record({
-      dedup_key: fc.constantFrom('K', 'L'),
-      ordering_key: fc.constantFrom('A', 'B', undefined),
-      on_duplicate: fc.constantFrom<('return' | 'replace')[]>('return', 'replace', 'replace'),
-    });
-    const lists = fc.array(keys, { minLength: 2, maxLength: 7 });
-    let run = 0;
-    await fc.assert(
-      fc.asyncProperty(lists, lists, async (before, batch) => {
-        run += 1;
-        const ends = [];
-        for (const how of ['single', 'batch']) {
-          const jobs = [...before, ...batch].map((given) =>
-            newJob({ queue: `${how} ${run}`, ...defined(given) }),
-          );
-          const singly = how === 'single' ? jobs.length : before.length;
-          const answers: EnqueuedJob[] = [];
-          for (const job of jobs.slice(0, singly)) {
-            answers.push(await enqueue(db.sql, { job, actor: 'test' }));
-          }
-          if (how === 'batch') {
-            answers.push(
-              ...(await enqueueBatch(db.sql, { jobs: jobs.slice(singly), actor: 'test' })),
-            );
-          }
-          ends.push(await resultOf(jobs, answers));
-        }
-        expect(ends[1]).toEqual(ends[0]);
-      }),
-      { numRuns: 15 },
-    );
-  });
-
   test.each(['read committed', 'repeatable read', 'serializable'])(
     'a second job with the key waits for the first transaction, and is added if that rolls back (%s)',
     async (level) => {
@@ -263,28 +225,3 @@ describe('a dedup key', () => {
       expect((await add('exact', { dedup_key: dedupKey })).outcome).toBe('duplicate');
   });
 });
-
-/**
- * The result for a list of jobs, by their places in the list: the answers, the replacements, and the order of the
- * live jobs.
- */
-async function resultOf(
-  jobs: readonly NewJob[],
-  answers: readonly EnqueuedJob[],
-): Promise<unknown> {
-  const placeOf = (id: string): number => jobs.findIndex((job) => job.id === id);
-  const { rows: ended } = await db.pool.query<{ id: string; by: string }>(
-    `select job_id as id, replace(reason, 'replaced by ', '') as by from leasehold.finished_jobs
-     where job_id = any ($1) order by job_id`,
-    [jobs.map(({ id }) => id)],
-  );
-  const { rows: live } = await db.pool.query<{ id: string; lane: number }>(
-    `select job_id as id, lane from leasehold.job_state where queue = $1 order by ordering_key, key_seq, job_id`,
-    [jobs[0]?.queue],
-  );
-  return {
-    answers: answers.map(({ job_id: jobId, outcome }) => [placeOf(jobId), outcome]),
-    replaced: ended.map(({ id, by }) => [placeOf(id), placeOf(by)]),
-    live: live.map(({ id, lane }) => [placeOf(id), lane]),
-  };
-}

@@ -114,7 +114,7 @@ describe('leasehold.enqueue_batch', () => {
   test('the same id twice in a batch is one job', async () => {
     const job = newJob({ queue: 'twice' });
     const added = await enqueueBatch(db.sql, { jobs: [job, job], actor: 'shop' });
-    expect(added).toHaveLength(2);
+    expect(added.map(({ outcome }) => outcome)).toEqual(['created', 'exists']);
     expect(await eventTypes(db.pool, job.id)).toEqual(['created']);
   });
 
