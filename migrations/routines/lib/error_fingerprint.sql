@@ -13,14 +13,23 @@ create or replace function leasehold.error_fingerprint(p_error jsonb, p_step tex
 language plpgsql
 stable
 as $$
+declare
+  v_key text;
+  v_last text := current_setting('leasehold.last_fingerprint', true);
 begin
   if (p_error ->> 'code' in ('handler_error', 'unknown')) is not true then
     return (p_error ->> 'code') || '@' || lpad(leasehold.step_kind(p_step), 8, '0');
   end if;
-  return left(encode(sha256(convert_to(concat_ws(
-    e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error)),
-    leasehold.app_function(p_error ->> 'stack'), leasehold.step_kind(p_step)
-  ), 'utf8')), 'hex'), 12);
+  -- The patterns cost as much as the rest of a failure. The failures of a batch mostly have the same error, and a death needs its
+  -- fingerprint twice, so the transaction remembers the last one.
+  v_key := jsonb_hash_extended(jsonb_build_array(p_error, p_step), 0)::text || ' ';
+  if starts_with(v_last, v_key) is not true then
+    v_last := set_config('leasehold.last_fingerprint', v_key || left(encode(sha256(convert_to(concat_ws(
+      e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error)),
+      leasehold.app_function(p_error ->> 'stack'), leasehold.step_kind(p_step)
+    ), 'utf8')), 'hex'), 12), true);
+  end if;
+  return right(v_last, 12);
 end
 $$;
 

@@ -5,26 +5,23 @@
 --
 -- Example: select leasehold.attempt_error('"boom"'); -- {"code": "unknown", "message": "boom"}
 create or replace function leasehold.attempt_error(p_error jsonb) returns jsonb
-language sql
+language plpgsql
 stable
 as $$
-  select case
-    when jsonb_typeof(p_error) is distinct from 'object' then e.error
-    when leasehold.json_problem(p_error, 8192) is not null then e.error || '{"truncated": true}'
-    else p_error || e.error
-  end
-  from (
-    select jsonb_build_object(
-      'code', left(coalesce(nullif(p_error ->> 'code', ''), 'unknown'), 100),
-      'message', left(
-        coalesce(
-          nullif(case when jsonb_typeof(p_error) = 'object' then p_error ->> 'message' else p_error #>> '{}' end, ''),
-          'The worker reported no message.'
-        ),
-        2000
-      )
-    )
-  ) e (error)
+declare
+  v_is_object constant boolean := jsonb_typeof(p_error) is not distinct from 'object';
+  v_message constant text := case when v_is_object then p_error ->> 'message' else p_error #>> '{}' end;
+  v_required constant jsonb := jsonb_build_object(
+    'code', left(coalesce(nullif(p_error ->> 'code', ''), 'unknown'), 100),
+    'message', left(coalesce(nullif(v_message, ''), 'The worker reported no message.'), 2000)
+  );
+begin
+  return case
+    when not v_is_object then v_required
+    when leasehold.json_problem(p_error, 8192) is not null then v_required || '{"truncated": true}'
+    else p_error || v_required
+  end;
+end
 $$;
 
 -- leasehold.retry_delay: returns how long to wait before the next attempt, using exponential backoff with full jitter. The delay

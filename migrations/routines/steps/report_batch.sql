@@ -27,6 +27,8 @@ declare
   -- Others may be waiting for our locks, so stop well before their deadlock_timeout.
   v_until constant timestamptz := clock_timestamp() + interval '500 milliseconds';
   v_bytes_left int := 1048576;
+  v_checked_queues text[] := '{}';
+  v_failed record;
   a leasehold.step_result;
   w record;
 begin
@@ -48,9 +50,16 @@ begin
       if request > 0 and clock_timestamp() > v_until or v_bytes_left <= 0 or not leasehold.try_lock_job(w.job_id) then
         outcome := 'locked';
       elsif w.routine = 'fail' then
-        select f.* into outcome, run_at, more_due, gave_up
-        from leasehold.fail(w.job_id, p_owner, w.fencing_token, w.error, coalesce(w.class, 'unknown'), w.retry_after_ms, w.run_ms, w.step,
-          w.has_work is true, w.min_delay_ms, w.claim_id, w.seen) f;
+        v_failed := leasehold.report_failure(w.job_id, p_owner, w.fencing_token, w.error, coalesce(w.class, 'unknown'), w.retry_after_ms,
+          w.run_ms, w.step, w.has_work is true, w.min_delay_ms, w.claim_id, w.seen);
+        outcome := v_failed.outcome;
+        run_at := v_failed.run_at;
+        gave_up := v_failed.gave_up;
+        -- One hint per queue is enough to wake the dispatcher.
+        if v_failed.queue is not null and v_failed.queue <> all (v_checked_queues) then
+          more_due := leasehold.has_due(v_failed.queue);
+          v_checked_queues := v_checked_queues || v_failed.queue;
+        end if;
       elsif w.routine = 'snooze' then
         select f.* into outcome, run_at
         from leasehold.snooze(w.job_id, p_owner, w.fencing_token, w.delay_ms, w.reason, w.step, w.has_work is true, w.claim_id, w.seen) f;
