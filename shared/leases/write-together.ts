@@ -36,6 +36,7 @@ interface WriteOptions {
   /** If false, each write is sent in its own statement. */
   readonly isBatched: boolean;
   readonly maxInFlight?: number;
+  readonly defer?: (run: () => void) => void;
 }
 
 /**
@@ -44,7 +45,7 @@ interface WriteOptions {
  */
 export function writeTogether<Row extends { readonly outcome: string }>(
   batchRoutine: 'heartbeat_batch' | 'append_output_batch' | 'report_batch',
-  { sql, timer, owner, isBatched, maxInFlight }: WriteOptions,
+  { sql, timer, owner, isBatched, maxInFlight, defer = afterMicrotask }: WriteOptions,
 ): (
   routine: Routine,
   args: Omit<Args<Routine>, 'owner'>,
@@ -73,7 +74,7 @@ export function writeTogether<Row extends { readonly outcome: string }>(
       for (const { signal } of writes) signal?.removeEventListener('abort', check);
     }
   };
-  const join = createBatcher(timer, afterMicrotask, send, undefined, maxInFlight);
+  const join = createBatcher(timer, defer, send, undefined, maxInFlight);
   return async (routine, args, signal) => {
     const write = { request: { ...args, routine }, signal };
     let bytes = Math.max(utf8Bytes(JSON.stringify(args)), isReport ? MIN_REPORT_BYTES : 0);

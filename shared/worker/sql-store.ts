@@ -19,7 +19,7 @@ import type {
   Store,
 } from '../leases/store.ts';
 import { writeTogether } from '../leases/write-together.ts';
-import { MAX_BULK_IN_FLIGHT } from '../lib/batcher.ts';
+import { afterTurn, MAX_BULK_IN_FLIGHT } from '../lib/batcher.ts';
 import type { Config } from '../lib/config.ts';
 import { errorFields } from '../lib/errors.ts';
 import { MAX_WAKE_QUEUES } from '../lib/limits.ts';
@@ -74,7 +74,10 @@ export function createSqlStore(deps: SqlStoreDeps, options: SqlStoreOptions): St
   // A function does batch its reports, because all jobs of a `runBatch` call can fail at once.
   const report = writeTogether<Reported>('report_batch', { ...bulk, isBatched: true });
   // Waits have their own batches, so that a workflow doesn't queue behind the failures of other jobs.
-  const waitTogether = writeTogether<StepWritten | StillOpen>('report_batch', bulk);
+  const waitTogether = writeTogether<StepWritten | StillOpen>('report_batch', {
+    ...bulk,
+    defer: afterTurn(deps.timer),
+  });
   return {
     owner,
     claim: async (request) => {

@@ -8,7 +8,7 @@ import { webIds, webTimer } from '../../../../shared/lib/web-ports.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, eventTypes, newJob } from '../../../support/sql/lease-core.ts';
 
-const db = await useDatabase();
+const db = await useDatabase({ clock: 'running' });
 
 const owner = 'w';
 const error = { code: 'down', message: 'Down.' };
@@ -110,6 +110,23 @@ test('a death that needs a second lock changes nothing, and the others are store
   expect(await eventTypes(db.pool, child.job_id)).not.toContain('failed');
   await locker.query('commit');
   expect(await send()).toEqual(['dead', 'dead', 'dead']);
+});
+
+test('each error of a batch gets its own fingerprint, and each queue its hint of due jobs', async () => {
+  const failures = [['Down.'], ['Down.'], ['Down.', 'call'], ['Slow.', 'call'], ['Down.']];
+  const [requests, expected] = [[] as { job_id: string }[], [] as object[]];
+  for (const [at, [message, step]] of failures.entries()) {
+    const failure = { routine: 'fail', error: { message }, step, min_delay_ms: 600_000 };
+    const alone = await lease();
+    await sendBatch({ ...alone, ...failure });
+    expected.push(await readEvents(alone.job_id));
+    const queue = at < 3 ? 'first' : 'second';
+    for (const _ of [1, 2]) await addJob(db.sql, { queue });
+    requests.push({ ...(await claim(queue)), ...failure });
+  }
+  const rows = await sendBatch(...requests);
+  expect(rows.map(({ more_due }) => more_due)).toEqual([true, null, null, true, null]);
+  expect(await Promise.all(requests.map(({ job_id }) => readEvents(job_id)))).toEqual(expected);
 });
 
 test('rejects an unknown routine, and a batch of 0 or 51', async () => {
