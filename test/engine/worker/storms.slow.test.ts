@@ -48,8 +48,9 @@ function countReports() {
 /** Returns a function that waits until it has been called for `count` jobs. */
 function createBarrier(count: number, onFull?: () => Promise<unknown>) {
   const full = Promise.withResolvers<unknown>();
+  let arrived = 0;
   return (jobs = 1) => {
-    if ((count -= jobs) === 0) full.resolve(onFull?.());
+    if ((arrived += jobs) === count) full.resolve(onFull?.());
     return full.promise;
   };
 }
@@ -75,10 +76,8 @@ async function expectEnded(type: string, outcome: string, count = JOBS): Promise
 }
 
 /** A pool has ten connections by default. */
-function expectBounded({ most, all }: ReturnType<typeof countReports>): void {
-  expect(most).toBeGreaterThan(0);
-  expect(most).toBeLessThanOrEqual(5);
-  expect(all).toBeLessThan(JOBS / 2);
+function isBounded({ most, all }: ReturnType<typeof countReports>): boolean {
+  return most > 0 && most <= 5 && all < JOBS / 2;
 }
 
 test.each<[string, string, string, (ctx: JobContext) => unknown]>([
@@ -106,7 +105,7 @@ test.each<[string, string, string, (ctx: JobContext) => unknown]>([
     const counts = countReports();
     await start();
     await expectEnded(type, outcome);
-    expectBounded(counts);
+    expect(counts).toSatisfy(isBounded);
   },
 );
 
@@ -117,7 +116,7 @@ test('so do the jobs of a batch that fails', async () => {
   const counts = countReports();
   await start();
   await expectEnded('batch', 'failed');
-  expectBounded(counts);
+  expect(counts).toSatisfy(isBounded);
 });
 
 test('so do children that die, and their parent hears of each', async () => {
@@ -140,7 +139,7 @@ test('so do children that die, and their parent hears of each', async () => {
   const counts = countReports();
   await start();
   expect(await jobs.result(await jobs.enqueue(parent))).toBe(JOBS);
-  expectBounded(counts);
+  expect(counts).toSatisfy(isBounded);
 });
 
 test('locked reports keep no slot and one connection at most, and are stored once the lock is gone', async () => {
