@@ -9,10 +9,9 @@ import {
   RetryAfter,
   Snooze,
 } from '../../../functions/package/index.ts';
-import type { JobContext } from '../../../functions/package/index.ts';
+import type { Job, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { createFullClient, work } from '../../../functions/package/pull.ts';
-import type { JobDefinition } from '../../../shared/handlers/define-job.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
@@ -55,7 +54,7 @@ function createBarrier(count: number, onFull?: () => Promise<unknown>) {
   };
 }
 
-function openApp(definitions: JobDefinition[], poolOwner = 'the app') {
+function openApp(definitions: Job[], poolOwner = 'the app') {
   const pool = new pg.Pool({ connectionString: db.pgUrl });
   onTestFinished(() => pool.end());
   const database = poolOwner === 'the app' ? pool : () => db.pgUrl;
