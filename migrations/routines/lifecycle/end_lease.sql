@@ -14,7 +14,7 @@
 -- the onDead job and updates the job's parents and keys. Crashes also go through end_lease, so a rule added here applies to both
 -- failures and crashes.
 --
--- No role can call these functions directly, so they don't check arguments or permissions. All of them except try_move expect the
+-- No role can call these functions directly, so they don't check arguments or permissions. All of them except try_moves expect the
 -- caller to hold the row lock. test/repo/sql-graph.test.ts lists what they may call, and the few other functions that write to
 -- job_state, such as the fast paths.
 

@@ -52,23 +52,38 @@ begin
 end
 $$;
 
--- leasehold.try_move: blocks or unblocks a pending job (according to p_lane), sets its due time, and returns true. Returns false
--- if another transaction has locked the row, or has changed it since the caller read r.
--- The caller must get its transaction id before reading the clock for p_run_at. Otherwise claims could start their index scans
+-- leasehold.try_moves: blocks or unblocks pending jobs (according to p_lanes), and sets their due times. The three arrays have one
+-- element per job. Returns the ids of the jobs that it skipped, because another transaction has locked the row, or has changed it
+-- since the caller read it.
+-- The caller must get its transaction id before reading the clock for p_run_ats. Otherwise claims could start their index scans
 -- after that time, and miss the job (see leasehold.claim_watermarks). Internal.
-create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
+create or replace function leasehold.try_moves(p_jobs leasehold.job_state[], p_lanes int[], p_run_ats timestamptz[]) returns uuid[]
 language plpgsql
 as $$
 declare
-  v_row leasehold.job_state;
+  v_ctids tid[];
+  v_skipped uuid[];
 begin
-  select s.* into v_row from leasehold.job_state s where s.job_id = r.job_id for no key update skip locked;
-  if (v_row.queue, v_row.lane, v_row.home_lane, v_row.run_at) is distinct from (r.queue, r.lane, r.home_lane, r.run_at) then
-    return false;
-  end if;
-  update leasehold.job_state s set lane = p_lane, run_at = p_run_at where s.job_id = r.job_id;
-  return true;
+  select array_agg(l.tid), array_agg((j.r).job_id) filter (where l.tid is null) into v_ctids, v_skipped
+  from (select unnest(p_jobs)) j (r)
+  left join lateral (
+    select case when (s.queue, s.lane, s.home_lane, s.run_at) = ((j.r).queue, (j.r).lane, (j.r).home_lane, (j.r).run_at) then s.ctid end
+    from leasehold.job_state s
+    where s.job_id = (j.r).job_id
+    for no key update skip locked
+  ) l (tid) on true;
+  update leasehold.job_state s set lane = m.lane, run_at = m.run_at
+  from (select unnest(v_ctids), unnest(p_lanes), unnest(p_run_ats)) m (tid, lane, run_at)
+  where s.ctid = m.tid;
+  return coalesce(v_skipped, '{}');
 end
+$$;
+
+-- leasehold.try_move: calls leasehold.try_moves for one job, and returns true if the job has moved. Internal.
+create or replace function leasehold.try_move(r leasehold.job_state, p_lane int, p_run_at timestamptz) returns boolean
+language sql
+as $$
+  select leasehold.try_moves(array[r], array[p_lane], array[p_run_at]) = '{}'
 $$;
 
 -- leasehold.change_queue: moves a job to the queue p_to and sets its dedup key to p_dedup_key. Internal.

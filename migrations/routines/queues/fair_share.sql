@@ -12,93 +12,90 @@
 -- Gaining or losing a slot isn't recorded in the history, because it can happen to a sleeping job every time its tenant runs
 -- another job.
 
--- leasehold.share_places: gives a tenant's concurrency slots to the jobs that can start first. It skips locked jobs, and any
--- replacement job whose predecessor hasn't ended yet. Returns how many jobs got a slot, or null if it had to skip a locked job.
--- The caller must hold the lock on the tenant's key. Internal.
+-- leasehold.share_places: gives each tenant's concurrency slots to its jobs that can start first. It skips locked jobs, and any
+-- replacement job whose predecessor hasn't ended yet. Returns how many jobs got a slot, and the tenant of each locked job that it
+-- had to skip. The caller must hold the locks on the tenants' keys. Internal.
 --
---   p_free  the number of free slots, which can be negative after key_concurrency is lowered
-create or replace function leasehold.share_places(q leasehold.queues, p_key text, p_free int) returns int
+--   p_free  each tenant's number of free slots, which can be negative after key_concurrency is lowered
+create or replace function leasehold.share_places(p_queue text, p_keys text[], p_free int[], out placed int, out busy_keys text[])
 language plpgsql
 as $$
 declare
   v_max_locked constant int := 100;
   v_locked uuid[] := '{}';
-  v_placed int := 0;
-  v_next record;
-  v_borrower leasehold.job_state;
+  -- The positions in p_keys of the tenants that had a job to move in the last round. Null in the first round.
+  v_tenants int[];
+  v_jobs leasehold.job_state[];
+  v_lanes int[];
+  v_run_ats timestamptz[];
 begin
-  while cardinality(v_locked) < v_max_locked loop
-    v_next := leasehold.next_parked(q.name, p_key, v_locked);
-    exit when v_next.start_at is null;
+  placed := 0;
+  busy_keys := '{}';
+  -- In each round, a tenant either fills its free slots, or takes one slot back for its next job.
+  loop
+    select array_agg(k.nth), array_agg(case when k.free > 0 then n.job else b.job end),
+      array_agg(case when k.free > 0 then (n.job).home_lane else leasehold.lane('parked') end), array_agg(coalesce(b.run_at, n.start_at))
+    into v_tenants, v_jobs, v_lanes, v_run_ats
+    from unnest(p_keys, p_free) with ordinality k (key, free, nth)
+    cross join lateral leasehold.next_parked(p_queue, k.key, v_locked, greatest(k.free, 1)) n
+    left join lateral (select x.* from leasehold.last_borrower(p_queue, k.key, n.start_at, v_locked) x where k.free <= 0 offset 0) b on true
+    where (k.nth = any (v_tenants)) is not false and cardinality(array_positions(busy_keys, k.key)) < v_max_locked
+      and (k.free > 0 or b.run_at is not null);
+    exit when v_tenants is null;
 
-    if p_free <= 0 then
-      v_borrower := leasehold.last_borrower(q.name, p_key, v_next.start_at, v_locked);
-      exit when v_borrower.job_id is null;
-      if leasehold.try_move(v_borrower, leasehold.lane('parked'), v_borrower.run_at) then
-        p_free := p_free + 1;
+    v_locked := v_locked || leasehold.try_moves(v_jobs, v_lanes, v_run_ats);
+    for i in 1 .. cardinality(v_tenants) loop
+      if v_jobs[i].job_id = any (v_locked) then
+        busy_keys := busy_keys || p_keys[v_tenants[i]];
+      elsif v_lanes[i] = leasehold.lane('parked') then
+        p_free[v_tenants[i]] := p_free[v_tenants[i]] + 1;
       else
-        v_locked := v_locked || v_borrower.job_id;
+        p_free[v_tenants[i]] := p_free[v_tenants[i]] - 1;
+        placed := placed + 1;
       end if;
-    end if;
-    continue when p_free <= 0;
-
-    if leasehold.try_move(v_next.job, (v_next.job).home_lane, v_next.start_at) then
-      p_free := p_free - 1;
-      v_placed := v_placed + 1;
-    else
-      v_locked := v_locked || (v_next.job).job_id;
-    end if;
+    end loop;
   end loop;
-  return case when v_locked = '{}' then v_placed end;
 end
 $$;
 
--- leasehold.next_parked: finds the job that is next in line for one of a tenant's concurrency slots, ignoring the jobs in
--- p_skipped. Returns the job and its start time, or nulls. An overdue job gets the current time as its start time, which puts it
--- behind other tenants' due jobs. Internal.
-create or replace function leasehold.next_parked(
-  p_queue text,
-  p_key text,
-  p_skipped uuid[],
-  out job leasehold.job_state,
-  out start_at timestamptz
-)
-language plpgsql
+-- leasehold.next_parked: returns the p_limit jobs that are next in line for a tenant's concurrency slots, and their start times. It
+-- ignores the jobs in p_skipped. An overdue job gets the current time as its start time, which puts it behind other tenants' due
+-- jobs. Those times are a microsecond apart, so that the jobs keep their order. The planner inlines it. Internal.
+create or replace function leasehold.next_parked(p_queue text, p_key text, p_skipped uuid[], p_limit int)
+returns table (job leasehold.job_state, start_at timestamptz)
+language sql
+stable
 as $$
-begin
-  select s.* into job
-  from leasehold.job_state s
-  where s.queue = p_queue and s.ordering_key = p_key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
-    and s.job_id <> all (p_skipped)
-  order by s.run_at
-  limit 1;
-  start_at := case when found then greatest(job.run_at, clock_timestamp()) end;
-end
+  select n.job, greatest(n.run_at, first_value(n.read_at) over () + (row_number() over () - 1) * interval '1 microsecond')
+  from (
+    select s as job, s.run_at, clock_timestamp() as read_at
+    from leasehold.job_state s
+    where s.queue = p_queue and s.ordering_key = p_key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
+      and s.job_id <> all (p_skipped)
+    order by s.run_at
+    limit p_limit
+  ) n
 $$;
 
 -- leasehold.last_borrower: finds a job that should give up its concurrency slot, because another job of the same tenant can start
--- earlier, at p_start. Of the jobs that hold a slot and aren't in p_skipped, it picks the one that is due last. Returns null if
--- none is due after p_start. "offset 0" keeps Postgres from scanning all of the queue's delayed jobs in the claim index.
--- Internal.
+-- earlier, at p_start. Of the jobs that hold a slot and aren't in p_skipped, it picks the one that is due last. Returns no row if
+-- none is due after p_start. "offset 0" keeps Postgres from scanning all of the queue's delayed jobs in the claim index. The
+-- planner inlines it. Internal.
 create or replace function leasehold.last_borrower(p_queue text, p_key text, p_start timestamptz, p_skipped uuid[])
-returns leasehold.job_state
-language plpgsql
+returns table (job leasehold.job_state, run_at timestamptz)
+language sql
+stable
 as $$
-declare
-  r leasehold.job_state;
-begin
-  select placed.* into r
+  select placed.job, placed.run_at
   from (
-    select s.*
+    select s as job, s.job_id, s.run_at
     from leasehold.job_state s
     where s.queue = p_queue and s.ordering_key = p_key and s.lane between leasehold.lane('urgent') and leasehold.lane('low')
     offset 0
   ) placed
   where placed.run_at > p_start and placed.job_id <> all (p_skipped)
   order by placed.run_at desc
-  limit 1;
-  return r;
-end
+  limit 1
 $$;
 
 -- leasehold.share_places_at_commit: reassigns a tenant's concurrency slots when this transaction commits. Call it after changing

@@ -24,7 +24,7 @@ export const BATCH_MUTATIONS: readonly Mutation[] = [
     name: 'a batch of completions leaves the next job of a key parked',
     rule: 'ordering_key',
     shownBy: 4,
-    faults: [{ routine: 'complete_batch', from: 'and s.ordering_key is null', to: '' }],
+    faults: [{ routine: 'complete_batch', from: 'where k.key is not null', to: 'where false' }],
   },
   {
     name: 'a batch of claims does not count the attempts',

@@ -156,7 +156,7 @@ describe('leasehold.take_lease and leasehold.ended_attempt', () => {
 describe('leasehold.unpark', () => {
   test('frees as many jobs as the key has room for, and returns their number', async () => {
     for (let i = 0; i < 4; i += 1) await addJob(db.sql, { queue: 'unpark', ordering_key: 'A' });
-    const unpark = `select leasehold.unpark('unpark', 'A', 'test')`;
+    const unpark = `select released from leasehold.unpark('unpark', '{A}', 'test')`;
     expect(await value(unpark)).toBe(0);
     await callValue(db.sql, 'configure_queue', {
       queue: 'unpark',
@@ -165,7 +165,7 @@ describe('leasehold.unpark', () => {
     });
     expect(await value(unpark)).toBe(2);
     expect(await value(unpark)).toBe(0);
-    expect(await value(`select leasehold.unpark('unpark', 'nobody', 'test')`)).toBe(0);
+    expect(await value(`select released from leasehold.unpark('unpark', '{nobody}', 'test')`)).toBe(0);
   });
 });
 

@@ -37,13 +37,13 @@ test(
 const BROKEN: Readonly<Record<string, Fault>> = {
   'the next job of a tenant keeps its old due time': {
     routine: 'next_parked',
-    from: 'greatest(job.run_at, clock_timestamp())',
-    to: 'job.run_at',
+    from: 'greatest(n.run_at,',
+    to: 'coalesce(n.run_at,',
   },
   'a tenant gets one place too many': {
     routine: 'unpark',
-    from: 'q.key_concurrency - v_open',
-    to: 'q.key_concurrency - v_open + 1',
+    from: 'coalesce(q.key_concurrency, 1)',
+    to: 'q.key_concurrency + 1',
   },
   'a lent place is never taken back': {
     routine: 'last_borrower',
@@ -77,8 +77,8 @@ const BROKEN: Readonly<Record<string, Fault>> = {
   },
   'a batch of completions does not pass its places on': {
     routine: 'complete_batch',
-    from: 'and s.ordering_key is null',
-    to: '',
+    from: 'where k.key is not null',
+    to: 'where false',
   },
 };
 

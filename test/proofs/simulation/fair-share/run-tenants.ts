@@ -89,7 +89,7 @@ async function work(
   if (job === undefined) {
     held.push(...(await claim(random.pick([1, 1, 3, 8]), owner)));
   } else if (random.chance(0.25)) {
-    await callSql(sql, 'complete_batch', { owner, reports: [job, ...held.splice(0)] });
+    await callSql(sql, 'complete_batch', { owner, reports: [job, ...held.splice(0)], wait: false });
   } else {
     const report = REPORTS[random.weighted(HOW_OFTEN)];
     await sql.query(`select from leasehold.${report}`, [job.job_id, owner, job.fencing_token]);

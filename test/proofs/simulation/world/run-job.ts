@@ -86,8 +86,13 @@ export async function* completeTogether(
   const reports = leases.map((lease) => ({ ...lease, result: resultOf(lease) }));
   const outcomes = yield* actor.ask(
     `complete ${leases.map(name).join(', ')} together`,
-    async (sql) =>
-      (await callSql(sql, 'complete_batch', { owner, reports })).map(({ outcome }) => outcome),
+    async (sql) => {
+      const send = async (wait: boolean) =>
+        (await callSql(sql, 'complete_batch', { owner, reports, wait })).map((end) => end.outcome);
+      // Like the API, only wait if a job is locked.
+      const first = await send(false);
+      return first.includes('locked') ? await send(true) : first;
+    },
     { reportsOn: leases.map(({ job_id: jobId }) => jobId) },
   );
   world.tally.leasesLost += outcomes.filter((outcome) => outcome === 'lease_lost').length;
