@@ -165,7 +165,9 @@ describe('leasehold.unpark', () => {
     });
     expect(await value(unpark)).toBe(2);
     expect(await value(unpark)).toBe(0);
-    expect(await value(`select released from leasehold.unpark('unpark', '{nobody}', 'test')`)).toBe(0);
+    expect(await value(`select released from leasehold.unpark('unpark', '{nobody}', 'test')`)).toBe(
+      0,
+    );
   });
 });
 
