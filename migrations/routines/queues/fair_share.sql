@@ -28,17 +28,19 @@ declare
   v_jobs leasehold.job_state[];
   v_lanes int[];
   v_run_ats timestamptz[];
+  v_has_borrower boolean;
 begin
   placed := 0;
   busy_keys := '{}';
   -- In each round, a tenant either fills its free slots, or takes one slot back for its next job.
   loop
     select array_agg(k.nth), array_agg(case when k.free > 0 then n.job else b.job end),
-      array_agg(case when k.free > 0 then (n.job).home_lane else leasehold.lane('parked') end), array_agg(coalesce(b.run_at, n.start_at))
-    into v_tenants, v_jobs, v_lanes, v_run_ats
+      array_agg(case when k.free > 0 then (n.job).home_lane else leasehold.lane('parked') end),
+      array_agg(case when k.free > 0 then n.start_at else b.run_at end), count(b.run_at) > 0
+    into v_tenants, v_jobs, v_lanes, v_run_ats, v_has_borrower
     from unnest(p_keys, p_free) with ordinality k (key, free, nth)
     cross join lateral leasehold.next_parked(p_queue, k.key, v_locked, greatest(k.free, 1)) n
-    left join lateral (select x.* from leasehold.last_borrower(p_queue, k.key, n.start_at, v_locked) x where k.free <= 0 offset 0) b on true
+    left join lateral (select x.* from leasehold.last_borrower(p_queue, k.key, n.start_at, v_locked) x where n.is_first offset 0) b on true
     where (k.nth = any (v_tenants)) is not false and cardinality(array_positions(busy_keys, k.key)) < v_max_locked
       and (k.free > 0 or b.run_at is not null);
     exit when v_tenants is null;
@@ -54,6 +56,8 @@ begin
         placed := placed + 1;
       end if;
     end loop;
+    -- If no job would give up its slot for a tenant's first job, none would for a later one.
+    exit when not v_has_borrower and v_locked = '{}';
   end loop;
 end
 $$;
@@ -62,11 +66,11 @@ $$;
 -- ignores the jobs in p_skipped. An overdue job gets the current time as its start time, which puts it behind other tenants' due
 -- jobs. Those times are a microsecond apart, so that the jobs keep their order. The planner inlines it. Internal.
 create or replace function leasehold.next_parked(p_queue text, p_key text, p_skipped uuid[], p_limit int)
-returns table (job leasehold.job_state, start_at timestamptz)
+returns table (job leasehold.job_state, start_at timestamptz, is_first boolean)
 language sql
 stable
 as $$
-  select n.job, greatest(n.run_at, first_value(n.read_at) over () + (row_number() over () - 1) * interval '1 microsecond')
+  select n.job, greatest(n.run_at, first_value(n.read_at) over () + (row_number() over () - 1) * interval '1 microsecond'), row_number() over () = 1
   from (
     select s as job, s.run_at, clock_timestamp() as read_at
     from leasehold.job_state s

@@ -66,7 +66,7 @@ test('jobs of a tenant that get their slots together start in their order', asyn
 
 test('each report of a mixed batch names the queue only if its own job had a key', async () => {
   await add('a--b-c--');
-  const jobs = (await claim()).toSorted((one, other) => other.job_id.localeCompare(one.job_id));
+  const jobs = (await claim()).toReversed();
   // The second batch repeats the first one's reports, so it takes both paths.
   for (const batch of [jobs.slice(0, 4), jobs])
     expect(await complete(batch)).toMatchObject(
