@@ -14,11 +14,13 @@ import type { ClaimedJob } from '../leases/store.ts';
 import { DEFAULT_MAX_CONCURRENCY } from '../lib/limits.ts';
 import type { ReportResult } from '../worker/report.ts';
 import type { DispatchDeps } from './platform.ts';
-import { unblockElsewhere, wakeHere } from './wake-ups.ts';
+import { hasWatchdog, unblockElsewhere, wakeHere } from './wake-ups.ts';
 
 /** The details of a finished attempt that are needed to wake any jobs that were waiting for it. */
 interface Ended {
   readonly job: ClaimedJob;
+  /** False if the attempt has only freed its slot. */
+  readonly hasSuccessors: boolean;
   readonly mayPoke: boolean;
   readonly needsPoll: boolean;
 }
@@ -31,6 +33,7 @@ export function createSuccessorWaker(
   deps: DispatchDeps,
 ): (job: ClaimedJob, end: ReportResult) => void {
   const { platform } = deps;
+  const isExact = platform.wakeTimer.kind === 'exact';
   // Jobs that end while a statement is in flight are batched into the next statement.
   const ended: Ended[] = [];
   const wake = async (): Promise<void> => {
@@ -51,9 +54,10 @@ export function createSuccessorWaker(
   let isLimited = false;
   return (job, end) => {
     isLimited ||= !platform.worker && job.is_limited === true;
-    const isSuccess = end.outcome === 'succeeded';
+    const { outcome, runAt } = end;
+    const isSuccess = outcome === 'succeeded';
     const hasSuccessors = makesOthersDue(job, end);
-    const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(end.outcome);
+    const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(outcome);
     // Decide whether to allow a poke, which starts the next job's worker without going through the dispatcher. A poke is always
     // allowed if a parent job could be waiting. It is also allowed after a success, except in two cases:
     // - The worker is in-process, so it will claim the next job itself.
@@ -62,8 +66,12 @@ export function createSuccessorWaker(
     // If other jobs can now start and a poke isn't allowed, wake the dispatcher. There is no need to call `wake_successors`,
     // which would only tell us to do the same. The exception is a host that elects a leader: there the query may find that a
     // dispatcher is already polling.
-    const dispatch = hasSuccessors && !mayPoke && platform.wakeTimer.kind === 'exact';
-    if (dispatch || end.runAt) wakeHere(deps, { dispatch, runAt: end.runAt ? [end.runAt] : [] });
+    const dispatch = hasSuccessors && !mayPoke && isExact;
+    // A wait usually ends long before its timeout, as in a `ctx.call`. So if a watchdog fires first, leave that time to its poll.
+    // We don't rely on a watchdog that may fire late, or that the timer of an in-process worker may have discarded.
+    const mayLeave = outcome === 'suspended' && isExact && !platform.worker;
+    const needsTimer = runAt && !(mayLeave && hasWatchdog(deps, +runAt));
+    if (dispatch || runAt) wakeHere(deps, { dispatch, runAt: needsTimer ? [runAt] : [] });
     if (dispatch) unblockElsewhere(deps, { dispatch });
     // If workers are scarce, ask the database whether another job is waiting for the slot that this job just freed. There are two
     // exceptions:
@@ -73,7 +81,7 @@ export function createSuccessorWaker(
     if (dispatch || !(hasSuccessors || mayFreeSlot)) return;
     // Any outcome other than success may indicate a problem, so have the dispatcher poll and run its health check right away.
     const needsPoll = hasSuccessors && !isSuccess;
-    if (ended.push({ job, mayPoke, needsPoll }) === 1) platform.waitUntil(wake());
+    if (ended.push({ job, hasSuccessors, mayPoke, needsPoll }) === 1) platform.waitUntil(wake());
   };
 }
 
@@ -101,9 +109,14 @@ async function findSuccessors(
     const queues: string[] | null = await callValue(sql, 'wake_parents', {});
     return { queues: queues ?? [], dispatch: true };
   }
+  const served = handlers.queues;
+  // A worker that has only freed its slot must leave other jobs' parents alone. It may not poke them, so it would wake the
+  // dispatcher for a parent that the child's worker is about to poke.
+  if (!ended.some((one) => one.hasSuccessors))
+    return { dispatch: (await callValue(sql, 'needs_dispatcher', { served })) === true };
   const { maxConcurrency = DEFAULT_MAX_CONCURRENCY } = config;
   const row = await callRow(sql, 'wake_successors', {
-    served: handlers.queues,
+    served,
     slots: ended.some(({ mayPoke }) => mayPoke) ? maxConcurrency : 0,
     keyed_queues: ended.flatMap(({ job }) => (job.ordering_key === null ? [] : [job.queue])),
     needs_poll: ended.some(({ needsPoll }) => needsPoll),

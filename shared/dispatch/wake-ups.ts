@@ -254,8 +254,13 @@ export async function armBeforeClaim(
  */
 export function armWithin(deps: WakeDeps, ms: number): void {
   const time = toWatchdogTime(deps, ms);
-  if (!findWatchdog(deps, deps.clock.now() + EARLY_MS, time + EARLY_MS + WAIT_MS))
+  if (!hasWatchdog(deps, time + EARLY_MS + WAIT_MS))
     deps.platform.waitUntil(setWatchdog(deps, time));
+}
+
+/** Returns true if a confirmed watchdog is still to fire by `time`. Its poll will see everything that has committed so far. */
+export function hasWatchdog(deps: WakeDeps, time: number): boolean {
+  return !!findWatchdog(deps, deps.clock.now() + EARLY_MS, time);
 }
 
 /**

@@ -43,9 +43,13 @@ async function add(key: string | null = null, count = 1): Promise<void> {
 }
 
 /** Runs one poked function. Returns whom it has woken: queues, and the dispatcher. */
-async function poke(queue: string, platform = {}): Promise<string[]> {
+async function poke(
+  queue: string,
+  platform = {},
+  query: Sql['query'] = sql.query.bind(sql),
+): Promise<string[]> {
   app.launched.length = app.wakes.length = 0;
-  await runTask(app.deps({ sql, platform }), { task: 'work', queue });
+  await runTask(app.deps({ sql: { query }, platform }), { task: 'work', queue });
   await app.backgroundDone();
   const queues = app.launched.map((task) => (task.task === 'work' ? task.queue : task.task));
   return app.wakes.some((at) => at <= Date.now()) ? [...queues, 'dispatcher'] : queues;
@@ -60,6 +64,55 @@ test('a call takes two more functions, seven statements in a row, and no dispatc
   expect(statements.slice(statements.indexOf('spawn')).join(' ')).toBe(
     'spawn wait claim_as_app complete wake_successors claim_as_app load_steps wait complete wake_successors',
   );
+});
+
+test('a parent that frees a limited slot leaves its own wake-up to a child that has just ended', async () => {
+  await add();
+  await pool.query('update leasehold.queues set concurrency = 5');
+  const [hasChildEnded, hasParentAsked] = [
+    Promise.withResolvers<void>(),
+    Promise.withResolvers<void>(),
+  ];
+  const isQuestion = (text: string) => /leasehold\.(?:wake_successors|needs_dispatcher)/.test(text);
+  const ofChild: Sql['query'] = async (text, values) => {
+    if (isQuestion(text)) {
+      hasChildEnded.resolve();
+      await hasParentAsked.promise;
+    }
+    return await sql.query(text, values);
+  };
+  const ofParent: Sql['query'] = async (text, values) => {
+    if (!isQuestion(text)) return await sql.query(text, values);
+    await runTask(app.deps({ sql: { query: ofChild } }), { task: 'work', queue: 'child' });
+    await hasChildEnded.promise;
+    return await sql.query<never>(text, values).finally(hasParentAsked.resolve);
+  };
+  expect(await poke('parent', {}, ofParent)).toEqual(['child', 'parent']);
+});
+
+test.for([
+  ['10 s', { kind: 'exact' }, 2],
+  ['1 h', { kind: 'exact' }, 1],
+  ['1 h', { kind: 'coarse', leaderWaitMs: 3000 }, 2],
+] as const)(
+  'a sleep of %s and its watchdog ask the timer %o for %i times',
+  async ([time, wakeTimer, count]) => {
+    run = (ctx) => ctx.sleep('nap', time);
+    await add();
+    await poke('parent', { wakeTimer });
+    expect(app.wakes).toHaveLength(count);
+  },
+);
+
+test('a sleep sets the timer itself if the timer has refused its watchdog', async () => {
+  run = (ctx) => ctx.sleep('nap', '1 h');
+  await add();
+  const wakeAt = async (time: number, keep?: boolean): Promise<void> => {
+    if (keep) throw new Error('Refused.');
+    app.wakes.push(time);
+  };
+  await poke('parent', { wakeAt });
+  expect(Math.max(...app.wakes)).toBeGreaterThan(Date.now() + 3_000_000);
 });
 
 test('a delayed child needs the dispatcher', async () => {
