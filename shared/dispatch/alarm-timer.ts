@@ -20,7 +20,10 @@ export interface AlarmStorage {
 
 interface AlarmTimerOptions extends WaitPorts {
   readonly storage: AlarmStorage;
-  /** Runs a dispatcher tick. Before it returns, the tick schedules its next wake-up on this timer. */
+  /**
+   * Runs a dispatcher tick. Before it returns, the tick schedules its next wake-up on this timer. To save an alarm, it may
+   * then handle that wake-up too, with `peek` and `take`.
+   */
   readonly tick: (signal: AbortSignal) => Promise<void>;
   /**
    * Returns the interval of the safety sweep in milliseconds, or undefined if there is no sweep. The dispatcher runs at least
@@ -46,7 +49,7 @@ const STATE = 'timer';
 
 /**
  * Implements the wake-up timer on storage that has a single alarm. The alarm is set to the earliest requested time. When it
- * fires, this class runs the dispatcher once, which we call a tick. Ticks never overlap.
+ * fires, this class runs the dispatcher, which we call a tick. Ticks never overlap.
  *
  * Each tick discards the wake-ups that were requested before it started. That is normally safe, because the tick finds the same
  * work in the database and sets the timer again.
@@ -117,6 +120,16 @@ export class AlarmTimer {
     } finally {
       this.#askedMeanwhile = undefined;
     }
+  }
+
+  /** Returns the earliest wake-up time requested during the running tick, or Infinity. Only that tick may call this. */
+  peek(): number {
+    return this.#askedMeanwhile as number;
+  }
+
+  /** Discards the requests so far, as a new alarm would. Only the running tick may call this, and it must then poll again. */
+  take(): void {
+    this.#askedMeanwhile = Infinity;
   }
 
   /**

@@ -13,7 +13,7 @@
  * - `maintenance`: the dispatcher itself has to fire a schedule, reap an expired lease or run deferred work.
  * - `backlog`: workers are starting. The dispatcher keeps polling so that it sees their claims.
  *
- * The *wake-up timer* is the host's mechanism for calling us at a given time. An *exact* timer fires once for each pass. A
+ * The *wake-up timer* is the host's mechanism for calling us at a given time. An *exact* timer can fire for each pass. A
  * *coarse* timer, such as a cron, would fire too late for that. So on hosts with a coarse timer, one invocation takes a lease to
  * become the *leader*, and keeps running passes as long as the next pass is due soon.
  *
@@ -37,10 +37,17 @@ import { callRow, callValue } from '../database/call-sql.ts';
 import { checkEnvironment, ensureSchema, reportMismatch } from '../database/schema.ts';
 import { inParallel, pause } from '../lib/async.ts';
 import { errorFields } from '../lib/errors.ts';
-import { FAILED_TICK_MS, MAX_RETRY_MS, MIN_POLL_MS, REPORT_MARGIN_MS } from '../lib/limits.ts';
+import {
+  FAILED_TICK_MS,
+  MAX_RETRY_MS,
+  MIN_POLL_MS,
+  REPORT_MARGIN_MS,
+  TIMER_GAP_MS,
+} from '../lib/limits.ts';
 import type { Logger } from '../lib/ports.ts';
 import { steady } from '../lib/steady-clock.ts';
 import { fireSchedules } from '../schedules/fire.ts';
+import type { AlarmTimer } from './alarm-timer.ts';
 import { getSlots, planRelay } from './launches.ts';
 import type { Activity, DispatchDeps, DueQueue, LaunchPlan, Load } from './platform.ts';
 import { readPoll, runDeferredWork } from './poll.ts';
@@ -82,18 +89,71 @@ const SLOW_MS = 5000;
 const MAX_QUEUES = 1000;
 const MAX_MAINTAINED = 20;
 const MAINTENANCE = { limit: 100, actor: 'dispatcher' };
+/** An alarm waits this long for the next pass. On Cloudflare, another alarm costs as much as 700 ms of waiting. */
+const LINGER_MS = 250;
+/**
+ * After this many statements and launches, an alarm starts no further pass. All its passes share the 50 subrequests of
+ * Cloudflare's free plan, and the last one may need most of them for maintenance.
+ */
+const MAX_CALLS_TO_LINGER = 10;
 
 /**
  * Starts any due work when the wake-up timer fires. At most once a minute, it runs a full `tick`, which also stores the app's
  * schedules and limits and starts maintenance.
  *
+ * @param alarm the timer that has fired, if passes in quick succession should share its alarm. A full tick never shares one,
+ * because its maintenance needs the subrequests
  * @throws {Error} in the same cases as `tick`
  */
-export async function wake(deps: DispatchDeps, signal?: AbortSignal): Promise<void> {
+export async function wake(
+  deps: DispatchDeps,
+  signal?: AbortSignal,
+  alarm?: AlarmTimer,
+): Promise<void> {
   const last = deps.dispatcher.tick;
   if (last.state === 'due' || last.until <= steady(deps.clock).now())
     return await tick(deps, signal);
-  await dispatch(deps, signal);
+  if (!alarm) return await dispatch(deps, signal);
+  let calls = 0;
+  const counted = countCalls(deps, (count) => (calls += count));
+  do await dispatch(counted, signal);
+  while (calls < MAX_CALLS_TO_LINGER && (await linger(deps, alarm, signal)));
+}
+
+function countCalls(deps: DispatchDeps, add: (count: number) => void): DispatchDeps {
+  const { sql, platform } = deps;
+  return {
+    ...deps,
+    sql: {
+      ...sql,
+      query: (...statement) => {
+        add(1);
+        return sql.query(...statement);
+      },
+    },
+    platform: {
+      ...platform,
+      launch: (tasks) => {
+        add(tasks.length);
+        return platform.launch(tasks);
+      },
+    },
+  };
+}
+
+/** Waits for the timer's next wake-up if that is near, and takes it over. Returns false if it is left to another alarm. */
+async function linger(
+  { clock, timer }: DispatchDeps,
+  alarm: AlarmTimer,
+  signal?: AbortSignal,
+): Promise<boolean> {
+  const getLeftMs = (): number => alarm.peek() - clock.now();
+  // Sleep in short steps, because an earlier time may be requested meanwhile. The first step also stops a tick that has timed
+  // out, which must not take a later tick's requests.
+  for (let ms = TIMER_GAP_MS; ms > 0; ms = Math.min(getLeftMs(), TIMER_GAP_MS))
+    if (getLeftMs() > LINGER_MS || !(await pause(timer, ms, signal))) return false;
+  alarm.take();
+  return true;
 }
 
 /**

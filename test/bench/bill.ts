@@ -22,19 +22,25 @@ const HOSTS: Readonly<Record<string, Host<MeteredDeployment>>> = {
   lambda: lambdaHost({ containers: CONTAINERS }),
 };
 
-interface Load {
-  readonly name: string;
+interface Load extends Pick<Wait, 'name' | 'settings'> {
   /** Requests per second. Without it, there is one request. */
   readonly rate?: number;
   readonly isBurst?: boolean;
+  /** Needs the processor, so it runs while no other such load does. */
+  readonly isHeavy?: boolean;
   readonly order?: Partial<Order>;
 }
 
 /** Those that need the processor come first, so that they disturb the others less. */
 const LOADS: readonly Load[] = [
-  { name: '20-per-second', rate: 20 },
-  { name: 'burst', isBurst: true },
+  { name: '20-per-second', rate: 20, isHeavy: true },
+  { name: 'burst', isBurst: true, isHeavy: true },
   { name: '1-per-second', rate: 1 },
+  {
+    name: 'behind-a-rate',
+    isBurst: true,
+    settings: { options: { queues: { 'image.resize': { rateLimit: { units: 1, per: '1 s' } } } } },
+  },
   { name: 'delayed', order: { options: { delay: '8 s' } } },
   { name: 'alone' },
   { name: 'five-steps', order: { type: 'order.fulfil', parcels: 3, ms: 20 } },
@@ -153,7 +159,7 @@ function measure(ground: Ground, trial: Trial): Promise<Measured> {
     const { deployment, statements } = resting;
     const readMeter = await startMeter(deployment);
     const run = () => runLoad(resting, trial);
-    const isHeavy = load.isBurst === true || (load.rate ?? 0) > 1;
+    const { isHeavy } = load;
     if (!isHeavy) await takeTurn(() => sleep(STAGGER_MS));
     const requests = await (isHeavy ? takeTurn(run) : run());
     await waitForRest();

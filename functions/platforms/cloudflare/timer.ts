@@ -116,7 +116,7 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
 }
 
 /**
- * Implements the Durable Object named `timer`, which runs one dispatcher poll per alarm. Alarms are usually accurate to the
+ * Implements the Durable Object named `timer`, whose alarm runs the dispatcher. Alarms are usually accurate to the
  * millisecond, but can be up to a minute late when Cloudflare moves the object to another machine.
  */
 class WakeTimer extends AlarmTimer {
@@ -155,7 +155,7 @@ class WakeTimer extends AlarmTimer {
       // side, and this Durable Object runs one version at a time.
       declarer: { seconds: 0 },
     });
-    if (!(await this.#hasNewCode())) return await wake(deps, signal);
+    if (!(await this.#hasNewCode())) return await wake(deps, signal, this);
     await tick(deps, signal);
     await this.#storage.put(DECLARED, deps.declared?.hash);
   }

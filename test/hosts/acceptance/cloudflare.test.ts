@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { acceptanceSuite, many } from './suite.ts';
 import { cloudflare } from '../support/cloudflare/host.ts';
 import { POLLING, type Shop } from '../support/deploy.ts';
+import { startMeter } from '../support/host.ts';
 
 const { deploy } = acceptanceSuite(cloudflare);
 const settings = { longTimeout: '840 s' } as const;
@@ -151,6 +152,35 @@ describe('S3.3 workerd is killed around the report of a job', { timeout: 60_000 
     expect(shop.observer.runs().map((run) => run.idempotencyKey)).toEqual(outcomes.map(() => id));
   });
 });
+
+test('a plain job takes one invocation and no alarm, and a job with a child three and two', async () => {
+  // With this lease, all jobs share the first one's watchdog, which doesn't fire during the test.
+  const shop = await deploy({
+    lease: '10 min',
+    options: { plan: 'paid' },
+    variables: { PLAN: 'paid' },
+  });
+  const ticked = `select leasehold.last_maintenance('tick')`;
+  await expect.poll(() => shop.select(ticked), POLLING).not.toEqual([null]);
+  const nextWakeUpIn = async () => Number((await shop.host.wakeUps())[0]) - Date.now();
+  await expect.poll(nextWakeUpIn, POLLING).toBeGreaterThan(60_000);
+  const runPlainJob = () => shop.add({ type: 'email.send', name: 'mail', ms: 0 }).then(shop.finish);
+  await runPlainJob();
+
+  // The request that adds a job is an invocation too. Each alarm is one write.
+  const ofPlainJob = await startMeter(shop.host);
+  await runPlainJob();
+  expect(await ofPlainJob()).toMatchObject({ invocations: 1 + 1, storageWrites: 0 });
+
+  shop.observer.reset();
+  const ofParent = await startMeter(shop.host);
+  await shop.add({ type: 'order.fulfil', name: 'order', count: 1 });
+  shop.observer.release('order/charge');
+  const suspended = `select 1 from leasehold.job_state where waits_for is not null`;
+  await expect.poll(() => shop.select(suspended), POLLING).toHaveLength(1);
+  await shop.finish();
+  expect(await ofParent()).toMatchObject({ invocations: 1 + 3, storageWrites: 2 });
+}, 60_000);
 
 test('with a location, jobs also run on local workerd, which has no jurisdictions', async () => {
   const shop = await deploy({

@@ -253,7 +253,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
   /** An exact timer runs one dispatcher at a time. A coarse one starts one for each request, at once or up to a minute late. */
   const alarms = new Set<number>();
   let isFiring = false;
-  const setAlarm = (time: number, run = wake): void => {
+  const setAlarm = (time: number, run: typeof wake | typeof tick = wake): void => {
     // Counted from the start, so that the seed decides the run, and not the time of day.
     const roundUp = (ms: number): number => start + Math.ceil((time - start) / ms) * ms;
     const at =

@@ -59,7 +59,12 @@ async function deployWorker(world: World, options: LeaseholdOptions): Promise<Jo
       objects.get(name) ??
       new LeaseholdTimer({
         id: { name },
-        storage: createStorage(world, async () => await object['alarm']?.({ isRetry: false })),
+        storage: createStorage(world, async () => {
+          const startedAt = Date.now();
+          world.bill.objectRequests += 1;
+          await object['alarm']?.({ isRetry: false });
+          if (name === 'timer') world.bill.dispatcherMs += Date.now() - startedAt;
+        }),
       });
     objects.set(name, object);
     return object;
@@ -67,6 +72,7 @@ async function deployWorker(world: World, options: LeaseholdOptions): Promise<Jo
   const call =
     (name: string, method: string) =>
     async (...args: unknown[]) => {
+      world.bill.objectRequests += 1;
       await world.callHost(name === 'timer' ? 'timer fails' : 'launch fails');
       return await getObject(name)[method]?.(...args);
     };

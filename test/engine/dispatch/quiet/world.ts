@@ -147,7 +147,7 @@ export async function createWorld(db: Fixture, seed: number) {
     /** From now on, no statement about this job arrives, so its lease expires. */
     silence: (jobId: string) => void silenced.push(jobId),
     /** What the host would bill. */
-    bill: { writes: 0, invocations: 0, dispatcherMs: 0 },
+    bill: { writes: 0, objectRequests: 0, invocations: 0, dispatcherMs: 0 },
     /** A request to one of the host's own APIs. */
     callHost: async (fault?: Fault['kind']): Promise<void> => {
       await webTimer.sleep(random.between(5, 40));
