@@ -43,9 +43,9 @@ test.each(SEEDS)(
 const NO_LIMIT: Fault = { routine: 'claim_as_app', from: 'if v_slots <= 0', to: 'if false' };
 
 test.each<[string, number, ...Fault[]]>([
-  ['too many workers', 109, NO_LIMIT],
+  ['too many workers', 13, NO_LIMIT],
   // Without pokes: a poll has missed a worker between two jobs.
-  ['too many workers', 119, NO_LIMIT],
+  ['too many workers', 7, NO_LIMIT],
   [
     'too many workers',
     3,
