@@ -4,6 +4,7 @@ import { expect, test } from 'vitest';
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
+import { countCalls } from '../../../support/sql/count-calls.ts';
 import { BY_MARIA, configure, secondsUntil } from '../../../support/sql/job-states.ts';
 import { newJob } from '../../../support/sql/lease-core.ts';
 
@@ -88,8 +89,26 @@ test.for([
     await callRow(db.sql, 'promote_waiting', {});
     expect(
       await db.select(
-        `select leasehold.lane_priority((flow).lane) from leasehold.next_flow('plan:a', 0, '{}')`,
+        `select leasehold.lane_priority(flows[1].lane) from leasehold.next_flows('plan:a', 0, '{}', 1)`,
       ),
     ).toEqual([priority]);
   },
 );
+
+test('flows with room take turns, without a new search and a check of their workers for each job', async () => {
+  await db.pool.query(`insert into leasehold.limits (id, concurrency) values ('plan', 100)`);
+  const limits = [{ key_id: 'plan:a', cost: 1 }];
+  const jobs = ['a', 'b', 'c', 'd', 'e'].flatMap((type) =>
+    Array.from({ length: 8 }, () => ({ ...newJob({ type }), limits })),
+  );
+  const calls = await countCalls(db.pool, `select leasehold.enqueue_batch($1, 'test')`, [
+    JSON.stringify(jobs),
+  ]);
+  expect(calls).toMatchObject({ end_limit_wait: 40, stall_if_overdue: 5, lacks_workers: 5 });
+  expect(calls['next_flows']).toBeLessThanOrEqual(14);
+  // The paused clock may give two turns the same time, so sort by the statement that promoted each ticket.
+  const types = await db.select<string>(
+    'select type from leasehold.tickets order by cmin::text::int',
+  );
+  expect(types.join('')).toBe(types.slice(0, 5).join('').repeat(8));
+});
