@@ -16,6 +16,8 @@ const STALLED_MS = 1000;
  * is low, to leave connections free for claims and for the app.
  */
 export const MAX_BULK_IN_FLIGHT = 2;
+/** The same for successes, and separately for steps. It is enough to keep up with three claims in flight. */
+export const MAX_RESULTS_IN_FLIGHT = 4;
 /** A step or new job above this size is sent in its own statement, because it would slow down the rest of a batch. */
 export const MAX_SHARED_BYTES = 65_536;
 

@@ -32,7 +32,7 @@ const SEEDS_PER_FAULT = 500;
 export const FAULTS: readonly Fault[] = [
   {
     name: 'the last error of a step ends the job, and is not thrown',
-    routine: 'fail',
+    routine: 'report_failure',
     from: `and isfinite(t.until) and p_class <> 'permanent'`,
     to: `and isfinite(t.until) and t.count < r.max_attempts - 1`,
     shows: 'unplanned death',

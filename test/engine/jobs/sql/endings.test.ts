@@ -142,6 +142,12 @@ const ATTEMPTS: Record<string, Ending> = {
     gives: { attempt: 'succeeded', state: 'succeeded' },
   },
   'a failure': { call: fail, gives: { attempt: 'failed', state: 'retrying' } },
+  'a death in a batch': {
+    call: call('report_batch', (job) => ({
+      requests: [{ ...job, routine: 'fail', error: 'No.', class: 'permanent' }],
+    })),
+    gives: { attempt: 'failed', state: 'dead', reason: 'permanent_failure' },
+  },
   'a permanent failure': {
     call: kill,
     gives: { attempt: 'failed', state: 'dead', reason: 'permanent_failure' },

@@ -191,6 +191,7 @@ const WRITERS: Record<string, () => Promise<() => Promise<unknown>>> = {
 const EXEMPT: Record<string, string> = {
   park_again: 'It parks jobs, and claims do not read that lane.',
   take_position: 'One commit swaps two jobs with the same lane and time.',
+  try_move: 'Only the two functions above call it.',
   quarantine_broken: 'It rolls its move back.',
 };
 
@@ -216,7 +217,8 @@ test('no function sets a due time from before its transaction id', async () => {
 async function readWriters(): Promise<string[]> {
   const routines = [...(await readCatalogue(pool))];
   const takeTime = routines.filter(
-    ([, { code }]) => MOVES_JOB.test(code) && /\bp_run_at\b/.test(code),
+    ([name, { code }]) =>
+      name.startsWith('try_move') || (MOVES_JOB.test(code) && /\bp_run_at\b/.test(code)),
   );
   return routines
     .filter(
