@@ -15,21 +15,24 @@ stable
 as $$
 declare
   v_key text;
-  v_last text := current_setting('leasehold.last_fingerprint', true);
+  v_known constant text := coalesce(current_setting('leasehold.fingerprints', true), '');
+  v_fingerprint text;
 begin
   if (p_error ->> 'code' in ('handler_error', 'unknown')) is not true then
     return (p_error ->> 'code') || '@' || lpad(leasehold.step_kind(p_step), 8, '0');
   end if;
-  -- The patterns cost as much as the rest of a failure. The failures of a batch mostly have the same error, and a death needs its
-  -- fingerprint twice, so the transaction remembers the last one.
-  v_key := jsonb_hash_extended(jsonb_build_array(p_error, p_step), 0)::text || ' ';
-  if starts_with(v_last, v_key) is not true then
-    v_last := set_config('leasehold.last_fingerprint', v_key || left(encode(sha256(convert_to(concat_ws(
+  -- The patterns cost as much as the rest of a failure. The failures of a batch mostly share a few errors, and a death needs its
+  -- fingerprint twice. So the transaction remembers about 30 recent ones, each as " <hash of the input>=<fingerprint>".
+  v_key := ' ' || jsonb_hash_extended(jsonb_build_array(p_error, p_step), 0)::text || '=';
+  v_fingerprint := left(split_part(v_known, v_key, 2), 12);
+  if length(v_fingerprint) < 12 then
+    v_fingerprint := left(encode(sha256(convert_to(concat_ws(
       e'\n', p_error ->> 'name', leasehold.message_kind(p_error ->> 'message'), leasehold.message_kind(leasehold.root_cause(p_error)),
       leasehold.app_function(p_error ->> 'stack'), leasehold.step_kind(p_step)
-    ), 'utf8')), 'hex'), 12), true);
+    ), 'utf8')), 'hex'), 12);
+    perform set_config('leasehold.fingerprints', left(v_key || v_fingerprint || v_known, 1000), true);
   end if;
-  return right(v_last, 12);
+  return v_fingerprint;
 end
 $$;
 
