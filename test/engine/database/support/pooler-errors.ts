@@ -221,6 +221,28 @@ export async function testPoolerErrors(rows: { who(name: string): boolean; libra
     expect(charge).toHaveBeenCalledOnce();
   });
 
+  test.for(['finish', 'transaction'])(
+    '%s does not repeat a cut-off callback that has streamed output',
+    async (call) => {
+      const { run, fail, link } = createScene(await overTcp(SUPAVISOR), 'during a statement');
+      const [pool, book] = link.booking;
+      let runs = 0;
+      const ended = await run((ctx) => {
+        const callback = async (tx: pg.PoolClient) => {
+          runs += 1;
+          ctx.stream('Booking.');
+          if (runs === 1) fail(/commit/);
+          await book(tx);
+        };
+        return call === 'finish'
+          ? ctx.finish(pool, callback)
+          : ctx.transaction('book', pool, callback);
+      });
+      expect(ended).toMatchObject({ state: 'dead' });
+      expect([runs, await notes(db.pool)]).toEqual([1, []]);
+    },
+  );
+
   test('finish does not repeat a callback that could not reach another service', async () => {
     const { run } = createScene(await overTcp({}), 'at login');
     const callback = vi
