@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { format, resolveConfig } from 'prettier';
 
+import { BENCHMARK_TABLES } from './benchmarks.ts';
 import { commandTables } from './commands.ts';
 import { COST_TABLES } from './costs.ts';
 import { errorTable } from './errors.ts';
 import { limitTables } from './limits.ts';
 import { metricTable } from './metrics.ts';
-import { missedTargetTable } from './missed-targets.ts';
 import { OPTION_TABLES } from './options.ts';
 import { README_TABLES } from './readme.ts';
 import { sqlFunctionTables } from './sql-functions.ts';
@@ -19,12 +19,12 @@ const PLACE = /(<!-- ([a-z-]+) -->\n)[^]*?(<!-- end of \2 -->)/g;
 
 /** The table generators, keyed by placeholder name. */
 export const TABLES: Readonly<Record<string, () => string>> = {
+  ...BENCHMARK_TABLES,
   commands: commandTables,
   ...COST_TABLES,
   errors: errorTable,
   limits: limitTables,
   metrics: metricTable,
-  'missed-targets': missedTargetTable,
   ...OPTION_TABLES,
   ...README_TABLES,
   'sql-functions': sqlFunctionTables,

@@ -1,32 +1,36 @@
-/** Generates the numbers in the README and on the benchmarks page from stored benchmark results. */
+/** Generates the numbers in the README and at the top of the benchmarks page from stored benchmark results. */
 import { markdownTable } from '../../site/markdown.ts';
 import { readBill } from './costs.ts';
-import { readBench, readBenchTable } from './table.ts';
+import { formatCell, readBenchTable } from './table.ts';
 
 export const README_TABLES = {
   throughput: throughputTable,
   'start-latency': describeStartLatency,
   'function-hosts': hostTable,
-  distance: () => allTables('distance'),
-  'options-bench': () => allTables('options'),
-  neighbour: () => allTables('neighbour'),
 };
 
 function throughputTable(): string {
   const labels: Readonly<Record<string, string>> = {
-    empty: 'empty jobs per second',
     'io-20ms': 'jobs of 20 ms per second',
+    empty: 'empty jobs per second',
     'ten-steps': 'a workflow of ten steps, in ms',
   };
   const { columns, rows } = readBenchTable('distance', 'at 5 ms');
-  const isShown = (_: unknown, at: number) => !String(columns[at]).startsWith('Leasehold on ');
+  const peers = columns.slice(1).filter((name) => !name.startsWith('Leasehold'));
+  const shown = ['Leasehold on workerd', 'Leasehold', ...peers];
   const table = markdownTable(
-    columns.filter(isShown),
-    rows
-      .filter(([name]) => String(name) in labels)
-      .map((row) => row.filter(isShown).map((cell) => labels[String(cell)] ?? formatCell(cell))),
+    ['', 'Leasehold on workerd', 'Leasehold in Node', ...peers],
+    Object.entries(labels).map(([name, label]) => [
+      label,
+      ...shown.map((system) => {
+        const cell = rows.find(([first]) => first === name)?.[columns.indexOf(system)];
+        if (cell === undefined) throw new Error(`distance.json lacks ${name} for ${system}.`);
+        return formatCell(cell);
+      }),
+    ]),
   );
-  return `${table}\n`;
+  const bill = (host: string) => readBill(host, '1-per-second').perMillion;
+  return `${table}\n\nAt one job a second, a million jobs [cost](docs/run/costs.md) ${bill('Cloudflare')} on Cloudflare, ${bill('AWS Lambda')} on Lambda and ${bill('Vercel with Queues')} with Vercel Queues, plus your plan, compute time and database. Infrequent jobs cost more each.\n`;
 }
 
 function describeStartLatency(): string {
@@ -59,24 +63,6 @@ function hostTable(): string {
   );
   const start = (row: string) => readMedian('cold-start', row, 'ms');
   return `${table}\n\nA cold start in Node takes ${start('leasehold/node and pg')} ms of CPU time with \`pg\` (pg-boss: ${start('pg-boss')} ms), and ${start('leasehold/node, and adding a first job')} ms including the first enqueue.\n`;
-}
-
-function allTables(bench: string): string {
-  const { machine, tables } = readBench(bench);
-  return [
-    `This run had ${machine.processors} cores, with a load average of ${machine.loadAtStart} at its start. A load above the number of cores means that other programs slowed it down.`,
-    ...tables.map(
-      ({ title, columns, rows }) =>
-        `${title}:\n\n${markdownTable(
-          columns,
-          rows.map((row) => row.map(formatCell)),
-        )}\n`,
-    ),
-  ].join('\n\n');
-}
-
-function formatCell(cell: string | number | null): string {
-  return typeof cell === 'number' ? cell.toLocaleString('en-GB') : (cell ?? '–');
 }
 
 /** Reads the median from a table cell, dropping the range in parentheses that may follow it. */

@@ -1,5 +1,19 @@
 /** The parts of a stored benchmark result that the docs use. */
 
+export interface StoredResult {
+  readonly bench: string;
+  /** An ISO 8601 timestamp. */
+  readonly startedAt: string;
+  readonly machine: {
+    readonly processors: number;
+    readonly model: string;
+    readonly loadAtStart: number;
+  };
+  readonly tables: readonly Table[];
+  readonly targets: readonly (Target & { readonly reached: boolean })[];
+  readonly notes: readonly string[];
+}
+
 export interface Table {
   readonly title: string;
   readonly columns: readonly string[];

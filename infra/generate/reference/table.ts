@@ -1,10 +1,5 @@
 import { readFileSync } from 'node:fs';
-import type { Table } from './results.ts';
-
-interface StoredResult {
-  readonly machine: { readonly processors: number; readonly loadAtStart: number };
-  readonly tables: readonly Table[];
-}
+import type { StoredResult, Table } from './results.ts';
 
 export function readBench(bench: string): StoredResult {
   const file = new URL(`../../../docs/benchmarks/${bench}.json`, import.meta.url);
@@ -17,6 +12,10 @@ export function readBenchTable(bench: string, column?: string): Table {
   const table = tables.find(({ columns }) => column === undefined || columns.includes(column));
   if (table === undefined) throw new Error(`${bench}.json has no column ${column}.`);
   return table;
+}
+
+export function formatCell(cell: string | number | null): string {
+  return typeof cell === 'number' ? cell.toLocaleString('en-GB') : (cell ?? '–');
 }
 
 /** Formats each title and text as a Markdown section. */

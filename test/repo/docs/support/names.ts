@@ -83,6 +83,7 @@ declare global {
     importPage(page: number): Promise<number>;
   };
   const mailer: { send(to: string, text: string): Promise<void> };
+  function readOrder(request: Request): Promise<Order>;
   function importOrders(shop: string): Promise<void>;
   function importProducts(shop: string): Promise<void>;
   function askModel(text: string): Promise<{ tokens: number }>;
