@@ -9,10 +9,13 @@ import type { Timer } from './ports.ts';
 
 /** The longest that a write waits for the previous batch to finish. */
 const MAX_WAIT_MS = 50;
-/** After this long, a batch stops counting towards `maxInFlight`, because its connection may be hung. */
+/**
+ * After this long, a batch stops counting towards `maxInFlight`, because its connection may be hung. Each batch that has already
+ * stalled adds this time again, because the cause is then more likely a lock, and further batches would only fill the pool.
+ */
 const STALLED_MS = 1000;
 /**
- * The maximum number of batches in flight for job output, and separately for failures, for waits and for each kind of job read. It
+ * The maximum number of batches in flight for job output, and separately for failures, waits, limits and each kind of job read. It
  * is low, to leave connections free for claims and for the app.
  */
 export const MAX_BULK_IN_FLIGHT = 2;
@@ -73,7 +76,8 @@ export function createBatcher<Write, Response>(
         counted.delete(writes);
         flush();
       };
-      const cancel = maxInFlight < Infinity ? timer.after(STALLED_MS, sendNext) : undefined;
+      const stalledMs = STALLED_MS * (1 + inFlight - counted.size);
+      const cancel = maxInFlight < Infinity ? timer.after(stalledMs, sendNext) : undefined;
       counted.add(writes);
       inFlight += 1;
       void sendBatch(writes, writes.length === 1 && inFlight === 1).then(() => {

@@ -9,7 +9,7 @@ import { sendUntilKnown } from '../leases/lease.ts';
 import type { LocalLease } from '../leases/lease.ts';
 import { toLeaseArgs } from '../leases/store.ts';
 import type { Acquired, LimitNotice, LimitRequest, StepStore } from '../leases/store.ts';
-import { afterTurn, createBatcher } from '../lib/batcher.ts';
+import { afterTurn, createBatcher, MAX_BULK_IN_FLIGHT } from '../lib/batcher.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import type { Timer, WaitPorts } from '../lib/ports.ts';
 import { checkListed } from './declare.ts';
@@ -174,9 +174,9 @@ function createSenders(store: StepStore, timer: Timer) {
       timer,
       afterTurn(timer),
       (all: LimitRequest[]) => store.callLimits(routine, all),
-      {
-        outcome: 'lease_lost',
-      },
+      { outcome: 'lease_lost' },
+      // More batches would only wait for the same key's lock, each on a connection.
+      MAX_BULK_IN_FLIGHT,
     );
   return { acquire: create('acquire_limits'), release: create('release_limits') };
 }

@@ -79,6 +79,13 @@ test('a third batch of reads waits until another has stalled', async () => {
   expect(sent).toHaveLength(3);
 });
 
+test('the more batches have stalled, the longer the next one waits', async () => {
+  const { time, sent, read } = setUp();
+  for (let n = 0; n < 2000; n += 1) void read();
+  await time.advance(6000);
+  expect(sent).toHaveLength(6);
+});
+
 test('a host that shares no promises shares no statements', async () => {
   const { sent, read, beat } = setUp(false);
   void Promise.all([read(), read(), beat(), beat()]);

@@ -4,6 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 
 import {
   defineJob,
+  defineLimit,
   Escalate,
   PermanentError,
   RetryAfter,
@@ -18,6 +19,7 @@ import { RecordingLog } from '../../support/recording-log.ts';
 const db = await useDatabase({ clock: 'running' });
 
 const JOBS = 120;
+const limit = defineLimit({ name: 'api', concurrency: 1000 });
 const POLLING = { timeout: 30_000 };
 const REPORT = /\.(complete|complete_batch|report_batch|fail|snooze|release|escalate|wait)\(/;
 const fail = (error: Error) => (): never => {
@@ -58,7 +60,12 @@ function openApp(definitions: Job[], poolOwner = 'the app') {
   const pool = new pg.Pool({ connectionString: db.pgUrl });
   onTestFinished(() => pool.end());
   const database = poolOwner === 'the app' ? pool : () => db.pgUrl;
-  const jobs = leasehold({ jobs: definitions, database, logger: new RecordingLog() });
+  const jobs = leasehold({
+    jobs: definitions,
+    limits: [limit],
+    database,
+    logger: new RecordingLog(),
+  });
   const start = async (concurrency = JOBS): Promise<void> => {
     const running = await jobs.start({ concurrency });
     onTestFinished(() => running.stop());
@@ -183,4 +190,28 @@ test('the failures of a pull worker leave connections free in the pool of its se
   await working;
   expect(counts.all).toBe(40);
   expect(counts.most).toBeLessThan(10);
+});
+
+test('jobs whose limit is locked leave connections free, and keep their attempt at their timeout', async () => {
+  const job = defineJob({
+    type: 'limited',
+    limit,
+    timeout: '1 s',
+    maxAttempts: 1,
+    batchSize: 1,
+    run: () => 1,
+  });
+  const { jobs, start } = openApp([job]);
+  await jobs.runDue();
+  await jobs.enqueue(Array.from({ length: 20 }, () => job.job()));
+  const locker = await db.pool.connect();
+  onTestFinished(() => locker.release(true));
+  await locker.query(`select pg_advisory_lock(leasehold.limit_lock_id('api:'))`);
+  await start(20);
+  await expectEnded('limited', 'released', 20);
+  const waiting = await db.pool.query(
+    `select from pg_stat_activity where datname = current_database() and wait_event = 'advisory'`,
+  );
+  await locker.query('select pg_advisory_unlock_all()');
+  expect(waiting.rowCount).toBeLessThan(10);
 });
