@@ -24,6 +24,10 @@ const PICTURE = /\.(?:png|svg)$/;
 const NOT_SHOWN = /^\.|^(?:node_modules|dist|package-lock\.json)$/;
 const LANGUAGES: Readonly<Record<string, string>> = { cjs: 'js', mjs: 'js', txt: '' };
 
+const HERO_PICTURES = {
+  light: 'docs/screens/job-with-steps-1280.png',
+  dark: 'docs/screens/job-with-steps-1920.png',
+};
 const HERO = `---
 layout: home
 title: Leasehold
@@ -80,10 +84,8 @@ export function collectSite() {
   }));
   files.set('sidebar.json', JSON.stringify([...sidebar, reference.sidebar]));
   files.set('public/logo.svg', read('infra/site/logo.svg'));
-  for (const [theme, width] of Object.entries({ light: 1280, dark: 1920 })) {
-    const picture = readFileSync(join(ROOT, `docs/screens/job-with-steps-${width}.png`));
-    files.set(`public/dashboard-${theme}.png`, picture);
-  }
+  for (const [theme, path] of Object.entries(HERO_PICTURES))
+    files.set(`public/dashboard-${theme}.png`, readFileSync(join(ROOT, path)));
   files.set('public/llms.txt', read('docs/llms.txt'));
   files.set('public/openapi.json', fileText(GENERATED));
   return { files, plainPages };

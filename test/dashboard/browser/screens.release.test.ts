@@ -1,12 +1,11 @@
 /**
  * Every page and the main dialogs, in both themes and at five widths. axe must find nothing, nothing may scroll sideways, and the
- * browser must report no error. `npm run screens` saves the pictures in docs/screens.
+ * browser must report no error. `npm run screens` saves the pictures that the docs show, as `docs/screens/<name>-<width>.png`.
  */
-import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { ROOT } from '../../../infra/dev/state-folder.ts';
+import { saveScreen } from '../../support/screens.ts';
 import { createAgent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createDashboardHarness } from './support/dashboard-harness.ts';
@@ -15,7 +14,6 @@ import { withBrowser } from './support/chromium.ts';
 import { runShopDay } from './support/shop-day.ts';
 import type { JobName, ShopDay } from './support/shop-day.ts';
 
-const KEEPS_PICTURES = process.env['SCREENS'] === 'keep';
 const WINDOWS = [
   { width: 320, height: 640, colorScheme: 'dark', axe: true },
   { width: 390, height: 844, colorScheme: 'light', axe: false },
@@ -27,7 +25,7 @@ const WINDOWS = [
 /** `:dead` in a path is that job of the shop's day. The sign is a text that shows when the page has loaded. */
 type Screen = readonly [name: string, path: string, sign: string];
 
-const PICTURED: readonly Screen[] = [
+const SCREENS: readonly Screen[] = [
   ['overview', '', 'Run time'],
   ['errors', '/errors', 'Gateway answered 401'],
   ['jobs', '/jobs', 'video.export'],
@@ -42,8 +40,6 @@ const PICTURED: readonly Screen[] = [
   ['outbox', '/outbox', 'Payload'],
   ['history', '/history', 'Warehouse upgrade'],
   ['workers', '/workers', 'Versions in the last'],
-];
-const OTHERS: readonly Screen[] = [
   ['dead jobs', '/jobs?state=dead', 'payment.charge'],
   ['running job', '/jobs/:running', 'Running'],
   ['failed fetch', '/jobs/:unreachable', 'Caused by'],
@@ -104,11 +100,11 @@ withBrowser('the screens of the dashboard', () => {
       return page;
     }
 
-    test.each([...PICTURED, ...OTHERS])('%s', async (name, path, sign) => {
+    test.each(SCREENS)('%s', async (name, path, sign) => {
       const page = await open(path);
       await page.getByRole('main').getByText(sign).filter({ visible: true }).first().waitFor();
       await page.locator('.loading').first().waitFor({ state: 'detached' });
-      expect(await faultsOf(page, PICTURED.find(([one]) => one === name)?.[0])).toEqual([]);
+      expect(await faultsOf(page, name)).toEqual([]);
       expect(maria.complaints).toEqual([]);
     });
 
@@ -153,8 +149,7 @@ async function faultsOf(page: Page, picture?: string): Promise<string[]> {
       return Math.max(...boxes.map((box) => box.scrollWidth - box.clientWidth));
     });
     if (overflow > 0) faults.push(`${width} px: ${overflow} px too wide`);
-    if (KEEPS_PICTURES && picture && width > 320)
-      await page.screenshot({ path: join(ROOT, `docs/screens/${picture}-${width}.png`) });
+    if (picture) await saveScreen(page, `${picture}-${width}.png`);
     if (axe) faults.push(...(await axeFaults(page)).map((fault) => `${width} px: ${fault}`));
   }
   return faults;
