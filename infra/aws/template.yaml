@@ -143,8 +143,8 @@ Resources:
         Target: node24
         OutExtension: [.js=.cjs]
         MainFields: module,main
+        # No source map, because SAM would make Node load it, which adds about 110 ms to each cold start.
         Minify: true
-        Sourcemap: true
     Properties:
       FunctionName: !Sub '${Name}-api'
       Description: Answers the HTTP API of Leasehold
@@ -216,7 +216,6 @@ Resources:
         OutExtension: [.js=.cjs]
         MainFields: module,main
         Minify: true
-        Sourcemap: true
     Properties:
       FunctionName: !Sub '${Name}-worker'
       Description: Finds due jobs of Leasehold and runs them
