@@ -109,7 +109,7 @@ jobs:
       # Known vulnerabilities in those, and in the packages that users install.
       - run: npm audit --omit=dev --audit-level=high
 
-  # docs/internals/releasing.md says how to release.
+  # docs/internals/releasing.md says how to release. npm trusts this workflow by its file name, so it needs no token.
   publish:
     if: github.event_name == 'push' && github.ref_type == 'tag'
     needs: [test, package, smoke, shuffled, release, audit]
@@ -117,19 +117,17 @@ jobs:
     timeout-minutes: 15
     permissions:
       contents: read
-      id-token: write # signs the provenance
+      id-token: write # identifies this workflow to npm, and signs the provenance
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-node@v6
         with: { node-version: 24, package-manager-cache: false }
       - run: node infra/package/release.ts "$GITHUB_REF_NAME"
-      # It installs and builds without the token. What it has checked is what gets published.
+      # The tarball that this step has checked is what gets published.
       - run: npm run package
-      - env:
-          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
-        run: |
-          echo "$(npm config get registry | cut -d: -f2-):_authToken=\${NPM_TOKEN}" >>~/.npmrc
+      # Trusted publishing needs npm 11.5.1 or later, which comes with Node 24.
+      - run: |
           # npm refuses to publish a prerelease without a tag.
           if [[ "$GITHUB_REF_NAME" = *-* ]]; then tag=next; else tag=latest; fi
           npm publish --provenance --access public --tag "$tag" ./dist/leasehold-*.tgz

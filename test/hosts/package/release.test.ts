@@ -36,13 +36,14 @@ function run(command: string, tag = TAG) {
 const prepare = (tag?: string) =>
   run(commands.find((one) => one.includes('release.ts')) ?? 'false', tag);
 
-test('only a tag publishes, after all other jobs, and with provenance', () => {
+test('only a tag publishes, after all other jobs, with provenance and without a token', () => {
   expect(publish).toMatchObject({
     if: "github.event_name == 'push' && github.ref_type == 'tag'",
     needs: Object.keys(others),
     permissions: { 'id-token': 'write' },
   });
   expect(commands.at(-1)).toContain('npm publish --provenance');
+  expect(JSON.stringify(publish)).not.toMatch(/secrets\.|_authToken/);
 });
 
 test('a tag of another version is refused, and so is a version without a changelog', () => {
