@@ -23,8 +23,10 @@ export interface WorkerBuild {
   readonly classes: readonly string[];
   /** The name of the Worker whose timer is bound as `LEASEHOLD_TIMER`. */
   readonly timerOf?: string;
-  /** Another Worker of the account. It has no address, and gets the same variables unless its `vars` differ. */
+  /** Another Worker of the account. It gets the same variables unless its `vars` differ. */
   readonly beside?: WorkerBuild;
+  /** The pattern of the URLs that reach a Worker beside the main one. Without it, that Worker has no address. */
+  readonly route?: string;
   /**
    * Rate limits per caller, by binding. Local builds have none, because the local version writes to disk for each request.
    */

@@ -131,7 +131,10 @@ function miniflareOptions(
               queues.map(({ name }) => [name.toUpperCase(), { type: 'queue' as const, name }]),
             ),
           },
-          triggers: queues.map((queue) => ({ type: 'queue' as const, ...queue })),
+          triggers: [
+            ...queues.map((queue) => ({ type: 'queue' as const, ...queue })),
+            ...(build.route ? [{ type: 'fetch' as const, pattern: build.route }] : []),
+          ],
           exports: Object.fromEntries(classes),
         },
       },

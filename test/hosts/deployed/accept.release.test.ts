@@ -1,48 +1,160 @@
-/** `npm run accept`, from the prepared folder to the report. The host is the emulator for Cloudflare's free plan. */
-import { mkdtempSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+/** What `npm run accept` creates, refuses and removes. `hosts.release.test.ts` runs its checks. */
+import { spawnSync } from 'node:child_process';
+import pg from 'pg';
 import { expect, onTestFinished, test } from 'vitest';
 
-import { deployWorker } from '../support/cloudflare/host.ts';
-import { createApp } from '../package/support/app.ts';
-import { buildWorker } from '../../support/build-worker.ts';
-import { readIfPresent } from '../../../infra/generate/source-files.ts';
+import { readIfPresent, ROOT } from '../../../infra/generate/source-files.ts';
+import type { Options } from './accept.ts';
 import { CHECKS } from './checks.ts';
-import { accept, createSettings } from './support.ts';
+import { findRun } from './database.ts';
+import type { Host, Shell } from './host.ts';
+import { createTrial, HOSTS } from './support.ts';
 
-test('each check quotes the README', () => {
-  const readme = readIfPresent('README.md') ?? '';
-  expect(CHECKS.map(({ promise }) => promise).filter((one) => !readme.includes(one))).toEqual([]);
+const LONG = { timeout: 300_000 };
+const DEPLOYED = 'The test stops after the deployment.';
+
+test('each check quotes the docs', () => {
+  const docs = `${readIfPresent('README.md')}${readIfPresent('docs/README.md')}`;
+  expect(CHECKS.map(({ promise }) => promise).filter((one) => !docs.includes(one))).toEqual([]);
 });
 
-test('it reports what holds, and what does not', { timeout: 300_000 }, async () => {
-  const app = await createApp();
-  onTestFinished(() => app.remove());
-  const folder = join(app.folder, 'prepared');
-  const prepared = await accept(['--prepare', 'cloudflare', folder]);
-  expect(prepared).toMatchObject({
-    code: 0,
-    output: expect.stringContaining('wrangler deploy') as string,
-  });
-  await app.run('npm', ['install', '--prefix', folder, '--prefer-offline', '--no-audit']);
-  const config = join(folder, 'wrangler.json');
-  const { vars } = JSON.parse(readFileSync(config, 'utf8')) as { vars: Record<string, string> };
-  const { db, settings } = await createSettings('cloudflare');
-  onTestFinished(() => db.drop());
-  const build = await buildWorker(join(folder, 'dist'), undefined, config);
-  const storage = mkdtempSync(join(folder, 'storage-'));
-  const host = await deployWorker(build, { ...settings, variables: vars }, storage);
-  onTestFinished(() => host.stop());
+test.for(['cloudflare', 'lambda', 'vercel'] as const)(
+  'on %s, a failure of any command can be followed by a repeat or a removal, and shows no secret',
+  LONG,
+  async (name) => {
+    const { account, commands, databaseUrl, read, run, schemas } = await setUp(name);
+    for (const kind of ['worker', 'hyperdrive', 'stack', 'bucket', 'project'])
+      account.things.set(`${kind} leasehold-accept`, { owner: 'someone else' });
+    const before = structuredClone(account.things);
+    const expectRemoved = async () => {
+      expect(await run({ remove: true })).toMatchObject({ isOk: true });
+      expect([account.things, await schemas()]).toEqual([before, []]);
+    };
+    expect((await run()).output).toContain(DEPLOYED);
+    const [deploySteps, size] = [commands.length, account.things.size];
+    await expectRemoved();
+    const removeSteps = commands.length;
 
-  const stranger = await accept([host.url, '--short'], 'x'.repeat(40));
-  expect(stranger).toMatchObject({ code: 1, output: expect.stringContaining('403') as string });
+    for (let step = 1; step <= deploySteps; step++) {
+      const { output } = await run({}, step);
+      expect(output).toContain('The response was lost');
+      const report = read(`accept-${name}${name === 'cloudflare' ? '-hyperdrive' : ''}.txt`);
+      for (const secret of [new URL(databaseUrl).password, (await findRun(databaseUrl))?.secret])
+        expect(output + report + commands.join()).not.toContain(secret ?? databaseUrl);
+      await expectRemoved();
 
-  // As on a host that runs fewer functions at once than we have asked for.
-  await db.pool.query(
-    `select leasehold.configure_queue('image.resize', '{"concurrency": 7}', 'test')`,
+      await run({}, step);
+      expect((await run()).output).toContain(DEPLOYED);
+      expect(account.things.size).toBe(size);
+      expect((await run({ remove: true }, step)).isOk).toBe(step > removeSteps);
+      await expectRemoved();
+    }
+  },
+);
+
+test('a stack whose creation was rolled back is replaced', LONG, async () => {
+  const { account, databaseUrl, run } = await setUp('lambda');
+  await run();
+  account.get(`stack ${(await findRun(databaseUrl))?.name}`)['StackStatus'] = 'ROLLBACK_COMPLETE';
+  expect((await run()).output).toContain(DEPLOYED);
+});
+
+test('nothing is created without a login, a yes and an empty database', async () => {
+  const { account, pool, run, schemas } = await setUp('cloudflare');
+  expect((await run({}, 1)).output).toContain('npx wrangler login');
+  const declined = await run({ confirm: async () => false });
+  expect(declined.output).toMatch(/the Hyperdrive configuration[^]*Nothing was changed/);
+  await pool.query('create schema shop; create table shop.users ()');
+  expect((await run()).output).toContain('other tables, such as shop.users');
+  expect([account.things.size, await schemas()]).toEqual([0, []]);
+});
+
+test("someone else's schema is neither used nor dropped, even in place of ours", LONG, async () => {
+  const { pool, run, schemas } = await setUp('vercel');
+  for (const expected of [['leasehold'], ['leasehold', 'leasehold_accept']]) {
+    await pool.query('drop schema if exists leasehold; create schema leasehold');
+    for (const remove of [false, true])
+      expect((await run({ remove })).output).toContain("didn't create");
+    expect(await schemas()).toEqual(expected);
+    await pool.query('drop schema leasehold');
+    expect((await run()).output).toContain(DEPLOYED);
+  }
+});
+
+test(
+  "a removal needs the run's account and a yes, and spares what others added",
+  LONG,
+  async () => {
+    const { account, pool, run, schemas } = await setUp('vercel');
+    await run();
+    const host = { ...HOSTS.vercel, findAccount: async () => 'team_2' };
+    expect((await run({ host, remove: true })).output).toContain('in the account team_1');
+    await run({ remove: true, confirm: async () => false });
+    expect(account.things.size).toBe(2);
+    await pool.query('create table notes (id text references leasehold_accept.orders)');
+    expect((await run({ remove: true })).output).toContain('The schemas were kept');
+    await pool.query('alter table notes drop constraint notes_id_fkey');
+    await run({ remove: true });
+    expect([await schemas(), (await pool.query('table notes')).rows]).toEqual([[], []]);
+  },
+);
+
+test.for([
+  ['lambda', '"sam" is not installed'],
+  ['vercel', 'npm i -g vercel'],
+  ['cloudflare', 'add --hyperdrive'],
+] as const)('the command for %s says what is missing', LONG, ([host, message]) => {
+  const { status, stdout, stderr } = spawnSync(
+    process.execPath,
+    ['test/hosts/deployed/main.ts', host],
+    {
+      cwd: ROOT,
+      env: { PATH: '/nowhere' },
+      input: 'postgres://ada:hunter2@db.test/accept\n',
+      encoding: 'utf8',
+    },
   );
-  const { code, output } = await accept([host.url, '--short']);
-  expect(output).toMatch(/Bursts scale up +FAILS: 20 jobs in 20 attempts, 7 at once/);
-  expect(output).toContain('7 hold, 1 fail, 2 not checked.');
-  expect([code, await host.violations()]).toEqual([1, []]);
+  expect(stdout + stderr).toContain(message);
+  expect(stdout + stderr).not.toContain('hunter2');
+  expect(status).toBe(1);
 });
+
+/** A trial that installs nothing, and stops before the checks. */
+async function setUp(name: keyof typeof HOSTS) {
+  const trial = await createTrial(name, onTestFinished);
+  const { databaseUrl, account } = trial;
+  const pool = new pg.Pool({ connectionString: databaseUrl }).on('error', () => undefined);
+  onTestFinished(() => pool.end());
+  const deploy: Host['deploy'] = async (...args) => {
+    await HOSTS[name].deploy(...args);
+    throw new Error(DEPLOYED);
+  };
+  const commands: string[] = [];
+  /** @param failAt the number of the command that takes effect, but then fails and prints all secrets */
+  const run = (options: Partial<Options> = {}, failAt = 0) => {
+    commands.length = 0;
+    const exec: Shell['exec'] = async (command, more) => {
+      const answer = Promise.resolve().then(() => account.answer(command, more) ?? '');
+      if (commands.push(command.join(' ')) !== failAt) return await answer;
+      await answer.catch(() => undefined);
+      const secrets = [
+        databaseUrl,
+        new URL(databaseUrl).password,
+        (await findRun(databaseUrl))?.secret,
+      ];
+      throw new Error(`The response was lost: ${secrets.join(' ')}`);
+    };
+    const [host, shell] = [
+      { ...HOSTS[name], deploy },
+      { ...trial.shell, exec },
+    ];
+    return trial.run({ host, shell, hyperdrive: name === 'cloudflare', ...options });
+  };
+  const schemas = async () => {
+    const { rows } = await pool.query<{ nspname: string }>(
+      `select nspname from pg_namespace where nspname like 'leasehold%' order by 1`,
+    );
+    return rows.map(({ nspname }) => nspname);
+  };
+  return { ...trial, pool, commands, run, schemas };
+}

@@ -2,6 +2,7 @@
  * The promises of the acceptance suite that can be seen from outside, over HTTP. A real host cannot reach the suite's observer, so
  * jobs here just take their time, and the checks read what the database has recorded, by its clock.
  */
+import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { createClient, watch } from '../../../functions/package/client.ts';
@@ -10,14 +11,17 @@ import { localToken } from '../../../infra/dev/secrets.ts';
 import { isPending } from '../../../shared/jobs/states.ts';
 import type { Order } from '../acceptance/app/shop.ts';
 import { addJobs } from '../support/host.ts';
-import { HOSTS, MAX_CONCURRENCY } from './apps.ts';
-import type { HostName } from './apps.ts';
+import type { Route } from './app.ts';
+import type { Run } from './database.ts';
+import type { Deployment } from './host.ts';
 
 /** No check waits longer. */
 const TIMEOUT_MS = 240_000;
 const POLL_MS = 1000;
 /** What "on time" allows, with a cold start of the function and of the database. */
 const LATE_MS = 10_000;
+/** On Lambda, a wake-up is rounded up to ten seconds, and Scheduler may then take a minute. The cold start comes on top. */
+const SCHEDULER_LATE_MS = 70_000;
 
 export interface Finding {
   /** Undefined: it cannot be checked here. */
@@ -26,7 +30,7 @@ export interface Finding {
 }
 
 export interface Check {
-  /** The words of the README. A test keeps them the same. */
+  /** The words of the README or the index of the docs. A test keeps them the same. */
   readonly promise: string;
   run(shop: Shop): Promise<Finding>;
 }
@@ -34,12 +38,27 @@ export interface Check {
 export type Shop = Awaited<ReturnType<typeof connect>>;
 
 /**
- * Runs a first job, which shows that the deployment works, and which host it is on.
+ * Waits until both deployments respond, and runs a first job.
  *
  * @param isShort waits for seconds only. That does not reach the host's timer, nor its limits of time
  * @throws with a remedy, if the shop rejects the job or does not run it
  */
-export async function connect(url: string, secret: string, isShort: boolean) {
+export async function connect(deployment: Deployment, { host, secret }: Run, isShort: boolean) {
+  const { url, frontUrl } = deployment;
+  const post = async (origin: string, route: Route, tag = '-'): Promise<string> => {
+    const response = await fetch(`${origin}/${route}`, {
+      method: 'POST',
+      body: tag,
+      headers: { 'x-secret': secret },
+      redirect: 'manual',
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    });
+    if (response.ok) return (await response.json()) as string;
+    throw new Error(`${origin}/${route} said ${response.status}: ${await response.text()}`);
+  };
+  // A new address takes a while to reach all of the host's servers.
+  for (const origin of [url, frontUrl]) await retry(() => post(origin, 'ping'));
+  await post(url, 'unschedule'); // An interrupted run may have left its cron behind.
   const token = await localToken(secret, {
     subject: 'accept',
     scopes: ['read', 'signal'],
@@ -63,14 +82,12 @@ export async function connect(url: string, secret: string, isShort: boolean) {
           startedAt: runs[0]?.from ?? NaN,
         };
       if (Date.now() > until)
-        throw new Error(`Job ${id} is still ${job.state}. "npx leasehold get ${id}" says why.`);
+        throw new Error(`Job ${id} is still ${job.state}. Look at the app's log on the host.`);
     }
   };
   const run = async (order: Order) => await waitForEnd((await add([order]))[0]);
   const first = await run({ type: 'email.send', name: 'first', ms: 0 });
-  const host = HOSTS.find((name) => first.runs[0]?.version === `on-${name}`);
-  if (host === undefined) throw new Error('This is not the app of "npm run accept -- --prepare".');
-  return { url, api, host, isShort, first, add, waitForEnd, run };
+  return { ...deployment, api, host, isShort, first, post, add, waitForEnd, run };
 }
 
 export const CHECKS: readonly Check[] = [
@@ -81,9 +98,12 @@ export const CHECKS: readonly Check[] = [
       seen: `the first job started after ${toSeconds(first.startedAt - first.addedAt)}`,
     }),
   },
+  { promise: 'Several deployments', run: checkSplitApp },
+  { promise: 'Transactional enqueue', run: checkTransaction },
   { promise: 'Bursts scale up', run: checkBurst },
   { promise: 'no queue starves another', run: checkFairness },
   { promise: 'delayed jobs start', run: checkDelay },
+  { promise: 'cron', run: checkCron },
   {
     promise: 'retries',
     run: async ({ run }) => {
@@ -130,33 +150,62 @@ export const CHECKS: readonly Check[] = [
   },
 ];
 
-async function checkBurst({ add, waitForEnd, isShort }: Shop): Promise<Finding> {
+/** A poll that was due anyway would hide one lost wake-up. So this adds three jobs, before other checks have set their timers. */
+async function checkSplitApp({ frontUrl, post, waitForEnd }: Shop): Promise<Finding> {
+  let slowestMs = 0;
+  for (let round = 0; round < 3 && slowestMs < LATE_MS; round++) {
+    await sleep(3000); // lets the worker's dispatcher stop
+    const { state, addedAt, startedAt } = await waitForEnd(await post(frontUrl, 'enqueue'));
+    if (state !== 'succeeded') return { holds: false, seen: `the front's job is ${state}` };
+    slowestMs = Math.max(slowestMs, startedAt - addedAt);
+  }
+  return {
+    holds: slowestMs < LATE_MS,
+    seen: `jobs from a deployment without handlers started within ${toSeconds(slowestMs)}`,
+  };
+}
+
+async function checkTransaction({ url, api, post, waitForEnd }: Shop): Promise<Finding> {
+  const tag = randomUUID();
+  const first = await post(url, 'order', tag);
+  const { state, addedAt, startedAt } = await waitForEnd(await findJob(api, tag));
+  const second = await post(url, 'order', tag);
+  const { length } = (await api.listJobs({ tag })).jobs;
+  const isAtomic = first === 'committed' && second === 'rolled back' && length === 1;
+  return {
+    holds: isAtomic && state === 'succeeded' && startedAt - addedAt < LATE_MS,
+    seen: `an order ${first} and its duplicate ${second}, leaving ${length} of 2 jobs; the first started after ${toSeconds(startedAt - addedAt)}, and ${state}`,
+  };
+}
+
+async function checkBurst({ add, waitForEnd, isShort, concurrency }: Shop): Promise<Finding> {
   const ms = isShort ? 3000 : 5000;
   const jobs = [];
-  for (const id of await add(backlog(isShort ? 2 : 6, ms))) jobs.push(await waitForEnd(id));
+  for (const id of await add(backlog((isShort ? 2 : 6) * concurrency, ms)))
+    jobs.push(await waitForEnd(id));
   const runs = jobs.flatMap((job) => job.runs);
   const peak = Math.max(
     ...runs.map((one) => runs.filter(({ from, to }) => from <= one.from && one.from < to).length),
   );
   const tookMs = Math.max(...runs.map(({ to }) => to)) - (jobs[0]?.addedAt ?? NaN);
-  const percent = Math.round((100 * jobs.length * ms) / MAX_CONCURRENCY / tookMs);
+  const percent = Math.round((100 * jobs.length * ms) / concurrency / tookMs);
   const isDoneOnce =
     jobs.every(({ state }) => state === 'succeeded') && runs.length === jobs.length;
   return {
-    holds: isDoneOnce && peak === MAX_CONCURRENCY,
-    seen: `${jobs.length} jobs in ${runs.length} attempts, ${peak} at once with maxConcurrency ${MAX_CONCURRENCY}, at ${percent} % of the ideal rate`,
+    holds: isDoneOnce && peak === concurrency,
+    seen: `${jobs.length} jobs in ${runs.length} attempts, ${peak} at once where ${concurrency} are allowed, at ${percent} % of the ideal rate`,
   };
 }
 
-async function checkFairness({ add, waitForEnd, isShort }: Shop): Promise<Finding> {
-  const ids = await add(backlog(6, isShort ? 1000 : 3000));
+async function checkFairness({ add, waitForEnd, isShort, concurrency }: Shop): Promise<Finding> {
+  const ids = await add(backlog(6 * concurrency, isShort ? 1000 : 3000));
   // With a delay, its producer starts no worker for it.
   const [id] = await add([{ type: 'email.send', name: 'mail', ms: 0, options: { delay: '1 s' } }]);
   const mail = await waitForEnd(id);
   let later = 0;
   for (const one of ids) later += Number((await waitForEnd(one)).startedAt > mail.startedAt);
   return {
-    holds: later >= MAX_CONCURRENCY,
+    holds: later >= concurrency,
     seen: `a mail overtook ${later} of ${ids.length} jobs in another queue`,
   };
 }
@@ -174,8 +223,25 @@ async function checkDelay({ run, host, isShort }: Shop): Promise<Finding> {
   return {
     // The API cuts times to milliseconds.
     holds: lateMs >= -1 && lateMs < getAllowedLateMs(host),
-    seen: `a delay of ${seconds} s was ${toSeconds(lateMs)} late (promised: ${host === 'lambda' ? 'up to a minute' : 'on time'})`,
+    seen: `a delay of ${seconds} s was ${toSeconds(lateMs)} late (allowed: ${toSeconds(getAllowedLateMs(host))})`,
   };
+}
+
+/** The schedule exists only during this check, because it would keep the database awake, and hide lost wake-ups. */
+async function checkCron({ url, api, host, isShort, post, waitForEnd }: Shop): Promise<Finding> {
+  if (isShort) return { holds: undefined, seen: 'it would take a minute' };
+  const tag = randomUUID();
+  try {
+    const dueAt = Date.parse(await post(url, 'schedule', tag));
+    const { state, startedAt } = await waitForEnd(await findJob(api, tag));
+    const lateMs = startedAt - dueAt;
+    return {
+      holds: state === 'succeeded' && lateMs >= 0 && lateMs < getAllowedLateMs(host),
+      seen: `the job of "* * * * *" started ${toSeconds(lateMs)} after the full minute, and ${state}`,
+    };
+  } finally {
+    await post(url, 'unschedule');
+  }
 }
 
 async function checkWatching({ url, api, add }: Shop): Promise<Finding> {
@@ -209,16 +275,35 @@ async function checkCrash({ run, host }: Shop): Promise<Finding> {
   };
 }
 
-function backlog(rounds: number, ms: number): Order[] {
-  return Array.from({ length: rounds * MAX_CONCURRENCY }, () => ({
+/** Waits for the first job with this tag, and returns its id. */
+function findJob(api: Shop['api'], tag: string): Promise<string> {
+  return retry(async () => {
+    const job = (await api.listJobs({ tag })).jobs.at(-1);
+    if (job === undefined) throw new Error('No job was added.');
+    return job.id;
+  });
+}
+
+async function retry<Result>(attempt: () => Promise<Result>): Promise<Result> {
+  for (const until = Date.now() + TIMEOUT_MS; ; await sleep(POLL_MS)) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (Date.now() > until) throw error;
+    }
+  }
+}
+
+function backlog(length: number, ms: number): Order[] {
+  return Array.from({ length }, () => ({
     type: 'image.resize',
     name: 'image',
     ms,
   }));
 }
 
-function getAllowedLateMs(host: HostName): number {
-  return LATE_MS + (host === 'lambda' ? 60_000 : 0);
+function getAllowedLateMs(host: string): number {
+  return LATE_MS + (host === 'lambda' ? SCHEDULER_LATE_MS : 0);
 }
 
 function toSeconds(ms: number): string {

@@ -1,33 +1,200 @@
-/** All checks of `npm run accept` hold on the emulators. */
+/** `npm run accept` from an empty database to the report and the removal. Emulators run the files that it would have uploaded. */
+import { join, relative } from 'node:path';
+import pg from 'pg';
 import { test } from 'vitest';
+import type { TestContext } from 'vitest';
 
-import { cloudflare } from '../support/cloudflare/host.ts';
-import { lambdaHost } from '../support/lambda/host.ts';
-import { vercelHost } from '../support/vercel/host.ts';
-import { accept, createSettings } from './support.ts';
+import { ROOT } from '../../../infra/generate/source-files.ts';
+import { buildWorker } from '../../support/build-worker.ts';
+import { startProgram } from '../../support/program.ts';
+import { deployWorker } from '../support/cloudflare/host.ts';
+import { startCloud } from '../support/lambda/cloud.ts';
+import { openFunctionUrl } from '../support/lambda/host.ts';
+import { samBuild } from '../support/lambda/sam-build.ts';
+import { parseTemplate } from '../support/lambda/template.ts';
+import type { Node } from '../support/lambda/template.ts';
+import { startVercel } from '../support/vercel/vercel.ts';
+import { WRANGLER } from './cloudflare.ts';
+import type { Run } from './database.ts';
+import type { Host, Variables } from './host.ts';
+import { createTrial, HOSTS, NEW_ACCOUNT_QUOTA } from './support.ts';
+import type { Trial } from './support.ts';
 
-const EMULATORS = { cloudflare, lambda: lambdaHost(), vercel: vercelHost('queues') };
+type OnEnd = TestContext['onTestFinished'];
+type Start = typeof onWorkerd;
+const LONG = { timeout: 1_500_000 };
 
-test.concurrent.for(['cloudflare', 'lambda', 'vercel'] as const)(
-  'on %s',
-  { timeout: 600_000 },
-  async (name, { expect, onTestFinished }) => {
-    const installation = await EMULATORS[name].install();
-    onTestFinished(() => installation.remove());
-    const { db, settings } = await createSettings(name);
-    onTestFinished(() => db.drop());
-    const host = await installation.start(settings);
-    onTestFinished(() => host.stop());
-    // The emulator for Scheduler does not fire by itself.
-    const fireIfDue = async (): Promise<void> => {
-      if (name === 'lambda' && Math.min(...(await host.wakeUps())) <= Date.now())
-        await host.fireTimer();
-    };
-    const timer = setInterval(() => void fireIfDue(), 1000);
-    onTestFinished(() => clearInterval(timer));
-    const { code, output } = await accept([host.url]);
-    process.stdout.write(code === 0 ? output : `${output}\n${host.output()}\n`);
-    expect(output).toContain(name === 'cloudflare' ? '8 hold, 0 fail' : '9 hold, 0 fail');
-    expect(code).toBe(0);
-  },
-);
+test.concurrent.for([
+  ["Cloudflare's free plan", 'cloudflare', onWorkerd, '11 hold, 0 fail'],
+  ['wrangler dev with Hyperdrive', 'cloudflare', onWranglerDev, '11 hold, 0 fail'],
+  ['Lambda in a new account', 'lambda', onLambda, '12 hold, 0 fail'],
+  ['Vercel', 'vercel', onVercel, '12 hold, 0 fail'],
+] as const)('all checks hold on %s', LONG, async ([, name, start, summary], context) => {
+  const { expect, onTestFinished } = context;
+  const hyperdrive = start === onWranglerDev;
+  const trial = await createTrial(name, onTestFinished);
+  const host = emulate(HOSTS[name], start, trial, onTestFinished);
+  const { isOk, output } = await trial.run({ host, hyperdrive });
+  process.stdout.write(isOk ? output : `${output}\n${host.log()}\n`);
+  expect(trial.read(`accept-${name}${hyperdrive ? '-hyperdrive' : ''}.txt`)).toContain(summary);
+  expect(isOk).toBe(true);
+  expect(await trial.run({ remove: true })).toMatchObject({ isOk: true });
+  expect(trial.account.things.size).toBe(0);
+});
+
+test('a run can be repeated on its own tables, and reports what fails', LONG, async (context) => {
+  const { expect, onTestFinished } = context;
+  const trial = await createTrial('cloudflare', onTestFinished);
+  const offline = { ...HOSTS.cloudflare, deploy: () => Promise.reject(new Error('No network.')) };
+  expect((await trial.run({ host: offline })).output).toContain('FAILED: No network.');
+
+  // As on a host that runs fewer functions at once than we have asked for, and in a database that commits a duplicate.
+  const pool = new pg.Pool({ connectionString: trial.databaseUrl });
+  await pool.query(`select leasehold.configure_queue('image.resize', '{"concurrency": 7}', 'test');
+    alter table leasehold_accept.orders drop constraint orders_pkey`);
+  await pool.end();
+  const withoutBinding: Start = async (...args) => {
+    trial.shell.write({ 'front.json': trial.read('front.json').replace('_TIMER', '_TYPO') });
+    const started = await onWorkerd(...args);
+    expect((await fetch(`${started.url}/jobs`, { method: 'POST', body: '[]' })).status).toBe(403);
+    return started;
+  };
+  const host = emulate(HOSTS.cloudflare, withoutBinding, trial, onTestFinished);
+  const { isOk, output } = await trial.run({ host, short: true });
+  expect(output).toMatch(/Several deployments +FAILS: jobs from/);
+  expect(output).toMatch(/Transactional enqueue +FAILS: .* 2 of 2 jobs/);
+  expect(output).toMatch(/Bursts scale up +FAILS: 20 jobs in 20 attempts, 7 at once/);
+  expect(output).toContain('7 hold, 3 fail, 3 not checked.');
+  expect(isOk).toBe(false);
+});
+
+function emulate(host: Host, start: Start, trial: Trial, onEnd: OnEnd) {
+  let started: Awaited<ReturnType<Start>> | undefined;
+  const deploy: Host['deploy'] = async (shell, run, databaseUrl) => {
+    const deployment = await host.deploy(shell, run, databaseUrl);
+    started = await start(trial, run, onEnd);
+    return { ...deployment, ...started };
+  };
+  return { ...host, deploy, log: () => started?.log() };
+}
+
+/** Builds both Workers with `wrangler deploy --dry-run`. */
+async function onWorkerd({ folder, account, read, databaseUrl }: Trial, run: Run, onEnd: OnEnd) {
+  const build = (role: string) =>
+    buildWorker(join(folder, 'dist'), undefined, join(folder, `${role}.json`));
+  const [worker, front] = [await build('worker'), await build('front')];
+  const timerOf = /"LEASEHOLD_TIMER".*"script_name":"(.+?)"/.exec(read('front.json'))?.[1];
+  const variables = { ...worker.vars, ...account.get(`worker ${run.name}`) };
+  const host = await deployWorker(
+    { ...worker, beside: { ...front, route: '*/front/*', ...(timerOf && { timerOf }) } },
+    { databaseUrl, observerUrl: '', variables },
+    join(folder, 'storage'),
+  );
+  onEnd(() => host.stop());
+  return { url: host.url, frontUrl: `${host.url}/front`, log: () => host.output() };
+}
+
+async function onWranglerDev({ folder, shell, databaseUrl }: Trial, run: Run, onEnd: OnEnd) {
+  shell.write({ '.dev.vars': `LEASEHOLD_AUTH_SECRET=${run.secret}` });
+  const env = {
+    ...process.env,
+    XDG_CONFIG_HOME: folder,
+    WRANGLER_SEND_METRICS: 'false',
+    CLOUDFLARE_CF_FETCH_ENABLED: 'false',
+    CLOUDFLARE_HYPERDRIVE_LOCAL_CONNECTION_STRING_HYPERDRIVE: databaseUrl,
+  };
+  const start = async (role: string) => {
+    const flags = [
+      `--config=${role}.json`,
+      `--persist-to=${role}-state`,
+      '--ip=127.0.0.1',
+      '--port=0',
+      '--inspector-port=0',
+    ];
+    const program = startProgram(process.execPath, [WRANGLER, 'dev', ...flags], {
+      cwd: folder,
+      env,
+    });
+    onEnd(async () => {
+      program.signal('SIGTERM');
+      await program.exit;
+    });
+    await program.until('Ready on');
+    return { ...program, url: /Ready on (http:\/\/[\d.:]+)/.exec(program.output())?.[1] ?? '' };
+  };
+  const [worker, front] = [await start('worker'), await start('front')];
+  return { url: worker.url, frontUrl: front.url, log: () => worker.output() + front.output() };
+}
+
+/** Scheduler is always 59 seconds late here, the most that it promises. */
+async function onLambda({ folder, read }: Trial, _run: Run, onEnd: OnEnd) {
+  const built = await samBuild(relative(ROOT, join(folder, 'template.json')));
+  onEnd(built.remove);
+  const cloud = await startCloud({ quota: NEW_ACCOUNT_QUOTA });
+  const { Globals, Resources } = parseTemplate(read('template.json'));
+  const overrides = [...read('samconfig.toml').matchAll(/(\w+)=\\"(.*?)\\"/g)];
+  const references: Variables = {
+    ...Object.fromEntries(overrides.map(([, key = '', value = '']) => [key, value])),
+    Stage: 'production',
+    WakeUps: 'leasehold',
+    'WakeRole,Arn': 'arn:aws:iam::123456789012:role/wake',
+    '${AWS::StackName}-work': 'Work',
+  };
+  const toEnv = ({ Environment }: Node) =>
+    Object.entries((Environment as { Variables: Node } | undefined)?.Variables ?? {}).map(
+      ([key, value]) =>
+        [
+          key,
+          typeof value === 'string'
+            ? value
+            : `${references[Object.values(value as Variables).join()]}`,
+        ] as const,
+    );
+  const lines: string[] = [];
+  const deploy = (name: string) => {
+    const own = Resources[name]?.Properties ?? {};
+    return cloud.deploy({
+      name,
+      folder: built.folder,
+      handler: own['Handler'] as string,
+      timeoutMs: Number(own['Timeout'] ?? Globals.Function['Timeout']) * 1000,
+      recursiveLoop: own['RecursiveLoop'] === 'Allow' ? 'Allow' : 'Terminate',
+      concurrency: Infinity,
+      env: Object.fromEntries([...toEnv(Globals.Function), ...toEnv(own)]),
+      log: (line) => void lines.push(line),
+    });
+  };
+  const work = deploy('Work');
+  const api = await openFunctionUrl(cloud, deploy('Api'), work, lines);
+  const front = await openFunctionUrl(cloud, deploy('Front'), work, lines);
+  onEnd(async () => void (await Promise.all([api.stop(), front.stop()])));
+  return {
+    url: api.url,
+    frontUrl: front.url,
+    log: () => [...lines, ...cloud.violations].join('\n'),
+  };
+}
+
+async function onVercel({ folder, shell, account }: Trial, { name }: Run, onEnd: OnEnd) {
+  const env = {
+    ...account.get(`project ${name}`),
+    NODE_ENV: 'production',
+    NEXT_TELEMETRY_DISABLED: '1',
+  };
+  await shell.exec(['npx', 'next', 'build'], { env });
+  const start = async (project: string, workerUrl = '') => {
+    const { config = '', WAKE_URL = '', ...variables } = account.get(`project ${project}`);
+    shell.write({ 'vercel.json': config });
+    const wakeUrl = WAKE_URL.replace(`https://${name}.vercel.app`, workerUrl);
+    const vercel = await startVercel({
+      folder,
+      maxDurationMs: 300_000,
+      env: { ...variables, ...(wakeUrl && { WAKE_URL: wakeUrl }) },
+    });
+    onEnd(() => vercel.close());
+    return vercel;
+  };
+  const worker = await start(name);
+  const front = await start(`${name}-front`, worker.url);
+  return { url: worker.url, frontUrl: front.url, log: () => worker.output() + front.output() };
+}

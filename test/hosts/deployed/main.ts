@@ -1,95 +1,95 @@
-/** `npm run accept`: checks the promises of the README against a real deployment. */
-import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+/** `npm run accept`: deploys a test app to a real account, and checks the promises of the docs there. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { constants, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { parseArgs } from 'node:util';
 
-import { isSecureUrl } from '../../../shared/lib/http.ts';
-import { packedPackage } from '../package/support/packed-package.ts';
-import { getProject, HOSTS } from './apps.ts';
-import { CHECKS, connect } from './checks.ts';
-import type { Finding } from './checks.ts';
+import { openStateFolder } from '../../../infra/dev/state-folder.ts';
+import { accept } from './accept.ts';
+import { cloudflare } from './cloudflare.ts';
+import { createShell } from './host.ts';
+import type { Shell } from './host.ts';
+import { lambda } from './lambda.ts';
+import { vercel } from './vercel.ts';
 
-const HELP = `Checks the promises of the README against a real deployment of the acceptance app.
+const HOSTS = new Map(Object.entries({ cloudflare, lambda, vercel }));
+const HELP = `Deploys a test app to your account, checks it, and writes a report. It asks before it changes anything.
 
-  npm run accept -- --prepare <${HOSTS.join('|')}> <new folder>
-      writes the app with this checkout's package, and prints how to deploy it
+  npm run accept -- <${[...HOSTS.keys()].join('|')}> [options]
 
-  npm run accept -- <url> [--short]
-      adds about 130 jobs, in about five minutes. It needs the LEASEHOLD_AUTH_SECRET of the deployment.
-      --short waits only for seconds, so it does not reach the host's timer or its limits of time`;
-const WIDTH = Math.max(...CHECKS.map(({ promise }) => promise.length)) + 2;
+  --hyperdrive  on Cloudflare, connect through Hyperdrive instead of Neon's HTTP driver
+  --short       wait only for seconds, which skips the cron, the host's timer and its time limits
+  --remove      remove what the run with this database has created
+  --yes         don't ask
+
+It needs an empty Postgres database, and asks for its URL unless DATABASE_URL is set.
+docs/internals/releasing.md says how to log in.`;
 
 try {
+  const flag = { type: 'boolean', default: false } as const;
   const { values, positionals } = parseArgs({
     allowPositionals: true,
-    options: { prepare: { type: 'string' }, short: { type: 'boolean' }, help: { type: 'boolean' } },
+    options: { hyperdrive: flag, short: flag, remove: flag, yes: flag, help: flag },
   });
-  const [target] = positionals;
+  const [hostName = ''] = positionals;
+  const host = HOSTS.get(hostName);
   if (values.help) console.log(HELP);
-  else if (target === undefined) throw new Error(HELP);
-  else if (values.prepare !== undefined) await prepare(values.prepare, target);
-  else await accept(target, values.short ?? false);
+  else if (host === undefined || positionals.length > 1) throw new Error(HELP);
+  else if (values.hyperdrive && host !== cloudflare)
+    throw new Error('--hyperdrive only works with cloudflare.');
+  else {
+    const needsNeon = host === cloudflare && !values.hyperdrive && !values.remove;
+    const hasSucceeded = await accept({
+      ...values,
+      hostName,
+      host,
+      databaseUrl: await getDatabaseUrl(needsNeon),
+      shell: openShell(),
+      reportFolder: openStateFolder().path,
+      print: console.log,
+      confirm: async () => values.yes || /^y(?:es)?$/i.test(await prompt('Continue? [y/N] ')),
+    });
+    if (!hasSucceeded) process.exitCode = 1;
+  }
 } catch (error) {
-  console.error(describe(error));
+  console.error((error as Error).message);
   process.exitCode = 1;
 }
 
-async function prepare(name: string, path: string): Promise<void> {
-  const host = HOSTS.find((one) => one === name);
-  if (host === undefined) throw new Error(`--prepare takes ${HOSTS.join(', ')}, not "${name}".`);
-  const folder = resolve(process.env['INIT_CWD'] ?? '.', path);
-  if (existsSync(folder)) throw new Error(`${folder} exists. Name a new folder.`);
-  console.log('Packing this checkout …');
-  const tarball = await packedPackage();
-  const { files, packages, commands } = getProject(host);
-  const dependencies = Object.fromEntries(
-    [...packages, 'leasehold@file:leasehold.tgz'].map((one) => one.split(/(?<=.)@/)),
-  ) as object;
-  const manifest = { name: 'leasehold-accept', private: true, type: 'module', dependencies };
-  const all = { ...files, 'package.json': JSON.stringify(manifest, null, 2) };
-  for (const [file, text] of Object.entries(all)) {
-    mkdirSync(dirname(join(folder, file)), { recursive: true });
-    writeFileSync(join(folder, file), text);
-  }
-  copyFileSync(tarball, join(folder, 'leasehold.tgz'));
-  console.log(`
-Deploy the app. Its database must be new${host === 'cloudflare' ? ', and at Neon' : ''}:
-
-  export DATABASE_URL='postgres://…' LEASEHOLD_AUTH_SECRET=$(openssl rand -hex 32)
-  cd '${folder}'
-  npm install
-  npx leasehold migrate
-  ${commands.join('\n  ')}
-
-Then come back here, in the same shell, and run: npm run accept -- <the app's URL>
-Delete the deployment afterwards. It wakes its database once an hour.`);
+async function getDatabaseUrl(needsNeon: boolean): Promise<string> {
+  const text = process.env['DATABASE_URL'] || (await prompt('DATABASE_URL (hidden): ', true));
+  const url = URL.parse(text);
+  if (url === null || !/^postgres(?:ql)?:$/.test(url.protocol))
+    throw new Error('DATABASE_URL must be the postgres:// URL of the test database.');
+  if (needsNeon && !url.hostname.endsWith('.neon.tech'))
+    throw new Error('A Worker can only reach Neon directly. For this database, add --hyperdrive.');
+  return text;
 }
 
-async function accept(address: string, isShort: boolean): Promise<void> {
-  const url = URL.parse(address);
-  if (url === null || !isSecureUrl(url)) throw new Error('The URL must begin with https://.');
-  const secret = process.env['LEASEHOLD_AUTH_SECRET'];
-  if (!secret) throw new Error('Set LEASEHOLD_AUTH_SECRET to the secret of the deployment.');
-  console.log(`Running a first job at ${url.origin} …`);
-  const shop = await connect(url.origin, secret, isShort);
-  console.log(
-    `The host is ${shop.host}.\n\n${' '.repeat(7)}${'the README says'.padEnd(WIDTH)}we saw`,
-  );
-  const findings: Finding[] = [];
-  for (const [at, { promise, run }] of CHECKS.entries()) {
-    process.stdout.write(`${`${at + 1}/${CHECKS.length}`.padEnd(7)}${promise.padEnd(WIDTH)}`);
-    const finding = await run(shop).catch((error) => ({ holds: false, seen: describe(error) }));
-    const verdict = finding.holds === undefined ? 'not checked' : finding.holds ? 'holds' : 'FAILS';
-    console.log(`${verdict}: ${finding.seen}`);
-    findings.push(finding);
-  }
-  const count = (holds?: boolean) => findings.filter((one) => one.holds === holds).length;
-  console.log(`\n${count(true)} hold, ${count(false)} fail, ${count()} not checked.`);
-  if (count(false) > 0) process.exitCode = 1;
+/** Returns an empty answer if the input ends first. */
+async function prompt(question: string, isHidden = false): Promise<string> {
+  if (process.stdin.readableEnded) return '';
+  // In terminal mode, readline echoes only to its `output`, and we give it none.
+  const lines = createInterface({ input: process.stdin, terminal: isHidden });
+  process.stdout.write(question);
+  const answer = await new Promise<string>((resolve) => {
+    lines.once('line', resolve).once('close', () => resolve(''));
+  });
+  lines.close();
+  console.log();
+  return answer.trim();
 }
 
-/** `fetch` hides its reason in `cause`. */
-function describe(error: unknown): string {
-  if (!(error instanceof Error)) return String(error);
-  return error.cause instanceof Error ? `${error.message}: ${error.cause.message}` : error.message;
+/** The folder holds secrets during a deployment, so it is removed after Ctrl-C too. */
+function openShell(): Shell {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold-accept-'));
+  const exiting = new AbortController();
+  process.on('exit', () => {
+    exiting.abort();
+    rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  });
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+    process.on(signal, () => process.exit(128 + constants.signals[signal]));
+  return createShell(folder, exiting.signal);
 }

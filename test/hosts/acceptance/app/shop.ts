@@ -30,8 +30,6 @@ export interface ShopSettings {
   readonly release?: 1 | 2;
   /** Adds the `card.*` jobs, which return results. */
   readonly cards?: boolean;
-  /** For a real host: a POST must have `LEASEHOLD_AUTH_SECRET` in the header `x-secret`. */
-  readonly needsSecret?: boolean;
   /** More options of `leasehold()`, such as `wakeUrl` or `version`. */
   readonly options?: Readonly<Record<string, unknown>>;
 }
@@ -144,9 +142,7 @@ const OUTLET = {
 
 /** @param pool the shop's own pool, for the jobs that write to its table `ledger` */
 export function createShop(
-  env: Partial<
-    Record<'SHOP_SETTINGS' | 'OUTLET_DATABASE_URL' | 'LEASEHOLD_AUTH_SECRET', string | undefined>
-  >,
+  env: Partial<Record<'SHOP_SETTINGS' | 'OUTLET_DATABASE_URL', string | undefined>>,
   pool?: Pool,
 ) {
   const settings = JSON.parse(env.SHOP_SETTINGS ?? '{}') as ShopSettings;
@@ -184,10 +180,6 @@ export function createShop(
     handle: async (request: Request, main: Jobs): Promise<Response> => {
       const jobs = (request.headers.get('x-app') === 'outlet' && outlet) || main;
       if (request.method !== 'POST') return new Response('Welcome to the shop.');
-      if (settings.needsSecret && request.headers.get('x-secret') !== env.LEASEHOLD_AUTH_SECRET)
-        return new Response('LEASEHOLD_AUTH_SECRET is not that of this deployment.', {
-          status: 403,
-        });
       if (request.headers.has('x-schedule')) {
         const job = all.find(({ type }) => type === 'email.digest') as Job<string, Work>;
         await jobs.schedules.upsert('digest', job, {

@@ -1,0 +1,90 @@
+/**
+ * The app that `npm run accept` deploys twice. The worker is the shop of the acceptance suite, with a few more routes. The front
+ * has the variable `ROLE=front`, and only adds jobs.
+ */
+import { neon } from '@neondatabase/serverless';
+import { defineJob, unchecked } from 'leasehold';
+import type { Jobs } from 'leasehold';
+import pg from 'pg';
+
+import * as acceptance from '../acceptance/app/shop.ts';
+
+interface Env {
+  readonly SHOP_SETTINGS?: string;
+  readonly ROLE?: string;
+  readonly WAKE_URL?: string;
+  readonly DATABASE_URL?: string;
+  readonly LEASEHOLD_AUTH_SECRET?: string;
+  readonly HYPERDRIVE?: { readonly connectionString: string };
+}
+
+const note = defineJob({ type: 'note.send', schema: unchecked<{ tag: string }>() });
+const ADD_ORDER = 'insert into leasehold_accept.orders values ($1)';
+const UNIQUE_VIOLATION = '23505';
+
+/** Each is served as `POST /<name>`. The body is a tag, by which the check finds its jobs. */
+const ROUTES = {
+  ping: async () => 'pong',
+  enqueue: async (jobs, tag) => (await jobs.enqueue(note, { tag })).id,
+  order: (jobs, tag, env) =>
+    addOrder(jobs, tag, env).then(
+      () => 'committed',
+      (error: { code?: string }) => {
+        if (error.code !== UNIQUE_VIOLATION) throw error;
+        return 'rolled back';
+      },
+    ),
+  schedule: async (jobs, tag) => {
+    const options = { cron: '* * * * *', payload: { tag }, tags: [tag] };
+    return (await jobs.schedules.upsert('minutely', note, options)).nextRunAt;
+  },
+  unschedule: (jobs) => jobs.schedules.delete('minutely'),
+} satisfies Record<string, (jobs: Jobs, tag: string, env: Env) => Promise<unknown>>;
+export type Route = keyof typeof ROUTES;
+
+export function createShop(env: Env) {
+  const shop = acceptance.createShop(env);
+  return {
+    options:
+      env.ROLE === 'front'
+        ? { name: shop.options.name, jobs: [note], wakeUrl: env.WAKE_URL }
+        : { ...shop.options, jobs: [...shop.options.jobs, note.implement(() => undefined)] },
+    handle: async (request: Request, jobs: Jobs): Promise<Response> => {
+      const secret = env.LEASEHOLD_AUTH_SECRET;
+      if (!secret || request.headers.get('x-secret') !== secret)
+        return new Response('The header x-secret is wrong.', { status: 403 });
+      const name = new URL(request.url).pathname.split('/').at(-1) ?? '';
+      if (!Object.hasOwn(ROUTES, name)) return await shop.handle(request, jobs);
+      try {
+        return Response.json(await ROUTES[name as Route](jobs, await request.text(), env));
+      } catch (error) {
+        return new Response(String(error), { status: 500 });
+      }
+    },
+  };
+}
+
+/** Adds the job before the order, so that a duplicate order has a job to roll back. */
+async function addOrder(jobs: Jobs, tag: string, env: Env): Promise<void> {
+  const options = { tags: [tag] };
+  const connectionString = env.HYPERDRIVE?.connectionString ?? env.DATABASE_URL ?? '';
+  if (navigator.userAgent === 'Cloudflare-Workers' && !env.HYPERDRIVE) {
+    const sql = neon(connectionString);
+    await jobs.transaction(sql, [note.job({ tag }, options), sql.query(ADD_ORDER, [tag])]);
+    return;
+  }
+  const tx = new pg.Client({ connectionString });
+  tx.on('error', () => undefined); // The query fails too.
+  await tx.connect();
+  try {
+    await tx.query('begin');
+    await jobs.enqueue(note, { tag }, { ...options, tx });
+    await tx.query(ADD_ORDER, [tag]);
+    await tx.query('commit');
+  } catch (error) {
+    await tx.query('rollback');
+    throw error;
+  } finally {
+    await tx.end();
+  }
+}
