@@ -189,6 +189,7 @@ function createStore(
     undefined,
     MAX_REPORTS_IN_FLIGHT,
   );
+  // A task of infinite size shares no batch, so the batcher only limits how many tasks run at once.
   const inTurn = (task: () => unknown) => join(task, Infinity);
   return {
     owner: 'the subject of the token', // A placeholder. The service uses the token.

@@ -290,6 +290,7 @@ function textFault(text: string): string | undefined {
  */
 export function safeText(value: unknown, maxChars: number): string {
   if (typeof value !== 'string') return typeof value === 'number' ? String(value) : '';
+  // Most texts fit, and walking through each character of a stack trace slows down every failure.
   if (value.length <= maxChars) return value.replaceAll('\u0000', '').toWellFormed();
   const characters: string[] = [];
   for (const character of value) {
