@@ -142,6 +142,18 @@ const NAMES: Readonly<Record<keyof LeaseholdOptions, true>> = {
 };
 
 /**
+ * Call this before reading any option. A bundler turns a wrong or circular import into `undefined`, and checks no types.
+ * @throws {LeaseholdError} `config_invalid`
+ */
+export function checkHasJobs(options: LeaseholdOptions | undefined): void {
+  if (!Array.isArray(options?.jobs))
+    throw settingError(
+      'jobs',
+      'must be a list of jobs: call leasehold({ jobs }), and check your imports',
+    );
+}
+
+/**
  * Rejects unknown options, because in plain JavaScript a misspelled option would be silently ignored.
  * @throws {LeaseholdError} `config_invalid`
  */

@@ -12,7 +12,7 @@ import type { ErrorFacts } from '../lib/errors.ts';
 import { percentDecode } from '../lib/http.ts';
 
 const WRONG_LOGIN =
-  'The database rejected the user name or the password. Correct them in DATABASE_URL.';
+  'The database rejected the user name or the password. Correct them in DATABASE_URL, or in Hyperdrive if you use it.';
 const WRONG_DATABASE = 'The server has no database with this name. Correct it in DATABASE_URL.';
 
 /**

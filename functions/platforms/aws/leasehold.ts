@@ -23,6 +23,7 @@ import type { Jobs } from '../../app/jobs.ts';
 import { createCore, getWorkerName, lazy } from '../../app/leasehold.ts';
 import type { Invocation, Runtime } from '../../app/leasehold.ts';
 import { createJsonLogger } from '../../app/logger.ts';
+import { checkHasJobs } from '../../app/options.ts';
 import type { LeaseholdOptions } from '../../app/options.ts';
 import { rejectWriteInBuild } from '../node/build.ts';
 import { nodeOutbound } from '../node/outbound.ts';
@@ -113,6 +114,7 @@ let hasHandledEvent = false;
 export function leasehold<const List extends readonly Job[]>(
   options: LambdaOptions<List>,
 ): LambdaJobs<List> {
+  checkHasJobs(options);
   const { path = '/leasehold' } = options;
   const background = new Set<Promise<unknown>>();
   /**

@@ -12,6 +12,7 @@ import { joinApps, runAll, SIGNAL_PATH } from '../../app/apps.ts';
 import { parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../app/jobs.ts';
 import { createCore, getWorkerName } from '../../app/leasehold.ts';
+import { checkHasJobs } from '../../app/options.ts';
 import type { LeaseholdOptions } from '../../app/options.ts';
 import { createIdlePlatform, createResident } from '../../app/resident.ts';
 import { withBreaker } from './breaker.ts';
@@ -109,6 +110,7 @@ export interface CloudflareJobs<List extends readonly Job[]> extends Jobs<List> 
 export function leasehold<const List extends readonly Job[]>(
   options: CloudflareOptions<List>,
 ): CloudflareJobs<List> {
+  checkHasJobs(options);
   const { path = '/leasehold', plan = 'free' } = options;
   if (plan !== 'free' && plan !== 'paid') throw settingError('plan', "must be 'free' or 'paid'");
   const location = parseLocation(options);

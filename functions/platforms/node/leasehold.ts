@@ -15,6 +15,7 @@ import { AT_ROOT, parseMount } from '../../http/mount.ts';
 import type { Jobs } from '../../app/jobs.ts';
 import { createCore, getWorkerName, isDevelopment, lazy } from '../../app/leasehold.ts';
 import type { Runtime } from '../../app/leasehold.ts';
+import { checkHasJobs } from '../../app/options.ts';
 import type { LeaseholdOptions } from '../../app/options.ts';
 import { createIdlePlatform, createResident } from '../../app/resident.ts';
 import type { Running, StartOptions } from '../../app/resident.ts';
@@ -123,6 +124,7 @@ export function createNodeJobs<const List extends readonly Job[]>(
   options: NodeOptions<List>,
   host?: NodeHost,
 ): { readonly jobs: NodeJobs<List>; readonly getDeps: () => Promise<DispatchDeps> } {
+  checkHasJobs(options);
   const { path = '/leasehold', wakeUrl } = options;
   const isDev = host?.isDev ?? isDevServer();
   // Apps in one Node process normally don't need different names or paths, because each has its own worker and request handler.

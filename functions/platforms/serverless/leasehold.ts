@@ -15,6 +15,7 @@ import { joinApps } from '../../app/apps.ts';
 import type { Apps } from '../../app/apps.ts';
 import { parseMount } from '../../http/mount.ts';
 import { getDevToken, getWorkerName } from '../../app/leasehold.ts';
+import { checkHasJobs } from '../../app/options.ts';
 import { createJsonLogger } from '../../app/logger.ts';
 import { isBuild } from '../node/build.ts';
 import { createNodeJobs, isDevServer } from '../node/leasehold.ts';
@@ -94,6 +95,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   options: ServerlessOptions<List>,
   ofFramework?: Platform['waitUntil'],
 ): ServerlessJobs<List> {
+  checkHasJobs(options);
   const { env } = process;
   const host = detectHost();
   const isDev = host === undefined && isDevServer();

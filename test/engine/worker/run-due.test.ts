@@ -130,4 +130,6 @@ test('throws in the database of another environment, and for a wrong option', as
   expect(() => leasehold({ jobs: [], log: console } as never)).toThrow(
     'log is not an option of this leasehold()',
   );
+  for (const options of [undefined, null, {}, { jobs: {} }])
+    expect(() => leasehold(options as never)).toThrow('jobs must be a list of jobs');
 });
