@@ -98,7 +98,10 @@ export interface AttemptContext {
   ) => void;
   /** Sends output to anyone watching the job, such as the next word of an answer. */
   readonly stream: Stream;
-  /** The job's id, which is the same in every attempt. Pass it to services that accept an idempotency key. */
+  /**
+   * A UUID that is the same in every attempt. Pass it to services that accept an idempotency key. It is the job's id, except in
+   * a child, an undo, `onDead` and `onCancel`. Their keys are derived from the job that added them, so that they survive a restore.
+   */
   readonly idempotencyKey: string;
   /**
    * A number that increases each time a worker claims the job. To keep a stale attempt from overwriting newer data, have your

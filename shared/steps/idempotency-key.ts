@@ -1,3 +1,13 @@
+import type { Origin } from '../jobs/options.ts';
+
+/** Returns a job's idempotency key, as `leasehold.idempotency_key_of` does in SQL. */
+export function getJobKey(job: {
+  readonly job_id: string;
+  readonly origin?: Origin | null;
+}): string {
+  return job.origin?.idempotency_key ?? job.job_id;
+}
+
 /**
  * Returns a step's idempotency key, which is built from the job's key and the step's name. If the step runs again after being
  * undone, it needs a new key, so the database appends `__` and a counter.

@@ -35,7 +35,9 @@ const LAZY_SIGNAL = {
 export type WorkerContext = AttemptContext & Steps<JobContext>;
 
 interface ContextParts
-  extends Pick<AttemptContext, 'lease' | 'note' | 'defer'>, Pick<AttemptControl, 'hold'> {
+  extends
+    Pick<AttemptContext, 'lease' | 'idempotencyKey' | 'note' | 'defer'>,
+    Pick<AttemptControl, 'hold'> {
   readonly ports: {
     readonly clock: Clock & { readonly wall?: Clock };
     readonly fetch: AttemptContext['fetch'];
@@ -62,7 +64,7 @@ export function createContext(parts: ContextParts): WorkerContext {
       if (reported !== undefined) write({ kind: 'progress', value: reported });
     },
     stream,
-    idempotencyKey: lease.jobId,
+    idempotencyKey: parts.idempotencyKey,
     fencingToken: lease.fencingToken,
     note: parts.note,
     lease,

@@ -212,9 +212,11 @@ begin
   -- The transaction must have an id before we read the clock, or claims could miss the new job (see leasehold.claim_watermarks).
   -- It already has one, because the caller has written a row.
   v_now := clock_timestamp();
-  j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(v_field, p_why || jsonb_build_object(
-    'id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)
-  ));
+  j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(
+    v_field, p_why || jsonb_build_object('id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)),
+    -- A job can die again after each manual retry, and each death is new work for the handler.
+    'idempotency_key', leasehold.derive_idempotency_key(jsonb_build_array(leasehold.idempotency_key_of(j), r.manual_retries, p_handler))
+  );
   j.id := leasehold.new_job_id();
   insert into leasehold.jobs
     (id, queue, type, payload, payload_types, headers, schema_version, home_lane, max_attempts, run_at, created_at, created_by,

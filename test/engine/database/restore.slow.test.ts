@@ -6,12 +6,16 @@ import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pg from 'pg';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { z } from 'zod';
 
+import { defineJob, PermanentError } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import type { Postgres } from '../../../infra/dev/postgres.ts';
 import { migrate } from '../../../infra/migrate.ts';
 import { useDatabase } from '../../support/fixture.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
 import { waitForStableLog } from '../../support/stable-log.ts';
 import { useRealDate } from '../../support/clock.ts';
 
@@ -126,6 +130,77 @@ test('a warm connection does not look up the generation again', async () => {
     client.release(true);
   }
 });
+
+test('children, undos and hooks that a restore lost get the same idempotency keys again, and new work gets new ones', async () => {
+  let sent: [what: string, key: string][] = [];
+  let price = 'old price';
+  const send = (what: string) => (context: { idempotencyKey: string }) =>
+    sent.push([what, context.idempotencyKey]);
+  const mail = defineJob({
+    type: 'mail',
+    schema: z.string(),
+    run: ({ payload }, ctx) => send(payload)(ctx),
+  });
+  const ship = defineJob({
+    type: 'ship',
+    run: async (_, ctx) => {
+      await ctx.step('label', send('step'));
+      await ctx.spawn(
+        'mails',
+        ['twin', 'twin', price].map((text) => mail.job(text)),
+      );
+      await ctx.join('mails');
+    },
+  });
+  const refund = defineJob({
+    type: 'refund',
+    find: () => 1,
+    run: (_, ctx) => send('undo')(ctx),
+  });
+  const order = defineJob({
+    type: 'order',
+    run: async (_, ctx) => {
+      await ctx.step('charge', send('step'), { undo: refund.job() });
+      await ctx.call('first', ship);
+      await ctx.call('second', ship);
+      throw new PermanentError('Sold out.');
+    },
+    onDead: (_job, _error, ctx) => send('onDead')(ctx),
+  });
+  const open = async (source: pg.Pool, name: string) => {
+    const database = await restore(source, name);
+    onTestFinished(() => database.end());
+    const logger = new RecordingLog();
+    const jobs = leasehold({
+      jobs: [mail, ship, refund, order],
+      database,
+      logger,
+      environment: 'production',
+    });
+    const run = async () => {
+      sent = [];
+      await expect.poll(() => jobs.runDue().then(() => sent.length), POLLING).toBe(11);
+      return sent;
+    };
+    return { database, jobs, run };
+  };
+  const live = await open(old.pool, 'live');
+  const { id } = await live.jobs.enqueue(order);
+  const backup = await open(live.database, 'backup');
+
+  const first = await live.run();
+  const keys = new Set(first.map(([, key]) => key));
+  expect(keys.size).toBe(11);
+  for (const [what, key] of first) if (what !== 'step') z.uuid().parse(key);
+  const withNewKeys = (calls: typeof sent) =>
+    calls.filter(([, key]) => !keys.has(key)).map(([what]) => what);
+
+  await live.jobs.retry(id, { fromStep: 'charge' });
+  expect(withNewKeys(await live.run())).toHaveLength(11);
+
+  price = 'new price';
+  expect(withNewKeys(await backup.run())).toEqual(['new price', 'new price']);
+}, 120_000);
 
 /** Adds an event, and runs a job to its end. `name` is the type of the event, and the queue of the job. */
 async function work(pool: pg.Pool | pg.PoolClient, name: string): Promise<void> {

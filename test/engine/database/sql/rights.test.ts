@@ -423,7 +423,13 @@ test('no parent trusts a child or a schedule of another role', async () => {
       `select j.origin, j.by_token, s.name from leasehold.jobs j, leasehold.schedules s
        where j.id = '${child.id}' and s.options -> 'by_token' = 'true'`,
     ),
-  ).toEqual([{ origin: { parent_id: job_id }, by_token: true, name: 'theirs' }]);
+  ).toEqual([
+    {
+      origin: { parent_id: job_id, idempotency_key: expect.any(String) as string },
+      by_token: true,
+      name: 'theirs',
+    },
+  ]);
 });
 
 test.each([

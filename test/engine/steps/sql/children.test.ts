@@ -42,6 +42,22 @@ describe('leasehold.spawn', () => {
     expect(
       await scene.value('select count(*)::int from leasehold.jobs where queue = $1', scene.queue),
     ).toBe(3);
+    expect((await scene.claim()).origin).toEqual({
+      parent_id: job.job_id,
+      idempotency_key: expect.any(String) as string,
+    });
+  });
+
+  test("the rerun of a child doesn't inherit its idempotency key", async () => {
+    const job = await scene.start();
+    await scene.spawn(job, [{}]);
+    const child = await scene.claim();
+    await callSql(db.sql, 'fail', {
+      ...child,
+      error: { code: 'no', message: 'No.' },
+      class: 'permanent',
+    });
+    await callSql(db.sql, 'rerun', { job_id: child.job_id, actor: 'ada', reason: 'Fixed.' });
     expect((await scene.claim()).origin).toEqual({ parent_id: job.job_id });
   });
 
