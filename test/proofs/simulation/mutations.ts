@@ -85,7 +85,7 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'reap does not lock the lease that it ends',
     rule: 'log_rebuilds_state',
-    shownBy: 55,
+    shownBy: 29,
     faults: [{ routine: 'reap', from: '    for no key update skip locked;', to: ';' }],
   },
   {

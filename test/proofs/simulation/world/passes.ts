@@ -3,7 +3,7 @@ import { claimEvents } from '../../../../shared/outbox/relay.ts';
 import type { PublishResult } from '../../../../shared/outbox/relay.ts';
 import type { Actor, Steps } from './actor.ts';
 import { short } from './producer.ts';
-import type { QueueName } from './world.ts';
+import { QUEUE_NAMES, type QueueName } from './world.ts';
 
 /** The tick: sends pokes for queues with due jobs, and settles expired leases. */
 export async function* tick(actor: Actor): Steps {
@@ -26,6 +26,20 @@ export async function* tick(actor: Actor): Steps {
       );
     }
   }
+}
+
+/**
+ * Reaps every queue in turn, and is slow to commit. Claims settle most expired leases before the tick sees them, so the tick
+ * alone hardly ever meets a lease that somebody else is ending.
+ */
+export async function* reapEagerly(actor: Actor): Steps {
+  for (;;)
+    for (const queue of QUEUE_NAMES)
+      yield* actor.ask(
+        `reap ${queue}`,
+        (sql) => callValue(sql, 'reap', { queue, limit: 10, actor: actor.name }),
+        { held: actor.random.below(4) },
+      );
 }
 
 /** All relays have the same owner name, and take over shards from each other. */

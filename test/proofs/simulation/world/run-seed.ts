@@ -13,7 +13,7 @@ import { finish } from './finish.ts';
 import type { Ground } from './ground.ts';
 import { readLong } from './long-reader.ts';
 import { operate } from './operator.ts';
-import { tick, relay } from './passes.ts';
+import { reapEagerly, relay, tick } from './passes.ts';
 import { decide } from './person.ts';
 import { produce, STEP_TYPES } from './producer.ts';
 import { Session } from './session.ts';
@@ -27,7 +27,7 @@ import { COMMON, QUEUE_NAMES, QUEUES, World, type Tally } from './world.ts';
 const STEPS_LEFT = 600;
 const LEAP_MS = 3000;
 /** How often an actor of this role runs, compared with the others. Default 1. */
-const WEIGHTS: Readonly<Record<string, number>> = { worker: 4, producer: 2, relay: 3, waker: 3 };
+const WEIGHTS: Readonly<Record<string, number>> = { worker: 4, producer: 2, relay: 3, waker: 3, reaper: 3 };
 
 export interface SeedFault {
   readonly rule: HistoryRule | 'unexpected_error';
@@ -177,6 +177,7 @@ async function play({ world, control, connections, subscriptions, crash }: Play)
   add('producer', 3, produce);
   add('worker', world.weather.workers, serve);
   add('tick', 1, tick);
+  add('reaper', world.hasReapers ? 3 : 0, reapEagerly);
   add('waker', world.weather.hasSteps ? 1 : 0, wake);
   add('relay', world.weather.hasSteps ? 1 : 2, relay);
   add('consumer', subscriptions.length, (actor, at) => {

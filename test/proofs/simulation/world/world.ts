@@ -165,6 +165,8 @@ export class World {
   weather: Weather;
   /** Whether jobs have an `onDead`: in every seventh seed. */
   readonly hasOnDead: boolean;
+  /** Whether reapers race for expired leases: in every tenth seed. In the others, claims find most of them. */
+  readonly hasReapers: boolean;
   /** Jobs that the producers still have to add, all together. */
   jobsToAdd: number;
   /** The clock of the database, in milliseconds since 1970. */
@@ -203,6 +205,7 @@ export class World {
     this.random = new SeededRandom(seed);
     this.weather = weatherOf(this.random, new SeededRandom(~seed), seed % STEPS_EVERY === 0);
     this.hasOnDead = seed % 7 === 0;
+    this.hasReapers = seed % 10 === 9;
     this.jobsToAdd = this.weather.hasSteps ? JOBS_WITH_STEPS : JOBS;
   }
 
