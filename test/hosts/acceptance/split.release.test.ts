@@ -29,6 +29,13 @@ async function untilEvent(shop: Shop, id: string, type: string): Promise<void> {
   await expect.poll(read, POLLING).toContain(type);
 }
 
+/** Fires an overdue wake-up, for which Scheduler would take another minute. Returns how far away it was, in milliseconds. */
+async function fireIfOverdue({ host }: Shop): Promise<number> {
+  const inMs = Math.min(...(await host.wakeUps())) - Date.now();
+  if (inMs < -1000) await host.fireTimer();
+  return inMs;
+}
+
 describe.each([
   ['two Workers', twoWorkers, 'LEASEHOLD_TIMER must'],
   ['two Lambda functions', twoFunctions, 'LEASEHOLD_WORKER_FUNCTION must'],
@@ -45,8 +52,13 @@ describe.each([
       await expectRuns(shop, name, name === 'list' ? 7 : 1);
     }
 
-    // A single deployment needs no pass of the dispatcher for one job.
-    await untilAsleep(shop);
+    // A single deployment needs no pass of the dispatcher for one job. But the list has left a wake-up behind, which checks on
+    // its workers a few seconds later, and whose passes must not be counted.
+    const getQuietMs = async (): Promise<number> => {
+      await untilAsleep(shop);
+      return await fireIfOverdue(shop);
+    };
+    await expect.poll(getQuietMs, { timeout: 60_000 }).toBeGreaterThan(20_000);
     const before = shop.proxy.statements.length;
     await write(shop, 'enqueue', { name: 'now' });
     await expectRuns(shop, 'now');
@@ -91,8 +103,7 @@ describe.each([
     const shop = await deploy(asFront('producer'));
     await write(shop, 'schedule', { name: 'slot' });
     const hasRun = async (): Promise<boolean> => {
-      // Scheduler would take another minute.
-      if (Math.min(...(await shop.host.wakeUps())) < Date.now() - 1000) await shop.host.fireTimer();
+      await fireIfOverdue(shop);
       return shop.observer.runs('slot').length > 0;
     };
     await expect.poll(hasRun, { timeout: 90_000, interval: 250 }).toBe(true);
