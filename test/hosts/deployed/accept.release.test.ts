@@ -1,4 +1,4 @@
-/** What `npm run accept` creates, refuses and removes. `hosts.release.test.ts` runs its checks. */
+/** What `npm run accept` creates, refuses and removes. `hosts.alone.test.ts` runs its checks. */
 import { spawnSync } from 'node:child_process';
 import pg from 'pg';
 import { expect, onTestFinished, test } from 'vitest';

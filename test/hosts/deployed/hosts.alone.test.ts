@@ -1,4 +1,7 @@
-/** `npm run accept` from an empty database to the report and the removal. Emulators run the files that it would have uploaded. */
+/**
+ * `npm run accept` from an empty database to the report and the removal. Emulators run the files that it would have uploaded.
+ * This file runs alone, because the checks have the time limits of a real host, which include its cold starts.
+ */
 import { join, relative } from 'node:path';
 import pg from 'pg';
 import { test } from 'vitest';
