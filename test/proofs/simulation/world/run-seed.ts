@@ -27,7 +27,13 @@ import { COMMON, QUEUE_NAMES, QUEUES, World, type Tally } from './world.ts';
 const STEPS_LEFT = 600;
 const LEAP_MS = 3000;
 /** How often an actor of this role runs, compared with the others. Default 1. */
-const WEIGHTS: Readonly<Record<string, number>> = { worker: 4, producer: 2, relay: 3, waker: 3, reaper: 3 };
+const WEIGHTS: Readonly<Record<string, number>> = {
+  worker: 4,
+  producer: 2,
+  relay: 3,
+  waker: 3,
+  reaper: 3,
+};
 
 export interface SeedFault {
   readonly rule: HistoryRule | 'unexpected_error';
