@@ -13,7 +13,8 @@ import { percentDecode } from '../lib/http.ts';
 
 const WRONG_LOGIN =
   'The database rejected the user name or the password. Correct them in DATABASE_URL, or in Hyperdrive if you use it.';
-const WRONG_DATABASE = 'The server has no database with this name. Correct it in DATABASE_URL.';
+const WRONG_DATABASE =
+  'The server has no database with this name. Correct it in DATABASE_URL, or in Hyperdrive if you use it.';
 
 /**
  * Connection errors caused by misconfiguration, which a retry can't fix. Only the message tells them apart from an outage:
