@@ -197,6 +197,8 @@ as $$
 declare
   v_key constant text := case p_handler when 'onDead' then 'on_dead:' else 'on_cancel:' end;
   v_field constant text := case p_handler when 'onDead' then 'dead_job' else 'cancelled_job' end;
+  -- A job can die again after each manual retry, and each death is new work for the handler. It can be cancelled only once.
+  v_round constant integer := case p_handler when 'onDead' then r.manual_retries else 0 end;
   v_now timestamptz;
   j leasehold.jobs;
   q leasehold.queues;
@@ -214,10 +216,10 @@ begin
   v_now := clock_timestamp();
   j.origin := coalesce(j.origin - 'parent_id' - 'is_called' - 'undoes', '{}') || jsonb_build_object(
     v_field, p_why || jsonb_build_object('id', j.id, 'attempt', r.attempt, 'max_attempts', r.max_attempts, 'created_at', leasehold.iso(j.created_at)),
-    -- A job can die again after each manual retry, and each death is new work for the handler. This spells out the formula of
-    -- lib/idempotency_key.sql, because an enqueue can end a job, and we limit how many routines an enqueue depends on.
+    -- This spells out the formula of lib/idempotency_key.sql, because an enqueue can end a job, and we limit how many routines an
+    -- enqueue depends on.
     'idempotency_key', overlay(overlay(left(encode(sha256(convert_to(
-      jsonb_build_array(coalesce(j.origin ->> 'idempotency_key', j.id::text), r.manual_retries, p_handler)::text, 'utf8'
+      jsonb_build_array(coalesce(j.origin ->> 'idempotency_key', j.id::text), v_round, p_handler)::text, 'utf8'
     )), 'hex'), 32) placing '8' from 13) placing '8' from 17)::uuid
   );
   j.id := leasehold.new_job_id();

@@ -168,15 +168,7 @@ test('children, undos and hooks that a restore lost get the same idempotency key
     onDead: (_job, _error, ctx) => send('onDead')(ctx),
   });
   const open = async (source: pg.Pool, name: string) => {
-    const database = await restore(source, name);
-    onTestFinished(() => database.end());
-    const logger = new RecordingLog();
-    const jobs = leasehold({
-      jobs: [mail, ship, refund, order],
-      database,
-      logger,
-      environment: 'production',
-    });
+    const { database, jobs } = await restoreApp(source, name, [mail, ship, refund, order]);
     const run = async () => {
       sent = [];
       await expect.poll(() => jobs.runDue().then(() => sent.length), POLLING).toBe(11);
@@ -201,6 +193,40 @@ test('children, undos and hooks that a restore lost get the same idempotency key
   price = 'new price';
   expect(withNewKeys(await backup.run())).toEqual(['new price', 'new price']);
 }, 120_000);
+
+test('onCancel gets the same idempotency key again, even if the restore also lost a manual retry', async () => {
+  const keys: string[] = [];
+  const order = defineJob({
+    type: 'order',
+    run: () => Promise.reject(new PermanentError('Sold out.')),
+    onCancel: (_job, _cancel, ctx) => void keys.push(ctx.idempotencyKey),
+  });
+  const live = await restoreApp(old.pool, 'live_cancel', [order]);
+  const { id } = await live.jobs.enqueue(order);
+  const backup = await restoreApp(live.database, 'backup_cancel', [order]);
+  await live.jobs.runDue();
+  await live.jobs.retry(id);
+
+  for (const [index, { jobs }] of [live, backup].entries()) {
+    await jobs.cancel(id);
+    await expect.poll(() => jobs.runDue().then(() => keys.length), POLLING).toBe(index + 1);
+  }
+  expect(keys[1]).toBe(keys[0]);
+  expect(keys[0]).not.toBe(id);
+}, 120_000);
+
+/** Restores `source` into a new database, and opens an app on it for the rest of the test. */
+async function restoreApp(
+  source: pg.Pool,
+  name: string,
+  definitions: Parameters<typeof leasehold>[0]['jobs'],
+) {
+  const database = await restore(source, name);
+  onTestFinished(() => database.end());
+  const logger = new RecordingLog();
+  const jobs = leasehold({ jobs: definitions, database, logger, environment: 'production' });
+  return { database, jobs };
+}
 
 /** Adds an event, and runs a job to its end. `name` is the type of the event, and the queue of the job. */
 async function work(pool: pg.Pool | pg.PoolClient, name: string): Promise<void> {

@@ -30,6 +30,23 @@ describe('taking jobs over HTTP', () => {
     expect(read.body).toMatchObject({ state: 'running', lease: { owner: 'agent-7' } });
   });
 
+  test("returns a child's derived idempotency key, and not its id", async () => {
+    const parentId = await addJob(app, 'family');
+    await claimJob(app, 'family', {}, { actor: 'agent-7' });
+    const child = { id: webIds.uuidv7(), queue: 'family', type: 'task' };
+    await app.database.pool.query(`select leasehold.spawn($1, 'agent-7', 1, 'children', $2)`, [
+      parentId,
+      JSON.stringify([child]),
+    ]);
+    const { rows } = await app.database.pool.query<{ key: string }>(
+      `select origin ->> 'idempotency_key' as key from leasehold.jobs where id = $1`,
+      [child.id],
+    );
+    const job = await claimJob(app, 'family');
+    expect(job).toMatchObject({ id: child.id, idempotency_key: rows[0]?.key });
+    expect(job['idempotency_key']).not.toBe(child.id);
+  });
+
   test('returns an empty list for an empty queue, also without a body', async () => {
     const { status, body } = await app.call('POST', '/v1/queues/nothing/claims');
     expect(status).toBe(200);
