@@ -23,18 +23,19 @@ const KB = 1024;
 const ESM = join(ROOT, 'dist/esm');
 /**
  * The most code that each entry point may load on a cold start, in KB. The HTTP API, dashboard and drivers don't count, because
- * they load on first use.
+ * they load on first use. Each limit was set a tenth above the size at the time, so that it catches a heavy import, but doesn't
+ * bend an ordinary change.
  */
 const LIMITS: Readonly<Record<string, number>> = {
   index: 5,
   client: 5,
-  cloudflare: 116,
-  lambda: 97,
-  next: 72,
-  node: 70,
-  serverless: 72,
+  cloudflare: 128,
+  lambda: 107,
+  next: 79,
+  node: 77,
+  serverless: 79,
 };
-/** The maximum size of `node_modules/leasehold` on disk, in millions of bytes. */
+/** The maximum size of `node_modules/leasehold` on disk, in millions of bytes. The docs don't count, because no app loads them. */
 const MAX_INSTALLED_MB = 13;
 const BLOCK = 4 * KB;
 const manifest = readManifest();
@@ -53,7 +54,7 @@ const [packed] = JSON.parse(
 const tarball = join(ROOT, 'dist', packed.filename);
 const installedMb = sizeOnDisk(packed) / 1e6;
 console.log(
-  `${packed.filename}: ${(packed.size / KB).toFixed(0)} KB, and ${installedMb.toFixed(2)} MB when installed`,
+  `${packed.filename}: ${(packed.size / KB).toFixed(0)} KB, and ${installedMb.toFixed(2)} MB when installed, without the docs`,
 );
 if (installedMb > MAX_INSTALLED_MB) {
   console.error(`The installed package may take at most ${MAX_INSTALLED_MB} MB.`);
@@ -100,10 +101,11 @@ function run(command: string, args: readonly string[]): string {
 }
 
 /**
- * Estimates disk usage in bytes, matching `du` on most file systems. Files are rounded up to whole blocks, and each folder takes
- * one block.
+ * Estimates the disk usage of everything but the docs, in bytes, matching `du` on most file systems. Files are rounded up to whole
+ * blocks, and each folder takes one block.
  */
-function sizeOnDisk({ files }: Packed): number {
+function sizeOnDisk(tarball: Packed): number {
+  const files = tarball.files.filter(({ path }) => !path.startsWith('docs/'));
   const folders = new Set(files.map(({ path }) => dirname(path)));
   for (const folder of folders) folders.add(dirname(folder));
   return files.reduce((blocks, { size }) => blocks + Math.ceil(size / BLOCK), folders.size) * BLOCK;

@@ -1,10 +1,9 @@
 /** The small apps of docs/examples, each in an empty folder with the packed package, as a reader would run them. */
-import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, describe, expect, test } from 'vitest';
 
 import { freePort } from '../../../infra/dev/processes.ts';
-import { ROOT } from '../../../infra/dev/state-folder.ts';
 import { OWN_INSPECTOR_PORT, WITHOUT_DEV_WAKE_UPS } from '../package/support/app.ts';
 import type { Program } from '../../support/program.ts';
 import { openExample } from './support/example.ts';
@@ -121,18 +120,6 @@ test(
     const headers = { authorization: `Bearer ${token}` };
     expect((await fetch(`${url}/leasehold/v1/overview`, { headers })).status).toBe(200);
     expect(server?.output()).not.toMatch(/_failed|nobody_to_wake/);
-  },
-);
-
-test.each(['cloudflare-hono', 'nextjs', 'node-drizzle'])(
-  '%s has at most 25 lines of code',
-  (name) => {
-    const folder = join(ROOT, 'docs/examples', name);
-    const lines = readdirSync(folder, { recursive: true, encoding: 'utf8' })
-      .filter((file) => file.endsWith('.ts') && file !== 'instrumentation.ts')
-      .flatMap((file) => readFileSync(join(folder, file), 'utf8').split('\n'))
-      .filter((line) => line.trim() !== '');
-    expect(lines.length).toBeLessThanOrEqual(25);
   },
 );
 

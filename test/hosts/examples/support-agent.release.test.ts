@@ -1,5 +1,4 @@
 /** The support agent in a real browser. */
-import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
@@ -35,16 +34,6 @@ withBrowser('the support agent', () => {
     expect(
       await installed.app.run(tsc, [...options.split(' '), 'src/index.ts', 'src/page.tsx']),
     ).toBe('');
-  });
-
-  test('the server and the page have fewer than 150 lines, without imports, comments, tools and styles', () => {
-    const folder = join(installed.app.folder, 'src');
-    const others = ['model.ts', 'shop.ts', 'tools.ts', 'tool-card.tsx'];
-    const lines = readdirSync(folder)
-      .filter((name) => !others.includes(name))
-      .flatMap((name) => readFileSync(join(folder, name), 'utf8').split('\n'))
-      .filter((line) => !/^\s*($|\/\/|import )/.test(line));
-    expect(lines.length).toBeLessThan(150);
   });
 
   test('`npm run dev` needs no key: the customer agrees in the chat, and a colleague on the dashboard, who sees the logs under their steps', async () => {

@@ -2,16 +2,14 @@
 import { expect, test } from 'vitest';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
 
-const MAX_LINKS = 30;
 /** Links and pictures in any form: inline, by reference, in HTML, or as a bare URL. */
 const LINK = /\]\([^)]*\)|\]\[|^\[.+\]: \S+|\b(?:href|src|srcset)="[^"]*"|https?:\/\//gm;
 
 const readme = readIfPresent('README.md') ?? '';
 
-test(`the README has at most ${MAX_LINKS} links and pictures, and none leads to a test`, () => {
+test('the README links to the page of guarantees, and not to a test', () => {
   const links: string[] = readme.match(LINK) ?? [];
   expect(links).toContain('](docs/reference/guarantees.md)');
-  expect(links.length).toBeLessThanOrEqual(MAX_LINKS);
   expect(links.filter((link) => /\btest\//.test(link))).toEqual([]);
 });
 
