@@ -1,7 +1,7 @@
 /**
- * Makes `tx` reject queries once the transaction's callback has ended. For example, when one branch of a `Promise.all` fails, the
- * transaction rolls back while the other branch keeps sending queries. Those would either autocommit without the transaction's
- * database role, or run inside the next transaction on that connection.
+ * Makes `tx` reject queries once the transaction's callback has ended or was given up (`abort.ts`). For example, when one branch
+ * of a `Promise.all` fails, the transaction rolls back while the other branch keeps sending queries. Those would either autocommit
+ * without the transaction's database role, or run inside the next transaction on that connection.
  *
  * Prisma, Knex, Sequelize and MikroORM reject these queries themselves. The other libraries each need a different hook.
  */
@@ -12,13 +12,31 @@ type HasEnded = () => boolean;
 
 /** The parts of each library's `tx` that we hook into. */
 interface Hooks {
-  readonly release?: Method; // pg
+  readonly on?: unknown; // pg
+  readonly query?: unknown;
   readonly unsafe?: Method; // postgres
-  readonly session?: { client?: Hooks }; // Drizzle
+  session?: { client?: Hooks }; // Drizzle
   readonly withPlugin?: Method; // Kysely
-  readonly getExecutor?: () => { provideConnection: Method }; // Kysely
+  readonly getExecutor?: () => KyselyExecutor; // Kysely
   readonly queryRunner?: { query: Method; readonly isTransactionActive: boolean }; // TypeORM
 }
+
+interface KyselyExecutor {
+  provideConnection: Method;
+  withConnectionProvider: Method;
+  withPlugin?: Method;
+}
+
+/** A query of postgres.js. It is `active` while the server is running it. */
+interface PostgresQuery extends PromiseLike<unknown> {
+  handler?: Method;
+  readonly reject: Method;
+  readonly active?: boolean;
+  readonly canceller?: ((query: PostgresQuery) => Promise<void>) | null;
+}
+
+/** The unfinished queries of each guarded postgres.js transaction. That library can only cancel a query through its object. */
+export const POSTGRES_QUERIES = /* @__PURE__ */ new WeakMap<object, ReadonlySet<PostgresQuery>>();
 
 /** Drizzle and TypeORM send these statements through `tx` after the callback has ended, so we must let them through. */
 const COMMIT_OR_ROLLBACK = /^(?:commit|rollback)\b(?! to)/i;
@@ -26,7 +44,7 @@ const COMMIT_OR_ROLLBACK = /^(?:commit|rollback)\b(?! to)/i;
 /**
  * Calls `run` with a guarded version of the transaction that `db` has just opened.
  *
- * @param isAbandoned whether the library has given up the transaction while `run` is still running
+ * @param isAbandoned whether the library or we have given up the transaction while `run` is still running
  */
 export async function rejectLateQueries<Value>(
   db: unknown,
@@ -38,14 +56,18 @@ export async function rejectLateQueries<Value>(
   const { session, queryRunner } = tx;
   let isOver = false;
   const hasEnded = (): boolean => isOver || isAbandoned();
-  // Patch a Drizzle session or TypeORM query runner only if it belongs to this transaction alone. If `db` shares it, the patch
-  // would also reject the app's later queries on `db`.
-  if (session?.client && session !== (db as Hooks).session)
-    session.client = guard(session.client, hasEnded, COMMIT_OR_ROLLBACK);
+  if (session?.client) {
+    // On a single connection, `db` shares this session. Patch a copy then, or we would also reject the app's later queries on `db`.
+    const own = session === (db as Hooks).session ? (Object.create(session) as object) : session;
+    tx.session = Object.assign(own, {
+      client: guard(session.client, hasEnded, COMMIT_OR_ROLLBACK),
+    });
+  }
   try {
     return await run(guard(tx, hasEnded));
   } catch (error) {
-    // TypeORM rejects queries after the rollback, but not while the rollback is in flight.
+    // TypeORM rejects queries after the rollback, but not while the rollback is in flight. Leave a query runner alone if `db`
+    // shares it, because the patch would also reject the app's later queries.
     if (queryRunner && !(db as Hooks).queryRunner) {
       const query = queryRunner.query.bind(queryRunner);
       queryRunner.query = (...args) =>
@@ -64,15 +86,25 @@ export async function rejectLateQueries<Value>(
 
 function guard(tx: Hooks, hasEnded: HasEnded, allowed?: RegExp): Hooks {
   if (typeof tx === 'function') return 'unsafe' in tx ? guardPostgres(tx, hasEnded) : tx;
-  if (tx.release && 'on' in tx) return guardPg(tx, hasEnded, allowed);
-  const plugin = {
-    transformQuery: ({ node }: { node: unknown }) => {
-      if (hasEnded()) throw rolledBack();
-      return node;
-    },
-    transformResult: ({ result }: { result: unknown }) => Promise.resolve(result),
-  };
-  return tx.withPlugin?.(plugin) ?? tx;
+  if (typeof tx.on === 'function' && typeof tx.query === 'function')
+    return guardPg(tx, hasEnded, allowed);
+  return tx.getExecutor ? guardKysely(tx, tx.getExecutor(), hasEnded) : tx;
+}
+
+/**
+ * Returns a copy of a Kysely transaction that gets no connection once the transaction has ended. A plugin wouldn't do, because it
+ * never sees a query that is precompiled or uses `withoutPlugins`.
+ */
+function guardKysely(tx: Hooks, executor: KyselyExecutor, hasEnded: HasEnded): Hooks {
+  const provideConnection: Method = (...args) =>
+    hasEnded() ? Promise.reject(rolledBack()) : executor.provideConnection(...args);
+  // Only `withPlugin` builds a transaction around another executor. This executor belongs to this transaction alone.
+  executor.withPlugin = () => executor.withConnectionProvider({ provideConnection });
+  try {
+    return tx.withPlugin?.() as Hooks;
+  } finally {
+    delete executor.withPlugin;
+  }
 }
 
 /**
@@ -107,11 +139,17 @@ function guardPg(client: object, hasEnded: HasEnded, allowed?: RegExp): object {
  * Wraps a postgres.js transaction so that it rejects queries after it has ended. postgres.js doesn't send a query until it is
  * awaited, so checking at creation would be too early. We check in the query's `handler`, which does the sending.
  */
-function guardPostgres(sql: Method, hasEnded: HasEnded): object {
+function guardPostgres(sql: Method, hasEnded: HasEnded, sent = new Set<PostgresQuery>()): object {
   const apply = (create: Method, _this: unknown, args: unknown[]): unknown => {
-    const query = create(...args) as { handler?: Method; reject: Method };
+    const query = create(...args) as PostgresQuery;
     query.handler &&= new Proxy(query.handler, {
-      apply: (send) => (hasEnded() ? query.reject(rolledBack()) : send(query)),
+      apply: (send) => {
+        if (hasEnded()) return query.reject(rolledBack());
+        const forget = () => sent.delete(query);
+        sent.add(query);
+        query.then(forget, forget);
+        return send(query);
+      },
     });
     return query;
   };
@@ -120,7 +158,7 @@ function guardPostgres(sql: Method, hasEnded: HasEnded): object {
       if (hasEnded()) throw rolledBack();
       const wrap = (run: Method) => async (inner: Method) => {
         try {
-          const value = run(guardPostgres(inner, hasEnded));
+          const value = run(guardPostgres(inner, hasEnded, sent));
           return await (Array.isArray(value) ? Promise.all(value) : value);
         } finally {
           // The transaction may have ended while this savepoint's callback was running. If the callback then threw, postgres.js
@@ -132,7 +170,7 @@ function guardPostgres(sql: Method, hasEnded: HasEnded): object {
       const wrapped = args.map((arg) => (typeof arg === 'function' ? wrap(arg as Method) : arg));
       (begin(...wrapped) as Promise<unknown>).then(resolve, reject);
     });
-  return new Proxy(sql, {
+  const guarded = new Proxy(sql, {
     apply,
     get: (_, name): unknown => {
       const value = Reflect.get(sql, name) as Method;
@@ -140,6 +178,8 @@ function guardPostgres(sql: Method, hasEnded: HasEnded): object {
       return name === 'unsafe' || name === 'file' ? new Proxy(value, { apply }) : value;
     },
   });
+  POSTGRES_QUERIES.set(guarded, sent);
+  return guarded;
 }
 
 export function rolledBack(): LeaseholdError {

@@ -227,19 +227,19 @@ export type StopReason =
 
 /**
  * The abort reason on a handler's signal, which tells you why the handler must stop. Like a standard abort reason, it's a
- * `DOMException` named `AbortError`.
+ * `DOMException` named `AbortError`. A write such as `enqueue` also throws it if the attempt or step that calls it is already over.
  *
  * @example if (signal.reason?.why === 'cancelled') await undo();
  */
 export class JobStopped extends DOMException {
   /**
    * Why the signal was aborted. `interrupted` means that the attempt ended at a step: the job has to wait, was paused or has
-   * failed.
+   * failed. For a rejected write, it also means that the calling code threw, or that its step timed out or lost a race.
    */
   readonly why: StopReason | 'interrupted';
 
-  constructor(why: JobStopped['why']) {
-    super(`The job must stop: ${why}.`, 'AbortError');
+  constructor(why: JobStopped['why'], message = `The job must stop: ${why}.`) {
+    super(message, 'AbortError');
     this.why = why;
   }
 }

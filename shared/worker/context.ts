@@ -5,7 +5,6 @@ import type {
   HandlerJob,
   JobContext,
 } from '../handlers/context.ts';
-import type { JobDefinition } from '../handlers/define-job.ts';
 import { JobStopped } from '../jobs/errors.ts';
 import type { Progress } from '../leases/lease.ts';
 import type { ClaimedJob } from '../leases/store.ts';
@@ -13,8 +12,6 @@ import type { Clock } from '../lib/ports.ts';
 import { createOutputFunctions } from '../output/writer.ts';
 import type { Output } from '../output/writer.ts';
 import type { Steps } from '../steps/types.ts';
-import { createBatchCall } from './batch.ts';
-import type { BatchCall } from './batch.ts';
 
 // `context.signal` is a getter, because an AbortController is costly and most handlers never read it.
 const GET_SIGNAL = Symbol('signal');
@@ -137,21 +134,9 @@ export class HandlerSignal {
  * Copies a context, replacing its step functions. A spread would call the `signal` getter, and we would then wrongly assume that
  * the handler uses its abort signal.
  */
-export function copyContext(context: WorkerContext, steps: Steps<JobContext>): WorkerContext {
+export function copyContext(context: WorkerContext, steps?: Steps<JobContext>): WorkerContext {
   const copy = Object.defineProperties({}, Object.getOwnPropertyDescriptors(context));
   return Object.assign(copy as WorkerContext, steps);
-}
-
-/** Calls `run`, or joins a `runBatch` call and waits for this job's outcome. */
-export function callRun(
-  { run, runBatch }: JobDefinition,
-  job: HandlerJob<unknown>,
-  context: JobContext,
-  batchCall: BatchCall | undefined,
-  signal?: AbortSignal,
-): unknown {
-  if (runBatch === undefined) return run?.(job, context);
-  return (batchCall ?? createBatchCall([job.id])).join(runBatch, job, context, signal);
 }
 
 /** Converts a claimed job to the `job` object that handlers receive. */

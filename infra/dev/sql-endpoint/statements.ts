@@ -1,7 +1,7 @@
 /** Runs a request's statements, and serializes the results in the same JSON format as Neon's proxy. */
 import pg from 'pg';
 
-import { cancelStatement } from '../../../functions/platforms/node/pg.ts';
+import { cancelStatement } from '../../../shared/database/cancel.ts';
 import { waitAtMost } from '../../../shared/lib/async.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { EndpointError, statementError } from './errors.ts';

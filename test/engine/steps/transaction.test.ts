@@ -1,14 +1,9 @@
 import { neon } from '@neondatabase/serverless';
 import { expect, test } from 'vitest';
-import { callRow } from '../../../shared/database/call-sql.ts';
-import { HeldLease } from '../../../shared/leases/held-lease.ts';
-import { LocalLease } from '../../../shared/leases/lease.ts';
-import { commitStep } from '../../../shared/transaction/commit.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
 import { useFlowApp } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
-import { claimJob } from '../../support/sql/lease-core.ts';
 
 const { add, run, resultOf, app, jobs, pool } = await useFlowApp();
 await createNotes(pool);
@@ -31,34 +26,6 @@ test.each([
   await run();
   expect(await notes(pool)).toEqual([kept]);
   expect(await resultOf(id)).toBe(kept);
-});
-
-// A handler can't await a step's function after its timeout, so this test calls that function itself.
-test('a step that has timed out is not repeated after its connection breaks', async () => {
-  await add(() => undefined);
-  const ports = app.deps();
-  const job = await claimJob(ports.sql, 'flow');
-  const holder: Parameters<typeof commitStep>[0] = {
-    ports,
-    lease: new HeldLease(job, job.owner),
-    local: new LocalLease(ports.clock.now(), 30_000),
-    heartbeat: () => callRow(ports.sql, 'heartbeat', { ...job, step: 0 }),
-    timeLeftMs: () => Infinity,
-    flush: () => undefined,
-    skipOutput: () => undefined,
-    hooks: { start: () => Promise.resolve() },
-  };
-  let runs = 0;
-  const timeout = new AbortController();
-  const breaking = faultyPool(pool, { before: async () => runs === 1 && (await lose()) });
-  const work = async () => {
-    runs += 1;
-    timeout.abort();
-  };
-  await expect(
-    commitStep(holder, breaking, work, { name: 'book', signal: timeout.signal }),
-  ).rejects.toThrow('connection lost');
-  expect(runs).toBe(1);
 });
 
 test('a worker that has lost its lease commits no rows', async () => {

@@ -133,7 +133,7 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
   'the oldest Kysely': async (url) => {
     const { Kysely, PostgresDialect, sql: oldestKyselyTag } = await import('kysely-oldest');
     const db = new Kysely<object>({
-      dialect: new PostgresDialect({ pool: poolOf(url) }),
+      dialect: new PostgresDialect({ pool: listeningPool(url) }),
     });
     return driverOf(
       db,
@@ -218,6 +218,11 @@ export async function openDriver(name: string, url: string): Promise<Driver> {
   const open = DRIVERS[name];
   if (open === undefined) throw new Error(`There is no driver ${name}.`);
   return await open(url);
+}
+
+/** Kysely hides its connections, so only the app can keep a broken one from ending the process (see the guide). */
+function listeningPool(connectionString: string): pg.Pool {
+  return poolOf(connectionString).on('connect', (client) => client.on('error', () => undefined));
 }
 
 function poolOf(connectionString: string): pg.Pool {
@@ -309,7 +314,7 @@ function overPostgresJs(sql: postgres.Sql): Driver {
 
 async function overKysely(connectionString: string, plugins: KyselyPlugin[]): Promise<Driver> {
   const { Kysely, PostgresDialect, sql: kyselyTag } = await import('kysely');
-  const dialect = new PostgresDialect({ pool: poolOf(connectionString) });
+  const dialect = new PostgresDialect({ pool: listeningPool(connectionString) });
   const db = new Kysely<object>({ dialect, plugins });
   return driverOf(
     db,

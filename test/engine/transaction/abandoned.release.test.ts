@@ -1,0 +1,2 @@
+/** The same tests with each other database library (see `listLibraries`). */
+import './abandoned.test.ts';

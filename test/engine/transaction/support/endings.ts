@@ -1,0 +1,116 @@
+/** An app whose handlers the test writes, and the ways in which a worker gives such a handler up. */
+import { beforeEach, expect } from 'vitest';
+
+import { defineEvent, defineJob, unchecked } from '../../../../functions/package/index.ts';
+import type { BatchContext, BatchJob, JobContext } from '../../../../functions/package/index.ts';
+import { ABORT_GRACE_MS } from '../../../../shared/lib/limits.ts';
+import type { Sql } from '../../../../shared/lib/ports.ts';
+import { useApp } from '../../../support/app.ts';
+import { SkippingClock } from '../../../support/skipping-clock.ts';
+import { withJobs } from '../../../support/with-jobs.ts';
+import { createNotes } from './notes.ts';
+
+export const next = defineJob({ type: 'next', run: () => undefined });
+export const polled = defineEvent({ type: 'polled', schema: unchecked<number>() });
+const listener = defineJob({ type: 'next.listener', on: [polled], run: () => undefined });
+
+export const STEP_TIMEOUT = { timeout: '5 s' } as const;
+export const ENDINGS = [
+  'its timeout',
+  'a lost lease',
+  'a cancel',
+  'heartbeats without a response',
+] as const;
+export type Ending = (typeof ENDINGS)[number] | "a step's timeout";
+
+type Script = (ctx: JobContext) => unknown;
+type BatchScript = (jobs: readonly BatchJob<unknown>[], ctx: BatchContext) => unknown;
+
+/** Call it once, at the top of the file. */
+export async function useEndings() {
+  let script: Script;
+  let batchScript: BatchScript;
+  const define = (timeout: '8 s' | '100 s') => ({
+    one: defineJob({
+      type: `one.${timeout.replace(' ', '')}`,
+      timeout,
+      run: (_, ctx) => script(ctx),
+    }),
+    batch: defineJob({
+      type: `batch.${timeout.replace(' ', '')}`,
+      timeout,
+      runBatch: async (all, ctx) => void (await batchScript(all, ctx)),
+    }),
+  });
+  const [brief, long] = [define('8 s'), define('100 s')];
+  const list = [brief.one, brief.batch, long.one, long.batch, next, listener];
+  const hooks = { onError: (): unknown => undefined };
+  const base = withJobs(await useApp({ jobs: list }), async () => void (await hooks.onError()));
+  beforeEach(() => void (hooks.onError = () => undefined));
+  const { app, jobs } = base;
+  const { pool } = app.database;
+  await createNotes(pool);
+
+  /** Starts an attempt. `end` then makes it end in the chosen way, and waits for its report. */
+  async function start(ending: Ending, handler: Script | { readonly batch: BatchScript }) {
+    const types = ending === 'its timeout' ? brief : long;
+    const job = typeof handler === 'function' ? types.one : types.batch;
+    if (typeof handler === 'function') script = handler;
+    else batchScript = handler.batch;
+    const { id } = await jobs.enqueue(job);
+    const time = new SkippingClock();
+    const { sql: real } = app.deps();
+    const isSilent = ending === 'heartbeats without a response';
+    const sql: Sql = {
+      ...real,
+      query: (text, ...rest) =>
+        isSilent && text.includes('.heartbeat')
+          ? new Promise(() => undefined)
+          : real.query(text, ...rest),
+    };
+    const stops = () => app.log.events.filter((event) => event === 'handler_stopped').length;
+    const stopsBefore = stops();
+    const working = base.work(job.queue, {
+      clock: time,
+      timer: time.timer,
+      sql,
+      invocationMs: 900_000,
+    });
+    /** Makes the worker abort the handler's signal. */
+    const stop = async (): Promise<void> => {
+      const text = 'update leasehold.job_state set fencing_token = 9 where job_id = $1';
+      if (ending === 'a lost lease') await pool.query(text, [id]);
+      if (ending === 'a cancel') await jobs.cancel(id);
+      time.skip(isSilent ? 30_000 : ending === "a step's timeout" ? 5000 : 10_000);
+      if (ending !== "a step's timeout") await expect.poll(stops).toBeGreaterThan(stopsBefore);
+    };
+    const end = async () => {
+      await stop();
+      time.skip(ABORT_GRACE_MS);
+      return (await working).body;
+    };
+    return { id, time, working, stop, end };
+  }
+
+  return {
+    ...base,
+    pool,
+    hooks,
+    start,
+    /** The number of other sessions that are in a transaction. */
+    countOpen: async () =>
+      (
+        await pool.query(
+          `select from pg_stat_activity
+           where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid() and xact_start is not null`,
+        )
+      ).rowCount,
+    /** The number of `next` jobs and events that have been committed. */
+    countAdded: async () =>
+      (
+        await pool.query(
+          `select from leasehold.jobs where type like 'next%' union all select from leasehold.schedules`,
+        )
+      ).rowCount,
+  };
+}

@@ -1,0 +1,386 @@
+/**
+ * Code that we gave up adds nothing more, while code that we still wait for keeps its rights. The rollbacks are tested with each
+ * library in transaction/abandoned.test.ts.
+ */
+import { drizzle } from 'drizzle-orm/node-postgres';
+import { Kysely, PostgresDialect, sql as kyselyTag } from 'kysely';
+import pg from 'pg';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+
+import { defineJob, JobStopped } from '../../../functions/package/index.ts';
+import type { JobContext, Middleware } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { runOnce } from '../../../functions/package/testing.ts';
+import { ABORT_GRACE_MS, HANDLER_GRACE_MS } from '../../../shared/lib/limits.ts';
+import { startDatabaseProxy } from '../../hosts/support/database-proxy.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+import { ENDINGS, next, polled, STEP_TIMEOUT, useEndings } from '../transaction/support/endings.ts';
+import type { Ending } from '../transaction/support/endings.ts';
+import { faultyPool } from '../transaction/support/faulty-pool.ts';
+import { notes } from '../transaction/support/notes.ts';
+
+const { app, jobs, pool, hooks, start, stored, countOpen, countAdded } = await useEndings();
+const INSERT = `insert into notes (note) values ('row')`;
+
+/** Lets a handler hang until the test wakes it, and hands the test what the handler's next call returned or threw. */
+function createPause() {
+  const [reached, woken] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const outcome = Promise.withResolvers<unknown>();
+  return {
+    reached: reached.promise,
+    before: async (call: () => unknown): Promise<void> => {
+      reached.resolve();
+      await woken.promise;
+      outcome.resolve(await Promise.try(call).catch((error: unknown) => error));
+    },
+    wake: () => (woken.resolve(), outcome.promise),
+  };
+}
+
+type Write = (ctx: Pick<JobContext, 'enqueue' | 'publish'>) => Promise<unknown>;
+const WRITES = Object.entries<Write>({
+  'ctx.enqueue': (ctx) => ctx.enqueue(next),
+  'ctx.enqueue of a list': (ctx) => ctx.enqueue([next.job(), next.job()]),
+  'ctx.publish': (ctx) => ctx.publish(polled, 1),
+  'jobs.enqueue': () => jobs.enqueue(next),
+  'jobs.publish': () => jobs.publish(polled, 1),
+  'jobs.transaction': () => jobs.transaction(pool, (tx) => jobs.enqueue(next, undefined, { tx })),
+  'jobs.schedules.upsert': () => jobs.schedules.upsert('next', next.job(), { cron: '0 9 * * *' }),
+  'jobs.queues.pause': () => jobs.queues.pause('next'),
+});
+
+async function expectAllRejected(
+  ending: Ending,
+  toHandler: (run: (ctx: Parameters<Write>[0]) => Promise<void>) => Parameters<typeof start>[1],
+): Promise<void> {
+  const pause = createPause();
+  const tryAll = async (ctx: Parameters<Write>[0]) => {
+    const allowed = [];
+    for (const [name, write] of WRITES)
+      if (!((await write(ctx).catch((error: unknown) => error)) instanceof JobStopped))
+        allowed.push(name);
+    return allowed;
+  };
+  const attempt = await start(
+    ending,
+    toHandler((ctx) => pause.before(() => tryAll(ctx))),
+  );
+  await pause.reached;
+  await attempt.end();
+  expect(await pause.wake()).toEqual([]);
+  expect(await countAdded()).toBe(0);
+  expect(app.log.events.filter((event) => event === 'write_rejected')).toHaveLength(WRITES.length);
+}
+
+describe.each(ENDINGS)('after %s', (ending) => {
+  test('each write of the handler is rejected and logged', () =>
+    expectAllRejected(ending, (run) => run));
+  test('each write of its step is rejected and logged', () =>
+    expectAllRejected(ending, (run) => (ctx) => ctx.step('poll', () => run(ctx))));
+  test('each write of runBatch is rejected and logged', () =>
+    expectAllRejected(ending, (run) => ({ batch: (_, ctx) => run(ctx as JobContext) })));
+});
+
+test('each write of a step that timed out is rejected and logged', () =>
+  expectAllRejected(
+    "a step's timeout",
+    (run) => (ctx) => ctx.step('poll', () => run(ctx), STEP_TIMEOUT),
+  ));
+
+test('a step that lost a race is rolled back, while its handler goes on', async () => {
+  const isOpen = Promise.withResolvers<void>();
+  const { id, working } = await start('its timeout', async (ctx) => {
+    await ctx.race('first', {
+      slow: () => ctx.transaction('slow', pool, () => new Promise<void>(() => isOpen.resolve())),
+      quick: () => ctx.step('quick', () => isOpen.promise),
+    });
+    await ctx.step('after', async () => void (await expect.poll(countOpen).toBe(0)));
+    await ctx.enqueue('next', next);
+  });
+  await working;
+  expect([await stored(id), await countAdded()]).toMatchObject([{ state: 'succeeded' }, 1]);
+});
+
+test('a handler that has thrown adds the job that it had begun to add, but no later one', async () => {
+  const pause = createPause();
+  const { working } = await start('its timeout', (ctx) => {
+    void pause.before(async () => {
+      await ctx.schedules.upsert('next', next.job(), { cron: '0 9 * * *' }).catch(() => undefined);
+      return await ctx.enqueue(next);
+    });
+    void ctx.enqueue(next);
+    throw new Error('The poll took too long.');
+  });
+  await working;
+  expect(await pause.wake()).toBeInstanceOf(JobStopped);
+  await expect.poll(countAdded).toBe(1);
+});
+
+test('a handler that has returned keeps its context, because no retry would add its jobs', async () => {
+  const pause = createPause();
+  const { working } = await start(
+    'its timeout',
+    (ctx) => void pause.before(() => ctx.enqueue(next)),
+  );
+  await working;
+  expect(await pause.wake()).toMatchObject({ outcome: 'created' });
+});
+
+test('`ctx.defer` and `onError` still add jobs after a timeout', async () => {
+  const pause = createPause();
+  hooks.onError = () => jobs.enqueue(next);
+  const attempt = await start('its timeout', (ctx) => {
+    ctx.defer(() => ctx.enqueue(next));
+    ctx.defer(() => jobs.transaction(pool, (tx) => jobs.enqueue(next, undefined, { tx })));
+    return pause.before(() => ctx.defer(() => jobs.enqueue(next)));
+  });
+  await pause.reached;
+  await attempt.end();
+  expect(await countAdded()).toBe(3);
+  await pause.wake();
+  await expect.poll(countAdded).toBe(4);
+});
+
+test('a handler that ignores its signal still commits during its grace', async () => {
+  const pause = createPause();
+  const attempt = await start('its timeout', (ctx) =>
+    ctx.finish(pool, async (tx) => {
+      await pause.before(() => ctx.enqueue(next, undefined, { tx }));
+      await tx.query(INSERT);
+    }),
+  );
+  await pause.reached;
+  // Stretch the grace, so that it doesn't end on a busy machine.
+  const { after } = attempt.time.timer;
+  vi.spyOn(attempt.time.timer, 'after').mockImplementation((ms, fire) =>
+    after(ms === ABORT_GRACE_MS ? 60_000 : ms, fire),
+  );
+  await attempt.stop();
+  await pause.wake();
+  await attempt.working;
+  expect(await stored(attempt.id)).toMatchObject({ state: 'succeeded' });
+  expect([await notes(pool), await countAdded()]).toEqual([['row'], 1]);
+});
+
+test('a commit that was sent is not cancelled', async () => {
+  const pause = createPause();
+  const slow = faultyPool(pool, { before: () => pause.before(() => undefined) });
+  const attempt = await start('its timeout', () =>
+    jobs.transaction(slow, (tx) => tx.query(INSERT)),
+  );
+  await pause.reached;
+  const ending = attempt.end();
+  await expect.poll(() => stored(attempt.id)).toMatchObject({ state: 'retrying' });
+  await pause.wake();
+  await ending;
+  await expect.poll(() => notes(pool)).toEqual(['row']);
+});
+
+test('a rollback that waits behind a statement gets through', { tags: 'slow' }, async () => {
+  const attempt = await start('its timeout', (ctx) =>
+    ctx.finish(pool, (tx) =>
+      Promise.all([tx.query('select pg_sleep(600)'), Promise.reject(new Error('no stock'))]),
+    ),
+  );
+  const text = `select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'`;
+  await expect.poll(async () => (await pool.query(text)).rowCount).toBe(1);
+  await attempt.end();
+  await expect.poll(countOpen).toBe(0);
+});
+
+describe('a client that a handler created', () => {
+  /** Its timer inherits the handler's async context, and adds a job for each message. */
+  function createClient() {
+    const waiting: ((added: unknown) => void)[] = [];
+    const timer = setInterval(() => {
+      for (const done of waiting.splice(0)) jobs.enqueue(next).then(done, done);
+    }, 1);
+    onTestFinished(() => clearInterval(timer));
+    return () => new Promise((done) => waiting.push(done));
+  }
+
+  test('is rejected for a limited time if the handler hangs, and not at all once it ends', async () => {
+    const pause = createPause();
+    let receive!: ReturnType<typeof createClient>;
+    const attempt = await start('its timeout', () => {
+      receive = createClient();
+      return pause.before(() => undefined);
+    });
+    await pause.reached;
+    await attempt.end();
+    // However late a slow handler wakes up, its first call is rejected.
+    attempt.time.skip(3_600_000);
+    expect(await receive()).toBeInstanceOf(JobStopped);
+    expect(await receive()).toBeInstanceOf(JobStopped);
+    attempt.time.skip(HANDLER_GRACE_MS);
+    expect(await receive()).toMatchObject({ outcome: 'created' });
+
+    const second = createPause();
+    const again = await start('its timeout', () => {
+      receive = createClient();
+      return second.before(() => undefined);
+    });
+    await second.reached;
+    await again.end();
+    await second.wake();
+    expect(await receive()).toMatchObject({ outcome: 'created' });
+  });
+
+  test('is never rejected on Deno, where requests inherit that context too', async () => {
+    vi.stubGlobal('Deno', {});
+    onTestFinished(() => void Reflect.deleteProperty(globalThis, 'Deno'));
+    const pause = createPause();
+    const attempt = await start('its timeout', (ctx) =>
+      pause.before(() => Promise.allSettled([jobs.enqueue(next), ctx.enqueue(next)])),
+    );
+    await pause.reached;
+    await attempt.end();
+    expect(await pause.wake()).toMatchObject([{ status: 'fulfilled' }, { status: 'rejected' }]);
+  });
+});
+
+describe('a query that an abandoned callback sends later runs nowhere', () => {
+  async function expectNoLateRow(db: unknown, insert: (tx: never) => Promise<unknown>) {
+    const pause = createPause();
+    const attempt = await start('its timeout', (ctx) =>
+      ctx.finish(db as pg.Pool, (tx) => pause.before(() => insert(tx as never))),
+    );
+    await pause.reached;
+    await attempt.end();
+    await expect.poll(countOpen).toBe(0);
+    expect(await pause.wake()).toBeInstanceOf(Error);
+    expect(await notes(pool)).toEqual([]);
+  }
+
+  test('with Drizzle on a single connection, which the app can then use again', async () => {
+    const client = new pg.Client({ connectionString: app.database.pgUrl });
+    await client.connect();
+    onTestFinished(() => client.end());
+    const db = drizzle(client);
+    await expectNoLateRow(db, async (tx: typeof db) => await tx.execute(INSERT));
+    await db.execute(INSERT);
+  });
+
+  test('with a precompiled query of Kysely', async () => {
+    const db = new Kysely<object>({ dialect: new PostgresDialect({ pool }) });
+    const query = kyselyTag.raw(INSERT).compile(db);
+    await expectNoLateRow(db, (tx: typeof db) => tx.withoutPlugins().executeQuery(query));
+  });
+});
+
+test(
+  'a lost reply to `begin` gives its connection back to the pool',
+  { tags: 'slow' },
+  async () => {
+    const proxy = await startDatabaseProxy(app.database.pgUrl);
+    const db = new pg.Pool({ connectionString: proxy.url, max: 1 });
+    onTestFinished(() => db.end().finally(() => proxy.close()));
+    const held = proxy.holdResponse('BEGIN');
+    const attempt = await start('its timeout', (ctx) => ctx.finish(db, (tx) => tx.query(INSERT)));
+    await held;
+    await attempt.end();
+    expect((await db.query('select 1')).rowCount).toBe(1);
+    await expect.poll(countOpen).toBe(0);
+  },
+);
+
+describe('with a worker of the app', () => {
+  async function startWorker(
+    options: Partial<Parameters<typeof defineJob>[0]>,
+    use: Middleware[] = [],
+    count = 1,
+  ) {
+    const job = defineJob({ type: 'own', ...options } as Parameters<typeof defineJob>[0]);
+    const logger = new RecordingLog();
+    const own = leasehold({ jobs: [job, next], database: pool, logger, use });
+    const added = await own.enqueue(
+      Array.from({ length: count }, () => job.job(undefined as never)),
+    );
+    const worker = await own.start();
+    onTestFinished(() => worker.stop({ timeout: '10 ms' }));
+    return { own, worker, logger, ids: added.map(({ id }) => id) };
+  }
+
+  test('a shutdown rolls back nothing while the lease lasts', async () => {
+    const pause = createPause();
+    const { worker, logger, ids } = await startWorker({
+      run: (_, ctx) => ctx.finish(pool, (tx) => pause.before(() => tx.query(INSERT))),
+    });
+    await pause.reached;
+    await worker.stop({ timeout: '10 ms' });
+    expect(logger.events).toContain('handler_stopped');
+    await pause.wake();
+    await expect.poll(() => stored(ids[0] as string)).toMatchObject({ state: 'succeeded' });
+    expect(await notes(pool)).toEqual(['row']);
+  });
+
+  test('after a shutdown, a transaction ends with the lease', { tags: 'slow' }, async () => {
+    const pause = createPause();
+    const { worker } = await startWorker({
+      lease: '5 s',
+      run: (_, ctx) => ctx.finish(pool, (tx) => pause.before(() => tx.query(INSERT))),
+    });
+    await pause.reached;
+    await worker.stop({ timeout: '10 ms' });
+    await expect.poll(countOpen).toBe(0);
+    expect(await pause.wake()).toBeInstanceOf(Error);
+  });
+
+  test(
+    'middleware adds a job after a timeout, but cannot store a job that it held up',
+    { tags: 'slow' },
+    async () => {
+      const pause = createPause();
+      const middleware: Middleware = {
+        enqueue: (job, go) => (job.headers['slow'] ? pause.before(go) : go()),
+        run: (job, _, go) =>
+          go().catch(async (error: unknown) => {
+            if (job.type === 'own') await own.enqueue(next);
+            throw error;
+          }),
+      };
+      const { own } = await startWorker(
+        {
+          timeout: '1 s',
+          run: (_, ctx) => ctx.enqueue(next, undefined, { headers: { slow: 'yes' } }),
+        },
+        [middleware],
+      );
+      await expect.poll(countAdded).toBe(1);
+      expect(await pause.wake()).toBeInstanceOf(JobStopped);
+      expect(await countAdded()).toBe(1);
+    },
+  );
+
+  test('a batch goes on adding jobs after one of its jobs has failed', async () => {
+    const pause = createPause();
+    const { ids } = await startWorker(
+      {
+        batchSize: 2,
+        runBatch: ([first], ctx) => {
+          first?.fail(new Error('no stock'));
+          return pause.before(() => Promise.all([ctx.enqueue(next), first?.context.enqueue(next)]));
+        },
+      },
+      [],
+      2,
+    );
+    await expect.poll(() => stored(ids[0] as string)).toMatchObject({ state: 'retrying' });
+    await pause.wake();
+    expect(await countAdded()).toBe(2);
+  });
+});
+
+test('the test kit rejects the write of a step that timed out, too', async () => {
+  const pause = createPause();
+  const job = defineJob({
+    type: 'poll',
+    run: (_, ctx) =>
+      ctx.step('poll', () => pause.before(() => ctx.enqueue(next)), {
+        timeout: '1 ms',
+        maxAttempts: 1,
+      }),
+  });
+  await runOnce(job, undefined).catch(() => undefined);
+  expect(await pause.wake()).toBeInstanceOf(JobStopped);
+});
