@@ -7,6 +7,8 @@
  */
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Logger } from '../lib/ports.ts';
+import { withPlace } from './place.ts';
+import type { Place } from './place.ts';
 
 /** The part of a `Middleware` that runs when a job is added. */
 export interface EnqueueMiddleware {
@@ -47,6 +49,8 @@ export interface Chain {
   readonly log?: Logger | undefined;
   /** Adds the app's metadata, such as its build, to each job. */
   readonly stamp?: <Job extends Addable>(job: Job) => Job;
+  /** Where a running job adds these jobs, if their idempotency keys should be derived from that. */
+  readonly place?: Place | undefined;
 }
 
 /** Returns the middleware in `use` that implements `hook`, or undefined if there is none. */
@@ -64,7 +68,9 @@ export function addThrough<Job extends Addable, Stored>(
   jobs: readonly Job[],
   store: (jobs: readonly Job[]) => Promise<Stored>,
 ): Promise<Stored> {
-  const all = chain?.stamp ? jobs.map(chain.stamp) : jobs;
+  const stamped = chain?.stamp ? jobs.map(chain.stamp) : jobs;
+  // This comes before the hooks, because they set headers that differ in each attempt, such as a trace id.
+  const all = chain?.place ? withPlace(stamped, chain.place) : stamped;
   return chain?.hooks ? addWithHooks(chain, all, store) : store(all);
 }
 

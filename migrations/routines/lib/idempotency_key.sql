@@ -1,6 +1,7 @@
--- A job's idempotency key is normally its id. That won't do for a child, an undo, or an onDead or onCancel job. If a restore or a
--- failover loses such a job after it has run, we add it again under a new id, and a provider must still recognise the repeat. So
--- these jobs get a key that is derived from the job that added them. It is stored in origin.idempotency_key.
+-- A job's idempotency key is normally its id. That won't do for a job that another job adds, whether by enqueue or publish, or as
+-- a child, an undo, or an onDead or onCancel job. A retry, a restore or a failover can add such a job again under a new id, and a
+-- provider must still recognise the repeat. So these jobs get a key that is derived from the job that added them. It is stored in
+-- origin.idempotency_key.
 
 -- leasehold.idempotency_key_of: returns a job's idempotency key. Internal.
 create or replace function leasehold.idempotency_key_of(j leasehold.jobs) returns text

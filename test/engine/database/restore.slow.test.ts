@@ -9,7 +9,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { z } from 'zod';
 
-import { defineJob, PermanentError } from '../../../functions/package/index.ts';
+import { defineEvent, defineJob, PermanentError } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
 import type { Postgres } from '../../../infra/dev/postgres.ts';
@@ -192,6 +192,49 @@ test('children, undos and hooks that a restore lost get the same idempotency key
 
   price = 'new price';
   expect(withNewKeys(await backup.run())).toEqual(['new price', 'new price']);
+}, 120_000);
+
+test('enqueued and published jobs that a restore lost get the same idempotency keys again', async () => {
+  let keys: string[] = [];
+  let database: pg.Pool;
+  let hasConflict = true;
+  const paid = defineEvent({ type: 'paid' });
+  const mail = defineJob({
+    type: 'mail',
+    on: [paid],
+    run: (_job, ctx) => void keys.push(ctx.idempotencyKey),
+  });
+  const order = defineJob({
+    type: 'order',
+    run: async (_, ctx) => {
+      await ctx.enqueue('named', [mail.job(), mail.job()]);
+      await ctx.publish('event', paid);
+      await ctx.step('step', () => ctx.enqueue(mail));
+      await ctx.loop('loop', 1, async (count, iteration) => {
+        await iteration.enqueue('named', mail);
+        return count === 2 ? iteration.end() : count + 1;
+      });
+      await ctx.transaction('transaction', database, async (tx) => {
+        await ctx.enqueue(mail, undefined, { tx });
+        // Only the first run has a conflict, and the repeat of its callback must not change the key.
+        if (!hasConflict) return;
+        hasConflict = false;
+        await tx.query('do $$ begin raise serialization_failure; end $$');
+      });
+      return await ctx.finish(database, (tx) => ctx.enqueue(mail, undefined, { tx }));
+    },
+  });
+  const live = await restoreApp(old.pool, 'live_enqueue', [order, mail]);
+  await live.jobs.enqueue(order);
+  const backup = await restoreApp(live.database, 'backup_enqueue', [order, mail]);
+  const run = async (app: typeof live) => {
+    [keys, database] = [[], app.database];
+    await expect.poll(() => app.jobs.runDue().then(() => keys.length), POLLING).toBe(8);
+    return new Set(keys);
+  };
+  const first = await run(live);
+  expect(first.size).toBe(8);
+  expect(await run(backup)).toEqual(first);
 }, 120_000);
 
 test('onCancel gets the same idempotency key again, even if the restore also lost a manual retry', async () => {
