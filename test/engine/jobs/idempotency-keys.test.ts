@@ -143,7 +143,7 @@ describe('a repeat keeps its key', () => {
     expect(requests).toBe(2);
   });
 
-  test('if it replaces the first job, or comes after that job has ended', async () => {
+  test('if a later job of the same run replaces it', async () => {
     const options = { debounce: { key: 'ada', wait: '1 s' } } as const;
     const sent = await retry(async (ctx) => {
       await ctx.enqueue(mail, 'ada', options);
