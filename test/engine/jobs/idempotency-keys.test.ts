@@ -377,7 +377,7 @@ describe('when a person acts on the dead job', () => {
 
   test("a saga's retry renews them, because their work may have been undone", async () => {
     script = async (ctx, count) => {
-      await ctx.step('book', () => ctx.enqueue(mail, 'book'), { undo: undo.job() });
+      await ctx.step('book', async () => !!(await ctx.enqueue(mail, 'book')), { undo: undo.job() });
       await ctx.step('confirm', () => ctx.enqueue(mail, 'confirm'));
       if (count === 1) throw new PermanentError('Sold out.');
     };
