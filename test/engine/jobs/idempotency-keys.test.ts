@@ -75,7 +75,7 @@ beforeEach(() => {
 async function drain(): Promise<unknown[]> {
   while ((await jobs.runDue({ concurrency: 2 })).nextRunAt && (await hasPending()))
     await advanceClock(pool, '10 min');
-  return [...acted.values()].toSorted();
+  return [...acted.values()].toSorted((a, b) => JSON.stringify(a).localeCompare(JSON.stringify(b)));
 }
 
 async function hasPending(): Promise<boolean> {
@@ -304,8 +304,9 @@ describe('new work gets a new key', () => {
   });
 
   test('in onError, ctx.defer and middleware, which act for each attempt', async () => {
+    const reports: Promise<unknown>[] = [];
     jobs = open({
-      onError: async () => void (await jobs.enqueue(mail, 'onError')),
+      onError: () => void reports.push(jobs.enqueue(mail, 'onError')),
       use: [
         {
           run: async ({ type }, _ctx, next) => {
@@ -315,10 +316,12 @@ describe('new work gets a new key', () => {
         },
       ],
     });
-    const sent = await run((ctx, count) => {
+    await run((ctx, count) => {
       ctx.defer(() => ctx.enqueue(mail, 'defer'));
       throw count === 1 ? new Error('Down.') : new PermanentError('Still down.');
     });
+    await Promise.all(reports);
+    const sent = await drain();
     expect(sent).toEqual(['defer', 'defer', 'middleware', 'middleware', 'onError', 'onError']);
   });
 
