@@ -5,7 +5,7 @@ import { createNotes, notes } from '../transaction/support/notes.ts';
 import { useFlowApp } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
 
-const { add, run, resultOf, app, jobs, pool } = await useFlowApp();
+const { add, run, runToEnd, resultOf, app, jobs, pool } = await useFlowApp();
 await createNotes(pool);
 
 const INSERT = 'insert into notes (note) values ($1)';
@@ -23,7 +23,7 @@ test.each([
       return String(runs);
     }),
   );
-  await run();
+  expect(await runToEnd()).toEqual(when === 'before' ? ['retrying', 'succeeded'] : ['succeeded']);
   expect(await notes(pool)).toEqual([kept]);
   expect(await resultOf(id)).toBe(kept);
 });

@@ -116,22 +116,8 @@ const CALLS: Record<string, (scene: Scene) => Promise<void>> = {
     });
     expect(ended).toMatchObject({ state: 'dead', error: { code: 'declined' } });
   },
-  transaction: async ({ runOnce, fail, link }) => {
-    await runOnce(async (ctx) => {
-      fail(/commit/);
-      await ctx.transaction('book', ...link.booking);
-    });
-    expect(await notes(db.pool)).toEqual(['booked']);
-  },
-  finish: async ({ run, fail, link, log }) => {
-    const ended = await run(async (ctx) => {
-      fail(/commit/);
-      await ctx.finish(...link.booking);
-    });
-    expect(ended).toMatchObject({ state: 'succeeded' });
-    expect(log.events).toContain('job_succeeded');
-    expect(await notes(db.pool)).toEqual(['booked']);
-  },
+  transaction: (scene) => book(scene, (ctx) => ctx.transaction('book', ...scene.link.booking)),
+  finish: (scene) => book(scene, (ctx) => ctx.finish(...scene.link.booking)),
   relay: async ({ fail, link, log }) => {
     await append(db.sql);
     const publish = vi.fn<() => Promise<{ outcome: 'published' }>>(async () => {
@@ -152,6 +138,21 @@ const CALLS: Record<string, (scene: Scene) => Promise<void>> = {
     expect(await db.select('select from leasehold.outbox_pending')).toEqual([]);
   },
 };
+
+/** A callback whose commit is lost isn't called again, so that costs the attempt. A list is sent again, and no other fault costs anything. */
+async function book(
+  { run, fail, link, log, moment }: Scene,
+  commit: (ctx: JobContext) => Promise<unknown>,
+): Promise<void> {
+  const ended = await run(async (ctx) => {
+    fail(/commit/);
+    await commit(ctx);
+  });
+  const isLost = moment === 'during a statement' && !Array.isArray(link.booking[1]);
+  expect(ended).toMatchObject({ state: isLost ? 'dead' : 'succeeded' });
+  expect(log.events.includes('job_succeeded')).toBe(!isLost);
+  expect(await notes(db.pool)).toEqual(isLost ? [] : ['booked']);
+}
 
 /** Declares some rows of the table. Call it once, at the top of a test file. */
 export async function testPoolerErrors(rows: { who(name: string): boolean; libraries: string[] }) {
@@ -178,11 +179,11 @@ export async function testPoolerErrors(rows: { who(name: string): boolean; libra
 
   describe.for(rows.libraries)('finish with %s', { tags: 'slow' }, (library) => {
     test.for([
-      ['before it begins', 'at login', 1],
-      ['in its callback', 'at login', 2],
-      ['before its commit', 'during a statement', 2],
-      ['after its commit', 'at the commit', 1],
-    ] as const)('commits once if it is cut off %s', async ([when, moment, expectedRuns]) => {
+      ['before it begins', 'at login', 'succeeded'],
+      ['in its callback', 'at login', 'dead'],
+      ['before its commit', 'during a statement', 'dead'],
+      ['after its commit', 'at the commit', 'succeeded'],
+    ] as const)('calls its callback once if it is cut off %s', async ([when, moment, state]) => {
       const { run, fail, link } = createScene(await overTcp(SUPAVISOR), moment);
       const driver = await openDriver(library, link.url);
       onTestFinished(() => driver.close());
@@ -191,13 +192,14 @@ export async function testPoolerErrors(rows: { who(name: string): boolean; libra
         if (when === 'before it begins') fail(/commit/);
         await driver.finish(ctx, async (open) => {
           runs += 1;
-          if (runs === 1 && when !== 'before it begins') fail(/commit/);
+          if (when !== 'before it begins') fail(/commit/);
           await open.write('booked');
           return 'paid';
         });
       });
-      expect(ended).toMatchObject({ state: 'succeeded', result: 'paid', error: undefined });
-      expect([runs, await notes(db.pool)]).toEqual([expectedRuns, ['booked']]);
+      const isDone = state === 'succeeded';
+      expect(ended).toMatchObject(isDone ? { state, result: 'paid', error: undefined } : { state });
+      expect([runs, await notes(db.pool)]).toEqual([1, isDone ? ['booked'] : []]);
     });
   });
 
@@ -220,28 +222,6 @@ export async function testPoolerErrors(rows: { who(name: string): boolean; libra
     expect(await db.select('select state from leasehold.steps')).toEqual(['done']);
     expect(charge).toHaveBeenCalledOnce();
   });
-
-  test.for(['finish', 'transaction'])(
-    '%s does not repeat a cut-off callback that has streamed output',
-    async (call) => {
-      const { run, fail, link } = createScene(await overTcp(SUPAVISOR), 'during a statement');
-      const [pool, book] = link.booking;
-      let runs = 0;
-      const ended = await run((ctx) => {
-        const callback = async (tx: pg.PoolClient) => {
-          runs += 1;
-          ctx.stream('Booking.');
-          if (runs === 1) fail(/commit/);
-          await book(tx);
-        };
-        return call === 'finish'
-          ? ctx.finish(pool, callback)
-          : ctx.transaction('book', pool, callback);
-      });
-      expect(ended).toMatchObject({ state: 'dead' });
-      expect([runs, await notes(db.pool)]).toEqual([1, []]);
-    },
-  );
 
   test('finish does not repeat a callback that could not reach another service', async () => {
     const { run } = createScene(await overTcp({}), 'at login');
@@ -308,6 +288,7 @@ function createScene(link: Link, moment: Moment) {
   };
   return {
     link,
+    moment,
     log,
     createApp,
     run,
