@@ -32,10 +32,7 @@ export function onlyIf(
     ) => {
       // This condition references no columns, so Postgres evaluates it first, and skips the inner statement if it is false.
       const guarded = `select * from (${text}) added where (select ${toCondition(`$${values.length + 1}`)})`;
-      const rows = await sql.query<Row>(guarded, [...values, value], {
-        ...options,
-        outlastsBlip: 'always',
-      });
+      const rows = await sql.query<Row>(guarded, [...values, value], options);
       return rows.length > 0 ? rows : otherwise();
     },
   };

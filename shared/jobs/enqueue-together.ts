@@ -24,12 +24,19 @@ const ALONE = ['ordering_key', 'dedup_key', 'unique_key', 'debounce_key', 'run_a
  *
  * @param sql the connection to use if the job is sent alone
  * @param adderId the running job that calls `ctx.enqueue`, if any. `sql` must then be wrapped in `unlessCancelled`
+ * @param isOfJob true if a running job makes the call, so that `sql` outlasts an outage
  */
-export type EnqueueTogether = (job: NewJob, sql: Sql, adderId?: string) => Promise<EnqueuedJob>;
+export type EnqueueTogether = (
+  job: NewJob,
+  sql: Sql,
+  adderId?: string,
+  isOfJob?: boolean,
+) => Promise<EnqueuedJob>;
 
 interface Call {
   readonly job: NewJob;
   readonly adderId: string | undefined;
+  readonly isOfJob: boolean | undefined;
 }
 
 /** @param defer schedules a callback to run after the tasks that are already queued on the event loop */
@@ -39,7 +46,7 @@ export function createEnqueueTogether(
 ): EnqueueTogether {
   /**
    * Keep one batcher per queue, so that a blocked queue doesn't delay the others. An enqueue can block if its queue is new and
-   * another open transaction is also creating it. Running jobs have their own batchers, because their calls wait out a short
+   * another open transaction is also creating it. Running jobs have their own batchers, because their calls wait out an
    * outage, and other calls may have to fail fast.
    */
   const batchers = new Map<string, Batcher<Call, EnqueuedJob | undefined>>();
@@ -53,19 +60,36 @@ export function createEnqueueTogether(
     if (calls.length === 1) return [];
     const adderIds = calls.flatMap(({ adderId }) => adderId ?? []);
     const guarded = adderIds.length > 0 ? unlessAnyCancelled(sql, adderIds) : sql;
-    return await enqueueBatch(guarded, { jobs: calls.map(({ job }) => job), ...APP });
+    const batch = { jobs: calls.map(({ job }) => job), ...APP };
+    if (!calls[0]?.isOfJob) return await enqueueBatch(guarded, batch);
+    // Each running job has its own deadline for resending, so after any failure their calls go on alone.
+    return await enqueueBatch(tryOnce(guarded), batch).catch(() => []);
   };
 
-  return async (given, alone, adderId) => {
+  return async (given, alone, adderId, isOfJob) => {
     // If a batch commits but its response is lost, the job may be resent alone. With the same nonce, it still counts as `created`.
     const job = { nonce: createNonce(), ...given };
     const bytes = utf8Bytes(JSON.stringify(job));
     if (bytes > MAX_SHARED_BYTES || ALONE.some((field) => job[field] !== undefined))
       return await enqueue(alone, { job, ...APP });
-    const key = `${adderId === undefined} ${job.queue}`;
+    const key = `${isOfJob} ${adderId === undefined} ${job.queue}`;
     const batcher = batchers.get(key) ?? createBatcher(timer, endTurn, send);
     batchers.set(key, batcher);
-    return (await batcher({ job, adderId }, bytes)) ?? (await enqueue(alone, { job, ...APP }));
+    return (
+      (await batcher({ job, adderId, isOfJob }, bytes)) ?? (await enqueue(alone, { job, ...APP }))
+    );
+  };
+}
+
+/** Wraps `sql` so that the driver doesn't resend a statement. */
+function tryOnce(sql: Sql): Sql {
+  let tries = 0;
+  const beforeTry = (): void => {
+    if (tries++ > 0) throw new Error('The statement failed.');
+  };
+  return {
+    ...sql,
+    query: (text, values, options) => sql.query(text, values, { ...options, beforeTry }),
   };
 }
 

@@ -16,7 +16,7 @@
 import { toStorableResult } from '../jobs/payload.ts';
 import { sendUntilKnown } from '../leases/lease.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
-import type { Chunk, OutputStored } from '../leases/store.ts';
+import type { Chunk, Locked, OutputStored } from '../leases/store.ts';
 import { errorFields } from '../lib/errors.ts';
 import { safeText } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
@@ -101,7 +101,7 @@ export function createOutputFunctions(write: (output: Output) => void): {
 }
 
 interface WriterInput extends WaitPorts {
-  readonly append: (chunks: readonly Chunk[]) => Promise<OutputStored>;
+  readonly append: (chunks: readonly Chunk[]) => Promise<OutputStored | Locked>;
   /** The minimum interval between `append` calls. Only applies if it's longer than the default in `PAUSE_MS`. */
   readonly intervalMs: number | undefined;
   /** Returns the deadline for retrying an `append` call, in milliseconds on the local clock. */

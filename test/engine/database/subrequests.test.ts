@@ -2,6 +2,8 @@ import { expect, test } from 'vitest';
 
 import { withBreaker } from '../../../functions/platforms/cloudflare/breaker.ts';
 import { underLease } from '../../../shared/database/call-sql.ts';
+import { outlastOutages } from '../../../shared/leases/lease.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
 import { fakeDriver, rowsAnswer, sqlErrorAnswer } from './support/fake-answers.ts';
 
 test("in an outage, a task's statements share six attempts per lease, and all go on once one gets through", async () => {
@@ -18,6 +20,27 @@ test("in an outage, a task's statements share six attempts per lease, and all go
   expect(sentAt.map((ms) => Math.floor(ms / 500) / 2)).toEqual([
     0, 0.5, 2.5, 5.5, 16.5, 27.5, 27.5, 27.5,
   ]);
+});
+
+test("a handler's own call shares those attempts, and sends none after its lease", async () => {
+  const { sql, time, requests } = fakeDriver(async () => new Response('', { status: 503 }));
+  const ports = { clock: time, timer: time.timer, log: new RecordingLog() };
+  const until = time.now() + 30_000;
+  const ofHandler = outlastOutages(ports, () => until, sql, withBreaker(sql, ports).breaker);
+  await expect(time.runUntil(ofHandler.query('select 1', []))).rejects.toMatchObject({
+    code: 'database_unavailable',
+  });
+  expect(requests).toHaveLength(6);
+});
+
+test("without subrequests, a handler's own call is not resent", async () => {
+  const { sql, time, requests } = fakeDriver(() =>
+    Promise.reject(new Error('Too many subrequests.')),
+  );
+  const ports = { clock: time, timer: time.timer, log: new RecordingLog() };
+  const ofHandler = outlastOutages(ports, () => time.now() + 30_000, sql);
+  await expect(time.runUntil(ofHandler.query('select 1', []))).rejects.toThrow(/subrequests/);
+  expect(requests).toHaveLength(1);
 });
 
 test('a lock conflict is no outage, and is retried at once', async () => {

@@ -11,7 +11,11 @@ import { useFlowApp } from '../../support/flow-app.ts';
 const { app, pool, sql } = await useFlowApp();
 
 /** Runs jobs at once in one worker. Returns the routines that store steps and the outcomes of the jobs, as they come. */
-async function start(count: number, run: (ctx: JobContext, index: number) => unknown) {
+async function start(
+  count: number,
+  run: (ctx: JobContext, index: number) => unknown,
+  maxSteps?: number,
+) {
   const job = defineJob({
     type: 'many',
     schema: unchecked<number>(),
@@ -29,7 +33,7 @@ async function start(count: number, run: (ctx: JobContext, index: number) => unk
   };
   const worker = createWorker(
     { ...app.deps({ handlers: createRegistry([job]) }), sql: counted },
-    { concurrency: count, onEnd: (_, { outcome }) => outcomes.push(outcome) },
+    { concurrency: count, maxSteps, onEnd: (_, { outcome }) => outcomes.push(outcome) },
   );
   worker.wake('many');
   return { calls, outcomes, ended: worker.idle() };
@@ -77,17 +81,21 @@ test('an invalid step fails no other job', async () => {
   expect(outcomes.toSorted()).toEqual(['dead', 'succeeded', 'succeeded']);
 });
 
-test('a locked job delays no other, and its steps take one connection', async () => {
+test("if subrequests are limited, a locked job's steps wait on one connection, and delay no other", async () => {
   const client = await pool.connect();
   const barrier = createBarrier(40);
   await client.query('begin');
-  const { calls, outcomes, ended } = await start(2, async (ctx, index) => {
-    if (index === 0)
-      await client.query('select from leasehold.job_state where job_id = $1 for update', [
-        ctx.lease.jobId,
-      ]);
-    await inParallel(ctx, 20, barrier);
-  });
+  const { calls, outcomes, ended } = await start(
+    2,
+    async (ctx, index) => {
+      if (index === 0)
+        await client.query('select from leasehold.job_state where job_id = $1 for update', [
+          ctx.lease.jobId,
+        ]);
+      await inParallel(ctx, 20, barrier);
+    },
+    400,
+  );
   try {
     await vi.waitUntil(() => outcomes.length > 0, { timeout: 20_000 });
     expect(calls).toEqual(['save_steps', 'save_step']);

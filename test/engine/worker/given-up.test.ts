@@ -31,7 +31,11 @@ function createPause() {
     before: async (call: () => unknown): Promise<void> => {
       reached.resolve();
       await woken.promise;
-      outcome.resolve(await Promise.try(call).catch((error: unknown) => error));
+      outcome.resolve(
+        await Promise.resolve()
+          .then(call)
+          .catch((error: unknown) => error),
+      );
     },
     wake: () => (woken.resolve(), outcome.promise),
   };
@@ -45,7 +49,8 @@ const WRITES = Object.entries<Write>({
   'jobs.enqueue': () => jobs.enqueue(next),
   'jobs.publish': () => jobs.publish(polled, 1),
   'jobs.transaction': () => jobs.transaction(pool, (tx) => jobs.enqueue(next, undefined, { tx })),
-  'jobs.schedules.upsert': () => jobs.schedules.upsert('next', next.job(), { cron: '0 9 * * *' }),
+  'jobs.schedules.upsert': () =>
+    jobs.schedules.upsert('next', next.job(undefined), { cron: '0 9 * * *' }),
   'jobs.queues.pause': () => jobs.queues.pause('next'),
 });
 
@@ -105,7 +110,9 @@ test('a handler that has thrown adds the job that it had begun to add, but no la
   const pause = createPause();
   const { working } = await start('its timeout', (ctx) => {
     void pause.before(async () => {
-      await ctx.schedules.upsert('next', next.job(), { cron: '0 9 * * *' }).catch(() => undefined);
+      await ctx.schedules
+        .upsert('next', next.job(undefined), { cron: '0 9 * * *' })
+        .catch(() => undefined);
       return await ctx.enqueue(next);
     });
     void ctx.enqueue(next);
