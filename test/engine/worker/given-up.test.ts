@@ -50,7 +50,7 @@ const WRITES = Object.entries<Write>({
   'jobs.publish': () => jobs.publish(polled, 1),
   'jobs.transaction': () => jobs.transaction(pool, (tx) => jobs.enqueue(next, undefined, { tx })),
   'jobs.schedules.upsert': () =>
-    jobs.schedules.upsert('next', next.job(undefined), { cron: '0 9 * * *' }),
+    jobs.schedules.upsert('next', next, { cron: '0 9 * * *' }),
   'jobs.queues.pause': () => jobs.queues.pause('next'),
 });
 
@@ -111,7 +111,7 @@ test('a handler that has thrown adds the job that it had begun to add, but no la
   const { working } = await start('its timeout', (ctx) => {
     void pause.before(async () => {
       await ctx.schedules
-        .upsert('next', next.job(undefined), { cron: '0 9 * * *' })
+        .upsert('next', next, { cron: '0 9 * * *' })
         .catch(() => undefined);
       return await ctx.enqueue(next);
     });
