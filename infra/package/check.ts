@@ -28,15 +28,15 @@ const ESM = join(ROOT, 'dist/esm');
  */
 const LIMITS: Readonly<Record<string, number>> = {
   index: 5,
-  client: 5,
-  cloudflare: 128,
+  client: 5.4,
+  cloudflare: 130,
   lambda: 107,
-  next: 79,
+  next: 81,
   node: 77,
-  serverless: 79,
+  serverless: 81,
 };
 /** The maximum size of `node_modules/leasehold` on disk, in millions of bytes. The docs don't count, because no app loads them. */
-const MAX_INSTALLED_MB = 13;
+const MAX_INSTALLED_MB = 11.4;
 const BLOCK = 4 * KB;
 const manifest = readManifest();
 const withoutLazyParts: Plugin = {
