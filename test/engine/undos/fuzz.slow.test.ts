@@ -15,6 +15,7 @@ test.each([
   ['node', 1],
   ['functions', 2001],
   ['node', FIRST_SEEDS.rejected],
+  ['node', FIRST_SEEDS.writes],
 ] as const)(
   'random sagas leave a whole ledger: %s, from seed %i',
   async (mode, from) => {

@@ -1,7 +1,7 @@
 /** What is known of a run: the notes that the app has taken, and what the database says. The rules read only this. */
 import type pg from 'pg';
 
-import { getJob, OLD_PREFIX } from './plan.ts';
+import { getJob, LETTER, OLD_PREFIX } from './plan.ts';
 import type { Plan, PlannedJob, Use } from './plan.ts';
 
 export interface Evidence {
@@ -45,6 +45,14 @@ export type Fact =
   | { kind: 'misread'; id: string }
   /** `spent`: a step begins, which was called at `since`. `occupied`: a job or a step has run since then. */
   | { kind: 'spent' | 'occupied'; id: string; uses: readonly Use[]; since: number }
+  /** Code has begun to outlive its timeout, has found its transaction still open, or has tried its late writes. */
+  | { kind: 'outliving' | 'locked' | 'outlived'; id: string }
+  /** A fan-out has added its last letter. */
+  | { kind: 'fanned'; id: string }
+  /** A letter has called the provider with this idempotency key. */
+  | { kind: 'requested'; id: string; key: string }
+  /** A callback breaks its own connection. */
+  | { kind: 'cut' }
   | { kind: 'killed' }
   | { kind: 'lost'; routine: string }
   /** No invocation was open, although these jobs could go on. */
@@ -69,14 +77,17 @@ export interface StoredJob {
   /** The unfinished jobs with its dedup key. */
   readonly rivals: readonly string[];
   readonly type: string;
+  /** For a letter, its recipient. */
   readonly name: string;
   readonly parentId: string | null;
+  /** The job that has added it. */
+  readonly sourceId: string | null;
   readonly orderingKey: string | null;
   readonly dedupKey: string | null;
   readonly events: readonly JobEvent[];
   /** The names of its open waits. */
   readonly waits: readonly string[];
-  /** Undefined for the job of a hook. */
+  /** Undefined for a letter, and for the job of a hook. */
   readonly planned: PlannedJob | undefined;
 }
 
@@ -105,7 +116,8 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
   const { rows } = await pool.query<Omit<StoredJob, 'planned'>>({
     name: 'jobs',
     text: `
-      select j.id, j.queue, j.type, j.payload ->> 'name' as name, j.origin ->> 'parent_id' as "parentId",
+      select j.id, j.queue, j.type, coalesce(j.payload ->> 'name', j.payload ->> 'to') as name,
+        j.origin ->> 'parent_id' as "parentId", j.source_job_id as "sourceId",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
         array(select s.job_id from leasehold.job_state s where s.dedup_key = j.dedup_key order by 1) as rivals,
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,
@@ -120,7 +132,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     ...row,
     queue: row.queue.replace(OLD_PREFIX, ''),
     isInOldQueue: row.queue.startsWith(OLD_PREFIX),
-    planned: row.type.includes('.on') ? undefined : getJob(plan, row.name),
+    planned: row.type === LETTER || row.type.includes('.on') ? undefined : getJob(plan, row.name),
   }));
 }
 

@@ -29,6 +29,14 @@ export const FAULTS: readonly Fault[] = [
     body: `delete from leasehold.steps where job_id = new.job_id and name in ('one', 'two') and new.type = 'suspended'`,
   },
   {
+    rule: 1,
+    name: 'an added job gets a new idempotency key in each run',
+    says: 'letters from',
+    features: ['fanOuts'],
+    on: ['before insert', 'jobs'],
+    body: `new.origin := nullif(new.origin - 'idempotency_key', '{}')`,
+  },
+  {
     rule: 2,
     name: 'a job with a priority is not stored completely',
     features: ['priority'],
@@ -170,6 +178,14 @@ export const FAULTS: readonly Fault[] = [
     features: ['undos', 'retriedSteps'],
     on: ['before insert', 'job_events'],
     body: `delete from leasehold.steps where job_id = new.job_id and new.type = 'retried'`,
+  },
+  {
+    rule: 11,
+    name: 'jobs with equal payloads share an idempotency key',
+    says: 'letters from',
+    features: ['fanOuts'],
+    on: ['before insert', 'jobs'],
+    body: `new.origin := jsonb_build_object('idempotency_key', md5(new.payload::text)::uuid)`,
   },
 ];
 

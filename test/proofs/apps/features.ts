@@ -22,10 +22,12 @@ import {
   ROWS,
   SHORT_LEASE_MS,
   takesSecondPermit,
+  WAYS,
 } from './plan.ts';
 import type {
   Action,
   Disturbance,
+  Overrun,
   Plan,
   PlannedJob,
   Producer,
@@ -235,6 +237,41 @@ const FEATURES = {
       plan.limits[job.type].progressEvery = SHORT_LIMIT;
       shortenLeases(plan);
     },
+  },
+  cutImports: {
+    job: (job, random) =>
+      (job.imports = {
+        from: random.pick(['list', 'generator'] as const),
+        cut: random.pick(['server', 'network'] as const),
+      }),
+  },
+  overruns: {
+    share: 0.1,
+    job: (job, random, { limits }) => {
+      const transaction = findAction(job, 'transaction');
+      const place = random.weighted({
+        handler: 1,
+        step: job.type === 'bulk' ? 0 : 1,
+        transaction: transaction ? 4 : 0,
+        finish: job.finish ? 4 : 0,
+      });
+      const isStep = place === 'step' || place === 'transaction';
+      const overrun: Overrun = {
+        limit: isStep && random.chance(0.8) ? 'step' : 'job',
+        way: random.pick(WAYS),
+        isInStatement: random.chance(0.5),
+      };
+      if (overrun.limit === 'job') limits[job.type].timeout = SHORT_LIMIT;
+      if (place === 'finish') job.finishOverrun = overrun;
+      else if (place === 'transaction' && transaction) transaction.overrun = overrun;
+      else insert(job, random, { do: 'outlive', isStep, overrun });
+    },
+  },
+  // The jobs that `runBatch` adds get a new key in each run.
+  fanOuts: {
+    share: 0.15,
+    job: (job, random) =>
+      insertStep(job, random, { do: 'fanOut', isStep: random.chance(0.3), way: random.pick(WAYS) }),
   },
   parallelWaits: {
     job: (job, random) => {
@@ -591,7 +628,10 @@ export function createPlan(seed: number, features: readonly FeatureName[]): Plan
       if (random.chance(0.5)) feature.producer?.(producer, random, plan);
     }
   }
-  for (const job of plan.jobs) putSlowCodeIntoStep(job);
+  for (const job of plan.jobs) {
+    putSlowCodeIntoStep(job);
+    putFanOutIntoStep(job);
+  }
   return plan;
 }
 
@@ -602,6 +642,16 @@ function putSlowCodeIntoStep({ script }: PlannedJob): void {
     if (action.do === 'copy' && action.stalls && isDuringWait) action.isStep = true;
     isDuringWait ||= action.do === 'lookup' || ['race', 'any'].includes(action.race?.with ?? '');
   }
+}
+
+/** A job with steps may add jobs without a name only inside a step. */
+function putFanOutIntoStep(job: PlannedJob): void {
+  const fanOut = findAction(job, 'fanOut');
+  const usesSteps = (action: Action): boolean =>
+    'isStep' in action
+      ? action.isStep
+      : !['work', 'log', 'stream', 'fail', 'snooze'].includes(action.do);
+  if (fanOut) fanOut.isStep = job.script.some(usesSteps);
 }
 
 /** Two rounds of two producers, each with one or two jobs that only work. */

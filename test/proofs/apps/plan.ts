@@ -104,6 +104,10 @@ export interface PlannedJob {
   isolation?: { readonly level: 'repeatable read' | 'serializable'; readonly isOption: boolean };
   /** Those callbacks write their last row as a role that has no rights in Leasehold. */
   setsRole?: boolean;
+  /** Those callbacks also use up a source of rows, and lose their connection the first time. */
+  imports?: Import;
+  /** The first callback of `finish` outlives the job's timeout. */
+  finishOverrun?: Overrun;
   resultBytes?: number;
   signalBytes?: number;
   /** Its transient errors are `RetryAfter`, with this text of a header. */
@@ -113,6 +117,32 @@ export interface PlannedJob {
   /** The key of the event that cancels it. */
   cancelKey?: string;
 }
+
+export interface Import {
+  readonly from: 'list' | 'generator';
+  /** Who closes the connection. */
+  readonly cut: 'server' | 'network';
+}
+
+export interface Overrun {
+  /** Whose timeout the code outlives. */
+  readonly limit: 'job' | 'step';
+  /** How it then tries to add a job. */
+  readonly way: Way;
+  /** In a transaction, it hangs in a statement instead of between two. */
+  readonly isInStatement: boolean;
+}
+
+/** How a handler adds letters. With `own table`, it records each one in the same `jobs.transaction`. */
+export const WAYS = [
+  'ctx.enqueue',
+  'jobs.enqueue',
+  'ctx.publish',
+  'jobs.publish',
+  'list',
+  'own table',
+] as const;
+export type Way = (typeof WAYS)[number];
 
 export type Action = Deed & {
   /** It begins together with the action before it. */
@@ -152,7 +182,11 @@ type Deed =
   | { readonly do: 'copy'; isStep: boolean; stalls?: boolean }
   /** Code outside of steps and then a step, beside a wait that nobody ends. */
   | { readonly do: 'lookup'; readonly ms: number }
-  | { readonly do: 'transaction'; readonly writes: Write[] }
+  | { readonly do: 'transaction'; readonly writes: Write[]; overrun?: Overrun }
+  /** Its first run outlives a timeout. */
+  | { readonly do: 'outlive'; readonly isStep: boolean; readonly overrun: Overrun }
+  /** Its first run fails after half of its letters. */
+  | { readonly do: 'fanOut'; isStep: boolean; readonly way: Way }
   | { readonly do: 'add'; readonly job: string; readonly as: 'job' | 'list' | 'event' }
   | { readonly do: 'sleep'; readonly time: Duration }
   | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
@@ -204,6 +238,14 @@ export const LONG = '1 hour';
 export const PLANNED = 'planned';
 export const CRON_SECRET = 'only-for-random-apps';
 export const ROWS = 2;
+export const IMPORTED_ROWS = 6;
+export const STEP_TIMEOUT_MS = 1000;
+/** The type of the jobs that call a provider with their idempotency key. They aren't among the jobs of a plan. */
+export const LETTER = 'letter';
+/** Ann gets two letters on purpose. Each half begins with her, so a handler that resumes makes the same first call. */
+export const RECIPIENTS = ['ann', 'bob', 'ann', 'eve'];
+/** The row and the recipient of code that we have given up. */
+export const LATE = 'late';
 const FAIR_PLACES = 10;
 
 /** How many jobs of one key may run at once. */
@@ -222,6 +264,11 @@ export function findAction<Kind extends Action['do']>(
   kind: Kind,
 ): (Action & { do: Kind }) | undefined {
   return script.find((action): action is Action & { do: Kind } => action.do === kind);
+}
+
+export function getOverruns({ script, finishOverrun }: PlannedJob): Overrun[] {
+  const overruns = script.map((action) => ('overrun' in action ? action.overrun : undefined));
+  return [...overruns, finishOverrun].filter((overrun) => overrun !== undefined);
 }
 
 export function getSignalPayload({ signalBytes }: PlannedJob): string | undefined {

@@ -26,6 +26,7 @@ import {
   getChildren,
   getExclusiveKeys,
   getJob,
+  getOverruns,
   getSignalPayload,
   LONG,
   QUEUE_BY_TYPE,
@@ -58,6 +59,8 @@ const IDLE_FUNCTION_ROUNDS = 250;
 const CRON_ROUNDS = 12;
 /** The limit if a statement never ends. */
 const MAX_ROUNDS = 1500;
+/** Longer than a handler outlives its timeout, even if it waits in vain for its locks to be released. */
+const OVERRUN_ROUNDS = 160;
 const HOLD_MS = 40;
 const ROLLBACK = new Error('The producer rolls back.');
 
@@ -97,6 +100,7 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
       }),
     ]);
     const jobs = await endAllJobs(run);
+    await waitForOverruns(notes);
     if (jobs.every((job) => getState(job) !== 'open'))
       await Promise.all([readResults(run, jobs), watched]);
   } finally {
@@ -309,6 +313,12 @@ async function waitForNotes(notes: readonly Note[], count: number): Promise<void
     await sleep(10);
     quiet = notes.length === before ? quiet + 1 : 0;
   }
+}
+
+/** Code that we gave up can outlive its job. It never ends if its process was killed or is frozen, so the wait is bounded. */
+async function waitForOverruns(notes: readonly Note[]): Promise<void> {
+  const isOver = () => getNotes(notes, 'outlived').length === getNotes(notes, 'outliving').length;
+  for (let rounds = 0; rounds < OVERRUN_ROUNDS && !isOver(); rounds += 1) await sleep(ROUND_MS);
 }
 
 async function disturb(
@@ -548,7 +558,12 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
     );
   const isDelayed = last === undefined && planned.options.delay === LONG;
   const isSnoozed = last?.type === 'snoozed' && findAction(planned, 'snooze')?.time === LONG;
-  if (isDelayed || isSnoozed) return hold('reschedule', () => makeDue(run, id));
+  // A job whose handler has outlived its attempt pauses for 30 s.
+  const isPaused =
+    last?.type === 'failed' &&
+    last.error?.code === 'run_deadline_exceeded' &&
+    getOverruns(planned).length > 0;
+  if (isDelayed || isSnoozed || isPaused) return hold('reschedule', () => makeDue(run, id));
   if (last?.type !== 'suspended' || isLimitWait(last)) return [];
   if (job.waits.includes('nudge') && wasKilledInLookup(run, id))
     return hold('nudge', () => jobs.sendSignal(id, 'nudge'));

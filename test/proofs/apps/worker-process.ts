@@ -7,7 +7,7 @@ import type { Fact } from './evidence.ts';
 import type { Plan } from './plan.ts';
 
 const [connectionString, plan = ''] = process.argv.slice(2);
-const pool = new pg.Pool({ connectionString, max: 4 });
+const pool = new pg.Pool({ connectionString, max: 4 }).on('error', () => undefined);
 const note = (fact: Fact): void =>
   void writeSync(1, `${JSON.stringify({ ...fact, at: Date.now() })}\n`);
 

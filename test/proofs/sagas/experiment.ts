@@ -35,6 +35,12 @@ const ROUNDS: readonly Round[] = [
   { title: 'On workerd', flag: 'workerd', from: 4001, count: 100, short: 20 },
   { title: 'With and without limits', flag: 'limits', from: 5001, count: 100, short: 20 },
   { title: 'With work that must not happen twice', from: FIRST_SEEDS.once, count: 200, short: 30 },
+  {
+    title: 'With cut imports, overruns and fan-outs',
+    from: FIRST_SEEDS.writes,
+    count: 200,
+    short: 30,
+  },
   { title: 'With forms that are rejected', from: FIRST_SEEDS.rejected, count: 120, short: 30 },
   { title: 'With forms that the guide warns of', from: FIRST_SEEDS.warned, count: 40, short: 10 },
 ];

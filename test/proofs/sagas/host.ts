@@ -9,6 +9,7 @@ import type pg from 'pg';
 
 import { createCore } from '../../../functions/app/leasehold.ts';
 import type { Runtime } from '../../../functions/app/leasehold.ts';
+import type { Duration } from '../../../functions/package/index.ts';
 import { dispatch } from '../../../shared/dispatch/dispatcher.ts';
 import { createLoop } from '../../../shared/dispatch/loop.ts';
 import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.ts';
@@ -21,6 +22,7 @@ import '../../../shared/jobs/payload-defaults.ts';
 import '../../../shared/limits/acquire.ts';
 import '../../../shared/steps/steps.ts';
 import '../../../shared/transaction/commit.ts';
+import '../../../shared/transaction/publish.ts';
 import '../../../shared/transaction/same-database.ts';
 import '../../../shared/transaction/transaction.ts';
 import type { SeededRandom } from '../../support/seeded-random.ts';
@@ -30,6 +32,8 @@ import type { Services, Witness } from './app.ts';
 import { PLANNED } from './bank.ts';
 import type { Bank, Recorder } from './bank.ts';
 import { readEnd } from './person.ts';
+import { createWriter, CUT } from './writes.ts';
+import type { WriteLog } from './writes.ts';
 
 export type Mode = 'node' | 'functions';
 
@@ -39,6 +43,9 @@ export interface World extends Witness, Recorder {
   readonly random: SeededRandom;
   /** Nothing depends on the number of statements, so that two runs with different statements can be compared. */
   readonly isSteady: boolean;
+  readonly writes: WriteLog;
+  /** The time limit of an attempt, if it isn't the default. */
+  readonly timeout: Duration | undefined;
 }
 
 const ROOM = 1000;
@@ -51,7 +58,7 @@ export function startHost(
   { pool, time, world }: { pool: pg.Pool; time: VirtualTime; world: World },
   onStatement: () => void,
 ) {
-  const { bank, random, isSteady } = world;
+  const { bank, random, isSteady, timeout } = world;
   const rollbacks = new Set<() => void>();
   const platform: Platform = {
     workerName: 'worker',
@@ -102,7 +109,7 @@ export function startHost(
   function startProcess(isWorker: boolean) {
     let isAlive = true;
     const timer = time.createTimer(() => isAlive);
-    const job = isSteady ? { backoff: '20 s' as const } : {};
+    const job = { ...(isSteady && { backoff: '20 s' as const }), ...(timeout && { timeout }) };
     const app = defineApp(world, createServices(timer), { room: ROOM, job });
     const log = (event: string, fields?: object): void => world.log(`${event} ${toText(fields)}`);
     const core = createCore(
@@ -145,6 +152,18 @@ export function startHost(
       write: (ctx, deed) => {
         const own = createPool(timer, () => world.deeds?.set(bank.reserveId(), deed));
         return ctx.transaction(deed.place, own, async () => null);
+      },
+      runWrite: createWriter({
+        world,
+        timer,
+        createPool: (onCommit) => createPool(timer, onCommit),
+        isOpen: async (xid) => {
+          const text = `select where pg_xact_status($1) = 'in progress'`;
+          return (await time.freeze(() => pool.query(text, [xid]))).rowCount === 1;
+        },
+      }),
+      post: (letter, key) => {
+        if (!world.writes.letters.has(key)) world.writes.letters.set(key, letter);
       },
       signal: ({ jobId, place }): Promise<unknown> =>
         web.jobs.sendSignal(jobId, place, bank.reserveId()),
@@ -194,12 +213,21 @@ export function startHost(
     const connect = async (): Promise<unknown> => {
       await timer.sleep(0);
       const client = await time.freeze(() => pool.connect());
+      let cut: PromiseWithResolvers<void> | undefined;
       const release = (): void => {
+        cut?.resolve();
         if (rollbacks.delete(release))
           void time.track(client.query('rollback').then(() => client.release()));
       };
       rollbacks.add(release);
       const query = async (statement: string | pg.QueryConfig, values?: unknown[]) => {
+        if (statement === CUT && rollbacks.has(release)) {
+          release();
+          cut = Promise.withResolvers();
+          // Leasehold tests a broken connection after a pause in real time, so virtual time waits until it gives the client back.
+          void time.track(cut.promise);
+        }
+        if (cut) throw new Error(`Connection terminated unexpectedly, as ${PLANNED}.`);
         if (!rollbacks.has(release)) return await never;
         const result = await time.track(client.query(statement, values));
         if (result.command !== 'COMMIT') return result;

@@ -23,6 +23,7 @@ import {
 import type { OpenJob } from './person.ts';
 import { describeProgram, getFamily, getProgram, withLimits } from './program.ts';
 import type { Part } from './program.ts';
+import { CREATE_TABLE, judgeWrites, WriteLog } from './writes.ts';
 
 const LIMIT_MS = 4 * 3_600_000;
 const MAX_STATEMENTS = 3000;
@@ -48,8 +49,6 @@ export class Trial {
   readonly #mishaps = new Map<number, Mishap>();
   readonly #failed = Promise.withResolvers<void>();
   readonly #asked = new Set<string>();
-  /** A job's id for each of its retries from a step. */
-  readonly #repeated: string[] = [];
   #moments = 0;
   #retriesLeft: number;
   #refundsAtRetry = 0;
@@ -89,6 +88,9 @@ export class Trial {
       withLastingWork: new Set(),
       deeds: new Map(),
       losers: new Map(),
+      writes: new WriteLog(),
+      // Each overrun sends heartbeats until its job's time limit.
+      timeout: getFamily(seed) === 'writes' ? '2 min' : undefined,
     };
     this.#world.bank.hasTies = twin === undefined;
     this.#retriesLeft = random.between(0, 3);
@@ -230,7 +232,9 @@ export class Trial {
     if (mistake) return void (this.counts[`sagas that die of ${mistake}`] = 1);
     const world = this.#world;
     const isDeployed = this.#hasDeployed && /undo_not_reached|branch_changed/.test(code);
-    if (!message.includes(PLANNED) && !/lease_expired|child_failed/.test(code) && !isDeployed)
+    const isExpected =
+      /lease_expired|child_failed/.test(code) || isDeployed || this.#isOverrun(job);
+    if (!message.includes(PLANNED) && !isExpected)
       world.fault(`unplanned death: ${code}, ${message}`);
     if (!message.includes(`bug in ${id}`)) return;
     for (const { id: booked, jobId, place, refund } of world.bank.ledger) {
@@ -272,6 +276,11 @@ export class Trial {
     return /undo_not_reached|branch_changed/.test(code) ? 'a step is no longer reached' : undefined;
   }
 
+  #isOverrun({ code }: OpenJob): boolean {
+    const hasOverrun = [...this.#world.writes.visited].some((place) => place.endsWith('overrun'));
+    return hasOverrun && /step_timeout|run_deadline_exceeded/.test(code);
+  }
+
   #findMistake(job: OpenJob): string | undefined {
     const rejection = getFamily(this.#seed) === 'rejected' ? findRejection(job) : undefined;
     return rejection ?? findOverlappingPivot(job);
@@ -308,7 +317,7 @@ export class Trial {
       world.count(`Retry from the step that a refusal names: ${outcome}`);
       if (/not_undone|error_handled/.test(outcome)) world.fault('Retry refused: its advice fails');
     }
-    if (outcome === 'retried' && (fromStep || kind === 'fromStep')) this.#repeated.push(id);
+    if (outcome === 'retried' && (fromStep || kind === 'fromStep')) world.writes.repeated.push(id);
     // A retry from a wait can keep the step that asked for its signal. The guide tells the person to send the signal again.
     if (outcome === 'retried' && options.fromStep && steps.includes(`${options.fromStep}-request`))
       await jobs.sendSignal(id, options.fromStep, world.bank.reserveId());
@@ -340,7 +349,11 @@ export class Trial {
       return world.count(`ledger: ${wrongs[0]?.split(':')[0] ?? 'right'}`);
     const deeds = [...(world.deeds?.values() ?? [])];
     for (const { what } of deeds) world.count(`effect without an undo: ${what}`);
-    for (const wrong of [...wrongs, ...judgeDeeds(deeds, this.#repeated)]) world.fault(wrong);
+    wrongs.push(
+      ...judgeDeeds(deeds, world.writes.repeated),
+      ...(await judgeWrites(this.#pool, world.writes)),
+    );
+    for (const wrong of wrongs) world.fault(wrong);
     for (const { id, place, isForbidden } of world.bank.ledger)
       if (isForbidden) world.fault(`not rejected: #${id} ${place}`);
     const own = world.bank.ledger.filter(({ place }) => place.startsWith(ROOT));
@@ -379,7 +392,8 @@ async function clear(pool: pg.Pool, now: number): Promise<void> {
     const { rows } = await pool.query<{ name: string }>(
       `select format('leasehold.%I', tablename) as name from pg_tables where schemaname = 'leasehold'`,
     );
-    let deletes = '';
+    await pool.query(CREATE_TABLE);
+    let deletes = 'delete from imported;';
     for (const { name } of rows)
       if ((await pool.query(`select from ${name}`)).rowCount === 0)
         deletes += `delete from ${name};`;

@@ -1,0 +1,171 @@
+/**
+ * The parts of a saga whose writes are hard to keep whole, and their judge. Each goes wrong in its first run.
+ *
+ * - An import uses up its source, and loses its connection halfway. Each transaction must commit all rows, or none.
+ * - An overrun ignores its signal and outlives a timeout. Ten seconds later, it must hold no lock, and its writes must go nowhere.
+ * - A fan-out fails after half of its letters. Their provider honours idempotency keys, and must send each letter once, and once
+ *   more if a person repeats the step.
+ */
+import type pg from 'pg';
+
+import type { JobContext } from '../../../functions/package/index.ts';
+import type { Timer } from '../../../shared/lib/ports.ts';
+import type { Deed, Letter, Services, WriteScope } from './app.ts';
+import { PLANNED } from './bank.ts';
+import type { World } from './host.ts';
+import type { Write } from './program.ts';
+
+export const CREATE_TABLE = `create table imported (
+  place text not null, line int not null, xid xid8 not null default pg_current_xact_id())`;
+/** The host breaks the connection on which it gets this statement. */
+export const CUT = 'cut';
+
+const LINES = 6;
+/** Lines that aren't from the source: one ends each import, and the other comes from a callback that we gave up. */
+const [LAST_LINE, LATE_LINE] = [-1, -2];
+const LATE = 'late';
+/** Ann gets two letters on purpose. */
+const RECIPIENTS = ['ann', 'bob', 'ann', 'eve'];
+const STEP_TIMEOUT_MS = 5000;
+/** The ten seconds that a transaction may take to end, after the second in which a handler may still stop by itself. */
+const OVERRUN_MS = 11_000;
+
+/** What the parts have done. It outlives the processes. */
+export class WriteLog {
+  /** A job's id for each time that a person retried it from a step. */
+  readonly repeated: string[] = [];
+  /** What the provider has sent, by idempotency key. */
+  readonly letters = new Map<string, Letter>();
+  readonly visited = new Set<string>();
+  /** For each fan-out, after how many of those retries it has begun, and has given the handler its result. */
+  readonly fanOuts = new Map<string, Record<'begun' | 'done', Set<number>>>();
+}
+
+interface Process {
+  readonly world: World;
+  /** It never fires after a kill. */
+  readonly timer: Timer;
+  readonly createPool: (onCommit: () => void) => pg.Pool;
+  readonly isOpen: (xid: string) => Promise<boolean>;
+}
+
+export function createWriter(process: Process): NonNullable<Services['runWrite']> {
+  return (part, scope) => {
+    const { visited } = process.world.writes;
+    const place = `${scope.jobId} ${scope.place}`;
+    const isFirst = (): boolean => visited.size < visited.add(place).size;
+    if (part.kind === 'import') return runImport(process, part, scope, isFirst);
+    if (part.kind === 'overrun') return runOverrun(process, part, scope, isFirst);
+    return runFanOut(process, scope, isFirst);
+  };
+}
+
+function runImport(
+  process: Process,
+  part: Write & { kind: 'import' },
+  scope: WriteScope,
+  isFirst: () => boolean,
+): Promise<unknown> {
+  const lines = Array.from({ length: LINES }, (_, line) => line);
+  const generator = (function* () {
+    yield* lines;
+  })();
+  const read = () => (part.from === 'list' ? lines.splice(0, 2) : [...generator.take(2)]);
+  return commit(process, part, scope, {}, async (tx) => {
+    for (let batch = read(); batch.length > 0; batch = read()) {
+      await insert(tx, scope, batch);
+      if (!isFirst()) continue;
+      process.world.count('imports that were cut');
+      await tx.query(CUT);
+    }
+    await insert(tx, scope, [LAST_LINE]);
+  });
+}
+
+function runOverrun(
+  process: Process,
+  part: Write & { kind: 'overrun' },
+  scope: WriteScope,
+  isFirst: () => boolean,
+): Promise<unknown> {
+  const { world, timer, isOpen } = process;
+  const { ctx, place } = scope;
+  const hasOwnLimit = part.limit === 'step';
+  const options = hasOwnLimit ? { timeout: `${STEP_TIMEOUT_MS} ms` as const } : {};
+  const run = async (tx?: pg.ClientBase): Promise<void> => {
+    if (!isFirst()) return;
+    const xid = tx && (await insert(tx, scope, [LATE_LINE]));
+    await timer.sleep((hasOwnLimit ? STEP_TIMEOUT_MS : ctx.timeLeftMs()) + OVERRUN_MS);
+    world.count(`overruns: ${part.in}`);
+    if (xid && (await isOpen(xid))) world.fault(`locks kept after we gave up: ${place}`);
+    await Promise.allSettled([tx && insert(tx, scope, [LATE_LINE]), scope.send(LATE)]);
+  };
+  if (part.in === 'step') return ctx.step(place, () => run(), options);
+  return commit(process, part, scope, options, run);
+}
+
+async function runFanOut({ world }: Process, scope: WriteScope, isFirst: () => boolean) {
+  const { ctx, jobId, place } = scope;
+  const { fanOuts, repeated } = world.writes;
+  const runs = fanOuts.get(`${jobId} ${place}`) ?? { begun: new Set(), done: new Set() };
+  fanOuts.set(`${jobId} ${place}`, runs);
+  const repeats = await ctx.step(place, async () => {
+    const before = repeated.filter((id) => id === jobId).length;
+    runs.begun.add(before);
+    for (const [index, to] of RECIPIENTS.entries()) {
+      if (index === RECIPIENTS.length / 2 && isFirst()) {
+        world.count('fan-outs that failed halfway');
+        throw new Error(`A ${PLANNED} failure.`);
+      }
+      await scope.send(to);
+    }
+    return before;
+  });
+  runs.done.add(repeats);
+}
+
+function commit(
+  { world, createPool }: Process,
+  part: Extract<Write, { in: string }>,
+  { ctx, jobId, place, result }: WriteScope,
+  options: Pick<NonNullable<Parameters<JobContext['step']>[2]>, 'timeout'>,
+  run: (tx: pg.ClientBase) => Promise<void>,
+): Promise<unknown> {
+  const deed: Deed = { what: 'transaction', jobId, place };
+  const pool = createPool(() => world.deeds?.set(world.bank.reserveId(), deed));
+  if (part.in === 'finish') return ctx.finish(pool, (tx) => run(tx).then(() => result));
+  return ctx.transaction(place, pool, run, options);
+}
+
+/** Returns the id of the transaction. */
+async function insert(tx: pg.ClientBase, { place }: WriteScope, lines: readonly number[]) {
+  const text = 'insert into imported select $1, unnest($2::int[]) returning xid';
+  return (await tx.query<{ xid: string }>(text, [place, lines])).rows[0]?.xid;
+}
+
+/** Returns what is wrong. */
+export async function judgeWrites(pool: pg.Pool, log: WriteLog): Promise<string[]> {
+  const faults: string[] = [];
+  const { rows } = await pool.query<{ place: string; lines: number[] }>(
+    'select place, array_agg(line) as lines from imported group by place, xid',
+  );
+  for (const { place, lines } of rows) {
+    const imported = lines.filter((line) => line >= 0).length;
+    if (lines.includes(LATE_LINE)) faults.push(`row written after we gave up: ${place}`);
+    else if (imported !== LINES) faults.push(`${imported} of ${LINES} rows imported: ${place}`);
+  }
+  const letters = [...log.letters.values()];
+  for (const { to, place } of letters)
+    if (to === LATE) faults.push(`job added after we gave up: ${place}`);
+  for (const [name, { begun, done }] of log.fanOuts) {
+    const own = letters.filter(({ jobId, place }) => `${jobId} ${place}` === name);
+    for (const to of new Set(RECIPIENTS)) {
+      const got = own.filter((letter) => letter.to === to).length;
+      const wanted = RECIPIENTS.filter((one) => one === to).length;
+      const text = `${to} got ${got} from ${name.split(' ')[1]}`;
+      if (got > wanted * begun.size) faults.push(`letter sent twice: ${text}`);
+      if (got < wanted * done.size) faults.push(`letter skipped: ${text}`);
+    }
+  }
+  return faults;
+}
