@@ -81,7 +81,7 @@ export interface StoredJob {
   readonly name: string;
   readonly parentId: string | null;
   /** The job that has added it. */
-  readonly sourceId: string | null;
+  readonly addedBy: string | null;
   readonly orderingKey: string | null;
   readonly dedupKey: string | null;
   readonly events: readonly JobEvent[];
@@ -117,7 +117,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     name: 'jobs',
     text: `
       select j.id, j.queue, j.type, coalesce(j.payload ->> 'name', j.payload ->> 'to') as name,
-        j.origin ->> 'parent_id' as "parentId", j.source_job_id as "sourceId",
+        j.origin ->> 'parent_id' as "parentId", j.added_by as "addedBy",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
         array(select s.job_id from leasehold.job_state s where s.dedup_key = j.dedup_key order by 1) as rivals,
         array(select t.name from leasehold.steps t where t.job_id = j.id and t.state = 'open') as waits,

@@ -15,9 +15,9 @@ export function* checkImports({ plan, effects }: Evidence): Iterable<string> {
 }
 
 export function* checkLateWrites({ jobs, effects }: Evidence): Iterable<string> {
-  for (const { type, name, sourceId } of jobs)
+  for (const { type, name, addedBy } of jobs)
     if (type === LETTER && name === LATE)
-      yield `${jobs.find(({ id }) => id === sourceId)?.name} has added a job after we gave it up`;
+      yield `${jobs.find(({ id }) => id === addedBy)?.name} has added a job after we gave it up`;
   if (effects.includes(LATE)) yield 'a callback has written a row after we gave it up';
 }
 
@@ -45,7 +45,7 @@ function* countLetters({ jobs, notes }: Evidence) {
     // A handler that runs again after a snooze means to send again, unless a step or its own table remembers the letters.
     const snoozes = action.isStep || action.way === 'own table' ? [] : getEvents(job, 'snoozed');
     const getRound = (at = 0): number => snoozes.filter((snooze) => snooze.at < at).length;
-    const letters = jobs.filter(({ type, sourceId }) => type === LETTER && sourceId === job.id);
+    const letters = jobs.filter(({ type, addedBy }) => type === LETTER && addedBy === job.id);
     const complete = getNotes(notes, 'fanned').filter(({ id }) => id === job.id);
     for (let round = 0; round <= snoozes.length; round += 1) {
       const own = letters.filter(({ events }) => getRound(events[0]?.at) === round);

@@ -22,6 +22,7 @@ import '../../../shared/jobs/payload-defaults.ts';
 import '../../../shared/limits/acquire.ts';
 import '../../../shared/steps/steps.ts';
 import '../../../shared/transaction/commit.ts';
+import '../../../shared/transaction/publish-events.ts';
 import '../../../shared/transaction/publish.ts';
 import '../../../shared/transaction/same-database.ts';
 import '../../../shared/transaction/transaction.ts';
@@ -60,6 +61,8 @@ export function startHost(
 ) {
   const { bank, random, isSteady, timeout } = world;
   const rollbacks = new Set<() => void>();
+  /** Each ends the pause of the time for one event. */
+  const unsent = new Set<() => void>();
   const platform: Platform = {
     workerName: 'worker',
     deadline: () => Infinity,
@@ -156,6 +159,13 @@ export function startHost(
       runWrite: createWriter({
         world,
         timer,
+        untilSent: (publishing) => {
+          const { promise, resolve } = Promise.withResolvers<void>();
+          const release = (): void => void (unsent.delete(release) && resolve());
+          unsent.add(release);
+          void time.track(promise);
+          return publishing.finally(release);
+        },
         createPool: (onCommit) => createPool(timer, onCommit),
         isOpen: async (xid) => {
           const text = `select where pg_xact_status($1) = 'in progress'`;
@@ -185,6 +195,7 @@ export function startHost(
     return {
       query: async <Row extends SqlRow>(...[text, values]: Parameters<Sql['query']>) => {
         const routine = /leasehold\.(\w+)/.exec(text)?.[1] ?? '';
+        if (text.includes('append_event')) [...unsent][0]?.();
         const prepared = { name: hash('sha1', text), text, values: [...values] };
         const send = () =>
           time

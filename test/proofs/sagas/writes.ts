@@ -46,6 +46,8 @@ interface Process {
   /** It never fires after a kill. */
   readonly timer: Timer;
   readonly createPool: (onCommit: () => void) => pg.Pool;
+  /** Stops the time until an event is sent to the database, because the id of its job is hashed on another thread. */
+  readonly untilSent: (publishing: Promise<unknown>) => Promise<unknown>;
   readonly isOpen: (xid: string) => Promise<boolean>;
 }
 
@@ -56,7 +58,7 @@ export function createWriter(process: Process): NonNullable<Services['runWrite']
     const isFirst = (): boolean => visited.size < visited.add(place).size;
     if (part.kind === 'import') return runImport(process, part, scope, isFirst);
     if (part.kind === 'overrun') return runOverrun(process, part, scope, isFirst);
-    return runFanOut(process, scope, isFirst);
+    return runFanOut(process, part, scope, isFirst);
   };
 }
 
@@ -98,13 +100,22 @@ function runOverrun(
     await timer.sleep((hasOwnLimit ? STEP_TIMEOUT_MS : ctx.timeLeftMs()) + OVERRUN_MS);
     world.count(`overruns: ${part.in}`);
     if (xid && (await isOpen(xid))) world.fault(`locks kept after we gave up: ${place}`);
-    await Promise.allSettled([tx && insert(tx, scope, [LATE_LINE]), scope.send(LATE)]);
+    await Promise.allSettled([
+      tx && insert(tx, scope, [LATE_LINE]),
+      send(process, part, scope, LATE),
+    ]);
   };
   if (part.in === 'step') return ctx.step(place, () => run(), options);
   return commit(process, part, scope, options, run);
 }
 
-async function runFanOut({ world }: Process, scope: WriteScope, isFirst: () => boolean) {
+async function runFanOut(
+  process: Process,
+  part: Write & { kind: 'fanOut' },
+  scope: WriteScope,
+  isFirst: () => boolean,
+) {
+  const { world } = process;
   const { ctx, jobId, place } = scope;
   const { fanOuts, repeated } = world.writes;
   const runs = fanOuts.get(`${jobId} ${place}`) ?? { begun: new Set(), done: new Set() };
@@ -117,11 +128,21 @@ async function runFanOut({ world }: Process, scope: WriteScope, isFirst: () => b
         world.count('fan-outs that failed halfway');
         throw new Error(`A ${PLANNED} failure.`);
       }
-      await scope.send(to);
+      await send(process, part, scope, to);
     }
     return before;
   });
   runs.done.add(repeats);
+}
+
+function send(
+  { untilSent }: Process,
+  { way }: Extract<Write, { way: string }>,
+  scope: WriteScope,
+  to: string,
+): Promise<unknown> {
+  const letter = { to, jobId: scope.jobId, place: scope.place };
+  return way === 'publish' ? untilSent(scope.publish(letter)) : scope.enqueue(letter);
 }
 
 function commit(
