@@ -2,6 +2,8 @@
 import type { Duration, EnqueueOptions, JoinOptions } from 'leasehold';
 import type { NodeOptions } from 'leasehold/node';
 
+import type { SourceKind } from '../source.ts';
+
 export interface Plan {
   readonly seed: number;
   readonly features: readonly string[];
@@ -119,7 +121,7 @@ export interface PlannedJob {
 }
 
 export interface Import {
-  readonly from: 'list' | 'generator';
+  readonly from: SourceKind;
   /** Who closes the connection. */
   readonly cut: 'server' | 'network';
 }

@@ -9,7 +9,7 @@ import type { NodeJobs } from 'leasehold/node';
 import pg from 'pg';
 
 import type { Scope } from './app.ts';
-import { IMPORTED_ROWS, LATE, LETTER, PLANNED, RECIPIENTS, STEP_TIMEOUT_MS } from './plan.ts';
+import { LATE, LETTER, PLANNED, RECIPIENTS, STEP_TIMEOUT_MS } from './plan.ts';
 import type { Import, Overrun, Way } from './plan.ts';
 
 /** What one run of a handler writes with. */
@@ -38,25 +38,15 @@ export function defineLetter(queue: string, note: Scope['note']) {
   });
 }
 
-/** Returns rows that can be read only once, as from the body of a response. */
-export function openSource({ from }: Import): () => number[] {
-  const rows = Array.from({ length: IMPORTED_ROWS }, (_, row) => row);
-  if (from === 'list') return () => rows.splice(0, 2);
-  const generator = (function* () {
-    yield* rows;
-  })();
-  return () => [...generator.take(2)];
-}
-
 /** Inserts the rows of a source. With `cut`, the connection breaks before the second batch. */
 export async function importRows(
   { plan, note }: Writer,
   tx: pg.ClientBase,
   name: string,
-  read: () => number[],
+  source: Iterable<number[]>,
   cut: Import['cut'] | undefined,
 ): Promise<void> {
-  for (let rows = read(); rows.length > 0; rows = read()) {
+  for (const rows of source) {
     if (cut !== undefined && rows[0] !== 0) {
       note({ kind: 'cut' });
       if (cut === 'server') await tx.query('select pg_terminate_backend(pg_backend_pid())');

@@ -10,6 +10,7 @@ import type pg from 'pg';
 
 import type { JobContext } from '../../../functions/package/index.ts';
 import type { Timer } from '../../../shared/lib/ports.ts';
+import { openSource } from '../source.ts';
 import type { Deed, Letter, Services, WriteScope } from './app.ts';
 import { PLANNED } from './bank.ts';
 import type { World } from './host.ts';
@@ -68,13 +69,9 @@ function runImport(
   scope: WriteScope,
   isFirst: () => boolean,
 ): Promise<unknown> {
-  const lines = Array.from({ length: LINES }, (_, line) => line);
-  const generator = (function* () {
-    yield* lines;
-  })();
-  const read = () => (part.from === 'list' ? lines.splice(0, 2) : [...generator.take(2)]);
+  const source = openSource(part.from, LINES);
   return commit(process, part, scope, {}, async (tx) => {
-    for (let batch = read(); batch.length > 0; batch = read()) {
+    for (const batch of source) {
       await insert(tx, scope, batch);
       if (!isFirst()) continue;
       process.world.count('imports that were cut');
