@@ -318,6 +318,7 @@ export class Trial {
       if (/not_undone|error_handled/.test(outcome)) world.fault('Retry refused: its advice fails');
     }
     if (outcome === 'retried' && (fromStep || kind === 'fromStep')) world.writes.repeated.push(id);
+    else if (outcome === 'retried' && state === 'dead') world.writes.restarted.push(id);
     // A retry from a wait can keep the step that asked for its signal. The guide tells the person to send the signal again.
     if (outcome === 'retried' && options.fromStep && steps.includes(`${options.fromStep}-request`))
       await jobs.sendSignal(id, options.fromStep, world.bank.reserveId());

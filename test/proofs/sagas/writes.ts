@@ -35,10 +35,12 @@ const OVERRUN_MS = 11_000;
 export class WriteLog {
   /** A job's id for each time that a person retried it from a step. */
   readonly repeated: string[] = [];
+  /** The same for each retry of a saga that has rolled back. It starts over, so it may send its letters again. */
+  readonly restarted: string[] = [];
   /** What the provider has sent, by idempotency key. */
   readonly letters = new Map<string, Letter>();
   readonly visited = new Set<string>();
-  /** For each fan-out, after how many of those retries it has begun, and has given the handler its result. */
+  /** For each fan-out, after how many retries of either kind it has begun, and after how many from a step it has ended. */
   readonly fanOuts = new Map<string, Record<'begun' | 'done', Set<number>>>();
 }
 
@@ -114,12 +116,13 @@ async function runFanOut(
 ) {
   const { world } = process;
   const { ctx, jobId, place } = scope;
-  const { fanOuts, repeated } = world.writes;
+  const { fanOuts, repeated, restarted } = world.writes;
   const runs = fanOuts.get(`${jobId} ${place}`) ?? { begun: new Set(), done: new Set() };
   fanOuts.set(`${jobId} ${place}`, runs);
+  const count = (ids: readonly string[]): number => ids.filter((id) => id === jobId).length;
   const repeats = await ctx.step(place, async () => {
-    const before = repeated.filter((id) => id === jobId).length;
-    runs.begun.add(before);
+    const before = count(repeated);
+    runs.begun.add(before + count(restarted));
     for (const [index, to] of RECIPIENTS.entries()) {
       if (index === RECIPIENTS.length / 2 && isFirst()) {
         world.count('fan-outs that failed halfway');
