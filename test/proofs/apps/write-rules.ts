@@ -17,7 +17,7 @@ export function* checkImports({ plan, effects }: Evidence): Iterable<string> {
 export function* checkLateWrites({ jobs, effects }: Evidence): Iterable<string> {
   for (const { type, name, addedBy } of jobs)
     if (type === LETTER && name === LATE)
-      yield `${jobs.find(({ id }) => id === addedBy)?.name} has added a job after we gave it up`;
+      yield `${jobs.find(({ id }) => id === addedBy)?.name ?? 'a handler'} has added a job after we gave it up`;
   if (effects.includes(LATE)) yield 'a callback has written a row after we gave it up';
 }
 
