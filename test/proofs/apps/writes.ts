@@ -20,10 +20,11 @@ export interface Writer extends Pick<Scope, 'plan' | 'pool' | 'note'> {
   readonly letter: ReturnType<typeof defineLetter>;
 }
 
-/** Longer than the time that we give a handler to stop. Both timers run in one process, so a slow machine keeps their order. */
-const PAST_GRACE_MS = 700;
+/** Longer than the time that we give a handler to stop. A cancel can end its attempt in the database before that time is over. */
+const PAST_GRACE_MS = 600;
+const CHECK_MS = 100;
 /** A transaction that we gave up must end within ten seconds. */
-const LOCK_CHECKS = { count: 100, everyMs: 100 };
+const LOCK_CHECKS = 10_000 / CHECK_MS;
 
 const letterWanted = defineEvent({ type: 'letter.wanted', schema: unchecked<{ to: string }>() });
 
@@ -68,12 +69,19 @@ export async function outlive(
   overrun: Overrun,
   tx?: pg.ClientBase,
 ): Promise<never> {
-  const { id, ctx, plan, note } = writer;
+  const { id, plan, pool, note } = writer;
   const held = await tx?.query<Held>('select pg_backend_pid() pid, pg_current_xact_id() xid');
   note({ kind: 'outliving', id });
   if (overrun.isInStatement) tx?.query('select pg_sleep(60)').catch(() => undefined);
-  await sleep((overrun.limit === 'step' ? STEP_TIMEOUT_MS : ctx.timeLeftMs()) + PAST_GRACE_MS);
-  if (held?.rows[0] && (await keepsLocks(writer, held.rows[0]))) note({ kind: 'locked', id });
+  // Transactions such as this one may have taken all connections of the pool.
+  const client = new pg.Client(pool.options).on('error', () => undefined);
+  await client.connect();
+  try {
+    await waitUntilGivenUp(writer, client, overrun);
+    if (held?.rows[0] && (await keepsLocks(client, held.rows[0]))) note({ kind: 'locked', id });
+  } finally {
+    await client.end();
+  }
   await Promise.allSettled([
     tx?.query(`insert into effects${plan.schema ?? ''} values ($1)`, [LATE]),
     send(writer, overrun.way, [LATE]),
@@ -87,22 +95,29 @@ interface Held {
   readonly xid: string;
 }
 
+async function waitUntilGivenUp(
+  { id, ctx, plan }: Writer,
+  client: pg.Client,
+  { limit }: Overrun,
+): Promise<void> {
+  const schema = plan.schema ?? 'leasehold';
+  const isRunning = `select from ${schema}.job_state
+    where job_id = $1 and fencing_token = $2 and lane = ${schema}.lane('leased')`;
+  await sleep(limit === 'step' ? STEP_TIMEOUT_MS : ctx.timeLeftMs());
+  while (limit === 'job' && (await client.query(isRunning, [id, ctx.fencingToken])).rowCount === 1)
+    await sleep(CHECK_MS);
+  await sleep(PAST_GRACE_MS);
+}
+
 /** If the transaction stays open, this ends it, so that the app can go on. */
-async function keepsLocks({ pool }: Writer, { pid, xid }: Held): Promise<boolean> {
-  // Such transactions may have taken all connections of the pool.
-  const client = new pg.Client(pool.options).on('error', () => undefined);
-  await client.connect();
-  try {
-    for (let checks = 0; checks < LOCK_CHECKS.count; checks += 1) {
-      const open = await client.query(`select where pg_xact_status($1) = 'in progress'`, [xid]);
-      if (open.rowCount === 0) return false;
-      await sleep(LOCK_CHECKS.everyMs);
-    }
-    await client.query('select pg_terminate_backend($1)', [pid]);
-    return true;
-  } finally {
-    await client.end();
+async function keepsLocks(client: pg.Client, { pid, xid }: Held): Promise<boolean> {
+  for (let checks = 0; checks < LOCK_CHECKS; checks += 1) {
+    const open = await client.query(`select where pg_xact_status($1) = 'in progress'`, [xid]);
+    if (open.rowCount === 0) return false;
+    await sleep(CHECK_MS);
   }
+  await client.query('select pg_terminate_backend($1)', [pid]);
+  return true;
 }
 
 /** Adds a letter for each of `RECIPIENTS`. With `fails`, it throws after the first half. */
