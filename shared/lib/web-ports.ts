@@ -102,27 +102,27 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
  */
 export function createAsyncScope<Entry extends object>() {
   const storage = createAsyncStorage<Entry | undefined>();
-  // If a job is suspended in the middle of `run`, that call never finishes, so its entry is never removed. A WeakSet lets the
-  // entry be garbage collected anyway.
-  const running = new WeakSet<Entry>();
+  // If a job is suspended in the middle of `run`, that call never finishes, so its entry is never removed. A WeakMap lets the
+  // entry be garbage collected anyway. It holds the number of calls that use each entry.
+  const running = new WeakMap<Entry, number>();
   let count = 0;
-  return {
+  const scope = {
     isSupported: storage !== undefined,
     get(): Entry | undefined {
       const entry = storage?.getStore();
-      return entry && running.has(entry) ? entry : undefined;
+      return entry && running.get(entry) ? entry : undefined;
     },
     /** Calls `run` outside the current context, so that neither it nor any async work it starts can see the entry. */
     exit<Value>(run: () => Value): Value {
       return storage?.getStore() ? storage.run(undefined, run) : run();
     },
     async run<Value>(entry: Entry, run: () => Value | PromiseLike<Value>): Promise<Value> {
-      running.add(entry);
+      running.set(entry, (running.get(entry) ?? 0) + 1);
       count += 1;
       try {
         return await (storage ? storage.run(entry, run) : run());
       } finally {
-        running.delete(entry);
+        running.set(entry, Number(running.get(entry)) - 1);
         count -= 1;
         try {
           // Disable the storage when it isn't in use, because before Node 24 it slows down every promise in the process.
@@ -132,7 +132,13 @@ export function createAsyncScope<Entry extends object>() {
         }
       }
     },
+    /** Makes the current entry last until `run` settles, even if the code that is calling ends first. */
+    keep<Value>(run: () => Promise<Value>): Promise<Value> {
+      const entry = scope.get();
+      return entry ? scope.run(entry, run) : run();
+    },
   };
+  return scope;
 }
 
 /** Returns a random number that fits in a Postgres `int`. It isn't cryptographically secure. */

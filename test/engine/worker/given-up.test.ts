@@ -11,6 +11,7 @@ import { defineJob, JobStopped } from '../../../functions/package/index.ts';
 import type { JobContext, Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
+import { outsideCallback } from '../../../shared/jobs/tx.ts';
 import { ABORT_GRACE_MS, HANDLER_GRACE_MS } from '../../../shared/lib/limits.ts';
 import { startDatabaseProxy } from '../../hosts/support/database-proxy.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -49,14 +50,14 @@ const WRITES = Object.entries<Write>({
   'jobs.enqueue': () => jobs.enqueue(next),
   'jobs.publish': () => jobs.publish(polled, 1),
   'jobs.transaction': () => jobs.transaction(pool, (tx) => jobs.enqueue(next, undefined, { tx })),
-  'jobs.schedules.upsert': () =>
-    jobs.schedules.upsert('next', next, { cron: '0 9 * * *' }),
+  'jobs.schedules.upsert': () => jobs.schedules.upsert('next', next, { cron: '0 9 * * *' }),
   'jobs.queues.pause': () => jobs.queues.pause('next'),
 });
 
 async function expectAllRejected(
   ending: Ending,
   toHandler: (run: (ctx: Parameters<Write>[0]) => Promise<void>) => Parameters<typeof start>[1],
+  rollbacks = 0,
 ): Promise<void> {
   const pause = createPause();
   const tryAll = async (ctx: Parameters<Write>[0]) => {
@@ -74,7 +75,9 @@ async function expectAllRejected(
   await attempt.end();
   expect(await pause.wake()).toEqual([]);
   expect(await countAdded()).toBe(0);
-  expect(app.log.events.filter((event) => event === 'write_rejected')).toHaveLength(WRITES.length);
+  expect(app.log.events.filter((event) => event === 'write_rejected')).toHaveLength(
+    WRITES.length + rollbacks,
+  );
 }
 
 describe.each(ENDINGS)('after %s', (ending) => {
@@ -82,6 +85,12 @@ describe.each(ENDINGS)('after %s', (ending) => {
     expectAllRejected(ending, (run) => run));
   test('each write of its step is rejected and logged', () =>
     expectAllRejected(ending, (run) => (ctx) => ctx.step('poll', () => run(ctx))));
+  test('each write of a callback that was rolled back is rejected and logged', () =>
+    expectAllRejected(
+      ending,
+      (run) => (ctx) => ctx.finish(pool, () => outsideCallback(() => run(ctx))),
+      1,
+    ));
   test('each write of runBatch is rejected and logged', () =>
     expectAllRejected(ending, (run) => ({ batch: (_, ctx) => run(ctx as JobContext) })));
 });
@@ -90,6 +99,14 @@ test('each write of a step that timed out is rejected and logged', () =>
   expectAllRejected(
     "a step's timeout",
     (run) => (ctx) => ctx.step('poll', () => run(ctx), STEP_TIMEOUT),
+  ));
+
+test('each write of a callback whose step timed out is rejected and logged', () =>
+  expectAllRejected(
+    "a step's timeout",
+    (run) => (ctx) =>
+      ctx.transaction('poll', pool, () => outsideCallback(() => run(ctx)), STEP_TIMEOUT),
+    1,
   ));
 
 test('a step that lost a race is rolled back, while its handler goes on', async () => {
@@ -110,9 +127,7 @@ test('a handler that has thrown adds the job that it had begun to add, but no la
   const pause = createPause();
   const { working } = await start('its timeout', (ctx) => {
     void pause.before(async () => {
-      await ctx.schedules
-        .upsert('next', next, { cron: '0 9 * * *' })
-        .catch(() => undefined);
+      await ctx.schedules.upsert('next', next, { cron: '0 9 * * *' }).catch(() => undefined);
       return await ctx.enqueue(next);
     });
     void ctx.enqueue(next);
