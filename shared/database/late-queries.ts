@@ -18,6 +18,8 @@ interface Hooks {
   session?: { client?: Hooks }; // Drizzle
   readonly withPlugin?: Method; // Kysely
   readonly getExecutor?: () => KyselyExecutor; // Kysely
+  finished?: string; // Sequelize
+  readonly savepoints?: readonly Hooks[]; // Sequelize
   readonly queryRunner?: { query: Method; readonly isTransactionActive: boolean }; // TypeORM
 }
 
@@ -32,7 +34,9 @@ interface PostgresQuery extends PromiseLike<unknown> {
   handler?: Method;
   readonly reject: Method;
   readonly active?: boolean;
+  /** Only before version 4, where `cancel` drops the promise. */
   readonly canceller?: ((query: PostgresQuery) => Promise<void>) | null;
+  cancel(): Promise<void>;
 }
 
 /** The unfinished queries of each guarded postgres.js transaction. That library can only cancel a query through its object. */
@@ -78,9 +82,18 @@ export async function rejectLateQueries<Value>(
     throw error;
   } finally {
     isOver = true;
+    if ('sequelize' in tx) endSavepoints(tx);
     // Kysely queues a transaction's queries, but sends the commit or rollback without waiting for them. So wait here until the
     // queue is empty. Otherwise a queued query would run after the transaction had ended.
     if (tx.getExecutor) await tx.getExecutor().provideConnection(() => Promise.resolve());
+  }
+}
+
+/** Sequelize rejects the queries of a transaction that has ended, but not those of a transaction that is nested in it. */
+function endSavepoints({ savepoints = [] }: Hooks): void {
+  for (const nested of savepoints) {
+    nested.finished ??= 'rollback';
+    endSavepoints(nested);
   }
 }
 

@@ -50,9 +50,18 @@ export function withPlace<Job extends object>(
  * The result is part of stored keys, so changing this function renews the keys of jobs that are retried across that release.
  */
 function toFingerprint(job: Partial<NewJob>): string {
-  const text = JSON.stringify([
-    [job.type, job.payload, job.payload_types, job.headers, job.origin?.event?.type],
-    [job.ordering_key, job.dedup_key, job.unique_key, job.debounce_key],
-  ]);
+  const text = JSON.stringify(
+    [
+      [job.type, job.payload, job.payload_types, job.headers, job.origin?.event?.type],
+      [job.ordering_key, job.dedup_key, job.unique_key, job.debounce_key],
+    ],
+    sortKeys,
+  );
   return [hashCode(text), hashCode(text, 1)].map((half) => (half >>> 0).toString(36)).join('');
+}
+
+/** Concurrent lookups can fill an object in another order on each run. */
+function sortKeys(_name: string, value: unknown): unknown {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
+  return Object.fromEntries(Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1)));
 }

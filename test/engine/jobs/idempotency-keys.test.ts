@@ -97,6 +97,33 @@ function retry(handler: typeof script): Promise<unknown[]> {
   });
 }
 
+test.for(['a handler', 'a step'])(
+  'the branches of %s keep their keys after another branch has thrown',
+  async (where) => {
+    const gates = createGates();
+    let late: Promise<unknown> | undefined;
+    const fan = async (count: number): Promise<void> => {
+      const adding = gates.wait('late').then(() => jobs.enqueue(mail, 'bob'));
+      late ??= adding;
+      if (count > 1) gates.open('late');
+      const failing = count === 1 && Promise.reject(new Error('Failed halfway.'));
+      await Promise.all([jobs.enqueue(mail, 'ann'), adding, failing]);
+      await late;
+    };
+    const acts = await run((ctx, count) =>
+      where === 'a step' ? ctx.step('fan', () => fan(count)) : fan(count),
+    );
+    expect([acts, requests]).toEqual([['ann', 'bob'], 4]);
+  },
+);
+
+test("the order of a payload's properties does not change its key", async () => {
+  const acts = await retry((ctx, count) =>
+    ctx.enqueue(mail, count === 1 ? { a: 1, b: 2 } : { b: 2, a: 1 }),
+  );
+  expect([acts, requests]).toEqual([[{ a: 1, b: 2 }], 2]);
+});
+
 type Add = (ctx: JobContext, names: string[]) => Promise<unknown>;
 const each =
   (add: (ctx: JobContext, name: string) => Promise<unknown>): Add =>

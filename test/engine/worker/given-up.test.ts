@@ -5,6 +5,7 @@
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { Kysely, PostgresDialect, sql as kyselyTag } from 'kysely';
 import pg from 'pg';
+import postgres4 from 'postgres-4';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { defineJob, JobStopped } from '../../../functions/package/index.ts';
@@ -22,6 +23,9 @@ import { notes } from '../transaction/support/notes.ts';
 
 const { app, jobs, pool, hooks, start, stored, countOpen, countAdded } = await useEndings();
 const INSERT = `insert into notes (note) values ('row')`;
+
+const SLEEPING = `select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'`;
+const countSleeping = async () => (await pool.query(SLEEPING)).rowCount;
 
 /** Lets a handler hang until the test wakes it, and hands the test what the handler's next call returned or threw. */
 function createPause() {
@@ -54,11 +58,11 @@ const WRITES = Object.entries<Write>({
   'jobs.queues.pause': () => jobs.queues.pause('next'),
 });
 
-async function expectAllRejected(
+/** Returns the writes that weren't rejected, how many jobs were added, and how many rejections were logged. */
+async function tryWrites(
   ending: Ending,
   toHandler: (run: (ctx: Parameters<Write>[0]) => Promise<void>) => Parameters<typeof start>[1],
-  rollbacks = 0,
-): Promise<void> {
+) {
   const pause = createPause();
   const tryAll = async (ctx: Parameters<Write>[0]) => {
     const allowed = [];
@@ -73,41 +77,110 @@ async function expectAllRejected(
   );
   await pause.reached;
   await attempt.end();
-  expect(await pause.wake()).toEqual([]);
-  expect(await countAdded()).toBe(0);
-  expect(app.log.events.filter((event) => event === 'write_rejected')).toHaveLength(
-    WRITES.length + rollbacks,
-  );
+  const allowed = await pause.wake();
+  const logged = app.log.events.filter((event) => event === 'write_rejected').length;
+  return { allowed, added: await countAdded(), logged };
 }
 
+const ALL_REJECTED = { allowed: [], added: 0, logged: WRITES.length };
+const ALSO_ROLLED_BACK = { ...ALL_REJECTED, logged: WRITES.length + 1 };
+
 describe.each(ENDINGS)('after %s', (ending) => {
-  test('each write of the handler is rejected and logged', () =>
-    expectAllRejected(ending, (run) => run));
-  test('each write of its step is rejected and logged', () =>
-    expectAllRejected(ending, (run) => (ctx) => ctx.step('poll', () => run(ctx))));
-  test('each write of a callback that was rolled back is rejected and logged', () =>
-    expectAllRejected(
+  test.each(
+    Object.entries<Parameters<typeof tryWrites>[1]>({
+      'the handler': (run) => run,
+      'its step': (run) => (ctx) => ctx.step('poll', () => run(ctx)),
+      runBatch: (run) => ({ batch: (_, ctx) => run(ctx as JobContext) }),
+    }),
+  )('each write of %s is rejected and logged', async (_, toHandler) => {
+    expect(await tryWrites(ending, toHandler)).toEqual(ALL_REJECTED);
+  });
+
+  test('each write of a callback that was rolled back is rejected and logged', async () => {
+    const tried = await tryWrites(
       ending,
       (run) => (ctx) => ctx.finish(pool, () => outsideCallback(() => run(ctx))),
-      1,
-    ));
-  test('each write of runBatch is rejected and logged', () =>
-    expectAllRejected(ending, (run) => ({ batch: (_, ctx) => run(ctx as JobContext) })));
+    );
+    expect(tried).toEqual(ALSO_ROLLED_BACK);
+  });
 });
 
-test('each write of a step that timed out is rejected and logged', () =>
-  expectAllRejected(
+test('each write of a step that timed out is rejected and logged', async () => {
+  const tried = await tryWrites(
     "a step's timeout",
     (run) => (ctx) => ctx.step('poll', () => run(ctx), STEP_TIMEOUT),
-  ));
+  );
+  expect(tried).toEqual(ALL_REJECTED);
+});
 
-test('each write of a callback whose step timed out is rejected and logged', () =>
-  expectAllRejected(
+test('each write of a callback whose step timed out is rejected and logged', async () => {
+  const tried = await tryWrites(
     "a step's timeout",
     (run) => (ctx) =>
       ctx.transaction('poll', pool, () => outsideCallback(() => run(ctx)), STEP_TIMEOUT),
-    1,
-  ));
+  );
+  expect(tried).toEqual(ALSO_ROLLED_BACK);
+});
+
+test('if a step throws, its other branches add nothing more, and the step is retried', async () => {
+  const pause = createPause();
+  const { working } = await start('its timeout', (ctx) =>
+    Promise.all([
+      ctx.step('fan out', async () => {
+        await Promise.all([pause.before(() => ctx.enqueue(next)), Promise.reject(new Error('no'))]);
+      }),
+      ctx.step('beside', async () => {
+        await pause.reached;
+        await new Promise(setImmediate);
+        await pause.wake();
+      }),
+    ]),
+  );
+  expect((await working).body).toMatchObject({ outcome: 'retrying' });
+  expect(await pause.wake()).toBeInstanceOf(JobStopped);
+});
+
+test('a job does not succeed if its handler swallows the error of a `finish` that was cut off', async () => {
+  const { working } = await start('its timeout', {
+    batch: (all) =>
+      Promise.allSettled(
+        all.map(({ context }) =>
+          context.finish(pool, (tx) => tx.query('select pg_terminate_backend(pg_backend_pid())')),
+        ),
+      ),
+  });
+  expect((await working).body).toMatchObject({ outcome: 'retrying' });
+});
+
+test('`jobs.transaction` in a handler waits for the database until its callback has begun', async () => {
+  let refusals = 0;
+  const refusing = {
+    totalCount: 0,
+    connect: () =>
+      refusals++ === 0 ? Promise.reject(new Error('connect ECONNREFUSED')) : pool.connect(),
+  } as unknown as pg.Pool;
+  const { working } = await start('its timeout', async () => {
+    await jobs.transaction(refusing, (tx) => tx.query(INSERT));
+  });
+  expect([(await working).body, await notes(pool)]).toMatchObject([
+    { outcome: 'succeeded' },
+    ['row'],
+  ]);
+});
+
+test('the running statement of Postgres.js 4 is cancelled', async () => {
+  const sql = postgres4(app.database.pgUrl);
+  onTestFinished(() => sql.end({ timeout: 0.1 }));
+  const attempt = await start('its timeout', (ctx) =>
+    ctx.finish(
+      sql as unknown as pg.Pool,
+      async (tx) => void (await (tx as unknown as typeof sql)`select pg_sleep(600)`),
+    ),
+  );
+  await expect.poll(countSleeping).toBe(1);
+  await attempt.end();
+  await expect.poll(countOpen).toBe(0);
+});
 
 test('a step that lost a race is rolled back, while its handler goes on', async () => {
   const isOpen = Promise.withResolvers<void>();
@@ -116,7 +189,9 @@ test('a step that lost a race is rolled back, while its handler goes on', async 
       slow: () => ctx.transaction('slow', pool, () => new Promise<void>(() => isOpen.resolve())),
       quick: () => ctx.step('quick', () => isOpen.promise),
     });
-    await ctx.step('after', async () => void (await expect.poll(countOpen).toBe(0)));
+    await ctx.step('after', async () => {
+      await expect.poll(countOpen).toBe(0);
+    });
     await ctx.enqueue('next', next);
   });
   await working;
@@ -204,8 +279,7 @@ test('a rollback that waits behind a statement gets through', { tags: 'slow' }, 
       Promise.all([tx.query('select pg_sleep(600)'), Promise.reject(new Error('no stock'))]),
     ),
   );
-  const text = `select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'`;
-  await expect.poll(async () => (await pool.query(text)).rowCount).toBe(1);
+  await expect.poll(countSleeping).toBe(1);
   await attempt.end();
   await expect.poll(countOpen).toBe(0);
 });
@@ -262,7 +336,7 @@ describe('a client that a handler created', () => {
 });
 
 describe('a query that an abandoned callback sends later runs nowhere', () => {
-  async function expectNoLateRow(db: unknown, insert: (tx: never) => Promise<unknown>) {
+  async function insertLate(db: unknown, insert: (tx: never) => Promise<unknown>) {
     const pause = createPause();
     const attempt = await start('its timeout', (ctx) =>
       ctx.finish(db as pg.Pool, (tx) => pause.before(() => insert(tx as never))),
@@ -270,8 +344,7 @@ describe('a query that an abandoned callback sends later runs nowhere', () => {
     await pause.reached;
     await attempt.end();
     await expect.poll(countOpen).toBe(0);
-    expect(await pause.wake()).toBeInstanceOf(Error);
-    expect(await notes(pool)).toEqual([]);
+    return [(await pause.wake()) instanceof Error, await notes(pool)];
   }
 
   test('with Drizzle on a single connection, which the app can then use again', async () => {
@@ -279,14 +352,19 @@ describe('a query that an abandoned callback sends later runs nowhere', () => {
     await client.connect();
     onTestFinished(() => client.end());
     const db = drizzle(client);
-    await expectNoLateRow(db, async (tx: typeof db) => await tx.execute(INSERT));
+    expect(await insertLate(db, async (tx: typeof db) => await tx.execute(INSERT))).toEqual([
+      true,
+      [],
+    ]);
     await db.execute(INSERT);
   });
 
   test('with a precompiled query of Kysely', async () => {
     const db = new Kysely<object>({ dialect: new PostgresDialect({ pool }) });
     const query = kyselyTag.raw(INSERT).compile(db);
-    await expectNoLateRow(db, (tx: typeof db) => tx.withoutPlugins().executeQuery(query));
+    expect(
+      await insertLate(db, (tx: typeof db) => tx.withoutPlugins().executeQuery(query)),
+    ).toEqual([true, []]);
   });
 });
 

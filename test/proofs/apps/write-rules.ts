@@ -3,6 +3,8 @@ import { getEvents, getNotes, getState } from './evidence.ts';
 import type { Evidence, StoredJob } from './evidence.ts';
 import { findAction, IMPORTED_ROWS, LATE, LETTER, RECIPIENTS } from './plan.ts';
 
+const LATE_CODE = /^(?:handler_late|branch_stalled) .*"handler":"threw"/;
+
 /** A transaction commits all of its rows, or none. */
 export function* checkImports({ plan, effects }: Evidence): Iterable<string> {
   for (const job of plan.jobs.filter(({ imports }) => imports !== undefined)) {
@@ -14,9 +16,14 @@ export function* checkImports({ plan, effects }: Evidence): Iterable<string> {
   }
 }
 
-export function* checkLateWrites({ jobs, effects }: Evidence): Iterable<string> {
+/**
+ * If a handler hangs outside of its steps while a wait is open, its job is suspended, and `jobs.*` can't tell it from other code.
+ * The guide names that limit. Such a job has no adder, and the worker must have reported the late code.
+ */
+export function* checkLateWrites({ jobs, effects, notes }: Evidence): Iterable<string> {
+  let reported = getNotes(notes, 'logged').filter(({ line }) => LATE_CODE.test(line)).length;
   for (const { type, name, addedBy } of jobs)
-    if (type === LETTER && name === LATE)
+    if (type === LETTER && name === LATE && (addedBy || (reported -= 1) < 0))
       yield `${jobs.find(({ id }) => id === addedBy)?.name ?? 'a handler'} has added a job after we gave it up`;
   if (effects.includes(LATE)) yield 'a callback has written a row after we gave it up';
 }

@@ -45,7 +45,7 @@ export async function useEndings() {
   const [brief, long] = [define('8 s'), define('100 s')];
   const list = [brief.one, brief.batch, long.one, long.batch, next, listener];
   const hooks = { onError: (): unknown => undefined };
-  const base = withJobs(await useApp({ jobs: list }), async () => void (await hooks.onError()));
+  const base = withJobs(await useApp({ jobs: list }), () => hooks.onError() as undefined);
   beforeEach(() => void (hooks.onError = () => undefined));
   const { app, jobs } = base;
   const { pool } = app.database;
