@@ -122,6 +122,21 @@ test('each write of a callback whose step timed out is rejected and logged', asy
   expect(tried).toEqual(ALSO_ROLLED_BACK);
 });
 
+test('a handler that hangs beside a step adds nothing after its timeout', async () => {
+  const [pause, isInStep] = [createPause(), Promise.withResolvers<void>()];
+  const attempt = await start('its timeout', (ctx) =>
+    Promise.all([
+      ctx.step('beside', () => new Promise<void>(() => isInStep.resolve())),
+      pause.before(() => jobs.enqueue(next)),
+    ]),
+  );
+  await isInStep.promise;
+  // The step gets less time than the handler, so the scheduler ends the attempt first.
+  await attempt.stop();
+  await attempt.working;
+  expect(await pause.wake()).toBeInstanceOf(JobStopped);
+});
+
 test('if a step throws, its other branches add nothing more, and the step is retried', async () => {
   const pause = createPause();
   const { working } = await start('its timeout', (ctx) =>
