@@ -18,15 +18,16 @@ export interface ScriptedRelay {
   /** Ids of the events that were sent, in order. */
   readonly sent: string[];
   readonly acknowledgements: Acknowledgement[];
-  readonly renewals: number[];
   readonly claims: { readonly claimId: string; readonly leaseSeconds: number }[];
   closed: number;
   /** Time until a claim is answered, in milliseconds. */
   claimMs: number;
   publish: (event: PublishedEvent, signal: AbortSignal) => Promise<PublishOutcome>;
   acknowledgeAs: 'acknowledged' | 'lease_lost';
-  renewAs: () => 'held' | 'lease_lost';
-  start(options?: { invocationMs?: number; signal?: AbortSignal }): Promise<RelayReport>;
+  sharesConnection?: true;
+  start(
+    options?: { invocationMs?: number } & Partial<Parameters<typeof relayPass>[1]>,
+  ): Promise<RelayReport>;
 }
 
 /** @param batches the events that each claim returns */
@@ -40,14 +41,12 @@ export function scriptedRelay(batches: readonly (readonly string[])[]): Scripted
     log,
     sent: [],
     acknowledgements: [],
-    renewals: [],
     claims: [],
     closed: 0,
     claimMs: 0,
     publish: async () => ({ outcome: 'published' }),
     acknowledgeAs: 'acknowledged',
-    renewAs: () => 'held',
-    start: ({ invocationMs = 60_000, signal } = {}) =>
+    start: ({ invocationMs = 60_000, ...input } = {}) =>
       relayPass(
         {
           sql,
@@ -56,6 +55,7 @@ export function scriptedRelay(batches: readonly (readonly string[])[]): Scripted
           log,
           ids: { uuidv7: () => `id-${(ids += 1)}` },
           publisher: {
+            ...(relay.sharesConnection && { sharesConnection: true }),
             publish: (event, options) => {
               relay.sent.push(event.id);
               return relay.publish(event, options.signal);
@@ -68,7 +68,7 @@ export function scriptedRelay(batches: readonly (readonly string[])[]): Scripted
         {
           invocationEndsAt: time.now() + invocationMs,
           maxAttempts: 3,
-          ...(signal === undefined ? {} : { signal }),
+          ...input,
         },
       ),
   };
@@ -84,12 +84,10 @@ export function scriptedRelay(batches: readonly (readonly string[])[]): Scripted
       time.jump(relay.claimMs);
       return batch.map((id) => claimedRow(id, Number(leaseSeconds), waiting.length > 0));
     }
-    if (text.includes('renew_shard')) {
-      relay.renewals.push(time.now());
-      return [{ outcome: relay.renewAs() }];
-    }
-    const results = JSON.parse(String(values[3])) as Acknowledgement['results'];
-    relay.acknowledgements.push({ results, more: values[4] === true });
+    const read = (name: string) =>
+      values[Number(new RegExp(`p_${name} => \\$(\\d+)`).exec(text)?.[1]) - 1];
+    const results = JSON.parse(String(read('results'))) as Acknowledgement['results'];
+    relay.acknowledgements.push({ results, more: read('more') === true });
     const count = (word: string): number =>
       results.filter(({ outcome }) => outcome === word).length;
     return [

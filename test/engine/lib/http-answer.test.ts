@@ -26,15 +26,18 @@ describe('how the answer of the receiver decides about an event', () => {
     },
   );
 
-  test.each([401, 403, 404, 405, 409, 410, 429, 500])('%i: the event is sent again', (status) => {
-    expect(outcomeOf(status)).toEqual({
-      outcome: 'failed',
-      error: { code: `http_${status}`, message: `The receiver responded with ${status}.` },
-    });
-  });
+  test.each([401, 403, 404, 405, 409, 410, 500, 502, 503, 504])(
+    '%i: the event is sent again',
+    (status) => {
+      expect(outcomeOf(status)).toEqual({
+        outcome: 'failed',
+        error: { code: `http_${status}`, message: `The receiver responded with ${status}.` },
+      });
+    },
+  );
 
-  test.each([502, 503, 504])('%i: the receiver is unavailable', (status) => {
-    expect(outcomeOf(status)).toMatchObject({ outcome: 'failed', away: true });
+  test('429: the receiver asks for a pause, even without Retry-After', () => {
+    expect(outcomeOf(429)).toMatchObject({ outcome: 'failed', retryAfterMs: 1000 });
   });
 
   test.each([0, 301, 302, 307, 308])(

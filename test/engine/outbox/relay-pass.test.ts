@@ -56,13 +56,50 @@ describe('publishing events', () => {
   test('a batch takes at most five seconds, so that a crash repeats only a little', async () => {
     const relay = scriptedRelay([Array.from({ length: 100 }, (_, i) => `a/${i + 1}`)]);
     relay.publish = async () => {
-      await relay.time.timer.sleep(1000);
+      await relay.time.timer.sleep(500);
       return { outcome: 'published' };
     };
     const pass = relay.start();
     await relay.time.advance(5000);
-    expect(await pass).toMatchObject({ published: 5 });
+    expect(await pass).toMatchObject({ published: 10 });
   });
+
+  test('a backlog is sent from eight shards at once, and whole batches if they share a connection', async () => {
+    const toBatch = (shard: number) => Array.from({ length: 20 }, (_, i) => `${shard}-${i}/1`);
+    for (const [sharesConnection, width] of [
+      [undefined, 5],
+      [true, 20],
+    ] as const) {
+      const relay = scriptedRelay(Array.from({ length: 16 }, (_, shard) => toBatch(shard)));
+      Object.assign(relay, { sharesConnection });
+      relay.publish = () => deferred<never>().promise;
+      void relay.start();
+      await settle();
+      expect(relay.sent).toHaveLength(8 * width);
+    }
+  });
+
+  test.each([
+    ['at once', 0],
+    ['slowly', 1500],
+  ])(
+    "a pass stays within the host's requests if the receiver answers %s, and records each send",
+    async (_, ms) => {
+      const relay = scriptedRelay(
+        Array.from({ length: 50 }, (_all, n) => [`a${n}/1`, `b${n}/1`, `c${n}/1`]),
+      );
+      relay.publish = async () => {
+        await relay.time.timer.sleep(ms);
+        return { outcome: 'published' };
+      };
+      const report = await relay.time.runUntil(relay.start({ maxRequests: 40 }));
+      expect(report).toMatchObject({ published: relay.sent.length, ended: 'time_up' });
+      expect(relay.sent.length).toBeGreaterThan(3);
+      expect(
+        relay.sent.length + relay.claims.length + relay.acknowledgements.length,
+      ).toBeLessThanOrEqual(40);
+    },
+  );
 });
 
 describe('faults of the publisher', () => {
@@ -77,123 +114,94 @@ describe('faults of the publisher', () => {
     expect(JSON.stringify(relay.acknowledgements)).toContain('publisher_failed');
   });
 
-  test('it never answers: after 15 seconds, the receiver counts as unavailable', async () => {
+  test('it never answers: the batch ends after a second, and the event fails after 15', async () => {
     const relay = scriptedRelay([['a/1']]);
     relay.publish = () => deferred<never>().promise;
     const pass = relay.start();
     await relay.time.advance(15_000);
     expect(await pass).toMatchObject({ failed: 1 });
-    expect(relay.acknowledgements[0]?.results).toMatchObject([
-      { id: 'a/1', outcome: 'failed', error: { code: 'timeout' }, away: true },
+    expect(relay.acknowledgements).toMatchObject([
+      { results: [{ id: 'a/1', outcome: 'sending' }] },
+      { results: [{ id: 'a/1', outcome: 'failed', error: { code: 'timeout' } }] },
     ]);
   });
 
-  test('the receiver is unavailable: the pass ends after five events', async () => {
-    const names = Array.from({ length: 40 }, (_, i) => `${i}/1`);
-    const relay = scriptedRelay([names, ['more/1']]);
-    relay.publish = async () => ({ ...failed, away: true });
+  const names = Array.from({ length: 100 }, (_, i) => `${i}/1`);
+
+  test('the receiver keeps failing: the pass ends early', async () => {
+    const relay = scriptedRelay([names]);
+    relay.publish = async () => failed;
     expect(await relay.start()).toMatchObject({ batches: 1, ended: 'receiver_away' });
-    expect(relay.sent.length).toBeLessThan(10);
-    expect(relay.acknowledgements).toMatchObject([{ more: false }]);
+    expect(relay.sent.length).toBeLessThan(60);
   });
 
   test('the receiver answers sometimes: the pass continues', async () => {
-    const names = Array.from({ length: 40 }, (_, i) => `${i}/1`);
     const relay = scriptedRelay([names]);
-    relay.publish = async ({ id }) =>
-      id.startsWith('3') ? { outcome: 'published' } : { ...failed, away: true };
-    expect((await relay.start()).ended).not.toBe('time_up');
-    expect(relay.sent.length).toBeGreaterThan(5);
+    relay.publish = async ({ id }) => (id.endsWith('0/1') ? { outcome: 'published' } : failed);
+    expect(await relay.start()).toMatchObject({ published: 10, failed: 90, ended: 'empty' });
+  });
+
+  test('the receiver hangs for all events: a process keeps a limited number of requests open', async () => {
+    const relay = scriptedRelay(
+      Array.from({ length: 200 }, (_, n) => names.slice(0, 5).map((id) => n + '-' + id)),
+    );
+    relay.publish = () => deferred<never>().promise;
+    void relay.start();
+    await relay.time.advance(14_000);
+    expect(relay.sent).toHaveLength(100 + 8 * 5);
   });
 });
 
 describe('time limits and the lease', () => {
-  test('the lease is renewed after each third of its time', async () => {
-    const relay = scriptedRelay([['a/1']]);
-    relay.publish = async () => {
-      await relay.time.timer.sleep(14_000);
-      return { outcome: 'published' };
-    };
-    const pass = relay.start();
-    await relay.time.advance(14_000);
-    expect(await pass).toMatchObject({ published: 1 });
-    expect(relay.renewals).toHaveLength(1);
-  });
-
-  test('a lost lease stops the pass at once, and events that were sent are still marked', async () => {
-    const relay = scriptedRelay([['a/1', 'b/1', 'b/2']]);
-    const aborted: string[] = [];
-    relay.renewAs = () => 'lease_lost';
+  test('a lost lease ends the pass', async () => {
+    const relay = scriptedRelay([['a/1'], ['a/2']]);
     relay.acknowledgeAs = 'lease_lost';
-    relay.publish = async ({ id }, signal) => {
-      signal.addEventListener('abort', () => aborted.push(id));
-      if (id === 'a/1') return { outcome: 'published' };
-      return await deferred<never>().promise;
-    };
-    const pass = relay.start();
-    await relay.time.advance(10_000);
-    expect(await pass).toMatchObject({ published: 0, ended: 'lease_lost' });
-    expect(aborted).toContain('b/1');
-    expect(relay.sent).toEqual(['a/1', 'b/1']);
-    expect(relay.acknowledgements[0]?.results).toEqual([{ id: 'a/1', outcome: 'published' }]);
+    expect(await relay.start()).toMatchObject({ published: 0, ended: 'lease_lost' });
+    expect(relay.sent).toEqual(['a/1']);
   });
 
-  test.each(['held', 'lease_lost'] as const)(
-    'after a slow claim, the lease is confirmed before any event is sent: %s',
-    async (answer) => {
-      const relay = scriptedRelay([['a/1']]);
-      relay.claimMs = 20_000;
-      relay.renewAs = () => {
-        expect(relay.sent).toEqual([]);
-        return answer;
-      };
-      relay.acknowledgeAs = answer === 'held' ? 'acknowledged' : answer;
-      await relay.start();
-      expect(relay.renewals).toHaveLength(1);
-      expect(relay.sent).toEqual(answer === 'held' ? ['a/1'] : []);
-    },
-  );
+  test('after a claim that took as long as its lease, no event is sent', async () => {
+    const relay = scriptedRelay([['a/1']]);
+    relay.claimMs = 30_000;
+    await relay.start();
+    expect(relay.sent).toEqual([]);
+  });
 
   test('the lease ends with the function, and there is time left to mark the events', async () => {
-    const relay = scriptedRelay([['a/1', 'a/2'], ['a/3']]);
+    const relay = scriptedRelay([['a/1', 'a/2']]);
     relay.publish = async ({ id }) => {
       if (id === 'a/2') return await deferred<never>().promise;
       return { outcome: 'published' };
     };
     const pass = relay.start({ invocationMs: 6000 });
     await relay.time.advance(4000);
-    expect(await pass).toMatchObject({ published: 1, failed: 0, ended: 'time_up' });
+    // The second event counts as failed. Otherwise a short function would send it for ever.
+    expect(await pass).toMatchObject({ published: 1, failed: 1 });
     expect(relay.claims[0]?.leaseSeconds).toBe(6);
-    // The result of the second event is unknown. It is sent again, and does not count as failed.
-    expect(relay.acknowledgements).toEqual([
-      { results: [{ id: 'a/1', outcome: 'published' }], more: false },
-    ]);
   });
 
   test('a pass takes no more batches after 20 seconds', async () => {
-    const batches = Array.from({ length: 100 }, (_, i) => [`a/${i + 1}`]);
+    const batches = Array.from({ length: 200 }, (_, i) => [`a/${i + 1}`]);
     const relay = scriptedRelay(batches);
     relay.publish = async () => {
-      await relay.time.timer.sleep(1000);
+      await relay.time.timer.sleep(200);
       return { outcome: 'published' };
     };
     const pass = relay.start();
     await relay.time.advance(25_000);
-    expect(await pass).toMatchObject({ published: 20, ended: 'time_up' });
+    expect(await pass).toMatchObject({ published: 100, ended: 'time_up' });
     expect(relay.acknowledgements.at(-1)?.more).toBe(false);
   });
 
-  test('aborting ends the pass, and events that were sent are marked', async () => {
+  test('a shutdown starts no more sends, and marks the event that was in flight', async () => {
     const relay = scriptedRelay([['a/1', 'a/2', 'a/3']]);
     const stop = new AbortController();
     relay.publish = async ({ id }) => {
-      if (id === 'a/2') return await deferred<never>().promise;
+      if (id === 'a/2') stop.abort();
       return { outcome: 'published' };
     };
-    const pass = relay.start({ signal: stop.signal });
-    await settle();
-    stop.abort();
-    expect(await pass).toMatchObject({ published: 1, ended: 'time_up' });
+    const pass = relay.start({ stopping: stop.signal });
+    expect(await pass).toMatchObject({ published: 2, ended: 'time_up' });
     expect(relay.sent).toEqual(['a/1', 'a/2']);
     expect(relay.time.sleeping).toBe(0);
   });

@@ -106,8 +106,8 @@ describe('publishing to EventBridge', () => {
   });
 
   test.each([
-    [400, 'ResourceNotFoundException', { outcome: 'failed', away: true }],
-    [400, 'AccessDeniedException', { outcome: 'failed', away: true }],
+    [400, 'ResourceNotFoundException', { outcome: 'failed' }],
+    [400, 'AccessDeniedException', { outcome: 'failed' }],
     [400, 'ThrottlingException', { outcome: 'failed' }],
     [413, 'ValidationException', { outcome: 'rejected' }],
     [500, 'InternalException', { outcome: 'failed' }],
@@ -115,7 +115,6 @@ describe('publishing to EventBridge', () => {
     service.answer(answer(status, { __type: name, message: 'arn:aws:events:eu:123456789012' }));
     const outcome = await publisher.publish(publishedEvent(), { signal });
     expect(outcome).toMatchObject(expected);
-    expect('away' in outcome).toBe('away' in expected);
     expect(JSON.stringify(outcome)).not.toContain('123456789012');
   });
 
@@ -128,6 +127,6 @@ describe('publishing to EventBridge', () => {
   test('a request without a response is aborted by the signal of the relay', async () => {
     service.answer('hang');
     const outcome = await publisher.publish(publishedEvent(), { signal: AbortSignal.timeout(50) });
-    expect(outcome).toMatchObject({ outcome: 'failed', away: true });
+    expect(outcome).toMatchObject({ outcome: 'failed' });
   });
 });

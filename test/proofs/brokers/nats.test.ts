@@ -138,7 +138,7 @@ withBroker('publishing to NATS', () => {
 
   test('for a missing stream, the error says what to do, and the event is retried', async () => {
     const outcome = await publisherOf(broker, 'nowhere').publish(publishedEvent(), { signal });
-    expect(outcome).toMatchObject({ outcome: 'failed', away: true });
+    expect(outcome).toMatchObject({ outcome: 'failed' });
     expect(errorOf(outcome)).toEqual({
       code: 'nats_no_stream',
       message: expect.stringContaining('nats stream add --subjects="nowhere.>"') as string,
@@ -189,7 +189,7 @@ withBroker('a broker that goes and comes back', () => {
     await broker.server.kill();
     for (let attempt = 0; attempt < 3; attempt += 1) {
       const outcome = await publisher.publish(second, { signal });
-      expect(outcome).toMatchObject({ outcome: 'failed', away: true });
+      expect(outcome).toMatchObject({ outcome: 'failed' });
       expect(errorOf(outcome).code).toBe('nats_unreachable');
     }
     await broker.server.restart();

@@ -90,12 +90,8 @@ describe('publishing to SNS', () => {
   });
 
   test.each([
-    [
-      404,
-      'NotFound',
-      { outcome: 'failed', error: { code: 'sns_not_found_exception' }, away: true },
-    ],
-    [403, 'AuthorizationError', { outcome: 'failed', away: true }],
+    [404, 'NotFound', { outcome: 'failed', error: { code: 'sns_not_found_exception' } }],
+    [403, 'AuthorizationError', { outcome: 'failed' }],
     [400, 'InvalidParameter', { outcome: 'rejected' }],
     [400, 'Throttled', { outcome: 'failed' }],
     [500, 'InternalError', { outcome: 'failed' }],
@@ -103,11 +99,10 @@ describe('publishing to SNS', () => {
     service.answer(refused(status, code));
     const outcome = await standard.publish(publishedEvent(), { signal });
     expect(outcome).toMatchObject(expected);
-    expect('away' in outcome).toBe('away' in expected);
     expect(JSON.stringify(outcome)).not.toContain('123456789012');
   });
 
-  test('a service that is down is reported as "receiver away"', async () => {
+  test('a service that is down is reported as unreachable', async () => {
     const down = await startAwsService(TAKEN);
     const client = new SNSClient({ ...CLIENT_SETTINGS, endpoint: down.endpoint });
     await down.close();
@@ -115,7 +110,6 @@ describe('publishing to SNS', () => {
     expect(await publisher.publish(publishedEvent(), { signal })).toMatchObject({
       outcome: 'failed',
       error: { code: 'sns_unreachable' },
-      away: true,
     });
   });
 });

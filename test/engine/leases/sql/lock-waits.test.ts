@@ -86,15 +86,4 @@ describe('a lease that expires while a call waits', () => {
       expect(await getHolders()).toEqual([]);
     },
   );
-
-  test('is lost for the relay of an outbox shard', async () => {
-    await pool.query(
-      `update leasehold.outbox_shards set owner = 'relay', fencing_token = 1, leased_until = now() + interval '30 s' where shard = 0`,
-    );
-    const renew = () =>
-      callRow(sql, 'renew_shard', { shard: 0, owner: 'relay', fencing_token: '1' });
-    expect(await callLate('select from leasehold.outbox_shards for update', renew)).toMatchObject({
-      outcome: 'lease_lost',
-    });
-  });
 });

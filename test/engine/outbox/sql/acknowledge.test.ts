@@ -5,7 +5,7 @@ import { callRow, callSql } from '../../../../shared/database/call-sql.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { append, makeHoldsDue, pendingCount } from '../support/outbox.ts';
-import { acknowledge, claimed } from '../support/shard-calls.ts';
+import { acknowledge, allPublished, claimed } from '../support/shard-calls.ts';
 
 const db = await useDatabase();
 
@@ -44,17 +44,30 @@ test('the relay is next due at the earliest retry, and a receiver can ask for a 
   expect(await dueIn()).toBe(5);
 });
 
-test('only an event that was published since the first failure shows that the receiver is up', async () => {
-  const away = { away: true, retry_after_ms: 60_000 };
-  await appendAndReport('before', { outcome: 'published' });
+test('a failure is only held against an event if another was published since its previous failure', async () => {
+  const reportLater = async (more = {}) => {
+    await makeHoldsDue(db.pool);
+    return await report(more);
+  };
+  const publishOther = async (): Promise<void> => {
+    await append(db.sql, { aggregateId: 'other' });
+    const batch = await claimed(db.sql);
+    await acknowledge(db.sql, batch, allPublished(batch));
+  };
+  await publishOther();
   await advanceClock(db.pool, '1 s');
-  await appendAndReport('a', away);
+  await appendAndReport('a');
   await decide('skip_events', await appendAndReport('skipped', { outcome: 'rejected' }));
-  await makeHoldsDue(db.pool);
-  expect(await report(away)).toMatchObject({ failed: 1, quarantined: 0 });
-  await appendAndReport('since', { outcome: 'published' });
-  await makeHoldsDue(db.pool);
-  expect(await report(away)).toMatchObject({ failed: 0, quarantined: 1 });
+  expect(await reportLater()).toMatchObject({ failed: 1 });
+  await publishOther();
+  expect(await reportLater()).toMatchObject({ failed: 1 });
+  // The receiver is down again, and the event that got through earlier doesn't make these failures count.
+  for (let tries = 0; tries < 3; tries += 1)
+    expect(await reportLater()).toMatchObject({ failed: 1 });
+  await publishOther();
+  expect(await reportLater({ retry_after_ms: 1000 })).toMatchObject({ failed: 1 });
+  await publishOther();
+  expect(await reportLater()).toMatchObject({ failed: 0, quarantined: 1 });
 });
 
 test('the next event of an aggregate has all its attempts', async () => {
@@ -83,10 +96,9 @@ test.each([
   expect([await readOthers(), await pendingCount(db.pool)]).toEqual([before, pending]);
 });
 
-test('a renewal never shortens the lease of a shard, and the last report ends it', async () => {
+test('the last report ends the lease of a shard', async () => {
   await append(db.sql);
   const batch = await claimed(db.sql);
-  await callRow(db.sql, 'renew_shard', { ...batch.lease, lease_seconds: 1 });
   expect(await dueIn()).toBe(30);
   await acknowledge(db.sql, batch, []);
   expect(await dueIn()).toBe(0);

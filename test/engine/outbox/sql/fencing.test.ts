@@ -3,13 +3,19 @@ import { describe, expect, test } from 'vitest';
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import type { PublishResult } from '../../../../shared/outbox/relay.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { append, appendRounds, expireShards, pendingCount } from '../support/outbox.ts';
-import { acknowledge, allPublished, claimed } from '../support/shard-calls.ts';
+import {
+  append,
+  appendRounds,
+  expireShards,
+  makeHoldsDue,
+  pendingCount,
+} from '../support/outbox.ts';
+import { acknowledge, allPublished, claim, claimed } from '../support/shard-calls.ts';
 
 const db = await useDatabase();
 
 describe('fencing of relays', () => {
-  test('a relay that lost its shard to another relay can neither acknowledge events nor renew the lease', async () => {
+  test('a relay that lost its shard to another relay cannot acknowledge events', async () => {
     await append(db.sql);
     const stale = await claimed(db.sql);
     await expireShards(db.pool);
@@ -17,9 +23,6 @@ describe('fencing of relays', () => {
     expect(await acknowledge(db.sql, stale, allPublished(stale))).toMatchObject({
       outcome: 'lease_lost',
     });
-    expect(
-      await callRow(db.sql, 'renew_shard', { ...stale.lease, lease_seconds: 30 }),
-    ).toMatchObject({ outcome: 'lease_lost' });
     expect(await pendingCount(db.pool)).toBe(1);
     expect(await acknowledge(db.sql, fresh, allPublished(fresh))).toMatchObject({ published: 1 });
     expect(await pendingCount(db.pool)).toBe(0);
@@ -45,25 +48,50 @@ describe('fencing of relays', () => {
     });
   });
 
-  test('a renewal keeps the shard and never shortens the lease', async () => {
-    await append(db.sql);
-    const batch = await claimed(db.sql, { lease_seconds: 100 });
-    const end = async (): Promise<number> => {
-      const { rows } = await db.pool.query<{ left: number }>(
-        `select extract(epoch from leased_until - clock_timestamp())::float8 as left
-         from leasehold.outbox_shards where shard = $1`,
-        [batch.lease.shard],
+  describe('a slow send', () => {
+    /** Claims the first of two events, and reports that it is still being sent. */
+    async function startSending() {
+      await append(db.sql);
+      await append(db.sql);
+      const { lease, events } = await claimed(db.sql);
+      const result = { id: events[0]?.id, attempt: 1 };
+      await callRow(db.sql, 'acknowledge_events', {
+        ...lease,
+        results: [{ ...result, outcome: 'sending' }],
+      });
+      const results = [{ ...result, outcome: 'published' }];
+      const finish = (more = {}) =>
+        callRow(db.sql, 'acknowledge_events', { ...lease, results, is_late: true, ...more });
+      return { lease, finish };
+    }
+
+    test('holds only its aggregate, and its outcome leaves the next relay its shard', async () => {
+      const { lease, finish } = await startSending();
+      expect(await claim(db.sql)).toBeUndefined();
+      const { rows } = await db.pool.query<{ id: string }>(
+        `select 'x' || i as id from generate_series(1, 1000) i where leasehold.outbox_shard('order', 'x' || i) = $1 limit 1`,
+        [lease.shard],
       );
-      return rows[0]?.left ?? 0;
-    };
-    expect(
-      await callRow(db.sql, 'renew_shard', { ...batch.lease, lease_seconds: 10 }),
-    ).toMatchObject({ outcome: 'held' });
-    expect(await end()).toBeGreaterThan(90);
-    expect(
-      await callRow(db.sql, 'renew_shard', { ...batch.lease, lease_seconds: 1000 }),
-    ).toMatchObject({ outcome: 'held' });
-    expect(await end()).toBeGreaterThan(990);
+      await append(db.sql, { aggregateId: String(rows[0]?.id) });
+      const other = await claimed(db.sql, { owner: 'relay-b' });
+      expect(other.events.map(({ aggregateId }) => aggregateId)).toEqual([rows[0]?.id]);
+
+      expect(await finish({ fencing_token: other.lease.fencing_token })).toMatchObject({
+        outcome: 'lease_lost',
+      });
+      expect(await finish()).toMatchObject({ published: 1 });
+      expect(await claim(db.sql)).toBeUndefined();
+      await acknowledge(db.sql, other, allPublished(other));
+      expect((await claimed(db.sql)).events).toMatchObject([{ version: 2, attempt: 1 }]);
+    });
+
+    test('is sent again if no outcome follows, and a later outcome changes nothing', async () => {
+      const { finish } = await startSending();
+      await makeHoldsDue(db.pool);
+      expect((await claimed(db.sql)).events).toMatchObject([{ version: 1, attempt: 1 }]);
+      expect(await finish()).toMatchObject({ outcome: 'lease_lost' });
+      expect(await pendingCount(db.pool)).toBe(2);
+    });
   });
 
   test('results for events of another shard are ignored', async () => {

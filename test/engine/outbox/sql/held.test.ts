@@ -21,13 +21,7 @@ beforeEach(() => {
   publisher = scriptedPublisher();
 });
 
-/** The receiver asks for a delay that is longer than the first backoffs. */
-const failed = {
-  outcome: 'failed',
-  error: { code: 'http_500', message: 'No.' },
-  retryAfterMs: 60_000,
-} as const;
-const away = { ...failed, away: true } as const;
+const failed = { outcome: 'failed', error: { code: 'http_500', message: 'No.' } } as const;
 const rejected = {
   outcome: 'rejected',
   error: { code: 'http_422', message: 'Version 9?' },
@@ -92,7 +86,7 @@ describe('an event that fails (leasehold.sort_held_events)', () => {
 
   test('waits for a random time, but at least as long as the receiver asks for', async () => {
     const { eventId } = await append(db.sql);
-    publisher.script = () => failed;
+    publisher.script = () => ({ ...failed, retryAfterMs: 60_000 });
     await relay(db.sql, publisher);
     const at = Date.parse((await event(eventId)).retry_at ?? '');
     expect(Math.round((at - (await readClock(db.pool))) / 1000)).toBe(60);
@@ -154,12 +148,13 @@ describe('an event that fails (leasehold.sort_held_events)', () => {
 });
 
 describe('quarantine (leasehold.check_chosen)', () => {
-  test('S4.7 takes an event that failed all its attempts; only its own aggregate waits', async () => {
+  test('S4.7 takes an event that failed all its attempts while others got through; only its own aggregate waits', async () => {
     const [bad = '', good = ''] = await sameShard(2);
     const ids = await appendRounds(db.sql, [bad, good], 2);
     const [poison = '', behind = ''] = ids.get(bad) ?? [];
     publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
     for (let pass = 0; pass < 5; pass += 1) {
+      ids.get(good)?.push((await append(db.sql, { aggregateId: good })).eventId);
       await relay(db.sql, publisher, { maxAttempts: 3 });
       await makeHoldsDue(db.pool);
     }
@@ -195,7 +190,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
 
   test('takes no events during an outage: they wait until the receiver is back', async () => {
     const { eventId } = await append(db.sql);
-    publisher.script = () => away;
+    publisher.script = () => failed;
     for (let pass = 0; pass < 5; pass += 1) {
       await relay(db.sql, publisher, { maxAttempts: 3 });
       await makeHoldsDue(db.pool);
@@ -209,7 +204,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
   test('takes an event that keeps failing while others are published, so no event is retried forever', async () => {
     const [bad = '', good = ''] = await sameShard(2);
     const poison = await append(db.sql, { aggregateId: bad });
-    publisher.script = (one) => (one.aggregateId === bad ? away : undefined);
+    publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
     for (let pass = 0; pass < 3; pass += 1) {
       await append(db.sql, { aggregateId: good });
       await relay(db.sql, publisher, { maxAttempts: 3 });
@@ -219,7 +214,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
 
     await advanceClock(db.pool, '1 h');
     const alone = await append(db.sql, { aggregateId: 'alone' });
-    publisher.script = () => away;
+    publisher.script = () => failed;
     for (let pass = 0; pass < 12; pass += 1) {
       await relay(db.sql, publisher, { maxAttempts: 1 });
       await makeHoldsDue(db.pool);

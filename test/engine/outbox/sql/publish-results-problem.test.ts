@@ -16,7 +16,7 @@ describe('leasehold.acknowledge_events rejects invalid results', () => {
     ['results[0].outcome', [{ id, outcome: 'sent' }]],
     ['results[1].outcome', [{ id, outcome: 'published' }, { id }]],
     ['results[0].attempt', [{ id, outcome: 'failed', error }]],
-    ['results[0].away', [{ id, outcome: 'failed', attempt: 1, error, away: 'yes' }]],
+    ['results[0].attempt', [{ id, outcome: 'sending' }]],
     [
       'results[0].retry_after_ms',
       [{ id, outcome: 'failed', attempt: 1, error, retry_after_ms: 'soon' }],

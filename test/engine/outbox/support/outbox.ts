@@ -75,16 +75,14 @@ export async function relay(
   publisher: Publisher,
   overrides: Partial<RelayPassDeps> & {
     readonly maxAttempts?: number;
-    readonly signal?: AbortSignal;
     readonly invocationMs?: number;
   } = {},
 ): Promise<RelayReport> {
-  const { maxAttempts = 10, signal, invocationMs = 60_000, ...ports } = overrides;
+  const { maxAttempts = 10, invocationMs = 60_000, ...ports } = overrides;
   const deps = { sql, publisher, ids: webIds, ...NODE_PORTS, ...ports };
   return await relayPass(deps, {
     invocationEndsAt: deps.clock.now() + invocationMs,
     maxAttempts,
-    ...(signal === undefined ? {} : { signal }),
   });
 }
 
