@@ -216,6 +216,7 @@ const problem = cappedCount.extend({
     .meta({ description: 'has a hash of each group of errors among the newest dead jobs' }),
   type: z.string().optional(),
   error_code: z.string().optional(),
+  error_message: z.string().optional().describe('says why an outbox event was not published'),
   version: z.string().optional(),
   schedule: z.string().optional(),
   error: z.string().optional(),
