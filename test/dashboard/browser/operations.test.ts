@@ -2,7 +2,12 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
-import { acknowledge, allPublished, claimed } from '../../engine/outbox/support/shard-calls.ts';
+import {
+  acknowledge,
+  allPublished,
+  claim,
+  claimed,
+} from '../../engine/outbox/support/shard-calls.ts';
 import { createAgent } from './support/agent.ts';
 import type { Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
@@ -12,6 +17,7 @@ import { withBrowser } from './support/chromium.ts';
 import { appendEvent, quarantine } from './support/outbox.ts';
 
 const ORDER = { aggregate_type: 'order', type: 'order.placed' };
+const PHONE = { width: 390, height: 844 };
 
 withBrowser('operations on the dashboard', () => {
   let dashboard: DashboardHarness;
@@ -80,6 +86,76 @@ withBrowser('operations on the dashboard', () => {
     await dialog.getByRole('button', { name: 'Skip the event' }).click();
     await card.waitFor({ state: 'detached' });
     expect(await event(id)).toMatchObject({ state: 'skipped' });
+  });
+
+  /** Quarantines one event for each of `count` new aggregates. */
+  async function quarantineMany(type: string, count: number): Promise<void> {
+    const { sql } = dashboard.deployment.database;
+    await sql.query(
+      `select count(*) from generate_series(1, $2::int) n,
+        leasehold.append_event(leasehold.new_job_id(), $1::text, n::text, 'invoice.sent', '{}')`,
+      [type, count],
+    );
+    const error = { code: 'http_422', message: 'Unknown schema version.' };
+    for (let batch = await claim(sql); batch; batch = await claim(sql)) {
+      const outcome = 'rejected' as const;
+      const results = batch.events.map(({ id, attempt }) => ({ id, outcome, attempt, error }));
+      await acknowledge(sql, batch, results);
+    }
+  }
+
+  const countDecisions = (reason: string) =>
+    dashboard.deployment.database.sql.query(
+      `select type, actor, count(*)::int as count from leasehold.outbox_log where details ->> 'reason' = $1 group by 1, 2`,
+      [reason],
+    );
+
+  test('on a phone, some quarantined events are skipped, and all the others are replayed with one reason', async () => {
+    // More than one page of the list holds, and more than one call replays.
+    await quarantineMany('invoice', 233);
+    const phone = await dashboard.person({ subject: 'ben' }, { viewport: PHONE });
+    const { page } = phone;
+    await page.goto('/dashboard/outbox');
+    const rows = page.getByRole('checkbox', { name: 'Select invoice.sent of invoice' });
+    const bar = page.getByRole('region', { name: 'Selected events' });
+    const dialog = page.getByRole('dialog');
+    await rows.nth(1).check();
+    await rows.nth(2).press('Space');
+    await bar.getByText('2 selected').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+    expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(PHONE.width);
+    await page.screenshot({ path: '/tmp/ops-390.png' }); //SHOT
+    await page.setViewportSize({ width: 1280, height: 800 }); //SHOT
+    await page.screenshot({ path: '/tmp/ops-1280.png' }); //SHOT
+    await page.setViewportSize(PHONE); //SHOT
+    await bar.getByRole('button', { name: 'Skip' }).click();
+    await dialog.getByLabel('Reason').fill('test invoices');
+    await dialog.getByRole('button', { name: 'Skip 2 events' }).click();
+    await page.getByText('231 events are quarantined').waitFor();
+    expect(await bar.count()).toBe(0);
+    expect(await countDecisions('test invoices')).toEqual([
+      { type: 'skipped', actor: 'ben', count: 2 },
+    ]);
+
+    await page.getByRole('checkbox', { name: 'Select all rows' }).check();
+    await bar.getByText('The oldest 20 selected').waitFor();
+    await page.screenshot({ path: '/tmp/ops-390b.png' }); //SHOT
+    await bar.getByRole('button', { name: 'Select all that match' }).click();
+    await bar.getByText('231 selected').waitFor();
+    await dashboard.deployment.database.sql.query(
+      `select leasehold.skip_events(jsonb_build_array(event_id), 'a colleague was faster', 'cem')
+      from (select event_id from leasehold.outbox_holds where quarantined_at is not null limit 1) one`,
+      [],
+    );
+    await bar.getByRole('button', { name: 'Send again' }).click();
+    await dialog.getByLabel('Reason').fill('the receiver knows version 2');
+    await dialog.getByRole('button', { name: 'Send again' }).click();
+    await page.getByText('230 events will be sent again. 1 event is no longer').first().waitFor();
+    await page.getByText('No events are quarantined').waitFor();
+    expect(await countDecisions('the receiver knows version 2')).toEqual([
+      { type: 'replayed', actor: 'ben', count: 230 },
+    ]);
+    await phone.close();
   });
 
   test('the help for shortcuts closes, and one slash opens the search', async () => {

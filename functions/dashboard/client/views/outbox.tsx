@@ -1,15 +1,18 @@
 import { useEffect, useState } from 'preact/hooks';
 
 import type { OutboxEventSummary, OutboxMetrics } from '../../../../shared/api/outbox.ts';
+import { MAX_CHOSEN_EVENTS, MAX_PAGE_SIZE } from '../../../../shared/lib/limits.ts';
 import { REASON } from '../actions.ts';
-import { ask, call, may } from '../dashboard-state.ts';
+import { ask, call, may, notifyError } from '../dashboard-state.ts';
 import { total } from '../health.ts';
 import { useLoaded } from '../hooks.ts';
 import { counted, plural, span, wholeNumber } from '../parts/format.ts';
 import { JsonSection } from '../parts/json-tree.tsx';
 import { Answer, Head, Terms } from '../parts/page.tsx';
 import { Ago, Button, errorText, Failure, Loading, Moment } from '../parts/parts.tsx';
+import { Check, MAX_SELECTED, SelectionBar } from '../parts/selection.tsx';
 import { State, type Look } from '../parts/state.tsx';
+import { inParts } from './job/actions.ts';
 
 const LOOKS: Readonly<Record<string, Look>> = {
   published: 'done',
@@ -38,19 +41,12 @@ export function OutboxView() {
           <div>
             <Summary metrics={metrics.value} />
             {stopped.value.events.length > 0 && (
-              <section key="quarantined" aria-labelledby="quarantined">
-                <div class="band-head">
-                  <h2 id="quarantined">Quarantined</h2>
-                  <span class="quiet">
-                    {stopped.value.next_cursor && 'The oldest 20. '}Not sent again until you decide
-                  </span>
-                </div>
-                <ul class="groups">
-                  {stopped.value.events.map((event, at) => (
-                    <Quarantined key={event.id} event={event} isFirst={at === 0} changed={reload} />
-                  ))}
-                </ul>
-              </section>
+              <Quarantine
+                key="quarantined"
+                events={stopped.value.events}
+                all={metrics.value.quarantined}
+                changed={reload}
+              />
             )}
             <Numbers metrics={metrics.value} />
             <Feed
@@ -123,6 +119,7 @@ function Feed(props: { readonly title: string; readonly events: readonly OutboxE
                   </>
                 )}
               </small>
+              {event.retry_at && <small>{errorText(event.last_error)}</small>}
             </p>
             <Moment at={event.created_at} />
           </li>
@@ -132,15 +129,104 @@ function Feed(props: { readonly title: string; readonly events: readonly OutboxE
   );
 }
 
+/** Lists the oldest quarantined events. An operator can select some of them, or all that there are, and decide once. */
+function Quarantine(props: {
+  readonly events: readonly OutboxEventSummary[];
+  readonly all: OutboxMetrics['quarantined'];
+  readonly changed: () => void;
+}) {
+  const { events, all } = props;
+  const [selected, setSelected] = useState<ReadonlySet<string>>(new Set());
+  const [loading, setLoading] = useState(false);
+  const hasAllRows = events.every(({ id }) => selected.has(id));
+  const hasMore = all.count > events.length;
+  const deselect = (ids: readonly string[]): void => {
+    const gone = new Set(ids);
+    setSelected((was) => new Set([...was].filter((id) => !gone.has(id))));
+  };
+  const toggle = (id: string): void =>
+    selected.has(id) ? deselect([id]) : setSelected((was) => new Set(was).add(id));
+  const selectAll = async (): Promise<void> => {
+    if (loading) return;
+    setLoading(true);
+    await readQuarantinedIds().then(setSelected, notifyError);
+    setLoading(false);
+  };
+  const resolve = (verb: Verb, ids: readonly string[]): void =>
+    askResolve(verb, ids, events, (done) => {
+      deselect(done);
+      props.changed();
+    });
+  const isFirstPage = hasMore && hasAllRows && selected.size === events.length;
+  return (
+    <section aria-labelledby="quarantined">
+      <div class="band-head">
+        {may('operate') && (
+          <Check
+            label="Select all rows"
+            checked={hasAllRows}
+            onClick={() => setSelected(new Set(hasAllRows ? [] : events.map(({ id }) => id)))}
+          />
+        )}
+        <h2 id="quarantined">Quarantined</h2>
+        <span class="quiet">
+          {hasMore && `The oldest ${events.length}. `}Not sent again until you decide
+        </span>
+      </div>
+      <ul class="groups">
+        {events.map((event, at) => (
+          <Quarantined
+            key={event.id}
+            event={event}
+            isFirst={at === 0}
+            isSelected={selected.has(event.id)}
+            toggle={() => toggle(event.id)}
+            resolve={(verb) => resolve(verb, [event.id])}
+          />
+        ))}
+      </ul>
+      {selected.size > 0 && (
+        <SelectionBar
+          label="Selected events"
+          status={`${isFirstPage ? 'The oldest ' : ''}${wholeNumber(selected.size)} selected`}
+          selectAll={!hasAllRows || selected.size < all.count ? () => void selectAll() : undefined}
+          loading={loading}
+          clear={() => setSelected(new Set())}
+        >
+          <Button class="little primary" onClick={() => resolve('replay', [...selected])}>
+            Send again
+          </Button>
+          <Button class="little" onClick={() => resolve('skip', [...selected])}>
+            Skip
+          </Button>
+        </SelectionBar>
+      )}
+    </section>
+  );
+}
+
+async function readQuarantinedIds(): Promise<Set<string>> {
+  const ids = new Set<string>();
+  let cursor: string | undefined;
+  do {
+    const page = await call('listEvents', { state: 'quarantined', limit: MAX_PAGE_SIZE, cursor });
+    for (const { id } of page.events) ids.add(id);
+    cursor = page.next_cursor ?? undefined;
+  } while (cursor !== undefined && ids.size < MAX_SELECTED);
+  return ids;
+}
+
 const SHOWN_BEHIND = 5;
 
 /** Shows a quarantined event and the later events that it is blocking. */
 function Quarantined(props: {
   readonly event: OutboxEventSummary;
   readonly isFirst: boolean;
-  readonly changed: () => void;
+  readonly isSelected: boolean;
+  readonly toggle: () => void;
+  readonly resolve: (verb: Verb) => void;
 }) {
-  const { event, changed } = props;
+  const { event, resolve } = props;
   const [isOpen, setOpen] = useState(props.isFirst);
   const { aggregate_type, aggregate_id } = event;
   const line = useLoaded('listEvents', { aggregate_type, aggregate_id, limit: 200 });
@@ -153,7 +239,15 @@ function Quarantined(props: {
   return (
     <li class={isOpen ? 'group is-open' : 'group'}>
       <div class="group-row">
-        <State look="dead">{''}</State>
+        {may('operate') ? (
+          <Check
+            label={`Select ${event.type} of ${aggregate_type} ${aggregate_id}`}
+            checked={props.isSelected}
+            onClick={props.toggle}
+          />
+        ) : (
+          <State look="dead">{''}</State>
+        )}
         <div class="group-what">
           <h3>
             <button
@@ -179,9 +273,7 @@ function Quarantined(props: {
           <small>{plural(event.attempts, 'attempt')}</small>
         </p>
         <div class="group-do">
-          {may('operate') && (
-            <Button onClick={() => askResolve('replay', event, changed)}>Send again</Button>
-          )}
+          {may('operate') && <Button onClick={() => resolve('replay')}>Send again</Button>}
         </div>
       </div>
       {isOpen && (
@@ -201,7 +293,7 @@ function Quarantined(props: {
           <Payload id={event.id} />
           {may('operate') && (
             <p class="group-more">
-              <Button class="link" onClick={() => askResolve('skip', event, changed)}>
+              <Button class="link" onClick={() => resolve('skip')}>
                 Skip it…
               </Button>
             </p>
@@ -218,20 +310,60 @@ function Payload({ id }: { readonly id: string }) {
   return value ? <JsonSection title="Payload" value={value.payload} personal /> : <Loading />;
 }
 
-function askResolve(verb: 'replay' | 'skip', event: OutboxEventSummary, done: () => void): void {
-  const behind = `Later events for ${event.aggregate_type} ${event.aggregate_id} can then be published.`;
+type Verb = 'replay' | 'skip';
+
+/**
+ * Opens the dialog that replays or skips events with one reason.
+ *
+ * @param shown the events on the page, so that a single event can be named
+ * @param done called with the events that are no longer quarantined, also if a later request failed
+ */
+function askResolve(
+  verb: Verb,
+  ids: readonly string[],
+  shown: readonly OutboxEventSummary[],
+  done: (ids: readonly string[]) => void,
+): void {
   const replay = verb === 'replay';
+  const isOne = ids.length === 1;
+  const event = isOne ? shown.find(({ id }) => id === ids[0]) : undefined;
+  const name = event?.type ?? plural(ids.length, 'event');
+  const effects = isOne
+    ? {
+        replay: 'It keeps its id, so the receiver can detect a duplicate.',
+        skip: 'The event will never be published.',
+      }
+    : {
+        replay: 'They keep their ids, so the receiver can detect duplicates.',
+        skip: 'These events will never be published.',
+      };
+  const aggregates = event ? `${event.aggregate_type} ${event.aggregate_id}` : 'their aggregates';
+  const run = inParts<{ readonly outcome: string }, string>(ids, MAX_CHOSEN_EVENTS);
+  const sent: string[] = [];
   ask({
-    title: replay ? `Send ${event.type} again?` : `Skip ${event.type}?`,
-    effect: `${replay ? 'It keeps its id, so the receiver can detect a duplicate.' : 'The event will never be published.'} ${behind}`,
-    confirm: replay ? 'Send again' : 'Skip the event',
+    title: replay ? `Send ${name} again?` : `Skip ${name}?`,
+    effect: `${effects[verb]} Later events for ${aggregates} can then be published.`,
+    confirm: replay ? 'Send again' : `Skip ${isOne ? 'the event' : name}`,
     danger: !replay,
-    fields: [{ ...REASON, hint: 'Saved in the event’s history.' }],
-    async run({ reason = '' }) {
-      const { resolved } = await call(`${verb}Events`, { event_ids: [event.id], reason });
-      done();
-      if (resolved === 0) return 'The event is no longer quarantined. Nothing changed.';
-      return replay ? 'The event will be sent again.' : 'The event was skipped.';
+    fields: [{ ...REASON, hint: `Saved in ${isOne ? 'the' : 'each'} event’s history.` }],
+    async run({ reason = '' }, progress) {
+      const results = await run(async (part) => {
+        const { events } = await call(`${verb}Events`, { event_ids: [...part], reason });
+        sent.push(...part);
+        return events;
+      }, progress).finally(() => done(sent));
+      const gone = results.filter(({ outcome }) => outcome === 'not_quarantined').length;
+      return describeResolved(verb, results.length - gone, gone);
     },
   });
+}
+
+function describeResolved(verb: Verb, resolved: number, gone: number): string {
+  const others = `${plural(gone, 'event is', 'events are')} no longer quarantined.`;
+  if (resolved === 0) return `${others} Nothing changed.`;
+  const changed =
+    verb === 'replay'
+      ? `${plural(resolved, 'event')} will be sent again.`
+      : `${plural(resolved, 'event was', 'events were')} skipped.`;
+  return gone === 0 ? changed : `${changed} ${others}`;
 }

@@ -433,19 +433,16 @@ const CANCELS_PER_CALL = 20;
 type Progress = (text: string) => void;
 
 /**
- * Returns a function that calls `change` for each batch of `size` jobs, and stops if the user closes the dialog. Calling it again
+ * Returns a function that calls `change` for each batch of `size` items, and stops if the user closes the dialog. Calling it again
  * after an error resumes from the batch that failed.
  */
-function inParts<T>(jobs: readonly NamedJob[], size: number) {
+export function inParts<T, Item = NamedJob>(items: readonly Item[], size: number) {
   const results: T[] = [];
-  return async (
-    change: (part: readonly NamedJob[]) => Promise<readonly T[]>,
-    progress: Progress,
-  ) => {
+  return async (change: (part: readonly Item[]) => Promise<readonly T[]>, progress: Progress) => {
     const dialog = asked.peek();
-    while (results.length < jobs.length && asked.peek() === dialog) {
-      if (jobs.length > size) progress(progressText(results.length, jobs.length));
-      results.push(...(await change(jobs.slice(results.length, results.length + size))));
+    while (results.length < items.length && asked.peek() === dialog) {
+      if (items.length > size) progress(progressText(results.length, items.length));
+      results.push(...(await change(items.slice(results.length, results.length + size))));
     }
     return results;
   };

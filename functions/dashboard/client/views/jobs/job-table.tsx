@@ -8,6 +8,7 @@ import { rowAfterKey, rowWindow } from '../../job-list.ts';
 import { clockTime, millis, secondsSince, shortId, span } from '../../parts/format.ts';
 import { Columns } from '../../parts/page.tsx';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
+import { Check } from '../../parts/selection.tsx';
 import {
   getLook,
   lacksHandler,
@@ -239,20 +240,4 @@ function latest(job: JobSummary, now: number, reason: WaitReason | null | undefi
         job.finished_by && `by ${job.finished_by}`,
       ];
   return parts.filter(Boolean).join(' · ');
-}
-
-function Check({
-  label,
-  ...input
-}: {
-  readonly label: string;
-  readonly checked: boolean;
-  readonly tabindex: number;
-  readonly onClick: (event: MouseEvent) => void;
-}) {
-  return (
-    <label class="hit">
-      <input class="check" type="checkbox" aria-label={label} {...input} />
-    </label>
-  );
 }

@@ -10,6 +10,7 @@ import { clockTime, counted, plural, wholeNumber, sentence } from '../../parts/f
 import { Icon } from '../../parts/icon.tsx';
 import { Fresh, Head, PinButton } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
+import { SelectionBar } from '../../parts/selection.tsx';
 import { waitsForTime } from '../../parts/state.tsx';
 import { Problem } from '../../problem.ts';
 import { pathTo, type Filters, type Query } from '../../router.ts';
@@ -244,34 +245,25 @@ function BulkBar({ list, state }: { readonly list: StillList; readonly state: Li
   if (jobs.length === 0) return null;
   const hasAllRows = jobs.length === state.rows.length;
   const hasOlder = Boolean(state.page?.next_cursor);
+  const hasMore = !hasAllRows || hasOlder || state.fresh.size > 0;
   return (
-    <div class="bulk" role="region" aria-label="Selected jobs">
-      <p>
-        <b role="status">
-          {hasAllRows && hasOlder ? 'The newest ' : ''}
-          {wholeNumber(jobs.length)} selected
-        </b>
-        {(!hasAllRows || hasOlder || state.fresh.size > 0) && (
-          <Button class="link" onClick={() => void list.selectAll()}>
-            {state.loading ? 'Loading …' : 'Select all that match'}
-          </Button>
-        )}
-      </p>
-      <div>
-        {ACTIONS.filter(({ applies }) => jobs.some(applies)).map((action) => (
-          <Button
-            key={action.name}
-            class={action.isPrimary ? 'little primary' : 'little'}
-            onClick={() => askForSelected(list, action)}
-          >
-            {action.name}
-          </Button>
-        ))}
-        <Button class="little plain square" label="Clear selection" onClick={() => list.select([])}>
-          <Icon name="close" />
+    <SelectionBar
+      label="Selected jobs"
+      status={`${hasAllRows && hasOlder ? 'The newest ' : ''}${wholeNumber(jobs.length)} selected`}
+      selectAll={hasMore ? () => void list.selectAll() : undefined}
+      loading={state.loading}
+      clear={() => list.select([])}
+    >
+      {ACTIONS.filter(({ applies }) => jobs.some(applies)).map((action) => (
+        <Button
+          key={action.name}
+          class={action.isPrimary ? 'little primary' : 'little'}
+          onClick={() => askForSelected(list, action)}
+        >
+          {action.name}
         </Button>
-      </div>
-    </div>
+      ))}
+    </SelectionBar>
   );
 }
 

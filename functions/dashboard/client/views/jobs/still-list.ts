@@ -6,6 +6,7 @@ import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
 import { newUuid } from '../../browser-ports.ts';
 import { call, clock, generation, memory, onChange } from '../../dashboard-state.ts';
 import { useTicks } from '../../hooks.ts';
+import { MAX_SELECTED } from '../../parts/selection.tsx';
 import { readJobs } from '../../read-jobs.ts';
 import type { Filters } from '../../router.ts';
 import { matches } from './search.ts';
@@ -55,8 +56,6 @@ function keepNewList(filter: Filters): StillList {
 // A job list whose rows never move. Existing rows update in place, and new jobs appear only as a count until the user refreshes.
 
 export const MAX_FRESH_JOBS = MAX_PAGE_SIZE;
-/** "Select all that match" reads at most this many jobs per click. */
-const MAX_SELECTED_JOBS = 10_000;
 /** A search can return empty pages, so we keep reading until we have this many jobs, which is enough to fill the window. */
 const ENOUGH_JOBS = 20;
 
@@ -180,7 +179,7 @@ function createStillList(filter: Filters) {
       if (!loading && page?.next_cursor) void load(page.next_cursor);
     },
     async selectAll() {
-      if (await load(undefined, MAX_SELECTED_JOBS)) select(state.peek().rows.map(({ id }) => id));
+      if (await load(undefined, MAX_SELECTED)) select(state.peek().rows.map(({ id }) => id));
     },
     /** Checks the server for new jobs, but only if the stream has reported a job that might match the search. */
     check() {
