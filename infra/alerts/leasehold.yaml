@@ -45,6 +45,25 @@ groups:
           description: >-
             Other workers may have run the same jobs again. Either the leases are too short for the work, or heartbeats are not
             reaching the service.
+      - alert: LeaseholdEventsLate
+        expr: >-
+          leasehold_outbox_oldest_unpublished_age_seconds > 60
+          unless on (job, instance) leasehold_problem_age_seconds{kind="stuck_relay"}
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The oldest unpublished outbox event has waited for {{ $value | humanizeDuration }}.'
+          description: >-
+            The receiver is slow (leasehold_outbox_batch_seconds), or many attempts fail (leasehold_outbox_failure_ratio).
+      - alert: LeaseholdEventsDeliveredTwice
+        expr: leasehold_inbox_duplicates > 10 and leasehold_inbox_duplicates > leasehold_inbox_accepted / 10
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Consumer {{ $labels.consumer }} ignored {{ $value }} repeated deliveries in the last hour.'
+          description: >-
+            Nothing was applied twice, but the sender is missing acknowledgements. Check whether the consumer responds too
+            slowly, or fails after it commits.
       - alert: LeaseholdClaimQuerySlow
         expr: leasehold_claim_query_seconds > 0.05
         for: 10m

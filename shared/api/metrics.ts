@@ -141,6 +141,55 @@ export const MEASURES = {
     help: 'Age of the oldest quarantined event that was neither replayed nor skipped.',
     labels: [],
   },
+  leasehold_outbox_events: {
+    help: 'Unpublished events: pending, held or quarantined. Each count stops at 10,000.',
+    labels: ['state'],
+  },
+  leasehold_outbox_attempts_per_second: {
+    help: 'Attempts per second over five minutes: published (the throughput) or failed.',
+    labels: ['outcome'],
+  },
+  leasehold_outbox_failure_ratio: {
+    help: 'Share of the attempts to publish that failed in the last five minutes.',
+    labels: [],
+  },
+  leasehold_outbox_batch_seconds: {
+    help: 'Mean and max time of the latest batch of each shard, in the last five minutes.',
+    labels: ['stat'],
+  },
+  leasehold_outbox_batch_events: { help: 'Mean number of events in those batches.', labels: [] },
+  leasehold_outbox_table_bytes: {
+    help: 'Size of each table of the outbox and the inbox, including its indexes.',
+    labels: ['table'],
+  },
+  leasehold_outbox_table_rows: {
+    help: 'Estimated rows in each table of the outbox and the inbox.',
+    labels: ['table'],
+  },
+  leasehold_outbox_oldest_retained_age_seconds: {
+    help: 'Age of the oldest stored event. It stops growing if retention keeps up.',
+    labels: [],
+  },
+  leasehold_outbox_payload_cleanup_age_seconds: {
+    help: 'Retention has dropped the payloads of events published longer ago than this.',
+    labels: [],
+  },
+  leasehold_inbox_accepted: {
+    help: 'Events that a consumer accepted in the last hour.',
+    labels: ['consumer'],
+  },
+  leasehold_inbox_duplicates: {
+    help: 'Repeated deliveries of those events, which the consumer ignored.',
+    labels: ['consumer'],
+  },
+  leasehold_inbox_lag_seconds: {
+    help: 'Mean and max time from append to acceptance, for events from this database.',
+    labels: ['consumer', 'stat'],
+  },
+  leasehold_inbox_parked: {
+    help: 'Received events that are waiting for an earlier version.',
+    labels: ['consumer'],
+  },
   leasehold_last_tick_timestamp_seconds: {
     help: 'Time of the last successful scheduled tick, recorded at most once every five minutes.',
     labels: [],
@@ -163,6 +212,9 @@ export interface Sample {
 /** These state changes are reported even when their count is zero, so that graphs have no gaps. */
 const ALWAYS_REPORTED = ['created', 'claimed', 'completed', 'failed', 'lease_expired', 'dead'];
 const WINDOW_MS = 5 * 60_000;
+const INBOX_WINDOW_MS = 60 * 60_000;
+/** The app chooses its consumers' names, so it could generate any number of them. */
+const MAX_CONSUMERS = 100;
 
 type Labels = Readonly<Record<string, string>>;
 
@@ -201,14 +253,8 @@ export function toSamples(metrics: Metrics, nowMs: number): readonly Sample[] {
     sample('leasehold_connections_limit', metrics.database.max_connections),
     sample('leasehold_state_rows', metrics.database.live_rows, { kind: 'live' }),
     sample('leasehold_state_rows', metrics.database.dead_rows, { kind: 'dead' }),
-    sample(
-      'leasehold_outbox_oldest_unpublished_age_seconds',
-      age(metrics.outbox.oldest_unpublished_at, nowMs),
-    ),
-    sample(
-      'leasehold_outbox_oldest_quarantined_age_seconds',
-      age(metrics.outbox.oldest_quarantined_at, nowMs),
-    ),
+    ...outboxSamples(metrics.outbox, isRecent, nowMs),
+    ...inboxSamples(metrics.outbox.consumers, nowMs),
     ...(metrics.last_tick_at === null
       ? []
       : [sample('leasehold_last_tick_timestamp_seconds', Date.parse(metrics.last_tick_at) / 1000)]),
@@ -264,6 +310,67 @@ function recentSamples(
       }),
     ),
   ];
+}
+
+function outboxSamples(outbox: Metrics['outbox'], isRecent: boolean, nowMs: number): Sample[] {
+  const { pending, held, quarantined, retention } = outbox;
+  const recent = isRecent ? outbox.last_minutes : undefined;
+  const batches = isRecent ? outbox.batches : undefined;
+  const since = (name: MeasureName, instant: string | null) => sample(name, age(instant, nowMs));
+  return [
+    since('leasehold_outbox_oldest_unpublished_age_seconds', outbox.oldest_unpublished_at),
+    since('leasehold_outbox_oldest_quarantined_age_seconds', outbox.oldest_quarantined_at),
+    ...Object.entries({ pending, held, quarantined }).map(([state, { count }]) =>
+      sample('leasehold_outbox_events', count, { state }),
+    ),
+    ...Object.entries({ published: recent?.per_second, failed: recent?.failures_per_second }).map(
+      ([outcome, rate = 0]) => sample('leasehold_outbox_attempts_per_second', rate, { outcome }),
+    ),
+    sample('leasehold_outbox_failure_ratio', recent?.failure_rate ?? 0),
+    ...meanAndMax('leasehold_outbox_batch_seconds', batches?.mean_ms, batches?.longest_ms),
+    ...(batches?.mean_events ? [sample('leasehold_outbox_batch_events', batches.mean_events)] : []),
+    ...outbox.tables.flatMap(({ table, bytes, rows }) => [
+      sample('leasehold_outbox_table_bytes', bytes, { table }),
+      sample('leasehold_outbox_table_rows', rows, { table }),
+    ]),
+    since('leasehold_outbox_oldest_retained_age_seconds', retention.oldest_event_at),
+    ...(retention.payloads_dropped_until === null
+      ? []
+      : [since('leasehold_outbox_payload_cleanup_age_seconds', retention.payloads_dropped_until)]),
+  ];
+}
+
+function inboxSamples(consumers: Metrics['outbox']['consumers'], nowMs: number): Sample[] {
+  return consumers
+    .toSorted((left, right) => right.parked - left.parked || right.accepted - left.accepted)
+    .slice(0, MAX_CONSUMERS)
+    .flatMap((one) => {
+      const labels = { consumer: one.consumer };
+      const recent = nowMs - Date.parse(one.last_at ?? '') < INBOX_WINDOW_MS ? one : undefined;
+      return [
+        sample('leasehold_inbox_accepted', recent?.accepted ?? 0, labels),
+        sample('leasehold_inbox_duplicates', recent?.duplicates ?? 0, labels),
+        sample('leasehold_inbox_parked', one.parked, labels),
+        ...meanAndMax(
+          'leasehold_inbox_lag_seconds',
+          recent?.mean_lag_ms,
+          recent?.longest_lag_ms,
+          labels,
+        ),
+      ];
+    });
+}
+
+/** Converts two times in milliseconds to samples in seconds, and omits them if nothing was measured. */
+function meanAndMax(
+  name: MeasureName,
+  mean: number | null | undefined,
+  max: number | null | undefined,
+  labels: Labels = {},
+): Sample[] {
+  return Object.entries({ mean, max }).flatMap(([stat, ms]) =>
+    typeof ms === 'number' ? sample(name, ms / 1000, { ...labels, stat }) : [],
+  );
 }
 
 /** Returns the seconds elapsed since `instant`, or 0 if it is null or in the future. */

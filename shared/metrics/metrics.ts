@@ -5,6 +5,7 @@ import { callValue } from '../database/call-sql.ts';
 import { ensureSchema } from '../database/schema.ts';
 import type { SchemaGate } from '../database/schema.ts';
 import type { Problems } from '../health/problems.ts';
+import type { CappedCount } from '../lib/fields.ts';
 import { MAX_METRICS_CACHE_MS, METRICS_CACHE_MS } from '../lib/limits.ts';
 import type { Clock, Sql } from '../lib/ports.ts';
 import type { Delivery } from '../queues/settings.ts';
@@ -165,11 +166,33 @@ export interface Metrics extends Problems {
     readonly dead_rows: number;
     readonly live_rows: number;
   };
-  readonly outbox: {
-    readonly oldest_unpublished_at: string | null;
-    readonly oldest_quarantined_at: string | null;
-  };
+  readonly outbox: OutboxSnapshot;
   readonly last_tick_at: string | null;
+}
+
+/** The metrics of the outbox and the inbox. `leasehold.outbox_metrics` describes the fields and their windows. */
+interface OutboxSnapshot extends Readonly<Record<'pending' | 'held' | 'quarantined', CappedCount>> {
+  readonly oldest_unpublished_at: string | null;
+  readonly oldest_quarantined_at: string | null;
+  readonly last_minutes: Readonly<
+    Record<'per_second' | 'failures_per_second' | 'failure_rate', number>
+  >;
+  readonly batches: Readonly<Record<'mean_ms' | 'longest_ms' | 'mean_events', number | null>>;
+  readonly consumers: readonly {
+    readonly consumer: string;
+    readonly accepted: number;
+    readonly duplicates: number;
+    readonly parked: number;
+    readonly last_at: string | null;
+    readonly mean_lag_ms: number | null;
+    readonly longest_lag_ms: number | null;
+  }[];
+  readonly tables: readonly {
+    readonly table: string;
+    readonly bytes: number;
+    readonly rows: number;
+  }[];
+  readonly retention: Readonly<Record<'oldest_event_at' | 'payloads_dropped_until', string | null>>;
 }
 
 export interface QueueMetrics {

@@ -8,7 +8,14 @@ import type { Problem } from '../../../shared/health/problems.ts';
 import { MEASURES, toSamples } from '../../../shared/api/metrics.ts';
 import type { Measure, Sample } from '../../../shared/api/metrics.ts';
 import { firingAlerts, NO_PROMTOOL, promtool, promtoolBinary } from './support/promtool.ts';
-import { READ_AT, secondsBefore, someMetrics, someQueue } from './support/some-metrics.ts';
+import {
+  READ_AT,
+  secondsBefore,
+  someConsumer,
+  someMetrics,
+  someOutbox,
+  someQueue,
+} from './support/some-metrics.ts';
 
 interface Rule {
   readonly alert: string;
@@ -117,6 +124,7 @@ const problem = (severity: Problem['severity']): Pick<Metrics, 'problems'> => ({
   ],
 });
 const ago = secondsBefore;
+const outbox = (more: Partial<Metrics['outbox']>) => worldOf({}, { outbox: someOutbox(more) });
 
 /** For each rule: one situation in which only this rule fires, and a slightly better one in which none does. */
 const WORLDS: readonly [alert: string, worse: readonly Sample[], better: readonly Sample[]][] = [
@@ -138,6 +146,16 @@ const WORLDS: readonly [alert: string, worse: readonly Sample[], better: readonl
     worldOf({ close_to_expiry: 0, running: 9 }),
   ],
   ['LeaseholdWorkDoneTwice', worldOf({}, lost('complete')), worldOf({}, lost('heartbeat'))],
+  [
+    'LeaseholdEventsLate',
+    outbox({ oldest_unpublished_at: ago(61) }),
+    outbox({ oldest_unpublished_at: ago(60) }),
+  ],
+  [
+    'LeaseholdEventsDeliveredTwice',
+    outbox({ consumers: [someConsumer({ duplicates: 21 })] }),
+    outbox({ consumers: [someConsumer({ duplicates: 20 })] }),
+  ],
   ['LeaseholdClaimQuerySlow', worldOf({ peek_ms: 51 }), worldOf({ peek_ms: 50 })],
   ['LeaseholdQueuesLeftOut', worldOf({}, { left_out: 1 }), worldOf({}, { left_out: 0 })],
   [

@@ -4,7 +4,14 @@ import type { Metrics } from '../../../shared/metrics/metrics.ts';
 import { MEASURES, prometheusText, toSamples } from '../../../shared/api/metrics.ts';
 import type { Sample } from '../../../shared/api/metrics.ts';
 import { parsePrometheus } from './support/parse-prometheus.ts';
-import { READ_AT, secondsBefore, someMetrics, someQueue } from './support/some-metrics.ts';
+import {
+  READ_AT,
+  secondsBefore,
+  someConsumer,
+  someMetrics,
+  someOutbox,
+  someQueue,
+} from './support/some-metrics.ts';
 
 const valuesOf = (
   samples: readonly Sample[],
@@ -39,6 +46,13 @@ const BUSY: Metrics = someMetrics({
     },
   },
   lost: [{ queue: 'emails', kind: 'complete', count: 2 }],
+  outbox: someOutbox({
+    last_minutes: { failure_rate: 0.25, per_second: 3, failures_per_second: 1 },
+    batches: { mean_ms: 40, longest_ms: 90, mean_events: 12 },
+    consumers: [someConsumer({ duplicates: 4, parked: 2 })],
+    tables: [{ table: 'outbox_events', bytes: 8192, rows: 7 }],
+    retention: { oldest_event_at: secondsBefore(900), payloads_dropped_until: secondsBefore(600) },
+  }),
 });
 
 describe('S1.19 samples of the metrics', () => {
@@ -101,6 +115,30 @@ describe('S1.19 samples of the metrics', () => {
     expect(valuesOf(samples, 'leasehold_oldest_due_age_seconds')).toEqual([
       [{ queue: 'emails' }, 390],
     ]);
+  });
+
+  test('S4.8 the rates of the outbox and the inbox end with their windows, but parked events stay', () => {
+    const read = (afterMs: number, name: string) =>
+      valuesOf(toSamples(BUSY, READ_AT + afterMs), `leasehold_${name}`).map(([, value]) => value);
+    expect(read(0, 'outbox_attempts_per_second')).toEqual([3, 1]);
+    expect(read(0, 'outbox_batch_seconds')).toEqual([0.04, 0.09]);
+    expect(read(300_000, 'outbox_attempts_per_second')).toEqual([0, 0]);
+    expect(read(300_000, 'outbox_batch_seconds')).toEqual([]);
+    expect(read(300_000, 'outbox_payload_cleanup_age_seconds')).toEqual([900]);
+    expect(read(300_000, 'inbox_lag_seconds')).toEqual([0.2, 1.5]);
+    expect(read(3_600_000, 'inbox_lag_seconds')).toEqual([]);
+    expect(read(3_600_000, 'inbox_duplicates')).toEqual([0]);
+    expect(read(3_600_000, 'inbox_parked')).toEqual([2]);
+  });
+
+  test('at most 100 consumers are reported, starting with those that have parked events', () => {
+    const consumers = Array.from({ length: 150 }, (_, at) =>
+      someConsumer({ consumer: `c${at}`, parked: Number(at === 149) }),
+    );
+    const samples = toSamples(someMetrics({ outbox: someOutbox({ consumers }) }), READ_AT);
+    const parked = valuesOf(samples, 'leasehold_inbox_parked');
+    expect(parked).toHaveLength(100);
+    expect(parked[0]).toEqual([{ consumer: 'c149' }, 1]);
   });
 
   test('each sample has the labels of its metric', () => {

@@ -44,8 +44,32 @@ export function someMetrics(overrides: Partial<Metrics> = {}): Metrics {
     recent: { from: secondsBefore(300), queues: {} },
     lost: [],
     database: { connections: 3, max_connections: 100, lock_waits: 0, dead_rows: 0, live_rows: 0 },
-    outbox: { oldest_unpublished_at: null, oldest_quarantined_at: null },
+    outbox: someOutbox(),
     last_tick_at: null,
     ...overrides,
   };
+}
+
+/** The metrics of an outbox that has never had an event. */
+export function someOutbox(overrides: Partial<Metrics['outbox']> = {}): Metrics['outbox'] {
+  const none = { count: 0, capped: false };
+  return {
+    oldest_unpublished_at: null,
+    oldest_quarantined_at: null,
+    pending: none,
+    held: none,
+    quarantined: none,
+    last_minutes: { failure_rate: 0, per_second: 0, failures_per_second: 0 },
+    batches: { mean_ms: null, longest_ms: null, mean_events: null },
+    consumers: [],
+    tables: [],
+    retention: { oldest_event_at: null, payloads_dropped_until: null },
+    ...overrides,
+  };
+}
+
+export function someConsumer(overrides: Partial<Metrics['outbox']['consumers'][number]> = {}) {
+  const lag = { mean_lag_ms: 200, longest_lag_ms: 1500 };
+  const counts = { accepted: 200, duplicates: 0, parked: 0 };
+  return { consumer: 'stock', last_at: secondsBefore(1), ...counts, ...lag, ...overrides };
 }

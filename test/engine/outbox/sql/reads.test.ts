@@ -1,6 +1,8 @@
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
+import { prometheusText, toSamples } from '../../../../shared/api/metrics.ts';
+import type { Metrics } from '../../../../shared/metrics/metrics.ts';
 import { callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { OutboxEventPage, OutboxMetrics } from '../../../../shared/api/outbox.ts';
 import type { OUTBOX_STATES } from '../../../../shared/outbox/events.ts';
@@ -280,6 +282,23 @@ describe('leasehold.outbox_metrics', () => {
     );
     expect(tables.get('outbox_events')).toBeGreaterThan(0);
     expect(metrics.retention.oldest_event_at).toMatch(/Z$/);
+
+    const all: Metrics = await callValue(db.sql, 'metrics', {});
+    expect(prometheusText(toSamples(all, Date.parse(all.at))).split('\n')).toEqual(
+      expect.arrayContaining([
+        'leasehold_outbox_events{state="pending"} 3',
+        'leasehold_outbox_events{state="quarantined"} 2',
+        'leasehold_outbox_attempts_per_second{outcome="published"} 0.01',
+        'leasehold_outbox_attempts_per_second{outcome="failed"} 0.02',
+        'leasehold_outbox_failure_ratio 0.6667',
+        'leasehold_inbox_duplicates{consumer="stock"} 3',
+        'leasehold_inbox_parked{consumer="late"} 1',
+        expect.stringMatching(/^leasehold_outbox_batch_seconds\{stat="max"\} \d/),
+        expect.stringMatching(/^leasehold_inbox_lag_seconds\{consumer="stock",stat="mean"\} \d/),
+        expect.stringMatching(/^leasehold_outbox_table_bytes\{table="outbox_events"\} [1-9]/),
+        expect.stringMatching(/^leasehold_outbox_oldest_retained_age_seconds [1-9]/),
+      ]),
+    );
   });
 
   test('report zero when nothing waits', async () => {
