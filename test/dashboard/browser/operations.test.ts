@@ -124,10 +124,6 @@ withBrowser('operations on the dashboard', () => {
     await bar.getByText('2 selected').waitFor();
     expect(await axeFaults(page)).toEqual([]);
     expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(PHONE.width);
-    await page.screenshot({ path: '/tmp/ops-390.png' }); //SHOT
-    await page.setViewportSize({ width: 1280, height: 800 }); //SHOT
-    await page.screenshot({ path: '/tmp/ops-1280.png' }); //SHOT
-    await page.setViewportSize(PHONE); //SHOT
     await bar.getByRole('button', { name: 'Skip' }).click();
     await dialog.getByLabel('Reason').fill('test invoices');
     await dialog.getByRole('button', { name: 'Skip 2 events' }).click();
@@ -139,7 +135,6 @@ withBrowser('operations on the dashboard', () => {
 
     await page.getByRole('checkbox', { name: 'Select all rows' }).check();
     await bar.getByText('The oldest 20 selected').waitFor();
-    await page.screenshot({ path: '/tmp/ops-390b.png' }); //SHOT
     await bar.getByRole('button', { name: 'Select all that match' }).click();
     await bar.getByText('231 selected').waitFor();
     await dashboard.deployment.database.sql.query(
