@@ -42,6 +42,13 @@ describe('S1.19 GET /metrics', () => {
       'leasehold_retries',
       'leasehold_lost_reports',
       'leasehold_claim_query_seconds',
+      'leasehold_outbox_batch_seconds',
+      'leasehold_outbox_batch_events',
+      'leasehold_outbox_payload_cleanup_age_seconds',
+      'leasehold_inbox_accepted',
+      'leasehold_inbox_duplicates',
+      'leasehold_inbox_lag_seconds',
+      'leasehold_inbox_parked',
       'leasehold_last_tick_timestamp_seconds',
     ];
     expect(Object.keys(MEASURES).filter((name) => !names.has(name))).toEqual(absent);
