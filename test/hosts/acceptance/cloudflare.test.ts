@@ -1,9 +1,11 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
+import { backlogTest, neighboursTest } from './events-suite.ts';
 import { acceptanceSuite, many } from './suite.ts';
 import { cloudflare } from '../support/cloudflare/host.ts';
 import { POLLING, type Shop } from '../support/deploy.ts';
 import { startMeter } from '../support/host.ts';
+import { useReceiver } from '../support/receiver.ts';
 
 const { deploy } = acceptanceSuite(cloudflare);
 const settings = { longTimeout: '840 s' } as const;
@@ -129,6 +131,12 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     await shop.observer.until(() => run.state !== 'running');
     expect(run.state).toBe('done');
   });
+});
+
+describe('events within the limits of the free plan', { timeout: 60_000 }, () => {
+  const receiver = useReceiver();
+  backlogTest(deploy, receiver, 120);
+  neighboursTest(deploy, receiver);
 });
 
 describe('S3.3 workerd is killed around the report of a job', { timeout: 60_000 }, () => {

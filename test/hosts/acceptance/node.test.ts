@@ -1,8 +1,10 @@
 import { describe, expect, test } from 'vitest';
+import { neighboursTest } from './events-suite.ts';
 import { acceptanceSuite, expectNoTenants, many, SLOTS } from './suite.ts';
 import { POLLING, type Shop } from '../support/deploy.ts';
 import { addJobs } from '../support/host.ts';
 import { nodeHost } from '../support/node.ts';
+import { countFailedSends, expectApplied, publish, useReceiver } from '../support/receiver.ts';
 
 const { deploy } = acceptanceSuite(nodeHost);
 
@@ -78,4 +80,34 @@ describe('a worker process', { timeout: 60_000 }, () => {
       ),
     ).toEqual([]);
   });
+});
+
+describe('the relay of a worker process', { timeout: 60_000 }, () => {
+  const receiver = useReceiver();
+  neighboursTest(deploy, receiver);
+
+  test.for([
+    { fifth: 'ends during the shutdown', isAnswered: true, repeated: [] },
+    { fifth: 'hangs', isAnswered: false, repeated: ['hangs/5'] },
+  ])(
+    'after stop() in the middle of a batch, nothing that was delivered is sent again, if a send $fifth',
+    async ({ isAnswered, repeated }) => {
+      const shop = await deploy({ variables: { ...receiver.variables, STOP_TIMEOUT: '3 s' } });
+      const order = isAnswered ? 'ends' : 'hangs';
+      const held = receiver.hold(({ name, isRepeat }) => name === `${order}/5` && !isRepeat);
+      await publish(shop, { [order]: 20 });
+      await held.untilCount(1);
+
+      const worker = shop.host.worker();
+      worker.signal('SIGTERM');
+      await worker.until('stopping');
+      if (isAnswered) held.release();
+      expect(await worker.exit).toBe(0);
+
+      // The next process needn't wait for the lease, which would take longer than this call waits.
+      await expectApplied(shop, receiver, { [order]: 20 });
+      expect(receiver.repeats()).toEqual(repeated);
+      expect(await countFailedSends(shop, order)).toBe(0);
+    },
+  );
 });

@@ -4,8 +4,10 @@ import { describe, expect, test } from 'vitest';
 import { openTransaction, POLLING, useHost } from '../support/deploy.ts';
 import type { Shop } from '../support/deploy.ts';
 import { lambdaHost } from '../support/lambda/host.ts';
+import { expectApplied, useReceiver } from '../support/receiver.ts';
 import {
   asFront,
+  asPublisher,
   expectRuns,
   overUrl,
   SPLIT_APP,
@@ -43,6 +45,7 @@ describe.each([
   ['a Worker and Lambda', overUrl(twoWorkers, lambdaHost({}, SPLIT_APP)), 'wakeUrl must'],
 ])('%s', { timeout: 180_000 }, (_, layout, cure) => {
   const deploy = useHost(layout);
+  const receiver = useReceiver();
 
   test('each write of the producer starts its job', async () => {
     const shop = await deploy(asFront('producer'));
@@ -96,6 +99,18 @@ describe.each([
     await client.query('commit');
     await expectRuns(shop, 'join');
     await untilAsleep(shop);
+    expect(shop.host.output().match(PROBLEMS)).toBeNull();
+  });
+
+  test('the worker relays the events of the producer, also those of its own transaction', async () => {
+    const shop = await deploy(asPublisher(receiver));
+    await quietly(shop, 'append', { name: 'order' });
+    await expectApplied(shop, receiver, { order: 1 });
+
+    const { client, txUrl } = await openTransaction(shop.db);
+    await quietly(shop, 'append', { name: 'order', txUrl });
+    await client.query('commit');
+    await expectApplied(shop, receiver, { order: 2 });
     expect(shop.host.output().match(PROBLEMS)).toBeNull();
   });
 

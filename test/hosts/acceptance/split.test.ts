@@ -2,19 +2,35 @@
 import { describe, expect, test } from 'vitest';
 
 import { useHost } from '../support/deploy.ts';
-import { asFront, expectRuns, twoFunctions, twoWorkers, write } from '../support/split.ts';
+import { expectApplied, useReceiver } from '../support/receiver.ts';
+import {
+  asFront,
+  asPublisher,
+  expectRuns,
+  twoFunctions,
+  twoWorkers,
+  write,
+} from '../support/split.ts';
 
 describe.each([
   ['Cloudflare', twoWorkers],
   ['Lambda', twoFunctions],
 ])('on %s', (_, layout) => {
   const deploy = useHost(layout);
+  const receiver = useReceiver();
 
   test('a producer without handlers starts a job in a worker that nothing else has called', async () => {
     const shop = await deploy(asFront('producer'));
     await write(shop, 'enqueue', { name: 'first' });
     await expectRuns(shop, 'first');
     await shop.finish();
+    expect(shop.host.output()).not.toMatch(/"level":"(?:warn|error)"/);
+  });
+
+  test('a producer without a target publishes an event, and the other deployment relays it', async () => {
+    const shop = await deploy(asPublisher(receiver));
+    await write(shop, 'append', { name: 'first' });
+    await expectApplied(shop, receiver, { first: 1 });
     expect(shop.host.output()).not.toMatch(/"level":"(?:warn|error)"/);
   });
 });

@@ -7,6 +7,7 @@ import { readManifest } from '../../../infra/dev/state-folder.ts';
 import { createRedactor } from '../../../shared/database/errors.ts';
 import { toPgUrl } from '../../../shared/database/pg-url.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
+import { SHOP_PACKAGES } from '../support/host.ts';
 import { CHECKS, connect } from './checks.ts';
 import type { Shop } from './checks.ts';
 import { dropRun, findRun, requireNoOtherTables, saveRun } from './database.ts';
@@ -122,7 +123,13 @@ async function deployAndCheck(options: Options, run: Run, redact: (text: string)
 }
 
 async function install(shell: Shell, { packages }: Host): Promise<void> {
-  const all = [...packages, 'pg@8', '@neondatabase/serverless@1', 'leasehold@file:leasehold.tgz'];
+  const all = [
+    ...packages,
+    ...SHOP_PACKAGES,
+    'pg@8',
+    '@neondatabase/serverless@1',
+    'leasehold@file:leasehold.tgz',
+  ];
   const dependencies = Object.fromEntries(all.map((one) => one.split(/(?<=.)@/))) as object;
   const manifest = { name: 'leasehold-accept', private: true, type: 'module', dependencies };
   shell.write({

@@ -87,6 +87,12 @@ export const NO_USAGE = {
 };
 export type Usage = typeof NO_USAGE;
 
+/** A deployment whose emulator can lose what the app asks it to start. */
+export interface LossyDeployment extends Deployment {
+  /** The host accepts the next launch of the relay, and never runs it. */
+  loseRelayLaunch(): Promise<void>;
+}
+
 export interface MeteredDeployment extends Deployment {
   /** The counts since the start. On Cloudflare, `kill` resets them. */
   usage(): Promise<Usage>;
@@ -105,6 +111,9 @@ export async function startMeter(host: MeteredDeployment): Promise<() => Promise
 /** Signs tokens for the API, and lets one process wake another. */
 export const AUTH_SECRET = 'only-for-the-acceptance-suite-0123456789abcdef';
 
+/** What `app/shop.ts` needs beside Leasehold. */
+export const SHOP_PACKAGES = ['@nats-io/jetstream@3.4.0', '@nats-io/nats-core@3.4.0'];
+
 /** Stands in for `app/shop.ts`, so it exports a `createShop` too. */
 export interface OtherApp {
   readonly code: string;
@@ -118,7 +127,8 @@ export function installShop(
   other?: OtherApp,
 ): Promise<App> {
   const shop = other?.code ?? readShop();
-  return createApp({ 'shop.ts': shop, ...files }, [...packages, ...(other?.packages ?? [])]);
+  const all = [...packages, ...(other?.packages ?? SHOP_PACKAGES)];
+  return createApp({ 'shop.ts': shop, ...files }, all);
 }
 
 /** The source of the shop. */

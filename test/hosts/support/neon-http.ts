@@ -1,13 +1,13 @@
 /** The shop with `database: neonOverHttp`, on a host that runs Node. Our SQL endpoint stands in for Neon's proxy. */
 import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
-import { readShop, type Host, type OtherApp } from './host.ts';
+import { readShop, SHOP_PACKAGES, type Host, type OtherApp } from './host.ts';
 
 /** The driver is chosen by the host name. No server has this one, so a shop that used `pg` would fail. */
 const NEON_HOST = 'ep-shop.invalid.neon.tech';
 
 export function withNeonOverHttp(createHost: (app: OtherApp) => Host): Host {
   const host = createHost({
-    packages: ['@neondatabase/serverless'],
+    packages: [...SHOP_PACKAGES, '@neondatabase/serverless'],
     code: `
       import { neonConfig } from '@neondatabase/serverless';
       import { neonOverHttp } from 'leasehold/neon';

@@ -13,6 +13,7 @@ import type { DeploySettings, Shop } from './deploy.ts';
 import { installShop } from './host.ts';
 import type { Host, Settings } from './host.ts';
 import { lambdaHost } from './lambda/host.ts';
+import type { Receiver } from './receiver.ts';
 
 export type Layout = Pick<Host, 'install'>;
 
@@ -25,6 +26,12 @@ export const SPLIT_APP = {
 export function asFront(ROLE: 'producer' | 'caller', TARGET?: 'wrong' | 'none'): DeploySettings {
   const variables = { ROLE, LEASEHOLD_SAFETY_SWEEP_MINUTES: 'off', ...(TARGET && { TARGET }) };
   return { isCold: true, variables };
+}
+
+/** Settings for a front that only adds events, and a worker that sends them to this receiver. */
+export function asPublisher(receiver: Receiver): DeploySettings {
+  const front = asFront('producer');
+  return { ...front, variables: { ...front.variables, ...receiver.variables } };
 }
 
 const WORKER_FILES = {

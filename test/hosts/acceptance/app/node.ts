@@ -4,11 +4,10 @@ import { buffer } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { leasehold } from 'leasehold/node';
 import type { StartOptions } from 'leasehold/node';
-import { relay } from 'leasehold/relay';
 import { createShop } from './shop.ts';
 
 const { ROLE, PORT, WAKE_URL, START_OPTIONS = '{}', STOP_TIMEOUT = '10 s' } = process.env;
-const { EVENTS_URL, EVENTS_KEY, OWN_POOL, DATABASE_URL } = process.env;
+const { OWN_POOL, DATABASE_URL } = process.env;
 const pool = OWN_POOL
   ? new (await import('pg')).Pool({ connectionString: DATABASE_URL })
   : undefined;
@@ -17,7 +16,6 @@ const jobs = leasehold({
   ...shop.options,
   ...(pool && { database: pool }),
   ...(WAKE_URL && { wakeUrl: WAKE_URL }),
-  ...(EVENTS_URL && { use: [relay({ url: EVENTS_URL, secrets: [EVENTS_KEY], allowHttp: true })] }),
 });
 const outlet = shop.openOutlet((options) =>
   leasehold({ ...options, wakeUrl: WAKE_URL && `${WAKE_URL}/outlet` }),

@@ -9,9 +9,11 @@
  * that response ends. Without `OBSERVER_URL`, it just takes `ms`.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { Escalate, defineJob, unchecked } from 'leasehold';
+import { Escalate, defineEvent, defineJob, unchecked } from 'leasehold';
 import type { Alert, Duration, Enqueue, Enqueued, EnqueueOptions } from 'leasehold';
-import type { HandlerJob, Job, JobContext, Schedules } from 'leasehold';
+import type { HandlerJob, Job, JobContext, Jobs as App, Schedules } from 'leasehold';
+import { nats } from 'leasehold/nats';
+import { relay } from 'leasehold/relay';
 import type { Pool } from 'pg';
 
 /** The variable `SHOP_SETTINGS`, as JSON. */
@@ -124,7 +126,24 @@ export interface TradeOrder extends Sale, Pick<Order, 'options'> {
     | 'order.return';
 }
 
-interface Jobs {
+/** `POST /events` takes a list of up to 1,000 of these, and publishes them in one commit. */
+export interface OrderChange {
+  /** The id of the aggregate. */
+  readonly order: string;
+  /** Publishes a single event in a transaction, whose statements this URL runs. */
+  readonly txUrl?: string;
+}
+
+const orderChanged = defineEvent({
+  type: 'order.changed',
+  schema: unchecked<OrderChange>(),
+  outbox: { aggregateType: 'order', aggregateId: ({ order }) => order },
+});
+
+/** With `EVENTS_URL` and `EVENTS_KEY`, the shop sends its events to that URL. With `NATS_URL`, it sends them to JetStream. */
+type Variable = 'SHOP_SETTINGS' | 'OUTLET_DATABASE_URL' | 'EVENTS_URL' | 'EVENTS_KEY' | 'NATS_URL';
+
+interface Jobs extends Pick<App, 'publish'> {
   readonly enqueue: Enqueue;
   result(job: Enqueued): Promise<unknown>;
   watchToken(job: Enqueued): Promise<unknown>;
@@ -141,10 +160,7 @@ const OUTLET = {
 } as const;
 
 /** @param pool the shop's own pool, for the jobs that write to its table `ledger` */
-export function createShop(
-  env: Partial<Record<'SHOP_SETTINGS' | 'OUTLET_DATABASE_URL', string | undefined>>,
-  pool?: Pool,
-) {
+export function createShop(env: Partial<Record<Variable, string | undefined>>, pool?: Pool) {
   const settings = JSON.parse(env.SHOP_SETTINGS ?? '{}') as ShopSettings;
   const { maxConcurrency, jobsPerInvocation, release } = settings;
   const all = [
@@ -152,6 +168,7 @@ export function createShop(
     ...(release ? defineTradeJobs(release) : []),
     ...(settings.cards ? defineCardJobs(pool) : []),
   ];
+  const { EVENTS_URL, EVENTS_KEY, NATS_URL } = env;
   let outlet: Jobs | undefined;
   return {
     /** With `OUTLET_DATABASE_URL`, creates a second app. It gets the requests with the header `x-app: outlet`. */
@@ -161,6 +178,10 @@ export function createShop(
     options: {
       name: 'shop',
       jobs: all,
+      use: [
+        ...(EVENTS_URL ? [relay({ url: EVENTS_URL, secrets: [EVENTS_KEY], allowHttp: true })] : []),
+        ...(NATS_URL ? [nats({ url: NATS_URL, allowHttp: true })] : []),
+      ],
       queues: {
         email: { backoff: { initial: '500 ms', max: '500 ms' } },
         'chat.answer': { backoff: { initial: '500 ms', max: '500 ms' } },
@@ -176,7 +197,7 @@ export function createShop(
       }),
       ...settings.options,
     },
-    /** Serves `POST /jobs`. Any other request gets a greeting, and does not touch Leasehold. */
+    /** Serves `POST /jobs` and `POST /events`. Any other request gets a greeting, and does not touch Leasehold. */
     handle: async (request: Request, main: Jobs): Promise<Response> => {
       const jobs = (request.headers.get('x-app') === 'outlet' && outlet) || main;
       if (request.method !== 'POST') return new Response('Welcome to the shop.');
@@ -188,8 +209,10 @@ export function createShop(
         });
         return Response.json((await jobs.schedules.list()).schedules.map(({ name }) => name));
       }
-      const orders = (await request.json()) as Order[];
       try {
+        if (new URL(request.url).pathname.endsWith('/events'))
+          return Response.json(await publishChanges((await request.json()) as OrderChange[], jobs));
+        const orders = (await request.json()) as Order[];
         const tenant = request.headers.get('x-tenant') ?? undefined;
         const added = await tenants.run(tenant, () => addJobs(orders, all, jobs));
         if (request.headers.has('x-wait')) for (const job of added) await jobs.result(job);
@@ -543,12 +566,21 @@ async function addJobs(orders: Order[], all: Job[], jobs: Jobs): Promise<Enqueue
   });
   const [only] = wanted;
   if (only !== undefined && wanted.length === 1) {
-    const { txUrl } = only.payload;
-    const tx = txUrl
-      ? async (text: string, values: unknown[]) =>
-          (await fetch(txUrl, { method: 'POST', body: JSON.stringify({ text, values }) })).json()
-      : null;
+    const tx = toTransaction(only.payload.txUrl);
     return [await jobs.enqueue(only.job, only.payload, { ...only.options, tx })];
   }
   return await jobs.enqueue(wanted.map(({ job, payload, options }) => job.job(payload, options)));
+}
+
+async function publishChanges(changes: OrderChange[], jobs: Jobs): Promise<unknown> {
+  const [only] = changes;
+  if (only !== undefined && changes.length === 1)
+    return await jobs.publish(orderChanged, only, { tx: toTransaction(only.txUrl) });
+  return await jobs.publish(changes.map((change) => orderChanged.event(change)));
+}
+
+function toTransaction(txUrl: string | undefined) {
+  if (!txUrl) return null;
+  return async (text: string, values: unknown[]) =>
+    (await fetch(txUrl, { method: 'POST', body: JSON.stringify({ text, values }) })).json();
 }

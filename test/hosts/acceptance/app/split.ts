@@ -4,11 +4,17 @@
  */
 import { defineEvent, defineJob, unchecked } from 'leasehold';
 import type { Jobs } from 'leasehold';
+import { relay } from 'leasehold/relay';
 
 const schema = unchecked<{ name: string }>();
 /** A long lease keeps the watchdogs far away, because any poll would make up for a lost wake-up. */
 const common = { schema, lease: '4 min' } as const;
 const signedUp = defineEvent({ type: 'user.signed_up', schema });
+const changed = defineEvent({
+  type: 'order.changed',
+  schema,
+  outbox: { aggregateType: 'order', aggregateId: ({ name }) => name },
+});
 const mail = defineJob({ ...common, type: 'mail', on: [signedUp] });
 const offer = defineJob({ ...common, type: 'offer' });
 const charge = defineJob({ ...common, type: 'charge', maxAttempts: 1 });
@@ -25,11 +31,9 @@ const WRITES = {
   enqueue: (jobs, { name }) => jobs.enqueue(mail, { name }),
   delay: (jobs, { name }) => jobs.enqueue(mail, { name }, { delay: '1 s' }),
   list: (jobs, { name }) => jobs.enqueue(Array.from({ length: 7 }, () => mail.job({ name }))),
-  join: (jobs, { name, txUrl }) => {
-    const tx = async (text: string, values: unknown[]) =>
-      (await fetch(txUrl, { method: 'POST', body: JSON.stringify({ text, values }) })).json();
-    return jobs.enqueue(mail, { name }, { tx });
-  },
+  join: (jobs, { name, txUrl }) => jobs.enqueue(mail, { name }, { tx: toTransaction(txUrl) }),
+  append: (jobs, { name, txUrl }) =>
+    jobs.publish(changed, { name }, { tx: txUrl ? toTransaction(txUrl) : null }),
   publish: (jobs, { name }) => jobs.publish(signedUp, { name }),
   offer: (jobs, { name }) => jobs.enqueue(offer, { name }),
   replace: (jobs, { name }) =>
@@ -47,7 +51,7 @@ const WRITES = {
 export type Write = keyof typeof WRITES;
 
 export function createShop(env: Readonly<Record<string, string | undefined>>) {
-  const { ROLE = 'worker', WAKE_URL, OBSERVER_URL = '' } = env;
+  const { ROLE = 'worker', WAKE_URL, OBSERVER_URL = '', EVENTS_URL, EVENTS_KEY } = env;
   const visit = async (name: string): Promise<string> =>
     (await fetch(OBSERVER_URL, { method: 'POST', body: JSON.stringify({ name }) })).text();
   const handlers = [
@@ -72,12 +76,22 @@ export function createShop(env: Readonly<Record<string, string | undefined>>) {
     await ctx.step('ship', () => visit(`${name}/parent`));
   });
   const others = [mail, offer, charge, ...(ROLE === 'caller' ? [workflow] : [])];
+  // Only the worker has a target, so only the worker can relay.
+  const use =
+    ROLE === 'worker' && EVENTS_URL
+      ? [relay({ url: EVENTS_URL, secrets: [EVENTS_KEY], allowHttp: true })]
+      : [];
   return {
-    options: { name: ROLE, wakeUrl: WAKE_URL, jobs: ROLE === 'worker' ? handlers : others },
+    options: { name: ROLE, wakeUrl: WAKE_URL, jobs: ROLE === 'worker' ? handlers : others, use },
     handle: async (request: Request, jobs: Jobs): Promise<Response> => {
       if (request.method !== 'POST') return new Response('Welcome.');
       const write = WRITES[new URL(request.url).pathname.slice(1) as Write];
       return Response.json((await write(jobs, (await request.json()) as Input)) ?? {});
     },
   };
+}
+
+function toTransaction(txUrl: string) {
+  return async (text: string, values: unknown[]) =>
+    (await fetch(txUrl, { method: 'POST', body: JSON.stringify({ text, values }) })).json();
 }

@@ -54,6 +54,8 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
   let calls = 0;
   /** The runners whose alarms run now. */
   const busy = new Set<string>();
+  /** Whether the next call that starts the relay hangs. */
+  let losesRelay = false;
   const usage = { invocations: 0, objectRequests: 0, storageWrites: 0 };
 
   const current = (): Invocation => {
@@ -109,6 +111,10 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
       const { budget } = current();
       spend(budget, 'subrequests');
       spend(budget, 'invocations');
+      if (losesRelay && props?.leasehold?.task.task === 'relay') {
+        losesRelay = false;
+        await new Promise((resolve) => setTimeout(resolve, limits.alarmMs));
+      }
       const emulator = { depth: nextDepth(), call: (calls += 1) };
       passed.set(emulator.call, budget);
       return await workers.exports.default({ props: { ...props, emulator } }).fetch(...request);
@@ -183,9 +189,10 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     }
   };
 
-  /** What tests can see and do: `/emulator/usage`, `/emulator/alarm` and `/emulator/runners`, with GET or DELETE. */
+  /** What tests can see and do: `/emulator/usage`, `/emulator/relay`, `/emulator/alarm` and `/emulator/runners`, with GET or DELETE. */
   const control = async ({ url, method }: Request): Promise<Response> => {
     if (url.endsWith('/usage')) return Response.json([usage]);
+    if (url.endsWith('/relay')) return Response.json([(losesRelay = method === 'DELETE')]);
     const objects = workers.exports.LeaseholdTimer;
     if (url.endsWith('/alarm')) {
       // The Worker is an app without a name, or the shop.

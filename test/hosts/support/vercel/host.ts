@@ -26,7 +26,7 @@ export const FILES = {
 import { vercelQueues } from 'leasehold/vercel-queues';
 import { createShop } from './shop.ts';
 export const shop = createShop(process.env);
-export const jobs = leasehold({ ...shop.options, use: process.env.WITH_QUEUES ? [vercelQueues] : [] });
+export const jobs = leasehold({ ...shop.options, use: [...(shop.options.use ?? []), ...(process.env.WITH_QUEUES ? [vercelQueues] : [])] });
 shop.openOutlet?.((options) => leasehold({ ...options, use: process.env.WITH_QUEUES ? [vercelQueues] : [] }));`,
   'app/leasehold/queue/route.js': `import { jobs } from '../../../jobs.js';
 export const { POST } = jobs.queueRoute;`,
