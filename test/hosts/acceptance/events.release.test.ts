@@ -7,7 +7,13 @@ import { POLLING, useHost, type DeploySettings, type Shop } from '../support/dep
 import type { LossyDeployment } from '../support/host.ts';
 import { lambdaHost } from '../support/lambda/host.ts';
 import { nodeHost } from '../support/node.ts';
-import { expectApplied, publish, useReceiver, type Receiver } from '../support/receiver.ts';
+import {
+  countFailedSends,
+  expectApplied,
+  publish,
+  useReceiver,
+  type Receiver,
+} from '../support/receiver.ts';
 import { backlogTest } from './events-suite.ts';
 
 /** Longer than a lease or a watchdog, together with the minute that Scheduler may be late. */
@@ -46,7 +52,22 @@ describe('events on Lambda', TIMEOUT, () => {
 });
 
 describe('events in Node', TIMEOUT, () => {
-  crashTest(useHost(nodeHost), useReceiver());
+  const deploy = useHost(nodeHost);
+  const receiver = useReceiver();
+  crashTest(deploy, receiver);
+
+  test('if a send outlasts stop(), only that event is sent again, and it has lost no attempt', async () => {
+    const shop = await deploy({ variables: { ...receiver.variables, STOP_TIMEOUT: '5 s' } });
+    const held = receiver.hold(({ name, isRepeat }) => name === 'stopped/5' && !isRepeat);
+    await publish(shop, { stopped: 20 });
+    await held.untilCount(1);
+    const worker = shop.host.worker();
+    worker.signal('SIGTERM');
+    expect(await worker.exit).toBe(0);
+    await expectApplied(shop, receiver, { stopped: 20 }, RECOVERY_MS);
+    expect(receiver.repeats()).toEqual(['stopped/5']);
+    expect(await countFailedSends(shop, 'stopped')).toBe(0);
+  });
 });
 
 function lostLaunchTest(
@@ -61,7 +82,12 @@ function lostLaunchTest(
     const ticked = `select leasehold.last_maintenance('tick')`;
     await expect.poll(() => shop.select(ticked), POLLING).not.toEqual([null]);
     const nextWakeUpIn = async () => Math.min(...(await host.wakeUps())) - Date.now();
-    await expect.poll(nextWakeUpIn, POLLING).toBeGreaterThan(RECOVERY_MS);
+    const fireIfNear = async (): Promise<number> => {
+      const inMs = await nextWakeUpIn();
+      if (inMs <= RECOVERY_MS) await host.fireTimer();
+      return inMs;
+    };
+    await expect.poll(fireIfNear, { ...POLLING, interval: 1000 }).toBeGreaterThan(RECOVERY_MS);
 
     await host.loseRelayLaunch();
     await publish(shop, { lost: 1 });

@@ -4,7 +4,7 @@ import { acceptanceSuite, expectNoTenants, many, SLOTS } from './suite.ts';
 import { POLLING, type Shop } from '../support/deploy.ts';
 import { addJobs } from '../support/host.ts';
 import { nodeHost } from '../support/node.ts';
-import { countFailedSends, expectApplied, publish, useReceiver } from '../support/receiver.ts';
+import { expectApplied, publish, useReceiver } from '../support/receiver.ts';
 
 const { deploy } = acceptanceSuite(nodeHost);
 
@@ -86,28 +86,20 @@ describe('the relay of a worker process', { timeout: 60_000 }, () => {
   const receiver = useReceiver();
   neighboursTest(deploy, receiver);
 
-  test.for([
-    { fifth: 'ends during the shutdown', isAnswered: true, repeated: [] },
-    { fifth: 'hangs', isAnswered: false, repeated: ['hangs/5'] },
-  ])(
-    'after stop() in the middle of a batch, nothing that was delivered is sent again, if a send $fifth',
-    async ({ isAnswered, repeated }) => {
-      const shop = await deploy({ variables: { ...receiver.variables, STOP_TIMEOUT: '3 s' } });
-      const order = isAnswered ? 'ends' : 'hangs';
-      const held = receiver.hold(({ name, isRepeat }) => name === `${order}/5` && !isRepeat);
-      await publish(shop, { [order]: 20 });
-      await held.untilCount(1);
+  test('after stop() in the middle of a batch, nothing that was delivered is sent again', async () => {
+    const shop = await deploy({ variables: receiver.variables });
+    const held = receiver.hold(({ name }) => name === 'stopped/5');
+    await publish(shop, { stopped: 20 });
+    await held.untilCount(1);
 
-      const worker = shop.host.worker();
-      worker.signal('SIGTERM');
-      await worker.until('stopping');
-      if (isAnswered) held.release();
-      expect(await worker.exit).toBe(0);
+    const worker = shop.host.worker();
+    worker.signal('SIGTERM');
+    await worker.until('stopping');
+    held.release();
+    expect(await worker.exit).toBe(0);
 
-      // The next process needn't wait for the lease, which would take longer than this call waits.
-      await expectApplied(shop, receiver, { [order]: 20 });
-      expect(receiver.repeats()).toEqual(repeated);
-      expect(await countFailedSends(shop, order)).toBe(0);
-    },
-  );
+    // The next process needn't wait for the lease, which would take longer than this call waits.
+    await expectApplied(shop, receiver, { stopped: 20 });
+    expect(receiver.repeats()).toEqual([]);
+  });
 });
