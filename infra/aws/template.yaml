@@ -400,7 +400,7 @@ Resources:
     Type: AWS::Logs::MetricFilter
     Properties:
       LogGroupName: !Ref WorkerLogs
-      FilterPattern: '{ $.event = "job_dead" }'
+      FilterPattern: '{ $.event = "job_dead" || $.event = "events_quarantined" }'
       MetricTransformations:
         - MetricNamespace: !Sub 'Leasehold/${Name}'
           MetricName: DeadJobs
@@ -410,7 +410,7 @@ Resources:
   DeadJobsAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: Jobs are dead. GET /v1/dead-jobs lists them.
+      AlarmDescription: Jobs are dead, or outbox events are quarantined. The dashboard lists them.
       Namespace: !Sub 'Leasehold/${Name}'
       MetricName: DeadJobs
       Statistic: Sum

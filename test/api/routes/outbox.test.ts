@@ -201,3 +201,31 @@ describe('the tick', () => {
     expect(app.wakes.at(-1)).toBe(clock.now() + 1000);
   });
 });
+
+describe('the log', () => {
+  test('has an error when an event is quarantined, but not when it only fails', async () => {
+    const publisher = scriptedPublisher();
+    const error = { code: 'refused', message: 'No.' };
+    for (const outcome of ['failed', 'rejected'] as const) {
+      await append(app.database.sql, { aggregateId: outcome });
+      publisher.script = () => ({ outcome, error });
+      await runTask(app.deps({ publisher }), { task: 'relay' });
+    }
+    expect(app.log.lines.filter(({ event }) => event === 'events_quarantined')).toMatchObject([
+      { level: 'error', fields: { count: 1 } },
+    ]);
+  });
+
+  test('has a warning when the launches of the relay have claimed nothing for ten seconds', async () => {
+    await append(app.database.sql, { aggregateId: 'stalled' });
+    const clock = new ManualClock(Date.now());
+    const deps = app.deps({ publisher: scriptedPublisher(), clock });
+    const warnings: boolean[] = [];
+    for (const ms of [0, 1000, 10_000, 20_000]) {
+      clock.jump(ms);
+      await tick(deps);
+      warnings.push(app.log.events.includes('launches_stalled'));
+    }
+    expect(warnings).toEqual([false, false, false, true]);
+  });
+});

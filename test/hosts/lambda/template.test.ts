@@ -169,9 +169,12 @@ describe('C.6 the SAM template and the code', () => {
         .map(({ text }) => text)
         .join('\n') + code;
     for (const [, { Properties: properties }] of filters) {
-      const [, event] = /\$\.event = "(\w+)"/.exec(textOf(properties['FilterPattern'])) ?? [];
-      const call = new RegExp(`(?:info|warn|error)(?:\\(|', )'${event}'`);
-      expect(call.test(logged), `${event} is logged`).toBe(true);
+      const events = [...textOf(properties['FilterPattern']).matchAll(/\$\.event = "(\w+)"/g)];
+      expect(events).not.toEqual([]);
+      for (const [, event] of events) {
+        const call = new RegExp(`(?:info|warn|error)(?:\\(|', )'${event}'`);
+        expect(call.test(logged), `${event} is logged`).toBe(true);
+      }
       for (const { MetricValue: value } of nodesOf(properties['MetricTransformations'])) {
         const field = /^\$\.(\w+)$/.exec(textOf(value))?.[1];
         expect(field === undefined || logged.includes(`${field}:`), `${field}`).toBe(true);
