@@ -53,11 +53,13 @@ export interface Receipt {
   /** How the consumer handles event versions. Default: `any`. */
   readonly policy?: InboxPolicy | undefined;
   /**
-   * Identifies the sender, in up to 200 characters. It keeps different senders' events apart, even if they have the same ids or
-   * aggregates. Take this value from the sender's credential, not from the event. Default: empty, which is fine if there is only
-   * one sender.
+   * A fixed name for the service that sent the event, such as `shop-eu`, in 1 to 200 characters. Ids and versions are only unique
+   * per sender, so without it, one shop's order 42 would make another shop's order 42 look `stale`.
+   *
+   * Write the name in the endpoint that only this sender calls. Behind a broker, name the topic's producer. Don't derive it from
+   * the event, which could claim any name, or from the signing key, because a new name forgets which events were applied.
    */
-  readonly sender?: string | undefined;
+  readonly sender: string;
 }
 
 export type ProcessOutcome<Value> =
@@ -132,7 +134,7 @@ function parseNotApplied(thrown: unknown): NotApplied | undefined {
  * transaction.
  */
 function acceptStatement(
-  { consumer, event, policy = 'any', sender = '' }: Receipt,
+  { consumer, event, policy = 'any', sender }: Receipt,
   { raise }: { readonly raise: boolean },
 ): Statement {
   const text =
@@ -188,7 +190,7 @@ export async function processInOrder<Event extends OrderedEvent>(
  * versions that it applied.
  */
 async function applyParked<Event extends OrderedEvent>(
-  { connection, consumer, sender = '', apply }: OrderedConsumer<Event>,
+  { connection, consumer, sender, apply }: OrderedConsumer<Event>,
   { aggregateType, aggregateId }: Event,
 ): Promise<Set<number>> {
   const applied = new Set<number>();
@@ -207,7 +209,7 @@ async function applyParked<Event extends OrderedEvent>(
  * filled.
  */
 async function park<Event extends OrderedEvent>(
-  { connection, consumer, sender = '' }: OrderedConsumer<Event>,
+  { connection, consumer, sender }: OrderedConsumer<Event>,
   event: Event,
 ): Promise<number | undefined> {
   const text = 'select leasehold.park_event($1, $2, $3, $4, $5::bigint, $6::jsonb, $7) as missing';

@@ -2,12 +2,22 @@ import { jetstream, type JsMsg } from '@nats-io/jetstream';
 import type { NatsConnection } from '@nats-io/nats-core';
 import type pg from 'pg';
 import { isOrdered, processInOrder, readCloudEvent } from '../../../functions/package/inbox.ts';
-import type { OrderedOutcome } from '../../../functions/package/inbox.ts';
-import { reserveStock, type OrderEvent } from './reserve-stock.ts';
+import type {
+  OrderedEvent,
+  OrderedOutcome,
+  ReceivedEvent,
+} from '../../../functions/package/inbox.ts';
+import type { NodeJobs } from '../../../functions/package/node.ts';
+import type { defineReserveStock } from './reserve-stock.ts';
+
+type OrderEvent = ReceivedEvent & OrderedEvent;
 
 export interface ConsumeOrders {
   readonly connection: NatsConnection;
   readonly pool: pg.Pool;
+  readonly jobs: NodeJobs;
+  /** The job that is added for each event. */
+  readonly reserveStock: ReturnType<typeof defineReserveStock>;
   /** The names of the stream and of its durable consumer. */
   readonly stream: string;
   readonly durable: string;
@@ -54,10 +64,15 @@ export async function consumeOrders(options: ConsumeOrders): Promise<void> {
 }
 
 async function handle(options: ConsumeOrders, message: JsMsg, event: OrderEvent): Promise<void> {
-  const { pool, consumer } = options;
+  const { pool, jobs, reserveStock, consumer } = options;
   try {
-    // An order cannot change before it is placed.
-    const end = await processInOrder(pool, { consumer, event }, reserveStock);
+    // An order cannot change before it is placed. So the inbox adds its jobs in order, and their ordering key keeps that order.
+    const receipt = { consumer, sender: 'orders', event, jobs };
+    const end = await processInOrder(pool, receipt, async (tx, next) => {
+      const { type, aggregateId, schemaVersion, payload } = next;
+      const input = { type, aggregateId, schemaVersion, payload };
+      await jobs.enqueue(reserveStock, input, { tx, orderingKey: aggregateId });
+    });
     await options.committed?.(event, end);
     message.ack();
   } catch (error) {

@@ -1,10 +1,31 @@
 import type pg from 'pg';
-import type { OrderedEvent, ReceivedEvent } from '../../../functions/package/inbox.ts';
+import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
 
-export type OrderEvent = ReceivedEvent & OrderedEvent;
+export interface OrderEvent {
+  readonly type: string;
+  readonly aggregateId: string;
+  readonly schemaVersion: number | undefined;
+  readonly payload: unknown;
+}
 
-/** Applies one event of an order to the stock. */
-export async function reserveStock(tx: pg.PoolClient, event: OrderEvent): Promise<void> {
+/**
+ * Defines the job that applies one event of an order to the stock. If we can't read the event, the job dies, so that a person
+ * sees it, and can retry it after a deploy. If the consumer threw instead, the broker would deliver the event for ever.
+ */
+export function defineReserveStock(pool: pg.Pool) {
+  return defineJob({
+    type: 'stock.reserve',
+    schema: unchecked<OrderEvent>(),
+    run: async ({ payload: event }, { finish }) => {
+      if (event.schemaVersion !== 1) {
+        throw new PermanentError(`Can't read version ${event.schemaVersion} of ${event.type}.`);
+      }
+      await finish(pool, (tx) => reserveStock(tx, event)); // commits together with the job
+    },
+  });
+}
+
+async function reserveStock(tx: pg.PoolClient, event: OrderEvent): Promise<void> {
   const payload = event.payload as { readonly sku?: string; readonly quantity: number };
   switch (event.type) {
     case 'order.placed':

@@ -127,7 +127,11 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
       await app.deploy([mail]);
       const deliver = (version: number) => {
         const event = { id: `e${version}`, aggregateType: 'account', aggregateId: '7', version };
-        return processInOrder(app.pool, { consumer: 'ledger', event }, async () => undefined);
+        return processInOrder(
+          app.pool,
+          { consumer: 'ledger', sender: 'bank', event },
+          async () => undefined,
+        );
       };
       await deliver(2);
       return () => deliver(1);

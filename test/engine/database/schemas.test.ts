@@ -103,7 +103,7 @@ test('a commit wakes each app that has written, once', async () => {
 
 test('each app has its own inbox, also for a list of queries', async () => {
   const sql = neon(http.connectionString);
-  const receipt = { consumer: 'stock', event: { id: 'first' } };
+  const receipt = { consumer: 'stock', sender: 'shop', event: { id: 'first' } };
   const list = [sql`select 'leasehold.jobs' as text`, echo.job('listed')] as const;
   const done = await processOnce(sql, { ...receipt, jobs: eu }, list);
   expect(JSON.stringify(done)).toContain('leasehold.jobs');
@@ -139,11 +139,15 @@ test('an error names the remedy for the schema of its app', async () => {
   await expect(missing.enqueue(echo, '')).rejects.toThrow(remedy);
   await expect(missing.runDue()).rejects.toThrow(remedy);
   await expect(
-    processOnce(pool, { consumer: 'c', event: { id: '1' }, schema: 'missing' }, async () => 1),
+    processOnce(
+      pool,
+      { consumer: 'c', sender: 'shop', event: { id: '1' }, schema: 'missing' },
+      async () => 1,
+    ),
   ).rejects.toThrow(remedy);
   // The app's own table has the name of the schema.
   await expect(
-    processOnce(pool, { consumer: 'c', event: { id: '1' }, jobs: other }, (tx) =>
+    processOnce(pool, { consumer: 'c', sender: 'shop', event: { id: '1' }, jobs: other }, (tx) =>
       tx.query('table jobs'),
     ),
   ).rejects.toMatchObject({ code: '42P01' });

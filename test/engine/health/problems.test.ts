@@ -287,13 +287,19 @@ test('a gap in the inbox is a problem after four minutes, until a placeholder fi
   const read = async () => (await readProblems(db.sql)).problems;
   const deliver = (version: number) => {
     const event = { id: `e${version}`, aggregateType: 'account', aggregateId: '7', version };
-    return processInOrder(db.pool, { consumer: 'ledger', event }, async () => undefined);
+    return processInOrder(
+      db.pool,
+      { consumer: 'ledger', sender: 'bank', event },
+      async () => undefined,
+    );
   };
   await deliver(2);
   await pass('239 s');
   expect(await read()).toEqual([]);
   await pass('2 s');
-  expect(await read()).toMatchObject([{ kind: 'inbox_gap', count: 1, key: 'ledger/account/7' }]);
+  expect(await read()).toMatchObject([
+    { kind: 'inbox_gap', count: 1, key: 'ledger/bank/account/7' },
+  ]);
   expect(await kinds()).toEqual([]);
   await deliver(1);
   expect(await read()).toEqual([]);

@@ -53,6 +53,7 @@ async function delivery(note: string): Promise<Delivery> {
 describe.each(['any', 'apply-newer-only', 'strict'] as const)('policy %s', (policy) => {
   const receipt = (id = randomUUID(), aggregateId = randomUUID()): Receipt => ({
     consumer: 'inventory',
+    sender: '', // the default in SQL
     policy,
     event: { id, aggregateType: 'order', aggregateId, version: 1 },
   });
@@ -103,6 +104,7 @@ describe('leasehold.lock_inbox_version', () => {
     policy: 'strict' | 'apply-newer-only',
   ): Receipt => ({
     consumer: 'inventory',
+    sender: '', // the default in SQL
     policy,
     event: { id: randomUUID(), aggregateType: 'order', aggregateId, version },
   });
@@ -204,13 +206,19 @@ describe('leasehold.lock_inbox_version', () => {
 test('if the effect fails, the record of its event is rolled back too', async () => {
   const event = { id: randomUUID() };
   const client = await session();
-  const failing = processOnceIn(pgTransaction(client), { consumer: 'c', event }, async () => {
-    await client.query('insert into notes (note) values (null)');
-  });
+  const failing = processOnceIn(
+    pgTransaction(client),
+    { consumer: 'c', sender: 'shop', event },
+    async () => {
+      await client.query('insert into notes (note) values (null)');
+    },
+  );
   await expect(failing).rejects.toMatchObject({ code: '23502' });
   await endSession(client, 'rollback');
   const again = await delivery('again');
-  expect(await again.process({ consumer: 'c', event })).toMatchObject({ outcome: 'applied' });
+  expect(await again.process({ consumer: 'c', sender: 'shop', event })).toMatchObject({
+    outcome: 'applied',
+  });
   await again.end('commit');
   expect(await notes(db.pool)).toEqual(['again']);
 });

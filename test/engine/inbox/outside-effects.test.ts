@@ -20,7 +20,11 @@ const driver = pgDriver(db.pool);
 const bank = await startEffects();
 afterAll(() => bank.close());
 
-const payment = (): Receipt => ({ consumer: 'payments', event: { id: randomUUID() } });
+const payment = (): Receipt => ({
+  consumer: 'payments',
+  sender: 'shop',
+  event: { id: randomUUID() },
+});
 
 test('S4.6 a consumer that dies between the effect and its commit repeats the effect with the same key', async () => {
   const receipt = payment();

@@ -123,7 +123,7 @@ describe('leasehold.park_event and leasehold.parked_event', () => {
     expect(await appliedVersions(db.pool, { ...consumer, aggregate })).toEqual([1, 2]);
     expect(await parked()).toBe(0);
     const { rows } = await db.pool.query<{ missing: string | null }>(
-      `select leasehold.park_event($1, 'x', 'order', $2, 3, '{}') as missing`,
+      `select leasehold.park_event($1, 'x', 'order', $2, 3, '{}', 'shop') as missing`,
       [consumer.consumer, aggregate],
     );
     expect(rows).toEqual([{ missing: null }]);

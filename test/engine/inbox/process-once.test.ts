@@ -17,7 +17,7 @@ await createNotes(db.pool);
 
 function receipt(overrides: Partial<Receipt> = {}, version = 1): Receipt {
   const event = { id: randomUUID(), aggregateType: 'order', aggregateId: randomUUID(), version };
-  return { consumer: 'inventory', event, ...overrides };
+  return { consumer: 'inventory', sender: 'shop', event, ...overrides };
 }
 
 function later(first: Receipt, version: number): Receipt {

@@ -37,7 +37,7 @@ describe('S4.5 an event that comes twice', () => {
     const { pool } = app.database;
     const event = newEvent();
     const apply = async (fails: boolean) =>
-      await processOnce(pool, { consumer: 'stock', event }, async (tx) => {
+      await processOnce(pool, { consumer: 'stock', sender: 'shop', event }, async (tx) => {
         await tx.query(INSERT, ['reserved']);
         await createJobs({ deps: async () => app.deps() }).enqueue(
           ship,
@@ -58,7 +58,7 @@ describe('S4.5 an event that comes twice', () => {
     const sql = neon(app.http.connectionString);
     const event = newEvent();
     const apply = async () =>
-      await processOnce(sql, { consumer: 'stock', event }, [
+      await processOnce(sql, { consumer: 'stock', sender: 'shop', event }, [
         sql`insert into notes (note) values ('reserved') returning note`,
         ship.job({ order: event.aggregateId }),
       ]);
@@ -76,15 +76,39 @@ test('S4.5 events that arrive in the wrong order are applied in the right one', 
   const { pool } = app.database;
   const [first, second, third] = orderEvents(3) as [OrderedEvent, OrderedEvent, OrderedEvent];
   const apply = async (event: OrderedEvent) =>
-    await processInOrder(pool, { consumer: 'stock', event }, async (tx, { version }) => {
-      await tx.query(INSERT, [`version ${version}`]);
-    });
+    await processInOrder(
+      pool,
+      { consumer: 'stock', sender: 'shop', event },
+      async (tx, { version }) => {
+        await tx.query(INSERT, [`version ${version}`]);
+      },
+    );
   expect(await apply(third)).toEqual({ outcome: 'parked', missingVersion: 1 });
   expect(await apply(first)).toEqual({ outcome: 'applied' });
   expect(await notes(pool)).toEqual(['version 1']);
   expect(await apply(second)).toEqual({ outcome: 'applied' });
   expect(await apply(third)).toEqual({ outcome: 'duplicate' });
   expect(await notes(pool)).toEqual(['version 1', 'version 2', 'version 3']);
+});
+
+test('S4.5 two senders may each have an order 42, and the same event ids', async () => {
+  const [first, second] = orderEvents(2, '42') as [OrderedEvent, OrderedEvent];
+  const apply = async (sender: string, event: OrderedEvent) => {
+    const receipt = { consumer: 'stock', sender, event, policy: 'apply-newer-only' } as const;
+    return (await processOnce(app.database.pool, receipt, async () => undefined)).outcome;
+  };
+  expect(await apply('shop-eu', second)).toBe('applied');
+  expect(await apply('shop-us', first)).toBe('applied');
+  expect(await apply('shop-eu', first)).toBe('stale');
+});
+
+test.each([undefined, ''])('a sender of %j is rejected before anything runs', async (sender) => {
+  const receipt = { consumer: 'stock', sender: sender as string, event: newEvent() };
+  const run = vi.fn<() => Promise<void>>();
+  const { pool } = app.database;
+  await expect(processOnce(pool, receipt, run)).rejects.toThrow('"sender" is required');
+  await expect(processInOrder(pool, receipt, run)).rejects.toThrow('"sender" is required');
+  expect(run).not.toHaveBeenCalled();
 });
 
 describe('a signed request', () => {
@@ -126,7 +150,12 @@ test('processInOrder schedules a wake-up only when a gap opens or closes', async
   const wakeUps: number[] = [];
   for (const version of [2, 1, 3]) {
     wakeAt.mockClear();
-    const receipt = { consumer: 'stock', event: events[version - 1] as OrderedEvent, jobs };
+    const receipt = {
+      consumer: 'stock',
+      sender: 'shop',
+      event: events[version - 1] as OrderedEvent,
+      jobs,
+    };
     await processInOrder(app.database.pool, receipt, async () => undefined);
     wakeUps.push(wakeAt.mock.calls.length);
   }

@@ -144,7 +144,7 @@ test.each(['publish', 'transaction', 'finish'] as const)(
 );
 
 test('an event in the transaction of the inbox reaches all listeners', async () => {
-  await processOnce(pool, { consumer: 'c', event: { id: uuidv7() } }, (tx) =>
+  await processOnce(pool, { consumer: 'c', sender: 'shop', event: { id: uuidv7() } }, (tx) =>
     jobs.publish(signedUp, { user: 'inbox' }, { tx }),
   );
   expect(await jobsOf('inbox')).toEqual(['sync', 'welcome']);

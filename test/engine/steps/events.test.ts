@@ -142,6 +142,7 @@ test('cancelOn holds from the commit on, and spares the job that the event start
 
 const toReceipt = () => ({
   consumer: 'shop',
+  sender: 'editor',
   event: {
     id: key,
     type: 'edited',

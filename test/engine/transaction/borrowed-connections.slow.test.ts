@@ -109,7 +109,7 @@ describe('a connection that the app has released inside a transaction', () => {
     const { id } = await jobs.transaction((await connect()) as pg.Pool, (tx) =>
       jobs.enqueue(send, undefined, { tx }),
     );
-    const receipt = { consumer: name, event: { id } };
+    const receipt = { consumer: name, sender: 'shop', event: { id } };
     const processed = await processOnce((await connect()) as pg.Pool, receipt, async () => 1);
     expect(processed).toEqual({ outcome: 'applied', value: 1 });
     expect(await jobIds()).toEqual([id]);
@@ -179,7 +179,7 @@ describe('`jobs.enqueue` inside the callback of a transaction', () => {
   test('throws before it waits for the only connection, also in the inbox', async () => {
     const pool = createPool({ max: 1 });
     const { jobs } = createApp(pool);
-    const receipt = { consumer: 'stock', event: { id: 'one' } };
+    const receipt = { consumer: 'stock', sender: 'shop', event: { id: 'one' } };
     await expect(processOnce(pool, receipt, () => jobs.enqueue(send))).rejects.toThrow(
       'Pass { tx }',
     );

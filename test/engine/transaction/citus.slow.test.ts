@@ -137,7 +137,7 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
       'ctx.finish': async () => jobs.result(await jobs.enqueue(finishing)),
       'ctx.transaction': async () => jobs.result(await jobs.enqueue(stepping)),
       processOnce: () =>
-        processOnce(pool, { consumer: 'stock', event: { id: uuidv7() } }, writeRow),
+        processOnce(pool, { consumer: 'stock', sender: 'shop', event: { id: uuidv7() } }, writeRow),
       'a block of PL/pgSQL': () => pool.query(`do $$ begin ${insert}; perform ${ENQUEUE}; end $$`),
       'a single statement': () =>
         pool.query(`with added as (${insert} returning id) select ${ENQUEUE} from added`),
@@ -170,7 +170,7 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
 
   test('without our trigger, Citus takes one phase. The doctor reports that, and migrate fixes it', async () => {
     const consume = () =>
-      processOnce(pool, { consumer: 'stock', event: { id: uuidv7() } }, writeRow);
+      processOnce(pool, { consumer: 'stock', sender: 'shop', event: { id: uuidv7() } }, writeRow);
     await home.pool.query('alter table leasehold.inbox_events disable trigger force_two_phase');
     const before = [await countPhases(consume), await askDoctor(home)];
     await migrate({ connectionString: home.url });

@@ -8,7 +8,8 @@ import type { JetStreamManager } from '@nats-io/jetstream';
 import { nanos } from '@nats-io/nats-core';
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 
-import { consumeOrders } from '../../../docs/examples/orders/consume-orders.ts';
+import { consumeOrders, type ConsumeOrders } from '../../../docs/examples/orders/consume-orders.ts';
+import { defineReserveStock } from '../../../docs/examples/orders/reserve-stock.ts';
 import { changeQuantity, placeOrder } from '../../../docs/examples/orders/place-orders.ts';
 import type { Shop } from '../../../docs/examples/orders/place-orders.ts';
 import { createTables } from '../../../docs/examples/orders/tables.ts';
@@ -39,11 +40,14 @@ withBroker('orders over NATS', () => {
   let manager: JetStreamManager;
   let publisher: Publisher;
   let shop: Shop;
+  let inventory: Pick<ConsumeOrders, 'jobs' | 'reserveStock'>;
   const children = new Set<ChildProcess>();
   beforeAll(async () => {
     db = await createTestDatabase({ clock: 'running' });
     await createTables(db.pool);
     shop = { jobs: leasehold({ jobs: [], database: db.pool }), pool: db.pool };
+    const reserveStock = defineReserveStock(db.pool);
+    inventory = { reserveStock, jobs: leasehold({ jobs: [reserveStock], database: db.pool }) };
     broker = await startBroker();
     publisher = createNatsPublisher({
       connect: () => broker.connect(),
@@ -87,6 +91,7 @@ withBroker('orders over NATS', () => {
     await consumeOrders({
       connection: await broker.connect(),
       pool: db.pool,
+      ...inventory,
       stream: STREAM,
       durable: 'inventory',
       consumer: 'inventory',
@@ -130,7 +135,7 @@ withBroker('orders over NATS', () => {
     ).rejects.toThrow('out of range');
     expect(await relay(db.sql, publisher)).toMatchObject({ published: 20, failed: 0 });
     expect(await consume(20)).toEqual(Array<string>(20).fill('applied'));
-    expect(await tally(db.pool)).toEqual({
+    expect(await reserveAndTally()).toEqual({
       orders: 10,
       events: 20,
       published: 20,
@@ -161,7 +166,7 @@ withBroker('orders over NATS', () => {
       .map(({ headers }) => headers['ce-aggregateversion']);
     expect(versions).toEqual(['1', '2']);
     expect(await consume(3)).toEqual(['applied', 'applied', 'applied']);
-    expect(await tally(db.pool)).toMatchObject({ applied: 3, wrong: 0, stockIsRight: true });
+    expect(await reserveAndTally()).toMatchObject({ applied: 3, wrong: 0, stockIsRight: true });
   });
 
   test('S4.3 relay crashes before the mark: the event is sent again with the same id and has no second effect', async () => {
@@ -183,7 +188,11 @@ withBroker('orders over NATS', () => {
     expect(messages).toHaveLength(2);
     expect(new Set(messages.map(({ headers }) => headers['ce-id'])).size).toBe(1);
     expect((await consume(2)).toSorted()).toEqual(['applied', 'duplicate']);
-    expect(await tally(db.pool)).toMatchObject({ applied: 1, duplicates: 1, stockIsRight: true });
+    expect(await reserveAndTally()).toMatchObject({
+      applied: 1,
+      duplicates: 1,
+      stockIsRight: true,
+    });
   });
 
   test('S4.5 consumer killed before the acknowledgement: the event comes again and has no second effect', async () => {
@@ -199,7 +208,11 @@ withBroker('orders over NATS', () => {
     expect(await second.next()).toEqual({ id: first.id, outcome: 'duplicate' });
     await untilAcknowledged();
     await kill(second.child);
-    expect(await tally(db.pool)).toMatchObject({ applied: 1, duplicates: 1, stockIsRight: true });
+    expect(await reserveAndTally()).toMatchObject({
+      applied: 1,
+      duplicates: 1,
+      stockIsRight: true,
+    });
   });
 
   test('S4.5 the same event delivered to two consumers at once has one effect', async () => {
@@ -212,7 +225,11 @@ withBroker('orders over NATS', () => {
     expect(one?.id).toBe(other?.id);
     expect(new Set([one?.outcome, other?.outcome])).toEqual(new Set(['applied', 'duplicate']));
     await Promise.all(both.map(({ child }) => kill(child)));
-    expect(await tally(db.pool)).toMatchObject({ applied: 1, duplicates: 1, stockIsRight: true });
+    expect(await reserveAndTally()).toMatchObject({
+      applied: 1,
+      duplicates: 1,
+      stockIsRight: true,
+    });
   });
 
   test('nothing is lost when the broker stops and starts again while a consumer is connected', async () => {
@@ -232,8 +249,25 @@ withBroker('orders over NATS', () => {
     const late = consumerProcess();
     await untilApplied(6);
     await kill(late.child);
-    expect(await tally(db.pool)).toMatchObject({ applied: 6, wrong: 0, stockIsRight: true });
+    expect(await reserveAndTally()).toMatchObject({ applied: 6, wrong: 0, stockIsRight: true });
   });
+
+  test('an unknown schema version is acknowledged, and its job dies visibly', async () => {
+    await db.pool.query(
+      `select leasehold.append_event(leasehold.new_job_id(), 'order', 'order-v2', 'order.placed', '{}', p_schema_version => 2)`,
+    );
+    await relay(db.sql, publisher);
+    expect(await consume(1)).toEqual(['applied']);
+    await untilAcknowledged();
+    await inventory.jobs.runDue();
+    const { rows } = await db.pool.query(`select leasehold.problems() -> 'problems' as problems`);
+    expect(rows[0].problems).toContainEqual(expect.objectContaining({ kind: 'dead', count: 1 }));
+  });
+
+  async function reserveAndTally() {
+    await inventory.jobs.runDue();
+    return await tally(db.pool);
+  }
 
   async function until(holds: () => Promise<boolean>): Promise<void> {
     while (!(await holds())) await new Promise((resolve) => setTimeout(resolve, 20));

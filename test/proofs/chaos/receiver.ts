@@ -90,7 +90,7 @@ export class EffectReceiver {
       await client.query('begin');
       const end = await processOnceIn(
         pgTransaction(client),
-        { consumer: CONSUMER, event, policy: 'strict' },
+        { consumer: CONSUMER, sender: 'shop', event, policy: 'strict' },
         () =>
           client.query(
             'insert into applied (consumer, event_id, aggregate, version) values ($1, $2, $3, $4)',

@@ -63,7 +63,7 @@ async function apply(pool: pg.Pool, event: OrderedEvent, seen: Seen): Promise<vo
   const client = await pool.connect();
   try {
     await client.query('begin');
-    const receipt = { consumer: CONSUMER, event, policy: 'strict' } as const;
+    const receipt = { consumer: CONSUMER, sender: 'shop', event, policy: 'strict' } as const;
     const { outcome } = await processOnceIn(pgTransaction(client), receipt, () =>
       client.query('insert into effects (aggregate, version) values ($1, $2)', [
         event.aggregateId,

@@ -108,7 +108,7 @@ export class Receiver {
       await client.query('begin');
       const end = await processOnceIn(
         pgTransaction(client),
-        { consumer: CONSUMER, event, policy: 'strict' },
+        { consumer: CONSUMER, sender: 'shop', event, policy: 'strict' },
         () =>
           client.query(
             'insert into applied (event_id, aggregate, version) values ($1::uuid, $2::text, $3::bigint)',

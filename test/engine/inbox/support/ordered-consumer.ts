@@ -46,8 +46,10 @@ export function orderedConsumer(
   overrides: Partial<OrderedConsumer<OrderEvent>> = {},
 ): OrderedConsumer<OrderEvent> {
   const consumer = overrides.consumer ?? randomUUID();
+  const sender = overrides.sender ?? 'shop';
   return {
     consumer,
+    sender,
     connection: poolConnection(pool),
     apply: async (event) => {
       const client = await pool.connect();
@@ -55,7 +57,7 @@ export function orderedConsumer(
         await client.query('begin');
         const end = await processOnceIn(
           pgTransaction(client),
-          { consumer, sender: overrides.sender, event, policy: 'strict' },
+          { consumer, sender, event, policy: 'strict' },
           async () => {
             await client.query(
               'insert into applied (consumer, aggregate, version, event_id) values ($1, $2, $3, $4)',

@@ -263,7 +263,7 @@ function driverOf<Db>(
         run({ ...writable(tx), ...bindTx(context, tx) }),
       ),
     receive: async (jobs, id, run) =>
-      await processOnce<Db, void>(db, { consumer: 'test', event: { id } }, (tx) =>
+      await processOnce<Db, void>(db, { consumer: 'test', sender: 'shop', event: { id } }, (tx) =>
         run({ ...writable(tx), ...bindTx(jobs, tx) }),
       ),
     transact: async (run) =>

@@ -70,6 +70,7 @@ declare global {
   const syncCustomer: JobFor<{ id: string }>;
   const sendInvoice: JobFor<{ number: string }>;
   const reserveStock: JobFor<{ email: string }>;
+  const applyOrderEvent: JobFor<{ type: string; schemaVersion?: number; payload?: unknown }>;
   const resizeImage: JobFor<{ url: string }>;
   const payload: { orderId: string };
   const account: zod.ZodObject<{ id: zod.ZodString }>;
@@ -91,6 +92,7 @@ declare global {
   function sendMail(key: string | undefined, to: string, options?: object): Promise<void>;
   function mailDigest(userId: string, comments: object[], idempotencyKey: string): Promise<void>;
   function updateIndex(ids: string[], options: object): Promise<{ missing: string[] }>;
+  function reserve(order: { orderId: string }): Promise<void>;
   function createAccount(): Promise<void>;
   function deleteAccount(): Promise<void>;
   function createInvoice(orderId: string): Promise<string>;
