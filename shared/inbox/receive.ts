@@ -1,16 +1,14 @@
 /**
  * Reads an incoming event: checks its signature, and parses it as a CloudEvent.
  */
-import { parseTree } from 'jsonc-parser';
-
 import { percentDecode } from '../lib/http.ts';
 import { exceededJsonBound, isJsonObject } from '../lib/json.ts';
-import type { JsonObject, JsonValue } from '../lib/json.ts';
+import type { JsonValue } from '../lib/json.ts';
 import { verifyWebhook } from '../lib/webhook.ts';
 import type { SignatureFault } from '../lib/webhook.ts';
 import type { DeliveredEvent, OrderedEvent } from './inbox.ts';
 
-interface SignedEventInput extends CloudEventMessage {
+interface SignedEventInput extends TextMessage {
   /** The sender's `whsec_…` keys. A signature from any of these keys is accepted. Use a separate endpoint for each sender. */
   readonly keys: readonly string[];
   /** The current time, in milliseconds since the Unix epoch. */
@@ -74,7 +72,24 @@ export type ReadOutcome =
   | { readonly outcome: 'event'; readonly event: ReceivedEvent }
   | { readonly outcome: 'invalid'; readonly message: string };
 
-export interface CloudEventMessage {
+/** A message that may contain an event. Text may also be given as UTF-8 bytes, such as a `Buffer`. */
+export type CloudEventMessage =
+  | {
+      /** Returns a header's value, given its lowercase name. */
+      readonly header: (name: string) => string | Uint8Array | null | undefined;
+      readonly body: string | Uint8Array | null;
+    }
+  /** The message of a Kafka client, or the one that `publisher` passes to your function. Header names are in lowercase. */
+  | {
+      readonly headers?:
+        | Readonly<
+            Record<string, string | Uint8Array | readonly (string | Uint8Array)[] | undefined>
+          >
+        | undefined;
+      readonly value: string | Uint8Array | null;
+    };
+
+interface TextMessage {
   /** Returns a header's value, given its lowercase name. */
   readonly header: (name: string) => string | undefined;
   readonly body: string;
@@ -82,18 +97,36 @@ export interface CloudEventMessage {
 
 /**
  * Parses a CloudEvents 1.0 event with a JSON payload, from the outbox or any other sender. Supports both structured mode and
- * binary mode (`ce-` headers), over HTTP or NATS. The aggregate and version are set only if the sender included them. Never
- * throws.
+ * binary mode, which has `ce-` headers over HTTP or NATS, and `ce_` headers over Kafka. The aggregate and version are set only if
+ * the sender included them. Never throws.
  *
- * @example readCloudEvent({ header: (name) => request.headers.get(name) ?? undefined, body: await request.text() })
+ * @example readCloudEvent({ header: (name) => request.headers.get(name), body: await request.text() })
+ * @example consumer.run({ eachMessage: async ({ message }) => handle(readCloudEvent(message)) })
  */
 export function readCloudEvent(message: CloudEventMessage): ReadOutcome {
-  const exceeded = exceededJsonBound(message.body);
+  // The body of a queue's message can be any value, whatever its declared type.
+  if (typeof message !== 'object' || message === null)
+    return invalid('The message is not an object.');
+  const text = toTextMessage(message);
+  const exceeded = exceededJsonBound(text.body);
   if (exceeded !== undefined) return invalid(`The body ${exceeded}.`);
-  const contentType = message.header('content-type') ?? '';
+  const contentType = text.header('content-type') ?? '';
   return /^application\/cloudevents\+json\b/i.test(contentType)
-    ? structured(message.body)
-    : binary(message);
+    ? structured(text.body)
+    : binary(text);
+}
+
+function toTextMessage(message: CloudEventMessage): TextMessage {
+  if ('header' in message && typeof message.header === 'function')
+    return { header: (name) => toText(message.header(name)), body: toText(message.body) ?? '' };
+  const { headers, value } = message as Extract<CloudEventMessage, { value: unknown }>;
+  // Kafka allows a header to repeat. Its own clients then read the last value.
+  return { header: (name) => toText([headers?.[name]].flat().at(-1)), body: toText(value) ?? '' };
+}
+
+function toText(value: unknown): string | undefined {
+  if (typeof value === 'string') return value;
+  return ArrayBuffer.isView(value) ? new TextDecoder().decode(value as Uint8Array) : undefined;
 }
 
 /** Whether an event has an aggregate and a version. Events from an outbox always do. */
@@ -109,28 +142,52 @@ function structured(body: string): ReadOutcome {
   if (envelope === undefined || !isJsonObject(envelope))
     return invalid('The body is not a JSON object.');
   if ('data_base64' in envelope) return invalid('The data is not JSON.');
-  return toReceivedEvent('data' in envelope ? getDataText(body, envelope) : undefined, (name) => {
+  return toReceivedEvent(getDataText(body), (name) => {
     const value = Object.hasOwn(envelope, name) ? envelope[name] : undefined;
     return typeof value === 'string' || typeof value === 'number' ? String(value) : undefined;
   });
 }
 
-/** Returns the original text of `data`, because `JSON.parse` rounds large numbers. */
-function getDataText(body: string, envelope: JsonObject): string {
-  const members = parseTree(body)?.children ?? [];
-  const data = members.findLast(({ children }) => children?.[0]?.value === 'data')?.children?.[1];
-  return data === undefined
-    ? JSON.stringify(envelope['data'])
-    : body.slice(data.offset, data.offset + data.length);
+/**
+ * Returns the original text of `data`, because `JSON.parse` rounds large numbers. If the name repeats, the last one counts, as it
+ * does for `JSON.parse`.
+ *
+ * @param body a valid JSON object
+ */
+function getDataText(body: string): string | undefined {
+  let text: string | undefined;
+  let [depth, memberAt, colonAt] = [0, body.indexOf('{') + 1, 0];
+  for (let at = memberAt; at < body.length; at += 1) {
+    const char = body[at];
+    if (char === '"') {
+      for (at += 1; body[at] !== '"'; at += 1) if (body[at] === '\\') at += 1;
+    } else if (char === '{' || char === '[') depth += 1;
+    else if (depth > 0) depth -= Number(char === '}' || char === ']');
+    else if (char === ':') colonAt = at;
+    else if (colonAt > memberAt && (char === ',' || char === '}')) {
+      if (JSON.parse(body.slice(memberAt, colonAt)) === 'data')
+        text = body.slice(colonAt + 1, at).trim();
+      memberAt = at + 1;
+    }
+  }
+  return text;
 }
 
-function binary({ header, body }: CloudEventMessage): ReadOutcome {
+function binary({ header, body }: TextMessage): ReadOutcome {
   if (body !== '' && tryParse(body) === undefined) return invalid('The body is not JSON.');
+  const isKafka = header('ce-specversion') === undefined;
   return toReceivedEvent(body === '' ? undefined : body, (name) => {
+    if (isKafka) return readKafkaHeader(header, name);
     const value = header(`ce-${name}`);
     // Header values are percent-encoded UTF-8. Fall back to the raw value if it has an invalid escape sequence.
     return value === undefined ? undefined : (percentDecode(value) ?? value);
   });
+}
+
+/** Kafka's headers aren't percent-encoded. Kafka Connect parses a constant header as a number, so it may write `1.0` as `1`. */
+function readKafkaHeader(header: TextMessage['header'], name: string): string | undefined {
+  const value = header(`ce_${name}`);
+  return name === 'specversion' && value === '1' ? '1.0' : value;
 }
 
 function toReceivedEvent(

@@ -44,7 +44,7 @@ const SUBJECTS = [
   'jobs',
 ];
 /** Packages that `shared/` can use, because they run on every platform. */
-const SHARED_PACKAGES = /^(?:@neondatabase\/serverless|croner|jsonc-parser|zod)(?:\/|$)/;
+const SHARED_PACKAGES = /^(?:@neondatabase\/serverless|croner|zod)(?:\/|$)/;
 const COMMENT_OR_REEXPORT = /\/\*[^]*?\*\/|export (?:type )?\{[^}]*\} from '[^']+';/g;
 
 const imports = sourceFiles('.', ['.ts', '.tsx']).flatMap((file) =>

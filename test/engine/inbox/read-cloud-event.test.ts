@@ -1,5 +1,5 @@
 /** Reads events from our own publishers, and from the `cloudevents` package, which shares no code with them. */
-import { CloudEvent, HTTP } from 'cloudevents';
+import { CloudEvent, HTTP, Kafka } from 'cloudevents';
 import type { Message } from 'cloudevents';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -146,4 +146,67 @@ describe('an invalid event is reported and never thrown as an error', () => {
     const headers = { 'ce-specversion': '1.0', 'ce-id': '100%', 'ce-type': 't', 'ce-source': '/' };
     expect(read(headers, '')).toMatchObject({ event: { id: '100%' } });
   });
+});
+
+describe('a Kafka message', () => {
+  const attributes = { id: 'e1', type: 'order.placed', source: '/shop', data: { name: 'Zoë' } };
+  const event = new CloudEvent({ ...attributes, aggregateid: '50%25 ü', aggregateversion: '3' });
+  const toBytes = (text: unknown) => Buffer.from(String(text));
+
+  test.each(['binary', 'structured'] as const)(
+    'in %s mode is read from text and from bytes',
+    (mode) => {
+      const sent = Kafka[mode](event);
+      const text = typeof sent.value === 'string' ? sent.value : JSON.stringify(sent.value);
+      const headers = sent.headers as Record<string, string>;
+      const bytes = Object.fromEntries(
+        Object.entries(headers).map(([name, value]) => [name, toBytes(value)]),
+      );
+      const expected = {
+        event: { id: 'e1', aggregateId: '50%25 ü', version: 3, payload: attributes.data },
+      };
+      expect(readCloudEvent({ headers, value: text })).toMatchObject(expected);
+      expect(readCloudEvent({ headers: bytes, value: toBytes(text) })).toMatchObject(expected);
+      expect(readCloudEvent({ header: (name) => bytes[name], body: toBytes(text) })).toMatchObject(
+        expected,
+      );
+    },
+  );
+
+  test('may have no value, a repeated header, and the version as Kafka Connect writes it', () => {
+    const headers = {
+      ce_specversion: '1',
+      ce_id: ['old', toBytes('new')],
+      ce_type: 't',
+      ce_source: '/',
+    };
+    const outcome = readCloudEvent({ headers, value: null });
+    expect(outcome).toMatchObject({ outcome: 'event', event: { id: 'new' } });
+    expect(outcome).not.toHaveProperty('event.payload');
+  });
+
+  test('of any other shape is invalid', () => {
+    fc.assert(
+      fc.property(fc.anything(), fc.anything(), (one, other) => {
+        for (const message of [one, { headers: one, value: other }, { header: one, body: other }])
+          expect(readCloudEvent(message as never).outcome).toBe('invalid');
+      }),
+    );
+  });
+});
+
+test('the text of `data` is found wherever it stands, and whatever stands around it', () => {
+  const required = '"specversion": "1.0", "id": "1", "type": "t", "source": "/"';
+  fc.assert(
+    fc.property(fc.json(), fc.json(), fc.boolean(), (data, other, isLast) => {
+      const members = [
+        `"data": ${other}`,
+        `"d\\u0061ta" :\n${data} `,
+        `"x\\":,": {"data": ${other}}`,
+      ];
+      const body = ` {${required},${members.slice(0, isLast ? 2 : 3).join()}} `;
+      const outcome = read({ 'content-type': 'application/cloudevents+json' }, body);
+      expect(outcome).toMatchObject({ event: { payloadJson: data } });
+    }),
+  );
 });

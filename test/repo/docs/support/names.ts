@@ -28,8 +28,13 @@ declare global {
       HYPERDRIVE: { connectionString: string };
       EVENTS_KEY: string;
       MAIL_KEY: string;
+      ORDERS: { send(body: unknown): Promise<void> };
       WEBHOOK_KEY: string;
     }
+  }
+
+  interface MessageBatch<Body> {
+    readonly messages: readonly { readonly body: Body; ack(): void; retry(): void }[];
   }
 
   // Imports
