@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type pg from 'pg';
 import { z } from 'zod';
 
-import { changeDataCapture } from '../../functions/extensions/relay.ts';
+import { publisher } from '../../functions/extensions/publisher.ts';
 import {
   defineEvent,
   defineJob,
@@ -152,7 +152,7 @@ async function openShop(
     database: () => url,
     jobs: [fulfil, release],
     limits: [carrier],
-    use: [changeDataCapture],
+    use: [publisher(async () => undefined)],
     logger: new RecordingLog(),
   });
   cleanup.adopt(await jobs.start(), (running) => running.stop());

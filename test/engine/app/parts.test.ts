@@ -88,15 +88,18 @@ describe('the target for events', () => {
     );
   });
 
-  test('S4.10 is none with change data capture: the relay only marks events as published', async () => {
-    expect(await publish(changeDataCapture)).toEqual({ outcome: 'published', sent: [] });
+  test('S4.10 needs the name of a slot with change data capture', () => {
+    for (const options of [{}, { slot: 'My Slot' }]) {
+      const { problems } = getError(() => changeDataCapture(options as never));
+      expect(problems.map(({ path }) => path)).toEqual(['changeDataCapture.slot']);
+    }
   });
 
   test.each([
     ['relay and nats', [relay(TARGET), nats(NATS)]],
     ['relay twice', [relay(TARGET), relay(() => TARGET)]],
     ['sns and eventBridge', [sns(() => undefined), eventBridge({ bus: 'orders' })]],
-    ['nats and change data capture', [nats(NATS), changeDataCapture]],
+    ['nats and change data capture', [nats(NATS), changeDataCapture({ slot: 'outbox' })]],
   ])('is only one, not %s', (_name, use) => {
     const { message } = getError(() => leasehold({ jobs: [], use }));
     expect(message).toContain('use has more than one target for events: keep only one');
