@@ -6,6 +6,7 @@ import { readCloudEvent } from '../../../functions/package/inbox.ts';
 import { PermanentError, RetryAfter, TransientError } from '../../../functions/package/index.ts';
 import { publisher } from '../../../functions/package/relay.ts';
 import type { EventMessage } from '../../../functions/package/relay.ts';
+import { webOutbound } from '../../../shared/lib/web-ports.ts';
 import type { Publisher } from '../../../shared/outbox/publish.ts';
 import { publishedEvent } from '../../proofs/brokers/support/published-event.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -16,7 +17,7 @@ const db = await useDatabase();
 const ENV = { TOPIC: 'orders' };
 
 function create(...args: Parameters<typeof publisher>): Publisher {
-  const ports = { ...NODE_PORTS, outbound: { fetch } };
+  const ports = { ...NODE_PORTS, outbound: webOutbound };
   return publisher(...args).createPublisher?.(ENV, ports) as Publisher;
 }
 

@@ -5,6 +5,7 @@ import { expect, onTestFinished, test } from 'vitest';
 
 import { publisher } from '../../../functions/package/relay.ts';
 import { freePort } from '../../../infra/dev/processes.ts';
+import { webOutbound } from '../../../shared/lib/web-ports.ts';
 import { bundleWorker, openDatabase, readSample } from '../../hosts/support/sample-app.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { startWorker } from '../../support/start-worker.ts';
@@ -71,7 +72,7 @@ test.runIf(HAS_KCAT)(
 test('if Kafka is down, the stored error names the cause', async () => {
   const producer = producerFor(`127.0.0.1:${await freePort()}`);
   const target = publisher(() => producer.connect());
-  const sender = target.createPublisher?.({}, { ...NODE_PORTS, outbound: { fetch } });
+  const sender = target.createPublisher?.({}, { ...NODE_PORTS, outbound: webOutbound });
   expect(await sender?.publish(publishedEvent(), new AbortController())).toMatchObject({
     outcome: 'failed',
     error: { code: 'KafkaJSConnectionError:ECONNREFUSED' },
