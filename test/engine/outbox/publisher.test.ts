@@ -30,7 +30,7 @@ async function failWith(thrown: unknown) {
       throw thrown;
     }),
   );
-  const { rows } = await db.pool.query(
+  const { rows } = await db.pool.query<{ stored: string }>(
     `select last_error ->> 'code' as code, last_error::text as stored, quarantined_at is not null as quarantined,
        run_at >= first_failed_at + interval '20 minutes' as "waitsLong"
      from leasehold.outbox_holds`,
@@ -58,7 +58,7 @@ test('the function gets the env, the signal, and a message that we and the Cloud
 test('a PermanentError quarantines the event, with its code and message', async () => {
   const held = await failWith(new PermanentError('No such topic.', { code: 'no_topic' }));
   expect(held).toMatchObject({ code: 'no_topic', quarantined: true });
-  expect(held.stored).toContain('No such topic.');
+  expect(held?.stored).toContain('No such topic.');
 });
 
 test('a RetryAfter delays the retry', async () => {
@@ -86,7 +86,7 @@ test.each<[string, unknown]>([
   async (code, thrown) => {
     const held = await failWith(thrown);
     expect(held).toMatchObject({ code, quarantined: false, waitsLong: false });
-    expect(held.stored).not.toContain('hush');
+    expect(held?.stored).not.toContain('hush');
   },
 );
 

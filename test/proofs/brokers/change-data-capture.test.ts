@@ -183,7 +183,7 @@ describe('changeDataCapture', () => {
     if (setting('snapshot.mode') !== 'always') return;
     const text = setting('snapshot.select.statement.overrides.leasehold.outbox_events');
     const asText = { getTypeParser: () => (value: string) => value };
-    sent.push(...(await pool.query({ text, types: asText as never })).rows);
+    sent.push(...(await pool.query<InsertedRow['columns']>({ text, types: asText as never })).rows);
   }
 
   /** Writes a heartbeat, and then reads and confirms all that the slot has. */
@@ -302,10 +302,10 @@ describe('changeDataCapture', () => {
     await pool.query(
       `update leasehold.outbox_events set payload = null, payload_dropped_at = now() where aggregate_id = 'dropped'`,
     );
-    const { rows } = await pool.query(
+    const { rows } = await pool.query<{ id: string }>(
       `select id from leasehold.outbox_events where aggregate_id = 'skipped'`,
     );
-    await callSql(sql, 'skip_events', { event_ids: [rows[0].id], actor: 'ada', reason: 'Wrong.' });
+    await callSql(sql, 'skip_events', { event_ids: [rows[0]?.id], actor: 'ada', reason: 'Wrong.' });
     await startReader();
     expect(await catchUp()).toEqual(['dropped', 'quarantined']);
     expect(sentOrders()).toEqual(['quarantined']);
@@ -335,7 +335,7 @@ describe('changeDataCapture', () => {
       const inbox =
         'select count(*)::int as events, sum(duplicates)::int as duplicates from leasehold.inbox_events';
       await expect
-        .poll(async () => (await stock.pool.query(inbox)).rows, POLLING)
+        .poll(async () => (await stock.pool.query<object>(inbox)).rows, POLLING)
         .toEqual([{ events: 2, duplicates: 2 }]);
       await expect
         .poll(() => stock.reserved.toSorted(), POLLING)
@@ -358,7 +358,7 @@ describe('changeDataCapture', () => {
         onAlert: ({ message }) => void alerts.push(message),
       });
       const running = await jobs.start();
-      onTestFinished(async () => void (await running.stop()));
+      onTestFinished(() => running.stop());
       await expect.poll(() => alerts.join(), POLLING).toContain('may not have reached its reader');
       await startReader();
       const readAndCount = async () => {
@@ -384,9 +384,10 @@ describe('changeDataCapture', () => {
         await pool.query('select pg_switch_wal()');
         await pool.query('checkpoint');
         return (
-          await pool.query('select wal_status from pg_replication_slots where slot_name = $1', [
-            SLOT,
-          ])
+          await pool.query<object>(
+            'select wal_status from pg_replication_slots where slot_name = $1',
+            [SLOT],
+          )
         ).rows;
       };
       await expect.poll(fillLog, POLLING).toEqual([{ wal_status: 'lost' }]);
@@ -428,6 +429,6 @@ function route(row: InsertedRow['columns']): Message {
   return {
     key: field('key'),
     value: field('payload'),
-    headers: Object.fromEntries([...placed, ...inserted]),
+    headers: Object.fromEntries([...placed, ...inserted] as [string, string][]),
   };
 }

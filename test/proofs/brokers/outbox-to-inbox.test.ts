@@ -260,8 +260,10 @@ withBroker('orders over NATS', () => {
     expect(await consume(1)).toEqual(['applied']);
     await untilAcknowledged();
     await inventory.jobs.runDue();
-    const { rows } = await db.pool.query(`select leasehold.problems() -> 'problems' as problems`);
-    expect(rows[0].problems).toContainEqual(expect.objectContaining({ kind: 'dead', count: 1 }));
+    const { rows } = await db.pool.query<{ problems: unknown }>(
+      `select leasehold.problems() -> 'problems' as problems`,
+    );
+    expect(rows[0]?.problems).toContainEqual(expect.objectContaining({ kind: 'dead', count: 1 }));
   });
 
   async function reserveAndTally() {

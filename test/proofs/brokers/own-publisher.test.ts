@@ -47,10 +47,12 @@ test.runIf(HAS_KCAT)(
     await expect.poll(() => stock.reserved, POLLING).toEqual(['a', 'b', 'c']);
 
     // Send a message that is no event, and then an event again, with its attributes in headers.
-    const { rows } = await shop.pool.query('select id from leasehold.outbox_events limit 1');
+    const { rows } = await shop.pool.query<{ id: string }>(
+      'select id from leasehold.outbox_events limit 1',
+    );
     const headers = {
       ce_specversion: '1.0',
-      ce_id: rows[0].id,
+      ce_id: rows[0]?.id,
       ce_type: 'order.placed',
       ce_source: '/shop',
     };
