@@ -197,7 +197,7 @@ async function play(
         accepted: ledger.openIds(),
         drained: last,
         // Retention deletes old events from the inbox, so check only the recent ones.
-        eventEffects: `select consumer, '' as sender, event_id, aggregate, version, place as applied_order
+        eventEffects: `select consumer, 'shop' as sender, event_id, aggregate, version, place as applied_order
           from applied where at > clock_timestamp() - interval '2 minutes'`,
       });
       course.checks += 1;

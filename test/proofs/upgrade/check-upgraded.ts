@@ -24,7 +24,7 @@ export async function checkUpgraded(
   const history = await checkHistory(pool, {
     accepted: ids,
     drained: true,
-    eventEffects: `select 'upgraded' as consumer, '' as sender, event_id, aggregate, version, place as applied_order from applied`,
+    eventEffects: `select 'upgraded' as consumer, 'shop' as sender, event_id, aggregate, version, place as applied_order from applied`,
     mostFaults: SHOWN,
   });
   for (const { rule, job, text } of history.faults) faults.push(`${rule}: ${job ?? ''} ${text}`);
