@@ -84,7 +84,7 @@ function requests(): readonly Row[] {
 function events(): readonly Row[] {
   return [
     ['name of an aggregate', characters(limits.MAX_AGGREGATE_ID_CHARS)],
-    ['attempts to send an event', count(limits.PUBLISH_ATTEMPTS)],
+    ['attempts to send an event', count(10 * limits.PUBLISH_ATTEMPTS)],
     ["receiver's response", time(limits.PUBLISH_TIMEOUT_MS / 1000)],
     ['events to retry or skip in one call', count(limits.MAX_CHOSEN_EVENTS)],
   ];

@@ -50,6 +50,13 @@ async function delivery(note: string): Promise<Delivery> {
   };
 }
 
+test('a redelivery stops waiting for a first delivery that hangs', { tags: 'slow' }, async () => {
+  const receipt: Receipt = { consumer: 'inventory', sender: 'shop', event: { id: randomUUID() } };
+  const [first, second] = [await delivery('first'), await delivery('second')];
+  await first.process(receipt);
+  await expect(second.process(receipt)).rejects.toMatchObject({ code: '55P03' });
+});
+
 describe.each(['any', 'apply-newer-only', 'strict'] as const)('policy %s', (policy) => {
   const receipt = (id = randomUUID(), aggregateId = randomUUID()): Receipt => ({
     consumer: 'inventory',

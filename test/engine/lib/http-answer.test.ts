@@ -53,9 +53,8 @@ describe('how the answer of the receiver decides about an event', () => {
   test.each([
     ['2', 2000],
     ['Tue, 01 Jan 2030 00:02:00 GMT', 120_000],
-    ['999999', 86_400_000],
     ['Mon, 31 Dec 2029 23:00:00 GMT', 0],
-  ])('Retry-After %s sets the next attempt, up to one day', (value, retryAfterMs) => {
+  ])('Retry-After %s sets the next attempt', (value, retryAfterMs) => {
     expect(outcomeOf(429, '', { 'retry-after': value })).toMatchObject({ retryAfterMs });
   });
 

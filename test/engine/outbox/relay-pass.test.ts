@@ -126,6 +126,13 @@ describe('faults of the publisher', () => {
     ]);
   });
 
+  test('it asks for a delay of a day: the event waits for an hour', async () => {
+    const relay = scriptedRelay([['a/1']]);
+    relay.publish = async () => ({ ...failed, retryAfterMs: 86_400_000 });
+    await relay.start();
+    expect(relay.acknowledgements[0]?.results).toMatchObject([{ retry_after_ms: 3_600_000 }]);
+  });
+
   const names = Array.from({ length: 100 }, (_, i) => `${i}/1`);
 
   test('the receiver keeps failing: the pass ends early', async () => {

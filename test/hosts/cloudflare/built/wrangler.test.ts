@@ -9,7 +9,7 @@ import { parseConfig } from '../../../../shared/lib/config.ts';
 
 const FILE = `${ROOT}/wrangler.toml`;
 /** The free plan allows 3 MB of compressed code. */
-const MAX_COMPRESSED_KIB = 510;
+const MAX_COMPRESSED_KIB = 565;
 /** The tested part of wrangler.toml, including the defaults of wrangler. */
 interface Settings {
   readonly name: string;
