@@ -7,3 +7,8 @@ export function listLibraries(): string[] {
   const isQuick = !/\.(?:slow|release)\.test\.ts$/.test(expect.getState().testPath ?? '');
   return isQuick ? ['pg'] : Object.keys(DRIVERS).filter((name) => name !== 'pg');
 }
+
+/** Whether the running file is the slow one, which may leave cases to the release file. */
+export function isSlowFile(): boolean {
+  return expect.getState().testPath?.endsWith('.slow.test.ts') === true;
+}
