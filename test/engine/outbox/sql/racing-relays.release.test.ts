@@ -14,9 +14,9 @@ const receiver = await startReceiver([SIGNING_KEY]);
 beforeEach(() => void receiver.received.splice(0));
 afterAll(() => receiver.close());
 
-test('S4.4 four relays that are killed again and again publish every event, in order per aggregate', async () => {
+async function race(maxRequests?: number) {
   await receiver.answer({ status: 200 });
-  const report = await relayRace({
+  return await relayRace({
     pool: db.pool,
     connectionString: db.http.connectionString,
     receiver,
@@ -27,7 +27,18 @@ test('S4.4 four relays that are killed again and again publish every event, in o
     killEvery: 300,
     kills: 4,
     invocationMs: 4000,
+    maxRequests,
   });
-  expect(report).toMatchObject({ events: 1500, kills: 4, disordered: [], unsigned: 0 });
+}
+
+const WHOLE = { events: 1500, kills: 4, disordered: [], unsigned: 0 };
+
+test('S4.4 four relays that are killed again and again publish every event, in order per aggregate', async () => {
+  expect(await race()).toMatchObject(WHOLE);
+}, 180_000);
+
+test('S4.3 a relay that is killed while it holds one shard repeats at most one batch', async () => {
+  const report = await race(1_000_000);
+  expect(report).toMatchObject(WHOLE);
   expect(report.duplicates).toBeLessThanOrEqual(4 * RELAY_BATCH_EVENTS);
 }, 180_000);

@@ -16,6 +16,8 @@ export interface RelayProcessOptions {
   readonly key: string;
   /** The time limit of an invocation. No lease lasts longer. */
   readonly invocationMs: number;
+  /** The host's budget. With one, a pass works on one shard at a time. */
+  readonly maxRequests?: number | undefined;
 }
 
 export type RelayProcessMessage =
@@ -43,7 +45,11 @@ while (!ending) {
   try {
     const report = await relayPass(
       { sql, publisher, ids: webIds, ...NODE_PORTS },
-      { invocationEndsAt: Date.now() + options.invocationMs, maxAttempts: 10 },
+      {
+        invocationEndsAt: Date.now() + options.invocationMs,
+        maxAttempts: 10,
+        maxRequests: options.maxRequests,
+      },
     );
     sendToParent({ kind: 'pass', report });
     if (report.batches === 0) await NODE_PORTS.timer.sleep(IDLE_MS);

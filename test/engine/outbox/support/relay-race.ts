@@ -22,6 +22,7 @@ export interface RelayRaceInput {
   readonly kills: number;
   /** Leases end with the invocation, so a killed relay keeps its shard for at most this long. */
   readonly invocationMs: number;
+  readonly maxRequests?: number | undefined;
   readonly progress?: (line: string) => void;
 }
 
@@ -76,6 +77,7 @@ function startRelay({
   receiver,
   key,
   invocationMs,
+  maxRequests,
 }: RelayRaceInput): ChildProcess {
   const file = fileURLToPath(new URL('./relay-process.ts', import.meta.url));
   const options: RelayProcessOptions = {
@@ -83,6 +85,7 @@ function startRelay({
     url: receiver.url('/events'),
     key,
     invocationMs,
+    maxRequests,
   };
   return fork(file, [JSON.stringify(options)], {
     execArgv: ['--experimental-strip-types', '--no-warnings'],
