@@ -19,7 +19,7 @@ beforeEach(() => void receiver.received.splice(0));
 afterAll(() => receiver.close());
 
 describe('relays that run at the same time', () => {
-  test('R16 slow receiver, two relays, one killed after sending: few duplicates, all with the same event id', async () => {
+  test('R16 slow receiver, two relays of one shard at a time, one killed after sending: few duplicates, all with the same event id', async () => {
     await receiver.answer({ status: 200, delayMs: 10 });
     const report = await relayRace({
       pool: db.pool,
@@ -32,6 +32,8 @@ describe('relays that run at the same time', () => {
       killEvery: 150,
       kills: 1,
       invocationMs: 5000,
+      // A crash repeats one batch for each shard that the pass holds. With a budget, it holds one.
+      maxRequests: 1_000_000,
     });
     expect(report).toMatchObject({ events: 600, kills: 1, disordered: [], unsigned: 0 });
     expect(report.duplicates).toBeLessThanOrEqual(RELAY_BATCH_EVENTS);
