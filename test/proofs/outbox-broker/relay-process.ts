@@ -21,15 +21,17 @@ const nats = createNatsPublisher({
   prefix,
   source: '/prove',
 });
-const publisher: Publisher = {
-  ...nats,
+const withFaults = (inner: Publisher): Publisher => ({
+  ...inner,
   publish: async (event, options) => {
     if (delayMs !== '0') await pause(Number(delayMs));
-    const result = await nats.publish(event, options);
+    const result = await inner.publish(event, options);
     if (mode === 'die-after-publish') process.kill(process.pid, 'SIGKILL');
     return result;
   },
-};
+});
+// A pass sends through the publisher that `forPass` returns, so that one needs the faults.
+const publisher: Publisher = { ...nats, forPass: () => withFaults(nats.forPass?.() ?? nats) };
 process.once('disconnect', () => process.exit());
 for (;;) {
   await relayPass(
