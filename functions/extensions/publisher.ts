@@ -40,9 +40,9 @@ export interface SendContext {
  * Publishes outbox events through your own function, for example with a Kafka producer or the binding of a Cloudflare Queue.
  *
  * @param send resolves once the broker has stored the message. It is called concurrently, but for one event of an aggregate at a
- * time. If it throws, the event is retried: after a `RetryAfter`, no earlier than that asks. A `PermanentError` quarantines the
- * event. The messages of Leasehold's error classes are stored, so keep secrets out of them. Of any other error, only the name and
- * the code are stored.
+ * time. If it throws, the event is retried: after a `RetryAfter`, once the delay that it asks for is over, but within an hour.
+ * A `PermanentError` quarantines the event. The messages of Leasehold's error classes are stored, so keep secrets out of them. Of
+ * any other error, only the name and the code are stored.
  * @throws {LeaseholdError} `config_invalid` if an argument is invalid
  * @example leasehold({ jobs, use: [publisher((message, { env }) => env.ORDERS.send(message))] });
  */
@@ -95,6 +95,7 @@ function fromClassedError(thrown: ClassedError, nowMs: number): PublishOutcome {
   return { outcome: 'failed', error, retryAfterMs };
 }
 
+/** An error's causes can form a cycle, so we only follow this many. */
 const MAX_CAUSES = 5;
 
 /**

@@ -96,6 +96,7 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
   return hooks && new hooks.AsyncLocalStorage<Store>();
 }
 
+/** Nothing tells us when the last branch of failed code ends, and the storage can't be disabled while an entry lingers. */
 const LINGER_MS = 30_000;
 
 /**

@@ -323,6 +323,7 @@ describe('a client that a handler created', () => {
     attempt.time.skip(3_600_000);
     expect(await receive()).toBeInstanceOf(JobStopped);
     expect(await receive()).toBeInstanceOf(JobStopped);
+    // The grace counts from the first rejection, so only now is the handler taken for hung.
     attempt.time.skip(HANDLER_GRACE_MS);
     expect(await receive()).toMatchObject({ outcome: 'created' });
 

@@ -81,11 +81,13 @@ export async function useEndings() {
       const text = 'update leasehold.job_state set fencing_token = 9 where job_id = $1';
       if (ending === 'a lost lease') await pool.query(text, [id]);
       if (ending === 'a cancel') await jobs.cancel(id);
+      // Move the clock to where the worker notices this ending.
       time.skip(isSilent ? 30_000 : ending === "a step's timeout" ? 5000 : 10_000);
       if (ending !== "a step's timeout") await expect.poll(stops).toBeGreaterThan(stopsBefore);
     };
     const end = async () => {
       await stop();
+      // The worker only gives a handler up once its grace is over.
       time.skip(ABORT_GRACE_MS);
       return (await working).body;
     };
