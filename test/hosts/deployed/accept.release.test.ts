@@ -1,7 +1,9 @@
 /** What `npm run accept` creates, refuses and removes. `hosts.alone.test.ts` runs its checks. */
 import { spawnSync } from 'node:child_process';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import pg from 'pg';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { readIfPresent, ROOT } from '../../../infra/generate/source-files.ts';
 import type { Options } from './accept.ts';
@@ -57,6 +59,46 @@ test('a stack whose creation was rolled back is replaced', LONG, async () => {
   await run();
   account.get(`stack ${(await findRun(databaseUrl))?.name}`)['StackStatus'] = 'ROLLBACK_COMPLETE';
   expect((await run()).output).toContain(DEPLOYED);
+});
+
+test('a new address must answer several times in a row before the checks begin', LONG, async () => {
+  const { run } = await setUp('cloudflare');
+  // The front's second ping reaches a server that doesn't know the address yet.
+  const paths: string[] = [];
+  const countPings = () => paths.filter((path) => path === '/front/ping').length;
+  const server = createServer(({ url = '' }, response) => {
+    paths.push(url);
+    const isKnown = url === '/ping' || (url === '/front/ping' && countPings() !== 2);
+    response.writeHead(isKnown ? 200 : 404).end('""');
+  });
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+  onTestFinished(() => void server.close());
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const deploy = async () => ({ url, frontUrl: `${url}/front`, concurrency: 1 });
+  const { output } = await run({ host: { ...HOSTS.cloudflare, deploy }, short: true });
+  expect(output).toContain('/unschedule said 404');
+  expect(countPings()).toBe(2 + 3);
+});
+
+test('Vercel gets a current Next.js, Fluid compute and no login page', LONG, async () => {
+  const { account, read, run } = await setUp('vercel');
+  await run();
+  expect(JSON.parse(read('package.json')).dependencies.next).toMatch(/^\d+$/);
+  const wanted = { resourceConfig: { fluid: true }, ssoProtection: null };
+  const projects = [...account.things.values()];
+  expect(projects.map(({ settings = '{}' }) => JSON.parse(settings))).toEqual([wanted, wanted]);
+});
+
+test('without an AWS region, the advice is to set one, and not to log in', async () => {
+  for (const name of ['AWS_REGION', 'AWS_DEFAULT_REGION']) vi.stubEnv(name, '');
+  const { run, shell } = await setUp('lambda');
+  const exec: Shell['exec'] = async (command) => {
+    if (command.includes('--version')) return '';
+    throw new Error(command.includes('configure') ? '' : 'You must specify a region.');
+  };
+  const { output } = await run({ shell: { ...shell, exec } });
+  expect(output).toContain('Set AWS_REGION');
+  expect(output).not.toContain('Log in');
 });
 
 test('nothing is created without a login, a yes and an empty database', async () => {

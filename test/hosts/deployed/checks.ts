@@ -56,8 +56,7 @@ export async function connect(deployment: Deployment, { host, secret }: Run, isS
     if (response.ok) return (await response.json()) as string;
     throw new Error(`${origin}/${route} said ${response.status}: ${await response.text()}`);
   };
-  // A new address takes a while to reach all of the host's servers.
-  for (const origin of [url, frontUrl]) await retry(() => post(origin, 'ping'));
+  await waitUntilSteady(() => Promise.all([post(url, 'ping'), post(frontUrl, 'ping')]), isShort);
   await post(url, 'unschedule'); // An interrupted run may have left its cron behind.
   const token = await localToken(secret, {
     subject: 'accept',
@@ -281,6 +280,19 @@ function findJob(api: Shop['api'], tag: string): Promise<string> {
     const job = (await api.listJobs({ tag })).jobs.at(-1);
     if (job === undefined) throw new Error('No job was added.');
     return job.id;
+  });
+}
+
+/**
+ * A new address reaches the host's servers one by one, so the request after a success can still fail. This waits until `probe`
+ * has succeeded 20 times in a row, a second apart, or 3 times in a short run.
+ */
+async function waitUntilSteady(probe: () => Promise<unknown>, isShort: boolean): Promise<void> {
+  await retry(async () => {
+    for (let left = isShort ? 3 : 20; left > 0; left--) {
+      await probe();
+      await sleep(POLL_MS);
+    }
   });
 }
 

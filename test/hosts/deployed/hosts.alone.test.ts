@@ -186,7 +186,12 @@ async function onVercel({ folder, shell, account }: Trial, { name }: Run, onEnd:
   };
   await shell.exec(['npx', 'next', 'build'], { env });
   const start = async (project: string, workerUrl = '') => {
-    const { config = '', WAKE_URL = '', ...variables } = account.get(`project ${project}`);
+    const {
+      config = '',
+      settings: _,
+      WAKE_URL = '',
+      ...variables
+    } = account.get(`project ${project}`);
     shell.write({ 'vercel.json': config });
     const wakeUrl = WAKE_URL.replace(`https://${name}.vercel.app`, workerUrl);
     const vercel = await startVercel({

@@ -20,15 +20,17 @@ export const lambda: Host = {
   findAccount: async ({ exec }) => {
     await exec(['sam', '--version']).catch(advise('Install the AWS SAM CLI.'));
     await exec(['aws', '--version']).catch(advise('Install the AWS CLI.'));
-    const identity = await exec(['aws', 'sts', 'get-caller-identity', '--output=json']).catch(
-      advise('Log in with "aws configure", or set AWS_PROFILE.'),
-    );
+    // The region comes first, because without one the check of the login can fail too, and would give the wrong advice.
     const region =
       process.env['AWS_REGION'] ||
       process.env['AWS_DEFAULT_REGION'] ||
       (await exec(['aws', 'configure', 'get', 'region']).catch(
         advise("Set AWS_REGION to your database's region."),
       ));
+    const whoAmI = ['aws', 'sts', 'get-caller-identity', `--region=${region}`, '--output=json'];
+    const identity = await exec(whoAmI).catch(
+      advise('Log in with "aws configure", or set AWS_PROFILE.'),
+    );
     return `${(JSON.parse(identity) as { Account: string }).Account}/${region}`;
   },
 

@@ -122,6 +122,8 @@ function createAccount(read: (file: string) => string) {
 
     'vercel whoami': () => ({ team: { id: 'team_1' } }),
     'vercel api /v9/projects/(\\S+) .*DELETE': (name) => remove(`project ${name}`, noProject),
+    'vercel api /v9/projects/(\\S+) .*PATCH': (id, more) =>
+      Object.assign(get(`project ${id}`, noProject), { settings: more?.input }),
     'vercel api /v9/projects/(\\S+)/domains': (id) => ({ domains: [{ name: `${id}.vercel.app` }] }),
     'vercel api /v9/projects/(\\S+)': (id) => ({ ...get(`project ${id}`, noProject), id }),
     'vercel api /v11/projects': (_, more) => {

@@ -5,9 +5,17 @@ import { advise, allow, MAX_CONCURRENCY, VARIABLES } from './host.ts';
 import type { Host, Shell, Variables } from './host.ts';
 
 const NOT_FOUND = /\(404\)/;
+/** A team's defaults for new projects may differ in both. */
+const PROJECT_SETTINGS = {
+  // The checks count on its limit of 300 seconds, and on instances that serve several requests.
+  resourceConfig: { fluid: true },
+  // Deployment Protection would show a login page to the checks, and to the front when it wakes the worker.
+  ssoProtection: null,
+};
 
 export const vercel: Host = {
-  packages: PACKAGES,
+  // Vercel refuses to deploy a Next.js with a known vulnerability, so a pinned version would stop working one day.
+  packages: PACKAGES.map((one) => one.replace(/^((?:next|react|react-dom)@\d+)\..*/, '$1')),
 
   findAccount: async ({ exec }) => {
     const user = await exec(['vercel', 'whoami', '--format=json']).catch(
@@ -19,7 +27,9 @@ export const vercel: Host = {
   },
 
   list: ({ name }) =>
-    [name, `${name}-front`].map((one) => `the project ${one}, with its variables and deployments`),
+    [name, `${name}-front`].map(
+      (one) => `the public project ${one}, with its variables and deployments`,
+    ),
 
   deploy: async (shell, run, databaseUrl) => {
     // The probe is for the emulator's own tests, and would fetch any URL for anybody.
@@ -51,16 +61,18 @@ export const vercel: Host = {
   },
 };
 
-/** Returns the production domain's URL, because the URL of a single deployment is behind Vercel's login. */
+/** Returns the production domain's URL, which stays the same from one deployment to the next. */
 async function deployProject({ exec }: Shell, run: Run, name: string, variables: Variables) {
   const scope = `--scope=${run.account}`;
-  const api = async <Result>(path: string, body?: object): Promise<Result> => {
-    const command = ['vercel', 'api', path, scope, ...(body ? ['--method=POST', '--input=-'] : [])];
+  const api = async <Result>(path: string, body?: object, method = 'POST'): Promise<Result> => {
+    const flags = body ? [`--method=${method}`, '--input=-'] : [];
+    const command = ['vercel', 'api', path, scope, ...flags];
     return JSON.parse(await exec(command, body && { input: JSON.stringify(body) })) as Result;
   };
   const { id } =
     (await api<{ id: string }>(`/v9/projects/${name}`).catch(allow(NOT_FOUND))) ??
     (await api<{ id: string }>('/v11/projects', { name, framework: 'nextjs' }));
+  await api(`/v9/projects/${id}`, PROJECT_SETTINGS, 'PATCH');
   for (const [key, value] of Object.entries(variables)) {
     const type = /SECRET|DATABASE/.test(key) ? 'sensitive' : 'encrypted';
     await api(`/v10/projects/${id}/env?upsert=true`, { key, value, type, target: ['production'] });
