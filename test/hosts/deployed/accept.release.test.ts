@@ -83,10 +83,10 @@ test('a new address must answer several times in a row before the checks begin',
 test('Vercel gets a current Next.js, Fluid compute and no login page', LONG, async () => {
   const { account, read, run } = await setUp('vercel');
   await run();
-  expect(JSON.parse(read('package.json')).dependencies.next).toMatch(/^\d+$/);
+  expect(read('package.json')).toMatch(/"next":"\d+"/);
   const wanted = { resourceConfig: { fluid: true }, ssoProtection: null };
-  const projects = [...account.things.values()];
-  expect(projects.map(({ settings = '{}' }) => JSON.parse(settings))).toEqual([wanted, wanted]);
+  const project = { settings: JSON.stringify(wanted) };
+  expect([...account.things.values()]).toMatchObject([project, project]);
 });
 
 test('without an AWS region, the advice is to set one, and not to log in', async () => {
