@@ -40,7 +40,7 @@ export interface QueueMessage {
   readonly app?: string | undefined;
   /**
    * When to deliver the message, in milliseconds on the local clock. Messages for the same second are deduplicated. A message may
-   * arrive 2 s early, or much earlier if the time is beyond the queue's maximum delay (at least 5 days).
+   * arrive 2 s early. The time is at most 6 days away.
    */
   readonly at?: number;
   /** A deduplication key, used only if `at` isn't set. Within a deployment, only one message per key is delivered each day. */

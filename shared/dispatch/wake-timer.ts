@@ -18,6 +18,10 @@ import type { DispatchDeps, Platform } from './platform.ts';
 const ROUND_MS = 10_000;
 const STAND_IN_SECONDS = 30;
 const REFUSED = 'The host refused to wake the dispatcher. See wake_failed in the log.';
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+/** Vercel Queues keeps a message for at most 7 days, including its delay. Stopping at 6 leaves a day for delivery. */
+const MAX_DAYS_AHEAD = 6;
 
 type TimerDeps = Pick<DispatchDeps, 'clock' | 'log' | 'timer'> & {
   readonly platform: Pick<Platform, 'wakeAt' | 'wakeByBackup' | 'wakeTimer'>;
@@ -119,6 +123,21 @@ async function askOtherWay(deps: TimerDeps, wasNear: boolean): Promise<boolean> 
     return (await waitAtMost(deps.timer, WAKE_TIMEOUT_MS, wakeByBackup)).kind === 'value';
   if (wakeTimer.kind === 'exact') return false;
   return await askTimer(deps, deps.clock.now() + (wasNear ? 2 * wakeTimer.leaderWaitMs : 0));
+}
+
+/**
+ * Returns the time to set a timer for, on a host that stores each requested time separately, as a schedule or a message.
+ *
+ * Callers choose due times freely, so without a limit they could fill the account's quota. A time that is more than two hours
+ * away is therefore rounded down to the hour, and one that is more than two days away to the day, at most `MAX_DAYS_AHEAD` days
+ * from now. That leaves about 50 distant times. The dispatcher that runs then reads the due time from the database, and asks
+ * again. A watchdog is never moved, because a worker's lease lasts at most an hour.
+ */
+export function roundDistantTime(time: number, now: number): number {
+  const grid = [DAY_MS, HOUR_MS].find((ms) => time > now + 2 * ms);
+  if (grid === undefined) return time;
+  const latest = (Math.floor(now / DAY_MS) + MAX_DAYS_AHEAD) * DAY_MS;
+  return Math.min(Math.floor(time / grid) * grid, latest);
 }
 
 function isNear({ clock, platform }: TimerDeps, time: number): boolean {

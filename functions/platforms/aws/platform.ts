@@ -15,6 +15,7 @@ import * as z from 'zod';
 import { createForward } from '../../../shared/dispatch/forward.ts';
 import type { Forward } from '../../../shared/dispatch/forward.ts';
 import type { DispatchDeps, Platform } from '../../../shared/dispatch/platform.ts';
+import { roundDistantTime } from '../../../shared/dispatch/wake-timer.ts';
 import { inParallel } from '../../../shared/lib/async.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { DEFAULT_MAX_CONCURRENCY } from '../../../shared/lib/limits.ts';
@@ -162,7 +163,8 @@ export function createLaunchers(
     const askScheduler = async (time: number): Promise<void> => {
       if (schedule === undefined || !config.timedWakes) return;
       const now = clock.now();
-      const at = Math.ceil(Math.max(time, now + LEAD_MS) / GRID_MS) * GRID_MS;
+      const at =
+        Math.ceil(Math.max(roundDistantTime(time, now), now + LEAD_MS) / GRID_MS) * GRID_MS;
       if (at === scheduledAt) return;
       await schedule(at, name);
       scheduledAt = at;

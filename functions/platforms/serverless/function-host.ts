@@ -17,6 +17,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 
 import type { DispatchDeps, Platform, Task } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
+import { roundDistantTime } from '../../../shared/dispatch/wake-timer.ts';
 import type { Config } from '../../../shared/lib/config.ts';
 import { errorFields } from '../../../shared/lib/errors.ts';
 import { callUnawaited } from '../../../shared/lib/guard-logger.ts';
@@ -267,8 +268,9 @@ export function createFunctionHost(settings: FunctionSettings) {
         (invocation.isOurs ? inRequest : atImport)(() => invocations.run(invocation, call)),
       launch: start,
       wakeAt: async (time) => {
-        if (time <= webClock.now() + leaderWaitMs) await start([WAKE], time);
-        else await inRequest(() => queue?.send([{ payload: WAKE, at: time }]));
+        const now = webClock.now();
+        if (time <= now + leaderWaitMs) return await start([WAKE], time);
+        await inRequest(() => queue?.send([{ payload: WAKE, at: roundDistantTime(time, now) }]));
       },
     };
   };

@@ -8,8 +8,6 @@ import type { Extension, QueueMessage } from '../../app/extension.ts';
 const TOPIC = 'leasehold';
 const MAX_BATCH = 100;
 const DAY_SECONDS = 86_400;
-/** Vercel keeps a message for at most 7 days, including its delay. Capping the delay at 6 leaves a day for delivery. */
-const MAX_DELAY_DAYS = 6;
 
 /**
  * Uses Vercel Queues to wake your app, so that delayed jobs, retries and schedules run on time without a cron, and an idle
@@ -46,9 +44,9 @@ function toVercelMessage({ payload, app, at, key }: QueueMessage) {
   const scope = `${process.env['VERCEL_DEPLOYMENT_ID']}${app ? `-${encodeURIComponent(app)}` : ''}`;
   if (at === undefined) return { payload, ...(key && { idempotencyKey: `${scope}-${key}` }) };
   const now = webClock.now() / 1000;
-  const latest = (Math.floor(now / DAY_SECONDS) + MAX_DELAY_DAYS) * DAY_SECONDS;
-  const second = Math.min(Math.floor(at / 1000), latest);
+  const second = Math.floor(at / 1000);
   const delaySeconds = Math.max(0, Math.floor(second - now));
+  // Vercel allows at most 7 days, which is why `roundDistantTime` stops at 6.
   const retentionSeconds = delaySeconds + DAY_SECONDS;
   return { payload, delaySeconds, retentionSeconds, idempotencyKey: `${scope}-${second}` };
 }

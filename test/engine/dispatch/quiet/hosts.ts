@@ -118,6 +118,11 @@ function createStorage(world: World, fire: () => Promise<unknown>): AlarmStorage
 }
 
 async function deployLambda(world: World, options: LeaseholdOptions): Promise<Jobs> {
+  return deployLambdaContainers(world, options)();
+}
+
+/** Returns a function that starts another container of the app, which has its own memory. */
+export function deployLambdaContainers(world: World, options: LeaseholdOptions): () => LambdaJobs {
   const { random, bill } = world;
   vi.stubEnv('LEASEHOLD_WORKER_FUNCTION', 'worker');
   vi.stubEnv('LEASEHOLD_RECURSIVE_LOOP', 'Allow');
@@ -154,7 +159,7 @@ async function deployLambda(world: World, options: LeaseholdOptions): Promise<Jo
   };
   vi.spyOn(LambdaClient.prototype, 'send').mockImplementation(send as never);
   invoke({ leasehold: 'tick' });
-  return createContainer();
+  return createContainer;
 }
 
 async function deployFunction(

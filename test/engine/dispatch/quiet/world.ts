@@ -158,6 +158,8 @@ export async function createWorld(db: Fixture, seed: number) {
       (getFault('throttled')?.until ?? now) -
       now +
       random.between(10, random.pick([200, 200, 900])),
+    /** How many wake-ups the host has stored. */
+    countWakeUps: () => [...events].filter(({ kind }) => kind === 'timer').length,
     /** The time of the host's next wake-up. Undefined: a function runs, and may yet set one. */
     getWakeUpIfIdle: (): number | undefined => {
       const own = [...events].filter(({ kind }) => kind !== 'script');
