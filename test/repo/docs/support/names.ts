@@ -70,6 +70,7 @@ declare global {
 
   // Its jobs
   const { sendWelcome, sendTips }: Record<string, JobFor<{ to: string }>>;
+  const indexProduct: JobFor<{ id: string }>;
   const { chargeCard, refundOrder }: Record<string, JobFor<{ orderId: string }>>;
   const fulfilOrder: JobFor<{ orderId: string; cents: number }>;
   const syncCustomer: JobFor<{ id: string }>;
