@@ -23,6 +23,8 @@ export interface WorkerOptions {
   readonly queues?: readonly {
     readonly name: string;
     readonly maxBatchSize?: number;
+    /** In seconds. */
+    readonly maxBatchTimeout?: number;
     readonly maxRetries?: number;
     readonly retryDelay?: number;
     readonly deadLetterQueue?: string;

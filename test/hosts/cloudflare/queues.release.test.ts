@@ -63,6 +63,39 @@ test.for(['Queues', 'Leasehold'])(
   },
 );
 
+/** The provider is down for ten seconds from its first request. */
+const OUTAGE = `
+  let upAt;
+  globalThis.markAsFailed = async (to) => console.log('mail', to, 'failed');
+  globalThis.deliver = async (to) => {
+    if (Date.now() < (upAt ??= Date.now() + 10_000)) throw new Error('Down.');
+    console.log('mail', to, 'sent');
+  };`;
+/** Cloudflare's defaults, of which Miniflare has others. */
+const DEFAULTS = { maxBatchSize: 10, maxBatchTimeout: 5, maxRetries: 3 };
+
+test.for([
+  ['Queues', undefined, 'sent'],
+  ['our defaults', JOBS.replaceAll(/^ {2}(?:maxAttempts|backoff):.*/gm, ''), 'sent'],
+  ['four attempts without a backoff', JOBS.replace("'1 s'", "'0 s'"), 'failed'],
+] as const)('with %s, three mails meet an outage of 10 s', LONG, async ([, jobs, outcome]) => {
+  const main = read(jobs ? '// src/index.ts' : 'env.MAIL.send') + OUTAGE;
+  const mails: string[] = [];
+  const { url } = await start({
+    build: await bundleWorker({ 'main.ts': main, 'jobs.ts': jobs ?? '' }),
+    env: jobs ? { DATABASE_URL: (await openDatabase()).httpUrl } : {},
+    queues: jobs
+      ? []
+      : [{ name: 'mail', ...DEFAULTS, deadLetterQueue: 'failed' }, { name: 'failed' }],
+    log: (line) => void (line.startsWith('mail ') && mails.push(line.slice(5))),
+  });
+  const all = ['ada', 'bob', 'eve'];
+  for (const to of all) await fetch(url, { method: 'POST', body: JSON.stringify({ to }) });
+  // With full jitter, the pause after a third early attempt can be two minutes.
+  await expect.poll(() => mails.length, { ...POLLING, timeout: 280_000 }).toBe(3);
+  expect(mails.toSorted()).toEqual(all.map((to) => `${to} ${outcome}`));
+});
+
 /**
  * Miniflare keeps messages in memory, so a kill would erase the queue along with its consumer. The queue therefore has its own
  * workerd, which passes each batch to the bridge's workerd, and applies the result. It also loses every tenth acknowledgement.

@@ -61,7 +61,7 @@ testRows('docs/guides/coming-from-pg-boss.md', openPgBoss(boss, db), openLeaseho
   'retryLimit: 2, the default': [
     runs(1, fail),
     {},
-    { define: { maxAttempts: 3, backoff: '0 s' } },
+    { define: { maxAttempts: 3, backoff: '2 s' } },
     [1, 1, 1],
   ],
   'retryDelay: 1': [
