@@ -368,6 +368,25 @@ for (const [state, end] of ENDS) {
   );
 }
 
+test('a token deletes a finished undo only together with its saga, even if the undo is internal', async () => {
+  const id = await start((ctx) => book(ctx, 'a').then(refuse));
+  expect(await run()).toBe('+a -a');
+  const { rows } = await pool.query<{ id: string }>(
+    `select id from leasehold.jobs where queue = 'unbook'`,
+  );
+  const undo = rows[0]?.id ?? '';
+  const erase = async (job: string) =>
+    (await post('jobs/delete', { jobs: [job], reason: 'r' }, 'delete')).body;
+  await pool.query(
+    `update leasehold.queues set declared = '{"internal:unbook": true}' where name = 'unbook'`,
+  );
+  expect((await pool.query(`select where leasehold.is_internal_queue('unbook')`)).rowCount).toBe(1);
+  expect(await erase(undo)).toMatchObject({ results: [{ outcome: 'internal' }] });
+  expect(await stateOf(undo)).toBe('succeeded');
+  expect(await erase(id)).toMatchObject({ count: 1 });
+  expect(await stateOf(undo)).toBeUndefined();
+});
+
 test('a copy of the database that discards its jobs undoes nothing', async () => {
   await start(trip());
   await pool.query(`select leasehold.adopt('copy', p_discard => true, p_force => true)`);
