@@ -6,6 +6,8 @@
  * Prisma, Knex, Sequelize and MikroORM reject these queries themselves. The other libraries each need a different hook.
  */
 import { LeaseholdError } from '../lib/errors.ts';
+import { webTimer } from '../lib/web-ports.ts';
+import { recognize } from './libraries.ts';
 
 type Method = (...args: unknown[]) => unknown;
 type HasEnded = () => boolean;
@@ -79,6 +81,9 @@ export async function rejectLateQueries<Value>(
           ? Promise.reject(rolledBack())
           : query(...args);
     }
+    // Prisma 8 checks that the transaction is open a few microtasks before it queues a query. If the rollback is queued in between,
+    // that query commits by itself. In a new turn of the event loop, no query is halfway.
+    if (recognize(tx)?.canOvertake) await webTimer.turn?.();
     throw error;
   } finally {
     isOver = true;

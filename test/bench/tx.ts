@@ -11,7 +11,7 @@ const LIBRARIES = [
   'Neon over a WebSocket',
   'Drizzle over pg',
   'Kysely',
-  'Prisma',
+  'Prisma 7',
   'Knex',
   'TypeORM',
   'Sequelize',

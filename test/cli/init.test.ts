@@ -856,6 +856,11 @@ test('init advises no migration, and prints no URL', async () => {
   expect(output).not.toMatch(/prisma|secret/);
 });
 
+test('init tells an app with Prisma 8 that the local database is empty', async () => {
+  const { output } = await createFolder(['next', '@prisma/orm-postgres']).init();
+  expect(output).toContain('empty database');
+});
+
 test('init writes nothing through a link that leaves the project', async () => {
   const [app, other] = [createFolder(['express']), createFolder([])];
   symlinkSync(other.folder, join(app.folder, 'src'));

@@ -14,7 +14,14 @@ const LOCK_FILES = {
 };
 const NOT_THE_APP =
   /(?:^|[/._])(?:tests?|testing|test-\w+|fixtures|spec|e2e|examples?|scripts|mocks?)[/._]/;
-const USES_POSTGRES = ['pg', 'postgres', '@prisma/client', 'kysely', 'drizzle-orm'];
+const USES_POSTGRES = [
+  'pg',
+  'postgres',
+  '@prisma/client',
+  '@prisma/orm-postgres',
+  'kysely',
+  'drizzle-orm',
+];
 /** Each optional peer dependency, its minimum version, and the Leasehold entry point that requires it. */
 const PEERS = [
   ['ai', '7.0.187', 'leasehold/ai'],

@@ -8,6 +8,11 @@ import { type } from 'arktype';
 import { drizzle as overHttp } from 'drizzle-orm/neon-http';
 import { drizzle as overPg } from 'drizzle-orm/node-postgres';
 import { drizzle as overPostgres } from 'drizzle-orm/postgres-js';
+import { drizzle as drizzle1OverHttp } from 'drizzle-orm-1/neon-http';
+import { drizzle as drizzle1OverPg } from 'drizzle-orm-1/node-postgres';
+import { defineContract, postgres18, postgresDriver } from '@prisma/orm-postgres/contract-builder';
+import prismaPostgres from '@prisma/orm-postgres/runtime';
+import prismaServerless from '@prisma/orm-postgres/serverless';
 import { Kysely, PostgresDialect } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
@@ -63,6 +68,10 @@ const pool = new pg.Pool();
 const sql = postgres('');
 const http = neon('');
 const drizzle = overPg(pool);
+const drizzle1 = drizzle1OverPg({ client: pool });
+const contract = defineContract({ requiredCapabilities: [...postgres18, ...postgresDriver] }, ({ field, model, type }) => ({ models: { Order: model('Order', { fields: { id: field.column(type.String()).id() } }) } }));
+const prisma = prismaPostgres({ contract, url: '' });
+const serverless = prismaServerless({ contract });
 const kysely = new Kysely<{ orders: { id: number } }>({ dialect: new PostgresDialect({ pool }) });
 `.split('\n');
 
@@ -111,6 +120,10 @@ const RIGHT = [
   'jobs.transaction(sql, async (tx) => await tx`select 1`)',
   `jobs.transaction(drizzle, async (tx) => { tx.select(); await jobs.enqueue(welcome, { to }, { tx }); })`,
   `jobs.transaction(overPostgres(sql), async (tx) => tx.select())`,
+  `jobs.transaction(drizzle1, async (tx) => { tx.select(); await jobs.enqueue(welcome, { to }, { tx }); }, { isolationLevel: 'serializable' })`,
+  `jobs.transaction(prisma, (tx) => tx.orm.public.Order.create({ id }), { isolationLevel: 'Serializable', timeout: 1 }).then((order): string => order.id)`,
+  `prisma.transaction((tx) => jobs.enqueue(welcome, { to }, { tx }))`,
+  `serverless.connect({ url: '' }).then((db) => ctx.finish(db, (tx) => tx.orm.public.Order.create({ id })))`,
   `jobs.transaction(kysely, async (tx) => await tx.selectFrom('orders').selectAll().execute())`,
   'jobs.transaction(http, [http`select 1`, welcome.job({ to })]).then(([, added]) => added.outcome)',
 ];
@@ -200,6 +213,32 @@ const WRONG: readonly (readonly [code: string, message: string])[] = [
   [
     `drizzle.transaction((tx) => jobs.transaction(‸tx, async () => 1))`,
     'This is an open transaction: pass the client itself',
+  ],
+  [
+    `jobs.transaction(‸drizzle1OverHttp({ client: http }), async () => 1)`,
+    'pass a list of queries',
+  ],
+  [
+    `drizzle1.transaction((tx) => jobs.transaction(‸tx, async () => 1))`,
+    'This is an open transaction: pass the client itself',
+  ],
+  [
+    `prisma.transaction((tx) => jobs.transaction(‸tx, async () => 1))`,
+    'This is an open transaction: pass the client itself',
+  ],
+  [`jobs.transaction(‸serverless, async () => 1)`, 'Pass a pg Pool, or the client of postgres'],
+  [
+    `jobs.transaction(‸{ raw: 1, transaction: (run: (tx: 1) => unknown) => run(1) }, async () => 1)`,
+    'Pass a pg Pool, or the client of postgres',
+  ],
+  [
+    `jobs.transaction(prisma, ‸[welcome.job({ to })])`,
+    `not assignable to parameter of type 'InTransaction<`,
+  ],
+  [`jobs.transaction(prisma, async (tx) => tx.orm.public.‸Invoice)`, `'Invoice' does not exist`],
+  [
+    `jobs.transaction(prisma, async () => 1, { ‸isolationLevel: 'serializable' })`,
+    `Did you mean '"Serializable"'`,
   ],
   [
     `kysely.transaction().execute((tx) => jobs.transaction(‸tx, async () => 1))`,

@@ -136,7 +136,7 @@ test("a statement that hangs in the app's transaction raises the alert", async (
   const told: string[] = [];
   const { jobs } = createProducer(({ message }) => told.push(message));
   void jobs.enqueue(mail, undefined, {
-    tx: { query: () => new Promise(() => undefined) } as never,
+    tx: () => new Promise(() => undefined),
   });
   for (let hangs = 0; hangs < 3; hangs += 1) {
     await advanceClock(db.pool, '31 s');

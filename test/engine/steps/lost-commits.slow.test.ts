@@ -1,6 +1,7 @@
 /** What a holder does when the database lacks what it has written. `npm run prove -- chaos` has the real standby. */
 import pg from 'pg';
 import { drizzle } from 'drizzle-orm/node-postgres';
+import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 
 import { Escalate, Snooze } from '../../../functions/package/index.ts';
@@ -109,6 +110,7 @@ test.each([completeStatement, stepStatement])(
 test.each([
   ['pg', (own: pg.Pool) => own],
   ['Drizzle', (own: pg.Pool) => drizzle(own) as unknown as pg.Pool],
+  ['Drizzle 1.0', (client: pg.Pool) => drizzle1({ client }) as unknown as pg.Pool],
 ])('transactions of %s leave connections that have become read-only', async (_, wrap) => {
   const own = new pg.Pool({ connectionString: pool.options.connectionString, max: 5 });
   onTestFinished(() => own.end());

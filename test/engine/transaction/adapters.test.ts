@@ -15,6 +15,7 @@ import { newEvent, toPublishArgs } from '../outbox/support/outbox.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { openDriver, toSerializable } from './support/drivers.ts';
 import type { Driver, OpenForJobs } from './support/drivers.ts';
+import type { createPrisma8Client } from './support/prisma-8-client.ts';
 import { useApp } from '../../support/app.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 import { createNotes, notes } from './support/notes.ts';
@@ -250,6 +251,23 @@ describe.each(listLibraries())('%s', (name) => {
     expect(await notes(app.database.pool)).toEqual([]);
   });
 
+  test('a query that the library is still preparing when the callback fails writes nothing', async () => {
+    for (let ticks = 0; ticks < 50; ticks += 1) {
+      let writing: Promise<unknown> | undefined;
+      const failing = driver.save(jobs, async ({ write }) => {
+        const wait = async (count: number) => {
+          for (let left = count; left > 0; left -= 1) await Promise.resolve();
+        };
+        writing = Promise.allSettled([wait(ticks).then(() => write(`after ${ticks} ticks`))]);
+        await wait(20);
+        throw new Error('no stock');
+      });
+      await expect(failing).rejects.toThrow('no stock');
+      await writing;
+    }
+    expect(await notes(app.database.pool)).toEqual([]);
+  });
+
   test.for([name].filter((one) => /postgres|Drizzle/.test(one)))(
     'a nested transaction works, but cannot outlive the callback',
     async () => {
@@ -279,7 +297,32 @@ describe.each(listLibraries())('%s', (name) => {
     },
   );
 
-  test.for([name].filter((one) => /Drizzle(?: over pg)?$/.test(one)))(
+  test.for([name].filter((one) => one === 'Prisma 8'))(
+    'a nested transaction takes its own jobs back, and nothing commits while one is open',
+    async () => {
+      const db = driver.db as ReturnType<typeof createPrisma8Client>;
+      const [kept, undone, lost] = [uuidv7(), uuidv7(), uuidv7()];
+      await jobs.transaction(db, async (outer) => {
+        await outer.transaction((tx) => jobs.enqueue(send, null, { id: kept, tx }));
+        const failing = outer.transaction(async (tx) => {
+          await jobs.enqueue(send, null, { id: undone, tx });
+          throw new Error('no stock');
+        });
+        await expect(failing).rejects.toThrow('no stock');
+      });
+      const leaving = jobs.transaction(db, async (tx) => {
+        await jobs.enqueue(send, null, { id: lost, tx });
+        await new Promise((isOpen) => void tx.transaction(() => new Promise(isOpen)));
+      });
+      await expect(leaving).rejects.toMatchObject({
+        cause: { code: 'RUNTIME.TRANSACTION_SUSPENDED' },
+      });
+      const stored = await Promise.all([kept, undone, lost].map((id) => readJob(id)));
+      expect(stored).toMatchObject([{ state: 'queued' }, null, null]);
+    },
+  );
+
+  test.for([name].filter((one) => /Drizzle(?:.* over pg)?$|Prisma 8/.test(one)))(
     'a broken connection fails the transaction without crashing the process',
     async () => {
       const failing = driver.save(jobs, ({ execute }) =>

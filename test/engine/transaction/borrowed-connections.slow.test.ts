@@ -1,8 +1,8 @@
 /** Connections and transactions belong to the app, so they can be in any state. Each test uses the real libraries. */
 import { once } from 'node:events';
 import net from 'node:net';
-import { sql as drizzleSql } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
+import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres';
 import { Kysely, PostgresDialect } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
@@ -13,6 +13,7 @@ import { leasehold, type NodeOptions } from '../../../functions/package/node.ts'
 import { useDatabase } from '../../support/fixture.ts';
 import { neonPool } from './support/drivers.ts';
 import { createNotes, notes } from './support/notes.ts';
+import { createPrisma8Client } from './support/prisma-8-client.ts';
 import { createPrismaClient } from './support/prisma-client.ts';
 
 const send = defineJob({ type: 'email.send' });
@@ -90,6 +91,7 @@ describe('a connection that the app has released inside a transaction', () => {
     ['pg', () => withLeak(createPool())],
     ['Neon', async () => await withLeak(await createNeonPool())],
     ['Drizzle', async () => drizzle(await withLeak(createPool()))],
+    ['Drizzle 1.0', async () => drizzle1({ client: await withLeak(createPool()) })],
     [
       'Kysely',
       async () =>
@@ -117,15 +119,18 @@ describe('a connection that the app has released inside a transaction', () => {
   });
 });
 
-test('Drizzle on a single client loses no statement that runs beside a transaction', async () => {
+test.each<[string, (client: pg.Client) => unknown]>([
+  ['Drizzle', (client) => drizzle(client)],
+  ['Drizzle 1.0', (client) => drizzle1({ client })],
+])('%s on a single client loses no statement that runs beside a transaction', async (_, wrap) => {
   const client = new pg.Client(db.pgUrl);
   await client.connect();
   onTestFinished(() => client.end());
-  const orm = drizzle(client);
+  const orm = wrap(client) as ReturnType<typeof drizzle>;
   const query = client.query.bind(client) as (...args: unknown[]) => Promise<unknown>;
   vi.spyOn(client, 'query').mockImplementationOnce((async (...begin: unknown[]) => {
     await query(...begin);
-    return await orm.execute(drizzleSql`insert into notes (note) values ('beside')`);
+    return await orm.execute(`insert into notes (note) values ('beside')`);
   }) as never);
   const { jobs } = createApp(db.pool);
   await jobs.transaction(orm, (tx) => jobs.enqueue(send, undefined, { tx }));
@@ -133,7 +138,7 @@ test('Drizzle on a single client loses no statement that runs beside a transacti
 });
 
 test.each(['no transaction', 'the next transaction'])(
-  "no job exists if Prisma's transaction times out, and the statement reaches %s",
+  "no job exists if Prisma 7's transaction times out, and the statement reaches %s",
   async (where) => {
     const prisma = createPrismaClient(db.pgUrl);
     onTestFinished(() => prisma.$disconnect());
@@ -174,6 +179,34 @@ test.each(['no transaction', 'the next transaction'])(
     expect(await jobIds()).toEqual([]);
   },
 );
+
+test("no job exists if Prisma 8's transaction times out while its callback goes on", async () => {
+  const prisma = createPrisma8Client({ url: db.pgUrl });
+  onTestFinished(() => prisma.close());
+  const { jobs } = createApp(db.pool);
+  const [waiting, resumed] = [signal(), signal()];
+  const late = Promise.withResolvers<PromiseSettledResult<unknown>[]>();
+  useFakeTimeouts();
+  const failing = jobs
+    .transaction(
+      prisma,
+      async (tx) => {
+        await tx.orm.public.Note.create({ note: 'user' });
+        await jobs.enqueue(send, undefined, { tx });
+        waiting.resolve();
+        await resumed.promise;
+        late.resolve(Promise.allSettled([jobs.enqueue(send, undefined, { tx })]));
+      },
+      { timeout: 10_000 },
+    )
+    .catch((error: unknown) => error);
+  await waiting.promise;
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(await failing).toMatchObject({ code: 'RUNTIME.TRANSACTION_TIMEOUT' });
+  resumed.resolve();
+  expect(await late.promise).toMatchObject([{ status: 'rejected' }]);
+  expect([await notes(db.pool), await jobIds()]).toEqual([[], []]);
+});
 
 describe('`jobs.enqueue` inside the callback of a transaction', () => {
   test('throws before it waits for the only connection, also in the inbox', async () => {

@@ -2,6 +2,8 @@
 import { neon } from '@neondatabase/serverless';
 import { sql as drizzleTag } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/neon-http';
+import { sql as drizzle1Tag } from 'drizzle-orm-1';
+import { drizzle as drizzle1 } from 'drizzle-orm-1/neon-http';
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
@@ -65,6 +67,16 @@ describe('jobs.transaction with a list', () => {
     const db = drizzle(sql);
     const [, job] = await jobs.transaction(db, [
       db.execute(drizzleTag`insert into notes (note) values ('order')`),
+      send.job(ADA),
+    ]);
+    expect(await stored(job.id)).toMatchObject({ payload: ADA });
+    expect(await allNotes()).toEqual(['order']);
+  });
+
+  test('works with Drizzle 1.0 on the same driver', async () => {
+    const db = drizzle1({ client: sql });
+    const [, job] = await jobs.transaction(db, [
+      db.execute(drizzle1Tag`insert into notes (note) values ('order')`),
       send.job(ADA),
     ]);
     expect(await stored(job.id)).toMatchObject({ payload: ADA });

@@ -1,6 +1,7 @@
 /** What `jobs.transaction` does when its caller makes a mistake, or when the connection breaks. */
 import { neon } from '@neondatabase/serverless';
 import { drizzle as drizzleOverHttp } from 'drizzle-orm/neon-http';
+import { drizzle as drizzle1OverHttp } from 'drizzle-orm-1/neon-http';
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 import { z } from 'zod';
@@ -86,10 +87,11 @@ test('a connection that breaks fails the transaction, and not the process', asyn
   expect(await jobs.transaction(db.pool, async () => 'still works')).toBe('still works');
 });
 
-for (const name of ['pg', 'Drizzle over postgres', 'Kysely', 'Prisma']) {
+const SLOW = ['Drizzle 1.0 over postgres', 'Kysely', 'Prisma 7', 'Prisma 8'];
+for (const name of ['pg', 'Drizzle over postgres', ...SLOW]) {
   test(
     `without the tables of Leasehold, the error over ${name} says what to do`,
-    ['Kysely', 'Prisma'].includes(name) ? { tags: 'slow' } : {},
+    SLOW.includes(name) ? { tags: 'slow' } : {},
     async () => {
       const bare = new URL('/postgres', db.pgUrl).href;
       const driver = await openDriver(name, bare);
@@ -110,7 +112,7 @@ describe('a client without transactions is refused, with a message that says wha
 
   test('Neon over HTTP, also under Drizzle', async () => {
     const sql = neon(app.http.connectionString);
-    for (const client of [sql, drizzleOverHttp(sql)]) {
+    for (const client of [sql, drizzleOverHttp(sql), drizzle1OverHttp({ client: sql })]) {
       await expect(transaction(client)).rejects.toThrow('pass a list of queries');
     }
   });

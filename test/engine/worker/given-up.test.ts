@@ -3,6 +3,7 @@
  * library in transaction/abandoned.test.ts.
  */
 import { drizzle } from 'drizzle-orm/node-postgres';
+import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres';
 import { Kysely, PostgresDialect, sql as kyselyTag } from 'kysely';
 import pg from 'pg';
 import postgres4 from 'postgres-4';
@@ -171,6 +172,7 @@ test('`jobs.transaction` in a handler waits for the database until its callback 
   let refusals = 0;
   const refusing = {
     totalCount: 0,
+    idleCount: 0,
     connect: () =>
       refusals++ === 0 ? Promise.reject(new Error('connect ECONNREFUSED')) : pool.connect(),
   } as unknown as pg.Pool;
@@ -363,17 +365,33 @@ describe('a query that an abandoned callback sends later runs nowhere', () => {
     return [(await pause.wake()) instanceof Error, await notes(pool)];
   }
 
-  test('with Drizzle on a single connection, which the app can then use again', async () => {
+  test.each<[string, (client: pg.Client) => unknown]>([
+    ['Drizzle', (client) => drizzle(client)],
+    ['Drizzle 1.0', (client) => drizzle1({ client })],
+  ])('with %s on a single connection, which the app can then use again', async (_, wrap) => {
     const client = new pg.Client({ connectionString: app.database.pgUrl });
     await client.connect();
     onTestFinished(() => client.end());
-    const db = drizzle(client);
+    const db = wrap(client) as ReturnType<typeof drizzle>;
     expect(await insertLate(db, async (tx: typeof db) => await tx.execute(INSERT))).toEqual([
       true,
       [],
     ]);
     await db.execute(INSERT);
   });
+
+  test(
+    "with a connection of Prisma 8's serverless client, which the app can then use again",
+    { tags: 'slow' },
+    async () => {
+      const { createServerlessPrisma8 } = await import('../transaction/support/prisma-8-client.ts');
+      const db = await createServerlessPrisma8().connect({ url: app.database.pgUrl });
+      onTestFinished(() => db.close());
+      const insert = (tx: typeof db) => tx.orm.public.Note.create({ note: 'row' });
+      expect(await insertLate(db, insert)).toEqual([true, []]);
+      await insert(db);
+    },
+  );
 
   test('with a precompiled query of Kysely', async () => {
     const db = new Kysely<object>({ dialect: new PostgresDialect({ pool }) });

@@ -1,5 +1,6 @@
 /** Handlers use the same pool as Leasehold, and hold all of its connections. */
 import { drizzle } from 'drizzle-orm/node-postgres';
+import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres';
 import { Kysely, PostgresDialect } from 'kysely';
 import pg from 'pg';
 import { expect, onTestFinished, test } from 'vitest';
@@ -12,6 +13,7 @@ import { createFullClient, work } from '../../../functions/package/pull.ts';
 import type { PullContext } from '../../../functions/package/pull.ts';
 import { freePort } from '../../../infra/dev/processes.ts';
 import { createOpener } from '../../../shared/database/adapters.ts';
+import { createPrisma8Client } from '../transaction/support/prisma-8-client.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -78,6 +80,8 @@ test('jobs.transaction gives up on a full pool as enqueue does', async () => {
 test.each([
   ['pg', (pool: pg.Pool) => pool],
   ['Drizzle', (pool: pg.Pool) => drizzle(pool)],
+  ['Drizzle 1.0', (client: pg.Pool) => drizzle1({ client })],
+  ['Prisma 8', (pool: pg.Pool) => createPrisma8Client({ pg: pool })],
   ['Kysely', (pool: pg.Pool) => new Kysely({ dialect: new PostgresDialect({ pool }) })],
 ])('a transaction of %s gives up after 15 s, and never runs later', async (_name, wrap) => {
   const pool = new pg.Pool({ connectionString: db.pgUrl, max: 1 });

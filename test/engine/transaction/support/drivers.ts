@@ -109,6 +109,42 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
     );
   },
 
+  'Drizzle 1.0 over pg': async (url) => {
+    const { sql: tag } = await import('drizzle-orm-1');
+    const { drizzle } = await import('drizzle-orm-1/node-postgres');
+    const client = poolOf(url);
+    return driverOf(
+      drizzle({ client }),
+      (tx, note) => tx.execute(tag`insert into notes (note) values (${note})`),
+      (tx, text) => tx.execute(tag.raw(text)),
+      () => client.end(),
+    );
+  },
+
+  'Drizzle 1.0 over postgres': async (url) => {
+    const { sql: tag } = await import('drizzle-orm-1');
+    const { drizzle } = await import('drizzle-orm-1/postgres-js');
+    const client = postgres(url);
+    return driverOf(
+      drizzle({ client }),
+      (tx, note) => tx.execute(tag`insert into notes (note) values (${note})`),
+      (tx, text) => tx.execute(tag.raw(text)),
+      () => client.end({ timeout: 0.1 }),
+    );
+  },
+
+  'Drizzle 1.0 over Neon': async (url) => {
+    const { sql: tag } = await import('drizzle-orm-1');
+    const { drizzle } = await import('drizzle-orm-1/neon-serverless');
+    const { pool: client, close } = await neonPool(url);
+    return driverOf(
+      drizzle({ client }),
+      (tx, note) => tx.execute(tag`insert into notes (note) values (${note})`),
+      (tx, text) => tx.execute(tag.raw(text)),
+      close,
+    );
+  },
+
   Kysely: (url) => overKysely(url, []),
 
   'Kysely with camel-case columns': async (url) => {
@@ -143,7 +179,7 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
     );
   },
 
-  Prisma: async (url) => {
+  'Prisma 7': async (url) => {
     const { createPrismaClient } = await import('./prisma-client.ts');
     const prisma = createPrismaClient(url);
     return driverOf(
@@ -151,6 +187,17 @@ export const DRIVERS: Readonly<Record<string, (url: string) => Promise<Driver>>>
       (tx, note) => tx.$executeRawUnsafe(INSERT, note),
       (tx, text) => tx.$executeRawUnsafe(text),
       () => prisma.$disconnect(),
+    );
+  },
+
+  'Prisma 8': async (url) => {
+    const { createPrisma8Client, toTemplate } = await import('./prisma-8-client.ts');
+    const db = createPrisma8Client({ url });
+    return driverOf(
+      db,
+      (tx, note) => tx.orm.public.Note.create({ note }),
+      (tx, text) => tx.execute(tx.raw.sql(toTemplate(text)).affectedCount().build()),
+      () => db.close(),
     );
   },
 

@@ -26,5 +26,5 @@ export function faultyPool(pool: pg.Pool, { before, after }: AroundCommit): pg.P
       },
     });
   };
-  return { totalCount: 0, connect } as unknown as pg.Pool;
+  return { totalCount: 0, idleCount: 0, connect } as unknown as pg.Pool;
 }
