@@ -60,8 +60,9 @@ const UNKNOWN: [string, unknown][] = [
   ['Drizzle over SQLite', drizzleOverSqlite(async () => ({ rows: [] }))],
 ];
 
+const callback = vi.fn<() => Promise<void>>();
+
 async function expectRejected(db: never): Promise<void> {
-  const callback = vi.fn<() => Promise<void>>();
   const receipt = { consumer: 'stock', sender: 'shop', event: { id: uuidv7() } };
   const event = { id: uuidv7(), aggregateType: 'order', aggregateId: '1', version: 1 };
   const tx = { tx: db };
@@ -90,12 +91,12 @@ async function expectRejected(db: never): Promise<void> {
     expect(JSON.stringify(await stored(id))).toContain(LIBRARIES);
     await expect(runOnce(ship)).rejects.toThrow(LIBRARIES);
   }
-  expect(callback).not.toHaveBeenCalled();
-  expect(method).not.toHaveBeenCalled();
 }
 
 test.each(UNKNOWN)('every transactional call rejects %s', async (_, db) => {
   await expectRejected(db as never);
+  expect(callback).not.toHaveBeenCalled();
+  expect(method).not.toHaveBeenCalled();
 });
 
 test('a client that returns without running the callback does not pass for a commit', async () => {
@@ -116,6 +117,7 @@ describe('a real client in the wrong place', { tags: 'slow' }, () => {
   test("Prisma 8's serverless client is rejected until it has connected", async () => {
     const { createServerlessPrisma8 } = await import('./support/prisma-8-client.ts');
     await expectRejected(createServerlessPrisma8() as never);
+    expect(callback).not.toHaveBeenCalled();
   });
 
   test("Prisma 8's client is not taken for a pool, although it has `connect` and `query`", async () => {
