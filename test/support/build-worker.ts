@@ -19,6 +19,8 @@ export interface WorkerBuild {
   readonly modules?: Readonly<Record<string, string>>;
   /** `[vars]` of wrangler.toml. */
   readonly vars: Readonly<Record<string, string>>;
+  /** What the emulator can deploy later, as versions 1, 2 and so on. */
+  readonly laterVersions?: readonly WorkerVersion[];
   /** Classes of durable objects. */
   readonly classes: readonly string[];
   /** The name of the Worker whose timer is bound as `LEASEHOLD_TIMER`. */
@@ -32,6 +34,9 @@ export interface WorkerBuild {
    */
   readonly rateLimits?: Readonly<Record<string, { readonly limit: number; readonly period: 60 }>>;
 }
+
+/** How a later version of a Worker differs from the first. */
+export type WorkerVersion = Partial<Pick<WorkerBuild, 'code' | 'vars'>>;
 
 /**
  * Builds the Worker with wrangler and reads its settings from wrangler.toml. It needs no network.

@@ -34,7 +34,7 @@ export function asPublisher(receiver: Receiver): DeploySettings {
   return { ...front, variables: { ...front.variables, ...receiver.variables } };
 }
 
-const WORKER_FILES = {
+export const WORKER_FILES = {
   'wrangler.json': JSON.stringify({
     name: 'front',
     main: 'index.ts',

@@ -6,6 +6,8 @@
  *   causes through `exports.default` share its budget.
  * - An object's calls count as calls of its newest request, also those that its alarm makes. So the depth can grow in a circle.
  * - Each limit that bites writes `{"limit": name}` to the log.
+ * - A deploy reaches requests at once. An object keeps the version that it started with, until it restarts or workerd evicts it
+ *   after ten idle seconds. Its calls of the Worker run its own version.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
@@ -21,6 +23,23 @@ export interface Limits {
   readonly depth: number;
   readonly waitUntilMs: number;
   readonly alarmMs: number;
+}
+
+/** What is deployed. Versions are numbered from 0. */
+export interface Rollout {
+  readonly version: number;
+  /** In a gradual deployment, this version gets every other request and half of the objects. */
+  readonly beside?: number;
+  /** The version that the timer starts with, if that isn't `version`. */
+  readonly timer?: number;
+  /** The version that all objects start with, if the deploy hasn't reached their data centre yet. */
+  readonly objects?: number;
+}
+
+/** An object has started. */
+export interface ObjectStart {
+  readonly name: string;
+  readonly version: number;
 }
 
 type Counted = 'invocations' | 'subrequests' | 'serviceCalls';
@@ -57,6 +76,16 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
   /** Whether the next call that starts the relay hangs. */
   let losesRelay = false;
   const usage = { invocations: 0, objectRequests: 0, storageWrites: 0 };
+  let rollout: Rollout = { version: 0 };
+  let requests = 0;
+  const starts: ObjectStart[] = [];
+  const choose = (lot: number): number =>
+    (lot % 2 === 1 ? rollout.beside : undefined) ?? rollout.version;
+  const getVersionOf = (name: string): number =>
+    rollout.objects ??
+    (name.startsWith('timer')
+      ? (rollout.timer ?? rollout.version)
+      : choose(new TextEncoder().encode(name).reduce((sum, byte) => sum + byte, 0)));
 
   const current = (): Invocation => {
     const invocation = invocations.getStore();
@@ -106,7 +135,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     }
   };
 
-  const self = ({ props }: any) => ({
+  const self = (version: number, { props }: any) => ({
     fetch: async (...request: unknown[]) => {
       const { budget } = current();
       spend(budget, 'subrequests');
@@ -115,7 +144,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
         losesRelay = false;
         await new Promise((resolve) => setTimeout(resolve, limits.alarmMs));
       }
-      const emulator = { depth: nextDepth(), call: (calls += 1) };
+      const emulator = { depth: nextDepth(), call: (calls += 1), version };
       passed.set(emulator.call, budget);
       return await workers.exports.default({ props: { ...props, emulator } }).fetch(...request);
     },
@@ -140,28 +169,32 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     getByName: (...args: unknown[]) => limitedStub(real.getByName(...args)),
     jurisdiction: (name: string) => limitedNamespace(real.jurisdiction(name)),
   });
-  const exports = new Proxy(
-    {},
-    {
-      get: (_, name) => {
-        const real = workers.exports[name];
-        if (name === 'default') return self;
-        if (real?.getByName === undefined) return real;
-        return limitedNamespace(real);
+  const getExports = (version: number) =>
+    new Proxy(
+      {},
+      {
+        get: (_, name) => {
+          const real = workers.exports[name];
+          if (name === 'default') return (options: unknown) => self(version, options);
+          if (real?.getByName === undefined) return real;
+          return limitedNamespace(real);
+        },
       },
-    },
-  );
+    );
 
   /** When the promises of `waitUntil` have ended, workerd itself cancels the timers and calls that are left. */
-  const invoke = async (context: any, handle: (context: unknown) => unknown): Promise<unknown> => {
-    const { call, depth = 0 } = context.props?.emulator ?? {};
+  const invoke = async (
+    context: any,
+    handle: (version: number, context: unknown) => unknown,
+  ): Promise<unknown> => {
+    const { call, depth = 0, version = choose((requests += 1)) } = context.props?.emulator ?? {};
     const budget = passed.get(call) ?? createBudget();
     passed.delete(call);
     usage.invocations += 1;
     const { promise: ended, resolve: end } = Promise.withResolvers<void>();
     const waitUntil = (task: Promise<unknown>): void =>
       context.waitUntil(Promise.race([task, ended]));
-    const limited = { props: context.props, exports, waitUntil };
+    const limited = { props: context.props, exports: getExports(version), waitUntil };
     // The timer ends with the invocation, so it fires only if work is left.
     const countDown = (): unknown =>
       setTimeout(() => {
@@ -171,7 +204,12 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
       }, limits.waitUntilMs);
     if (call !== undefined) void budget.cut.promise.then(countDown);
     try {
-      return await invocations.run({ budget, origin: { depth }, waitUntil }, handle, limited);
+      return await invocations.run(
+        { budget, origin: { depth }, waitUntil },
+        handle,
+        version,
+        limited,
+      );
     } finally {
       countDown();
     }
@@ -189,8 +227,15 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     }
   };
 
-  /** What tests can see and do: `/emulator/usage`, `/emulator/relay`, `/emulator/alarm` and `/emulator/runners`, with GET or DELETE. */
-  const control = async ({ url, method }: Request): Promise<Response> => {
+  /**
+   * What tests can see and do: `/emulator/usage`, `/emulator/starts`, `/emulator/relay`, `/emulator/alarm` and `/emulator/runners`,
+   * with GET or DELETE, and `PUT /emulator/rollout`.
+   */
+  const control = async (request: Request): Promise<Response> => {
+    const { url, method } = request;
+    if (url.endsWith('/rollout'))
+      return Response.json([(rollout = (await request.json()) as Rollout)]);
+    if (url.endsWith('/starts')) return Response.json(starts);
     if (url.endsWith('/usage')) return Response.json([usage]);
     if (url.endsWith('/relay')) return Response.json([(losesRelay = method === 'DELETE')]);
     const objects = workers.exports.LeaseholdTimer;
@@ -208,72 +253,85 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     return Response.json(names);
   };
 
+  const limitObject = (Base: new (...args: any[]) => any) =>
+    class extends Base {
+      readonly #origin = { depth: 0 };
+
+      constructor(state: any, env: unknown) {
+        countWrites(state.storage, ['put', 'delete', 'deleteAll', 'setAlarm', 'deleteAlarm']);
+        countWrites(state.storage.kv, ['put', 'delete']);
+        super(state, env);
+      }
+
+      emulator(depth: number, method: string, args: unknown[]): unknown {
+        return this.#enter(depth, () => this[method](...args));
+      }
+
+      /** Another Worker calls this through its binding, which we don't wrap. So assume that a job in a runner is calling. */
+      receive(...args: unknown[]): unknown {
+        return this.#enter(2, () => super.receive(...args));
+      }
+
+      /** Shows the alarm to a test, or loses it. */
+      async emulatorAlarm(method: string): Promise<number | null> {
+        if (method === 'DELETE') await this['ctx'].storage.deleteAlarm();
+        return await this['ctx'].storage.getAlarm();
+      }
+
+      emulatorRestart(): void {
+        this['ctx'].abort('The time for deferring the new code is over.');
+      }
+
+      fetch(request: Request): unknown {
+        return this.#enter(Number(request.headers.get(DEPTH_HEADER)), () => super.fetch(request));
+      }
+
+      async alarm(info: unknown): Promise<void> {
+        const { name } = this['ctx'].id;
+        const timer = setTimeout(() => {
+          report('alarmMs');
+          this['ctx'].abort('The alarm took too long.');
+        }, limits.alarmMs);
+        try {
+          if (name.startsWith('runner')) busy.add(name);
+          await this.#enter(0, () => super.alarm(info));
+        } finally {
+          busy.delete(name);
+          clearTimeout(timer);
+        }
+      }
+
+      #enter<Value>(depth: number, run: () => Value): Value {
+        this.#origin.depth = depth;
+        usage.objectRequests += 1;
+        const { waitUntil } = workers;
+        return invocations.run({ budget: createBudget(), origin: this.#origin, waitUntil }, run);
+      }
+    };
+
   return {
-    exports,
+    getExports,
     waitUntil: (task: Promise<unknown>) => current().waitUntil(task),
-    limitWorker: (worker: any) => ({
-      fetch: (request: Request, env: unknown, context: unknown) =>
+    /** Takes each version's default export and `env`. */
+    limitWorker: (versions: any[], envs: unknown[]) => ({
+      fetch: (request: Request, _env: unknown, context: unknown) =>
         request.url.includes('/emulator/')
           ? control(request)
-          : invoke(context, (limited) => worker.fetch(request, env, limited)),
-      scheduled: (event: unknown, env: unknown, context: unknown) =>
-        invoke(context, (limited) => worker.scheduled(event, env, limited)),
+          : invoke(context, (at, limited) => versions[at].fetch(request, envs[at], limited)),
+      scheduled: (event: unknown, _env: unknown, context: unknown) =>
+        invoke(context, (at, limited) => versions[at].scheduled(event, envs[at], limited)),
     }),
-    limitObject: (Base: new (...args: any[]) => any) =>
-      class extends Base {
-        readonly #origin = { depth: 0 };
-
-        constructor(state: any, env: unknown) {
-          countWrites(state.storage, ['put', 'delete', 'deleteAll', 'setAlarm', 'deleteAlarm']);
-          countWrites(state.storage.kv, ['put', 'delete']);
-          super(state, env);
-        }
-
-        emulator(depth: number, method: string, args: unknown[]): unknown {
-          return this.#enter(depth, () => this[method](...args));
-        }
-
-        /** Another Worker calls this through its binding, which we don't wrap. So assume that a job in a runner is calling. */
-        receive(...args: unknown[]): unknown {
-          return this.#enter(2, () => super.receive(...args));
-        }
-
-        /** Shows the alarm to a test, or loses it. */
-        async emulatorAlarm(method: string): Promise<number | null> {
-          if (method === 'DELETE') await this['ctx'].storage.deleteAlarm();
-          return await this['ctx'].storage.getAlarm();
-        }
-
-        emulatorRestart(): void {
-          this['ctx'].abort('The object gets new code.');
-        }
-
-        fetch(request: Request): unknown {
-          return this.#enter(Number(request.headers.get(DEPTH_HEADER)), () => super.fetch(request));
-        }
-
-        async alarm(info: unknown): Promise<void> {
-          const { name } = this['ctx'].id;
-          const timer = setTimeout(() => {
-            report('alarmMs');
-            this['ctx'].abort('The alarm took too long.');
-          }, limits.alarmMs);
-          try {
-            if (name.startsWith('runner')) busy.add(name);
-            await this.#enter(0, () => super.alarm(info));
-          } finally {
-            busy.delete(name);
-            clearTimeout(timer);
-          }
-        }
-
-        #enter<Value>(depth: number, run: () => Value): Value {
-          this.#origin.depth = depth;
-          usage.objectRequests += 1;
-          const { waitUntil } = workers;
-          return invocations.run({ budget: createBudget(), origin: this.#origin, waitUntil }, run);
-        }
-      },
+    /** Takes each version's class and `env`. */
+    limitObjects: (versions: any[], envs: unknown[]) => {
+      const limited = versions.map(limitObject);
+      return new Proxy(limited[0] as ReturnType<typeof limitObject>, {
+        construct: (_, [state]) => {
+          const version = getVersionOf(state.id.name);
+          starts.push({ name: state.id.name, version });
+          return new (limited[version] as any)(state, envs[version]);
+        },
+      });
+    },
   };
 }
 
