@@ -12,7 +12,7 @@ import { CHECKS, connect } from './checks.ts';
 import type { Shop } from './checks.ts';
 import { dropRun, findRun, requireNoOtherTables, saveRun } from './database.ts';
 import type { Run } from './database.ts';
-import { readSource } from './host.ts';
+import { readSource, toSecondRelease } from './host.ts';
 import type { Host, Shell } from './host.ts';
 
 export interface Options {
@@ -107,9 +107,18 @@ async function deployAndCheck(options: Options, run: Run, redact: (text: string)
     const env = { DATABASE_URL: databaseUrl };
     await shell.exec(['node_modules/.bin/leasehold', 'migrate'], { env });
     report('Deploying, which can take a few minutes …');
-    const deployment = await host.deploy(shell, run, toPgUrl(databaseUrl));
+    const deploy = (release: string) => {
+      shell.write({ 'deployed/release.ts': release });
+      return host.deploy(shell, run, toPgUrl(databaseUrl));
+    };
+    const first = readSource('release.ts');
+    const deployment = await deploy(first);
+    const deployAgain = async () => {
+      report('Deploying a second version …');
+      return await connect(await deploy(toSecondRelease(first)), run, short);
+    };
     report(`Running a first job at ${deployment.url} …`);
-    return await runChecks(await connect(deployment, run, short), report);
+    return await runChecks({ ...(await connect(deployment, run, short)), deployAgain }, report);
   } catch (error) {
     // We can only redact the secrets that we know, so a tool's own output stays out of the report.
     const [summary, ...output] = describe(error).split('\n');

@@ -8,6 +8,7 @@ import type { Jobs } from 'leasehold';
 import pg from 'pg';
 
 import * as acceptance from '../acceptance/app/shop.ts';
+import { RELEASE } from './release.ts';
 
 interface Env {
   readonly SHOP_SETTINGS?: string;
@@ -19,6 +20,9 @@ interface Env {
 }
 
 const note = defineJob({ type: 'note.send', schema: unchecked<{ tag: string }>() });
+/** Only the second release has this type. */
+const survey = defineJob({ type: 'survey.send', run: () => undefined });
+const newJobs = RELEASE.startsWith('second') ? [survey] : [];
 const ADD_ORDER = 'insert into leasehold_accept.orders values ($1)';
 const UNIQUE_VIOLATION = '23505';
 
@@ -26,6 +30,11 @@ const UNIQUE_VIOLATION = '23505';
 const ROUTES = {
   ping: async () => 'pong',
   enqueue: async (jobs, tag) => (await jobs.enqueue(note, { tag })).id,
+  survey: async (jobs) => {
+    if (newJobs.length === 0) throw new Error('The first release still answers.');
+    // With a delay, only the timer can start it.
+    return (await jobs.enqueue(survey, undefined, { delay: '1 s' })).id;
+  },
   order: (jobs, tag, env) =>
     addOrder(jobs, tag, env).then(
       () => 'committed',
@@ -48,7 +57,10 @@ export function createShop(env: Env) {
     options:
       env.ROLE === 'front'
         ? { name: shop.options.name, jobs: [note], wakeUrl: env.WAKE_URL }
-        : { ...shop.options, jobs: [...shop.options.jobs, note.implement(() => undefined)] },
+        : {
+            ...shop.options,
+            jobs: [...shop.options.jobs, ...newJobs, note.implement(() => undefined)],
+          },
     handle: async (request: Request, jobs: Jobs): Promise<Response> => {
       const secret = env.LEASEHOLD_AUTH_SECRET;
       if (!secret || request.headers.get('x-secret') !== secret)

@@ -35,7 +35,11 @@ export interface Check {
   run(shop: Shop): Promise<Finding>;
 }
 
-export type Shop = Awaited<ReturnType<typeof connect>>;
+type Connection = Awaited<ReturnType<typeof connect>>;
+export interface Shop extends Connection {
+  /** Deploys the second release, which has one more job type. */
+  readonly deployAgain: () => Promise<Connection>;
+}
 
 /**
  * Waits until both deployments respond, and runs a first job.
@@ -140,6 +144,7 @@ export const CHECKS: readonly Check[] = [
     },
   },
   { promise: 'Crash recovery', run: checkCrash },
+  { promise: 'Deploying changed code', run: checkDeploy },
   {
     promise: 'Scale to zero',
     run: async () => ({
@@ -262,7 +267,7 @@ async function checkWatching({ url, api, add }: Shop): Promise<Finding> {
   };
 }
 
-/** It comes last, because the process may have other jobs. */
+/** No earlier job may still be running, because it could share the process. */
 async function checkCrash({ run, host }: Shop): Promise<Finding> {
   if (host === 'cloudflare') return { holds: undefined, seen: 'a Worker cannot kill itself' };
   const order = { type: 'email.send', name: 'crash', ms: 0, crash: true } as const;
@@ -271,6 +276,28 @@ async function checkCrash({ run, host }: Shop): Promise<Finding> {
   return {
     holds: state === 'dead' && afterMs < 30_000 + getAllowedLateMs(host),
     seen: `a job that kills its process ran again after ${toSeconds(afterMs)}, and was ${state} after attempt ${runs.length}`,
+  };
+}
+
+/**
+ * On Cloudflare, a busy timer keeps its old code for five minutes after a deploy, unless it restarts. Only a real account can show
+ * that it then returns with the new code. This check comes last, because the jobs that keep the timer busy outlast it.
+ */
+async function checkDeploy({ add, deployAgain, host }: Shop): Promise<Finding> {
+  await add(
+    Array.from({ length: 150 }, (_, at) => ({
+      type: 'email.send',
+      name: 'busy',
+      ms: 0,
+      options: { delay: `${2 * at} s` },
+    })),
+  );
+  const { url, post, waitForEnd } = await deployAgain();
+  const { state, addedAt, startedAt } = await waitForEnd(await retry(() => post(url, 'survey')));
+  const allowedMs = Math.max(30_000, getAllowedLateMs(host));
+  return {
+    holds: state === 'succeeded' && startedAt - addedAt < allowedMs,
+    seen: `beside a busy timer, a job of a new type started after ${toSeconds(startedAt - addedAt)} (allowed: ${toSeconds(allowedMs)})`,
   };
 }
 

@@ -92,6 +92,11 @@ export function allow(notFound: RegExp) {
   };
 }
 
+/** Turns the first release's source or bundle into the second's. */
+export function toSecondRelease(code: string): string {
+  return code.replace('first release', 'second release');
+}
+
 /** Reads a file of the checkout, relative to this folder. */
 export function readSource(path: string): string {
   return readFileSync(new URL(path, import.meta.url), 'utf8');

@@ -19,19 +19,26 @@ import type { Node } from '../support/lambda/template.ts';
 import { startVercel } from '../support/vercel/vercel.ts';
 import { WRANGLER } from './cloudflare.ts';
 import type { Run } from './database.ts';
+import { toSecondRelease } from './host.ts';
 import type { Host, Variables } from './host.ts';
 import { createTrial, HOSTS, NEW_ACCOUNT_QUOTA } from './support.ts';
 import type { Trial } from './support.ts';
 
-type OnEnd = TestContext['onTestFinished'];
-type Start = typeof onWorkerd;
+interface Started {
+  readonly url: string;
+  readonly frontUrl: string;
+  readonly log: () => string;
+  readonly deployAgain?: () => Promise<void>;
+}
+type OnEnd = (stop: () => unknown) => void;
+type Start = (trial: Trial, run: Run, onEnd: OnEnd) => Promise<Started>;
 const LONG = { timeout: 1_500_000 };
 
 test.concurrent.for([
-  ["Cloudflare's free plan", 'cloudflare', onWorkerd, '11 hold, 0 fail'],
-  ['wrangler dev with Hyperdrive', 'cloudflare', onWranglerDev, '11 hold, 0 fail'],
-  ['Lambda in a new account', 'lambda', onLambda, '12 hold, 0 fail'],
-  ['Vercel', 'vercel', onVercel, '12 hold, 0 fail'],
+  ["Cloudflare's free plan", 'cloudflare', onWorkerd, '12 hold, 0 fail'],
+  ['wrangler dev with Hyperdrive', 'cloudflare', onWranglerDev, '12 hold, 0 fail'],
+  ['Lambda in a new account', 'lambda', onLambda, '13 hold, 0 fail'],
+  ['Vercel', 'vercel', onVercel, '13 hold, 0 fail'],
 ] as const)('all checks hold on %s', LONG, async ([, name, start, summary], context) => {
   const { expect, onTestFinished } = context;
   const hyperdrive = start === onWranglerDev;
@@ -67,16 +74,23 @@ test('a run can be repeated on its own tables, and reports what fails', LONG, as
   expect(output).toMatch(/Several deployments +FAILS: jobs from/);
   expect(output).toMatch(/Transactional enqueue +FAILS: .* 2 of 2 jobs/);
   expect(output).toMatch(/Bursts scale up +FAILS: 20 jobs in 20 attempts, 7 at once/);
-  expect(output).toContain('7 hold, 3 fail, 3 not checked.');
+  expect(output).toContain('8 hold, 3 fail, 3 not checked.');
   expect(isOk).toBe(false);
 });
 
-function emulate(host: Host, start: Start, trial: Trial, onEnd: OnEnd) {
-  let started: Awaited<ReturnType<Start>> | undefined;
+/** An emulator without `deployAgain` has no old code that would keep running, so a second deploy stops it and starts another. */
+function emulate(host: Host, start: Start, trial: Trial, onTestEnd: TestContext['onTestFinished']) {
+  let started: Started | undefined;
+  const stops: Parameters<OnEnd>[0][] = [];
+  const stop = async (): Promise<void> => {
+    for (const one of stops.splice(0).toReversed()) await one();
+  };
+  onTestEnd(stop);
   const deploy: Host['deploy'] = async (shell, run, databaseUrl) => {
     const deployment = await host.deploy(shell, run, databaseUrl);
-    started = await start(trial, run, onEnd);
-    return { ...deployment, ...started };
+    if (started?.deployAgain) await started.deployAgain();
+    else started = await stop().then(() => start(trial, run, (one) => void stops.push(one)));
+    return { ...deployment, url: started.url, frontUrl: started.frontUrl };
   };
   return { ...host, deploy, log: () => started?.log() };
 }
@@ -88,13 +102,23 @@ async function onWorkerd({ folder, account, read, databaseUrl }: Trial, run: Run
   const [worker, front] = [await build('worker'), await build('front')];
   const timerOf = /"LEASEHOLD_TIMER".*"script_name":"(.+?)"/.exec(read('front.json'))?.[1];
   const variables = { ...worker.vars, ...account.get(`worker ${run.name}`) };
+  // The emulator needs every version at its start.
+  const code = toSecondRelease(worker.code);
   const host = await deployWorker(
-    { ...worker, beside: { ...front, route: '*/front/*', ...(timerOf && { timerOf }) } },
+    {
+      ...worker,
+      laterVersions: [{ code }],
+      beside: { ...front, route: '*/front/*', ...(timerOf && { timerOf }) },
+    },
     { databaseUrl, observerUrl: '', variables },
     join(folder, 'storage'),
   );
   onEnd(() => host.stop());
-  return { url: host.url, frontUrl: `${host.url}/front`, log: () => host.output() };
+  const deployAgain = async (): Promise<void> => {
+    if ((await build('worker')).code !== code) throw new Error('Another version was uploaded.');
+    await host.deploy({ version: 1 });
+  };
+  return { url: host.url, frontUrl: `${host.url}/front`, log: () => host.output(), deployAgain };
 }
 
 async function onWranglerDev({ folder, shell, databaseUrl }: Trial, run: Run, onEnd: OnEnd) {
