@@ -21,7 +21,7 @@ export const GONE_AFTER_SECONDS = 120;
  * A serverless function can't report that it has stopped. So we expect it to check in with the database every minute, and treat
  * its code as deployed until a check-in is overdue by `GONE_AFTER_SECONDS`.
  */
-const FUNCTION: Declarer = { seconds: 60 + GONE_AFTER_SECONDS };
+const FUNCTION_SECONDS = 60 + GONE_AFTER_SECONDS;
 /** Delay between batches when moving jobs to another queue. */
 const NEXT_MOVE_MS = 1000;
 
@@ -49,7 +49,7 @@ export function createDeclared(app: App): Declared {
 
   const report = async (
     deps: DeclareDeps,
-    { process = '', seconds = 0 } = FUNCTION,
+    { process = '', seconds = FUNCTION_SECONDS, replaces }: Declarer = {},
     if_new = false,
   ) => {
     const { sql, log, environment, build } = deps;
@@ -61,6 +61,7 @@ export function createDeclared(app: App): Declared {
       seconds,
       environment,
       build,
+      replaces,
       if_new,
       check_stored: state !== 'accepted',
     };

@@ -221,14 +221,30 @@ export function leasehold<const List extends readonly Job[]>(
       const isolate = await loadIsolate();
       if (isProducerOnly(isolate)) return true;
       const { timedWakes } = isolate.runtime.config;
-      if (timedWakes) await getObject(isolate, TIMER).check();
-      return timedWakes;
+      if (!timedWakes) return false;
+      const { hash } = isolate.runtime.declared;
+      const check = () => getObject(isolate, TIMER).check(hash);
+      // Try twice, because a call fails if the timer is restarting with new code.
+      await reportBeside(await check().catch(check), isolate);
+      return true;
     } catch (error) {
-      // Calls to the timer fail while a deploy is updating its code, so let the next request retry immediately.
+      // Unless the setup is wrong, the failure is probably brief, so let the next request retry immediately.
       if (!(error instanceof LeaseholdError)) checkedAt = -Infinity;
       log.error('timer_check_failed', errorFields(error));
       return false;
     }
+  };
+  let reportAt: number | undefined;
+  /**
+   * Only the timer tells the database regularly that its version is running. So if it keeps running another version, as in a
+   * gradual deployment, we report ours. Otherwise the database would take it for a rollback, and restore the timer's limits.
+   */
+  const reportBeside = async (ofTimer: number, { runtime }: Isolate): Promise<void> => {
+    if (ofTimer === runtime.declared.hash) return void (reportAt = undefined);
+    // Skip the first time, because we may be old code that is serving its last request.
+    if (checkedAt < (reportAt ??= checkedAt + APP_CHECK_MS)) return;
+    reportAt = checkedAt + APP_CHECK_MS;
+    await runtime.declared.apply(await core.getDeps());
   };
   return {
     ...core.jobs,

@@ -2,14 +2,15 @@ import * as workers from 'cloudflare:workers';
 
 import { AlarmTimer } from '../../../shared/dispatch/alarm-timer.ts';
 import type { AlarmStorage } from '../../../shared/dispatch/alarm-timer.ts';
-import type { Task, WakeUp } from '../../../shared/dispatch/platform.ts';
+import type { Platform, Task, WakeUp } from '../../../shared/dispatch/platform.ts';
 import { askTimer } from '../../../shared/dispatch/wake-timer.ts';
 import { receiveWakeUp } from '../../../shared/dispatch/wake-ups.ts';
 import type { FeedHub } from '../../../shared/history/feed.ts';
 import { createStreamResponse } from '../../../shared/history/log.ts';
 import type { ViewerRequest } from '../../../shared/history/log.ts';
+import { waitAtMost } from '../../../shared/lib/async.ts';
 import { errorFields, LeaseholdError } from '../../../shared/lib/errors.ts';
-import { webClock, webTimer } from '../../../shared/lib/web-ports.ts';
+import { webClock, webIds, webTimer } from '../../../shared/lib/web-ports.ts';
 import { createStoredMetrics } from '../../../shared/metrics/metrics.ts';
 import type { MetricsCache } from '../../../shared/metrics/metrics.ts';
 import type { WatchRequest } from '../../../shared/output/reader.ts';
@@ -20,6 +21,7 @@ import {
   callWorker,
   TIMER,
   createPlatform,
+  getObject,
   mounted,
   MUTE_MS,
   parseAppName,
@@ -33,8 +35,13 @@ import type { MetricsResult } from './remote.ts';
 
 /** Fall back to `Object`, because a framework's dev server may run the app in Node with a module stub that lacks this class. */
 const DurableObject: typeof workers.DurableObject = workers.DurableObject ?? Object;
-/** The storage key for the hash of the most recently applied schedules and limits. */
-const DECLARED = 'declared';
+/** The storage key for the timer's `Version`. */
+const VERSION = 'version';
+/**
+ * After a call from another version, the timer looks for a deploy every `everyMs`, for `forMs`. One look isn't enough, because a
+ * deploy can reach the caller's data centre before the timer's.
+ */
+const DEPLOY_CHECKS = { everyMs: 5000, forMs: 60_000 };
 /** How long the work started by a `Runner` alarm may take. Cloudflare terminates an alarm handler after 15 minutes. */
 const RUNNER_MS = 15 * 60_000 - 10_000;
 /** How long a `Runner` waits before trying again if it couldn't reach the timer's Durable Object. */
@@ -56,13 +63,14 @@ const MUTED_POLL_MS = 500;
  */
 export class LeaseholdTimer extends DurableObject implements TimerStub {
   readonly #app = parseAppName(this.ctx.id.name);
-  readonly #timer = new WakeTimer(this.ctx.storage, this.#app);
+  readonly #timer = new WakeTimer(this.ctx, this.#app);
   readonly #runner = new Runner(this.ctx.storage, this.#app);
   readonly #feed = new Feed(this.ctx.storage, this.#app);
 
   /** @internal */
-  wakeAt(time: number, keep?: boolean): Promise<void> {
-    return this.#timer.wakeAt(time, keep);
+  async wakeAt(time: number, keep?: boolean, declared?: number): Promise<void> {
+    await this.#timer.wakeAt(time, keep);
+    await this.#timer.noteCaller(declared);
   }
 
   /** @internal */
@@ -75,13 +83,17 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
   }
 
   /** @internal */
-  check(): Promise<void> {
-    return this.#timer.check();
+  async check(declared?: number): Promise<number> {
+    if (this.#isTimer()) {
+      await this.#timer.check();
+      await this.#timer.noteCaller(declared);
+    }
+    return getDeclared(this.#app);
   }
 
   /** @internal */
-  run(tasks: readonly Task[]): Promise<boolean> {
-    return this.#runner.run(tasks);
+  async run(tasks: readonly Task[], declared?: number): Promise<boolean> {
+    return !isOtherVersion(this.#app, declared) && (await this.#runner.run(tasks));
   }
 
   /** @internal */
@@ -101,8 +113,7 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
     if (apps && !own) return void (await runAll(apps.all(), (app) => app.onCron()));
     // Only the app's current timer object runs the dispatcher. Every other object handles its alarm as a `Runner`. That includes
     // an old timer left behind when the location option changed. It has no tasks, so it just wakes the current timer and stops.
-    if (this.ctx.id.name !== withLocation(toObjectName(TIMER, this.#app), own?.location))
-      return await this.#runner.alarm();
+    if (!this.#isTimer()) return await this.#runner.alarm();
     // Assume a retry if `info` is missing, because a wrapper around this class may not forward it.
     return await this.#timer.fire(info?.isRetry ?? true);
   }
@@ -113,67 +124,128 @@ export class LeaseholdTimer extends DurableObject implements TimerStub {
     if (url.startsWith(WATCH_URL)) return watchJob(request as WatchRequest, this.#app);
     return this.#feed.open(request as ViewerRequest);
   }
+
+  #isTimer(): boolean {
+    const own = mounted.apps?.byName(this.#app, createJsonLogger());
+    return this.ctx.id.name === withLocation(toObjectName(TIMER, this.#app), own?.location);
+  }
+}
+
+/** The code that the timer ran when it last stored the app's schedules and limits. */
+interface Version {
+  readonly declared?: number;
+  readonly build?: number | undefined;
+  /** The `declared` of the version that the timer has since restarted for. */
+  readonly restartedFor?: number;
 }
 
 /**
  * Implements the Durable Object named `timer`, whose alarm runs the dispatcher. Alarms are usually accurate to the
  * millisecond, but can be up to a minute late when Cloudflare moves the object to another machine.
+ *
+ * A busy timer keeps its old code after a deploy, and that code wouldn't start the jobs of a new type. So the timer restarts when
+ * it finds out that other job types, schedules or limits have been deployed. It needn't restart for other changes, because it runs
+ * no handlers.
  */
 class WakeTimer extends AlarmTimer {
-  readonly #storage: AlarmStorage;
+  readonly #object: DurableObjectState;
   readonly #app: string;
   /**
    * How often to poll the database as a safety net, even if no wake-up was requested. The timer must work without this value,
    * because it stays undefined if the app's settings are invalid.
    */
   #sweepMs: number | undefined;
+  /** The other version that has called us lately, and when to stop looking for its deploy. */
+  #caller: { readonly declared: number; readonly until: number } | undefined;
+  #nextLookAt = 0;
 
-  constructor(storage: AlarmStorage, app: string) {
+  constructor(object: DurableObjectState, app: string) {
     super({
-      storage,
+      storage: object.storage,
       clock: webClock,
       timer: webTimer,
       log: createJsonLogger(),
       tick: (signal) => this.#tick(signal),
       sweepMs: () => this.#sweepMs,
     });
-    this.#storage = storage;
+    this.#object = object;
     this.#app = app;
   }
 
   override async check(): Promise<void> {
-    await ((await this.#hasNewCode()) ? this.wakeAt(webClock.now()) : super.check());
+    const { declared } = await this.#readVersion();
+    await (declared === getDeclared(this.#app) ? super.check() : this.wakeAt(webClock.now()));
+  }
+
+  /** Starts looking for a deploy if the caller runs another version. We look during an alarm, so that a restart cuts off no tick. */
+  async noteCaller(declared: number | undefined): Promise<void> {
+    if (!isOtherVersion(this.#app, declared)) return;
+    this.#caller = { declared, until: webClock.now() + DEPLOY_CHECKS.forMs };
+    await this.wakeAt(this.#nextLookAt);
   }
 
   async #tick(signal: AbortSignal): Promise<void> {
     const { tick, wake } = await import('../../../shared/dispatch/dispatcher.ts');
+    const stored = await this.#readVersion();
     const isolate = getIsolate(this.#app);
-    const deps = isolate.runtime.createDeps({
-      ...createPlatform(isolate),
-      wakeAt: (time) => this.wakeAt(time),
-      // Apply this version's schedules and limits immediately. A grace period is only needed when old and new code run side by
-      // side, and this Durable Object runs one version at a time.
-      declarer: { seconds: 0 },
-    });
-    if (!(await this.#hasNewCode())) return await wake(deps, signal, this);
-    await tick(deps, signal);
-    await this.#storage.put(DECLARED, deps.declared?.hash);
+    await this.#restartIfOutdated(isolate, stored);
+    const platform: Platform = { ...createPlatform(isolate), wakeAt: (time) => this.wakeAt(time) };
+    const deps = isolate.runtime.createDeps(platform);
+    const version: Version = { declared: getDeclared(this.#app), build: deps.build };
+    try {
+      if (stored.declared === version.declared && stored.build === version.build)
+        return await wake(deps, signal, this);
+      // Our previous code is gone, so don't wait for its report to expire. Otherwise its crons would add jobs for three more
+      // minutes, and a rollback would take as long to restore the limits.
+      await tick(
+        { ...deps, platform: { ...platform, declarer: { replaces: stored.build } } },
+        signal,
+      );
+      await this.#object.storage.put(VERSION, version);
+    } finally {
+      if (this.#caller) await this.wakeAt(this.#nextLookAt);
+    }
   }
 
   /**
-   * Returns true if the schedules and limits in the app's code have changed since they were last stored.
-   * It also reads `#sweepMs` from the app's settings, which throws if they are invalid. We don't do that in the constructor,
-   * because an object whose constructor throws would lose its alarm.
+   * Restarts this object if the version that has called it is the deployed one. The call alone doesn't show that, because it may
+   * come from old code that is finishing a job. So we ask a new object, which always starts with the deployed code.
+   *
+   * In a gradual deployment, each object keeps the version that it was assigned, even after a restart. So we restart only once
+   * for each version.
    */
-  async #hasNewCode(): Promise<boolean> {
-    const { config, declared } = getIsolate(this.#app).runtime;
-    this.#sweepMs = config.safetySweepMs;
-    return (await this.#storage.get(DECLARED)) !== declared?.hash;
+  async #restartIfOutdated(isolate: Isolate, stored: Version): Promise<void> {
+    const now = webClock.now();
+    if (this.#caller === undefined || now < this.#nextLookAt) return;
+    const { declared, until } = this.#caller;
+    this.#nextLookAt = now + DEPLOY_CHECKS.everyMs;
+    if (now >= until) this.#caller = undefined;
+    if (stored.restartedFor === declared) return;
+    const deployed = await waitAtMost(webTimer, DEPLOY_CHECKS.everyMs, () =>
+      getObject(isolate, `new-${webIds.uuidv7()}`).check(),
+    );
+    if (deployed.kind !== 'value' || deployed.value !== declared) return;
+    isolate.runtime.ports.log.info('timer_restarting', {});
+    const { storage } = this.#object;
+    await storage.put(VERSION, { ...stored, restartedFor: declared });
+    // Set our own alarm, because Cloudflare would wait two seconds before it retried this one.
+    await storage.setAlarm(webClock.now());
+    await storage.sync();
+    this.#object.abort('Leasehold restarts its timer to run the new version. This is expected.');
+  }
+
+  /**
+   * Also reads `#sweepMs` from the app's settings, which throws if they are invalid. We don't do that in the constructor, because
+   * an object whose constructor throws would lose its alarm.
+   */
+  async #readVersion(): Promise<Version> {
+    this.#sweepMs = getIsolate(this.#app).runtime.config.safetySweepMs;
+    return (await this.#object.storage.get<Version>(VERSION)) ?? {};
   }
 }
 
 /**
- * Implements the Durable Objects named `runner-0`, `runner-1` and so on. A runner calls the Worker to run jobs, and keeps those
+ * Implements the Durable Objects named `runner-<turn>-<number>`. A runner calls the Worker to run jobs, and keeps those
  * calls open until they finish. It stores nothing but its alarm.
  */
 class Runner {
@@ -306,6 +378,14 @@ async function watchJob(watch: WatchRequest, app: string): Promise<Response> {
     isolate.runtime.ports.log.warn('watch_failed', { job_id: watch.jobId, ...errorFields(error) });
     return new Response(null, { status: 503 });
   }
+}
+
+function isOtherVersion(app: string, declared: number | undefined): declared is number {
+  return declared !== undefined && declared !== getDeclared(app);
+}
+
+function getDeclared(app: string): number {
+  return getIsolate(app).runtime.declared.hash;
 }
 
 /** @throws {LeaseholdError} `config_invalid` if the settings are invalid, or if the main file doesn't call `jobs.worker` */

@@ -45,6 +45,23 @@ test(
   },
 );
 
+test('a function that names the build it replaces ends that build at once, and no other', async () => {
+  const report = (build: number, concurrency: number, replaces?: number) =>
+    db.pool.query(
+      `select from leasehold.resolve_declarations('shop', '{}', $1, '', 180, p_build => $2, p_replaces => $3)`,
+      [{ mail: { concurrency } }, build, replaces],
+    );
+  const getLimit = async () => (await stored()).concurrency;
+  await report(1, 10);
+  await report(2, 2, 1);
+  await report(1, 10);
+  expect(await getLimit()).toBe(2);
+  await report(1, 10, 3);
+  expect(await getLimit()).toBe(2);
+  await report(1, 10, 2);
+  expect(await getLimit()).toBe(10);
+});
+
 test('a rollback takes effect when the last new process stops, and so does the next try', async () => {
   await (await start('old')).stop();
   const bad = await start('new');
@@ -140,11 +157,11 @@ async function start(version: keyof typeof VERSIONS, app: { name?: string } = { 
 }
 
 /** The hour of each schedule, and the limits of the queue. */
-async function stored(): Promise<unknown> {
+async function stored(): Promise<{ concurrency: number }> {
   const { rows } = await db.pool.query(
     `select (select jsonb_object_agg(name, split_part(cron, ' ', 2)::int) from leasehold.schedules) as schedules,
        concurrency, timeout_seconds as seconds
      from leasehold.queues where name = 'mail'`,
   );
-  return rows[0];
+  return rows[0] as { concurrency: number };
 }

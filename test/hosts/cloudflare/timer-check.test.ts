@@ -20,12 +20,13 @@ vi.mock('cloudflare:workers', () => ({
   exports: { default: () => undefined, LeaseholdTimer: { getByName: () => ({ check }) } },
   waitUntil: () => undefined,
 }));
-beforeEach(() => check.mockReset());
+beforeEach(() => check.mockReset().mockResolvedValue());
 
-test('the first request lets the timer compare the schedules, and the next one if that failed', async () => {
+test('the first request lets the timer compare the schedules, and the next one if that failed twice', async () => {
   const { leasehold } = (await import(file)) as Module;
   const worker = leasehold({ jobs: [] }).worker({ fetch: () => new Response('app') });
-  check.mockRejectedValueOnce(new Error('Its code was updated.')).mockResolvedValue();
+  const failure = new Error('Its code was updated.');
+  check.mockRejectedValueOnce(failure).mockRejectedValueOnce(failure).mockResolvedValue();
   for (let requests = 1; requests <= 4; requests += 1) {
     let checking: unknown;
     const waitUntil = (task: Promise<unknown>) => (checking = task);
@@ -33,7 +34,7 @@ test('the first request lets the timer compare the schedules, and the next one i
     await checking;
     expect(await answer.text()).toBe('app');
   }
-  expect(check).toHaveBeenCalledTimes(2);
+  expect(check).toHaveBeenCalledTimes(3);
 });
 
 test("each trigger checks the timer, but that of the guide does not run the app's scheduled", async () => {

@@ -1,0 +1,66 @@
+/** After a deploy on Cloudflare, old and new code overlap. `deploys.release.test.ts` has the cases that take minutes. */
+import { expect, test } from 'vitest';
+
+import { POLLING } from '../support/deploy.ts';
+import { FIRST, FIXED, OF_FIRST, OF_SECOND, SECOND, useBusyApp } from './deploys-suite.ts';
+
+const start = useBusyApp();
+const LONG = { timeout: 120_000 };
+
+test('a deploy, its rollback and the next try each take over a busy timer', LONG, async () => {
+  const app = await start();
+  await app.add({ type: 'export', name: 'long' });
+  const [long] = await app.observer.started('long@first');
+
+  await app.host.deploy({ version: SECOND });
+  await app.add({ type: 'fresh', name: 'later', ms: 0, delay: '1 s' });
+  await app.add({ type: 'fresh', name: 'many', ms: 0, count: 20 });
+  await app.add({ type: 'mail.fresh', name: 'shared', ms: 0, count: 20 });
+  await app.expectStart('later@second');
+  await app.expectStart('many@second', 20);
+  await app.expectStart('shared@second', 20);
+  // The old cron is gone at once, so that it adds no job that nobody would run.
+  expect(await app.stored()).toEqual(OF_SECOND);
+
+  // The old runner was never restarted. Its job ends, and it calls the timer, which must not take that for a rollback.
+  await app.add({ type: 'export', name: 'other', ms: 0 });
+  expect(long.state).toBe('running');
+  long.release();
+  await app.expectStart('other@second');
+  expect(await app.changes()).toEqual({ queue: [20], limit: [2] });
+
+  await app.host.deploy({ version: FIRST });
+  await expect.poll(app.stored, POLLING).toEqual(OF_FIRST);
+  await app.host.deploy({ version: SECOND });
+  await app.add({ type: 'fresh', name: 'again', ms: 0, delay: '1 s' });
+  await app.expectStart('again@second');
+  await app.stopTraffic();
+  await app.finish();
+  expect(await app.timers()).toEqual([FIRST, SECOND, FIRST, SECOND]);
+  expect(await app.changes()).toEqual({ queue: [20, 50, 20], limit: [2, 10, 2] });
+  // Old code that claims a job of a new type in a shared queue releases it. No attempt was cut off.
+  const cut =
+    "select outcome from leasehold.attempts where outcome not in ('succeeded', 'released')";
+  expect(await app.select(cut)).toEqual([]);
+});
+
+test('a fix reaches the jobs of busy runners, with no restart and no error', LONG, async () => {
+  const app = await start();
+  await app.add({ type: 'export', name: 'long' });
+  const [long] = await app.observer.started('long@first');
+  await app.host.deploy({ version: FIXED });
+  // Without turns, a few runners would be new by chance, but never so many in a row.
+  const last = () =>
+    new Set(
+      app.observer
+        .runs('beat')
+        .slice(-100)
+        .map(({ name }) => name),
+    );
+  await expect.poll(last, { timeout: 30_000 }).toEqual(new Set(['beat@fixed']));
+  expect(long.state).toBe('running');
+  await app.stopTraffic();
+  await app.finish();
+  expect(await app.timers()).toEqual([FIRST]);
+  expect(app.problems()).toEqual([]);
+});
