@@ -88,8 +88,11 @@ function emulate(host: Host, start: Start, trial: Trial, onTestEnd: TestContext[
   onTestEnd(stop);
   const deploy: Host['deploy'] = async (shell, run, databaseUrl) => {
     const deployment = await host.deploy(shell, run, databaseUrl);
-    if (started?.deployAgain) await started.deployAgain();
-    else started = await stop().then(() => start(trial, run, (one) => void stops.push(one)));
+    await started?.deployAgain?.();
+    if (started?.deployAgain === undefined) {
+      await stop();
+      started = await start(trial, run, (one) => void stops.push(one));
+    }
     return { ...deployment, url: started.url, frontUrl: started.frontUrl };
   };
   return { ...host, deploy, log: () => started?.log() };
