@@ -50,14 +50,14 @@ jobs:
     needs: package
     strategy:
       fail-fast: false
-      matrix: { os: [ubuntu-latest, macos-latest, windows-latest] }
+      matrix: { os: [ubuntu-latest, macos-latest, windows-latest], node: [24, 26] }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-node@v6
-        with: { node-version: 24, package-manager-cache: false }
+        with: { node-version: '${{ matrix.node }}', package-manager-cache: false }
       - uses: actions/download-artifact@v7
         with: { name: package, path: dist }
       # The runner is an administrator, and Postgres refuses to run as one. So `leasehold dev` gets the image's own server.

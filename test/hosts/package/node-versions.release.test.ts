@@ -1,4 +1,4 @@
-/** An ordinary app with the packed package, on the oldest Node that we promise and on the one that we develop with. */
+/** An ordinary app with the packed package, on the oldest Node that we promise, the one that we develop with, and the newest. */
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -11,6 +11,8 @@ const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as
   readonly engines: { readonly node: string };
 };
 const OLDEST = /\d+\.\d+\.\d+/.exec(manifest.engines.node)?.[0] ?? '';
+const NEWEST = '26.15.1';
+const NODE = 'node_modules/node/bin/node';
 const CLI = 'node_modules/leasehold/dist/esm/_cli.js';
 
 const SERVER = `
@@ -71,25 +73,34 @@ console.log(JSON.stringify({ node: process.versions.node, results, pages }));
 `;
 
 let app: App;
+/** Only provides that version of Node. */
+let newest: App;
 beforeAll(async () => {
+  const allowNode = JSON.stringify({ type: 'module', allowScripts: { node: true } });
+  newest = await createApp({ 'package.json': allowNode }, [`node@=${NEWEST}`]);
   app = await createApp(
     {
-      'package.json': JSON.stringify({ type: 'module', allowScripts: { node: true } }),
+      'package.json': allowNode,
       'server.js': SERVER,
     },
-    [`node@${OLDEST}`, 'zod@4.1.0'],
+    [`node@=${OLDEST}`, 'zod@=4.1.0'],
   );
 }, LONG_MS);
-afterAll(() => app.remove());
+afterAll(() => {
+  app.remove();
+  newest.remove();
+});
 
 describe.each([
-  { version: OLDEST, node: 'node_modules/node/bin/node' },
-  { version: process.versions.node, node: process.execPath },
-])('on Node $version', { timeout: LONG_MS }, ({ version, node }) => {
+  { version: OLDEST, getNode: () => join(app.folder, NODE) },
+  { version: process.versions.node, getNode: () => process.execPath },
+  { version: NEWEST, getNode: () => join(newest.folder, NODE) },
+])('on Node $version', { timeout: LONG_MS }, ({ version, getNode }) => {
   test('an app migrates, runs jobs with a step and a retry, and serves the dashboard', async () => {
     const database = await createTestDatabase({ clock: 'running' });
     onTestFinished(() => database.drop());
     await database.pool.query('drop schema leasehold cascade');
+    const node = getNode();
     const env = { DATABASE_URL: database.pgUrl };
 
     expect(await app.run(node, [CLI, 'migrate'], env)).toContain('up to date');
@@ -114,6 +125,6 @@ test(
     expect(imports.length).toBeGreaterThan(20);
     const modules = imports.map(([line]) => `data:text/javascript,${encodeURIComponent(line)}`);
     app.write({ 'imports.js': `for (const url of ${JSON.stringify(modules)}) await import(url);` });
-    await app.run('node_modules/node/bin/node', ['imports.js']);
+    await app.run(NODE, ['imports.js']);
   },
 );
