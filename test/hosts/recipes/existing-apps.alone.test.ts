@@ -126,7 +126,10 @@ console.log(ts.displayPartsToString(displayParts));
 console.log(service.getSemanticDiagnostics('src/server.ts').length, 'errors');`;
 
 test('the hover of enqueue shows the payload, and neither handlers nor the list of jobs', async (context) => {
-  const { packages } = APPS['Fastify with Kysely'];
+  // TypeScript 7 has no language service that a script can import.
+  const packages = APPS['Fastify with Kysely'].packages.map((one) =>
+    one.replace(/^typescript@/, '$&='),
+  );
   const files = { 'tsconfig.json': '{}', 'hover.js': HOVER };
   const { app } = await createTrial({ packages, files }, context);
   await app.run('npx', ['leasehold', 'init', '--yes']);

@@ -8,6 +8,7 @@ import { startDatabaseProxy } from '../support/database-proxy.ts';
 import { CRON_SECRET, startFunctions } from '../support/functions/host.ts';
 import { AUTH_SECRET } from '../support/host.ts';
 import { PACKAGES as NEXT } from '../support/vercel/host.ts';
+import { IS_NEWEST, toWanted } from '../package/support/newest.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { Program } from '../../support/program.ts';
@@ -87,7 +88,8 @@ test.concurrent(
     const { files, commands } = readRecipe(PAGE, 'A monorepo');
     const leasehold = `file:${await packedPackage()}`;
     const toManifest = (name: string, packages: readonly string[], more: object) => {
-      const versions = Object.fromEntries(packages.map((one) => one.split(/(?<=.)@/))) as object;
+      const wanted = packages.map((one) => toWanted(one).split(/(?<=.)@/));
+      const versions = Object.fromEntries(wanted) as object;
       return JSON.stringify({
         name,
         type: 'module',
@@ -103,7 +105,7 @@ test.concurrent(
       'pnpm-workspace.yaml': 'packages: [apps/*, packages/*]\nstrictDepBuilds: false',
       'turbo.json': '{ "tasks": { "dev": { "cache": false, "persistent": true } } }',
       'package.json': toManifest('shop', ['turbo@2.11.14', ...TYPESCRIPT], {
-        packageManager: 'pnpm@12.30.1',
+        packageManager: `pnpm@${(await trial.app.run('npx', ['pnpm', '--version'])).trim()}`,
       }),
       'packages/jobs/package.json': toManifest('@shop/jobs', ['zod@^4'], { exports: './index.ts' }),
       'apps/worker/package.json': toManifest('worker', [definitions], {
@@ -128,7 +130,8 @@ export async function GET() {
       trial.start(`PATH="$PWD/node_modules/.bin:$PATH"; cd shop; exec ${line}`, {
         TURBO_TELEMETRY_DISABLED: '1',
       });
-    expect(await start('pnpm install --prefer-offline --no-frozen-lockfile').exit).toBe(0);
+    const cache = IS_NEWEST ? '' : '--prefer-offline';
+    expect(await start(`pnpm install ${cache} --no-frozen-lockfile`).exit).toBe(0);
     const tsc =
       'npx tsc --noEmit --strict --skipLibCheck --module preserve --target es2022 --allowImportingTsExtensions';
     expect(await start(`${tsc} apps/worker/main.ts apps/web/app/result/route.ts`).exit).toBe(0);

@@ -8,6 +8,7 @@ import { delimiter, dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { plainEnvironment } from '../../../repo/start/checkout.ts';
 import { startProgram, type Program } from '../../../support/program.ts';
+import { IS_NEWEST, toWanted } from './newest.ts';
 import { packedPackage } from './packed-package.ts';
 
 /** Pass this to `wrangler dev`. Otherwise two tests that start it together choose the same port for the debugger, and one fails. */
@@ -18,7 +19,7 @@ export const WITHOUT_DEV_WAKE_UPS = { LEASEHOLD_URL: 'http://127.0.0.1:2/leaseho
 
 /**
  * Test apps get only packages that were published before this day, at every depth. So a release of Next.js, or of something
- * that it needs, can't break a run. Move the day forward when you update a dependency.
+ * that it needs, can't break a run. Move the day forward when you update a dependency. `TEST_NEWEST` lifts this limit.
  */
 export const PUBLISHED_BEFORE = '2026-12-25';
 
@@ -78,7 +79,7 @@ export async function createApp(
     remove: () => rmSync(folder, { recursive: true, force: true }),
   };
   app.write({ 'package.json': '{ "name": "app", "private": true, "type": "module" }', ...files });
-  await install(app, packages);
+  await install(app, packages.map(toWanted));
   return app;
 }
 
@@ -88,6 +89,18 @@ export async function createApp(
  */
 async function install(app: App, packages: readonly string[]): Promise<void> {
   const tarball = await packedPackage();
+  const runNpm = (freshness: string) => {
+    const flags = [freshness, '--no-audit', '--no-fund', '--loglevel=error'];
+    // Without the name, npm would unpack the tarball once more to read it.
+    return app.run(
+      'npm',
+      ['install', ...flags, `leasehold@file:${tarball}`, ...packages],
+      ONE_THREAD,
+    );
+  };
+  // Neither our copies nor npm's cache know of a version that was published since they were made.
+  if (IS_NEWEST) return void (await runNpm('--prefer-online'));
+
   const key = createHash('sha256')
     .update(readFileSync(tarball))
     .update([PUBLISHED_BEFORE, ...packages].join())
@@ -102,9 +115,7 @@ async function install(app: App, packages: readonly string[]): Promise<void> {
     return;
   }
 
-  const flags = ['--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error'];
-  // Without the name, npm would unpack the tarball once more to read it.
-  await app.run('npm', ['install', ...flags, `leasehold@file:${tarball}`, ...packages], ONE_THREAD);
+  await runNpm('--prefer-offline');
   const draft = mkdtempSync(`${cached}-`);
   writeFileSync(join(draft, 'package.json'), JSON.stringify(readManifest(app.folder)));
   // If another test file was faster, its copy stays.
@@ -130,7 +141,7 @@ function appEnvironment(): NodeJS.ProcessEnv {
   return {
     ...env,
     PATH: [dirname(process.execPath), env['PATH']].join(delimiter),
-    npm_config_before: PUBLISHED_BEFORE,
+    ...(!IS_NEWEST && { npm_config_before: PUBLISHED_BEFORE }),
     // Next.js sends telemetry from a detached process, which would write into the app's folder while the test removes it.
     NEXT_TELEMETRY_DISABLED: '1',
     WRANGLER_SEND_METRICS: 'false',
