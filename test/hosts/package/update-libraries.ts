@@ -19,7 +19,7 @@ const { dependencies, devDependencies } = JSON.parse(readFileSync('package.json'
 const wanted = Object.entries({ ...dependencies, ...devDependencies })
   .filter(([name]) => LIBRARY.test(name) && !name.endsWith('-oldest'))
   .map(([name, version]) => toWanted(`${name}@${version}`));
-console.log(`Installing ${wanted.join(' ')}`);
+process.stdout.write(`Installing ${wanted.join(' ')}\n`);
 // One library's range for another must not hold that one back, because an app would install only one of them.
 const flags = ['--prefer-online', '--force', '--no-audit', '--no-fund', '--loglevel=error'];
 execFileSync('npm', ['install', ...flags, ...wanted], { stdio: 'inherit' });

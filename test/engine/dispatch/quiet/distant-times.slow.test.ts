@@ -76,6 +76,7 @@ describe.each(['Cloudflare', 'Lambda', 'Vercel Queues'] as const)('on %s', (name
       addJob(world, jobs, 20_000 * (index + 1), days * DAY_MS);
     await world.runUntil(world.start + 32 * DAY_MS);
     expectOnTime(4, host.lateMs);
+    expect(world.countWakeUps()).toBe(0);
   });
 });
 
