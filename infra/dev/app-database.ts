@@ -29,10 +29,12 @@ interface Setting {
 export interface AppDatabase {
   /** All settings that refer to the app's database, in order of precedence. */
   readonly names: readonly Setting[];
+  /** Every URL that those settings have in any file, even if it is overridden or belongs to another environment. */
+  readonly urls: readonly string[];
   /** The first entry in `names`, if it points to a database on this machine. */
   readonly local: Setting | undefined;
-  /** Labels of settings that may point to a different database. `dev` doesn't override these. */
-  readonly others: readonly string[];
+  /** Settings that may point to a different database. `dev` doesn't override these. */
+  readonly others: readonly Setting[];
   /** True if any setting points to a remote host, even if that setting is overridden. */
   readonly hasRemote: boolean;
 }
@@ -53,16 +55,18 @@ const SAMPLES = [
   '.env.local.example',
   '.dev.vars.example',
 ];
+/** The configuration of a project that uses `cf` instead of wrangler. */
+export const CF_CONFIG = 'cloudflare.config.ts';
 const HYPERDRIVE = 'HYPERDRIVE_LOCAL_CONNECTION_STRING';
-const USUAL_NAME =
+export const USUAL_NAME =
   /^(?:DIRECT_URL|(?:DIRECT_)?(?:DATABASE|POSTGRES|DB)(?:_PRISMA|_DIRECT)?_UR[LI](?:_NON_POOLING|_UNPOOLED|_NO_SSL|_DIRECT)?)$/;
 const FOR_MIGRATIONS = /DIRECT|NON_POOLING|UNPOOLED/;
 /** Matches variables for shadow and test databases. Tools wipe those, so they must never be confused with the app's database. */
-const DISPOSABLE = /SHADOW|TEST|E2E/;
+export const DISPOSABLE = /SHADOW|TEST|E2E/;
 export const HOST_NAME = /^(?:\w+_)?(?:DB_|DATABASE_|POSTGRES_|PG_?)HOST$/;
 const POSTGRES = /^postgres(?:ql)?:\/\//;
 
-/** Finds the app's database settings in the environment, `.env` files and wrangler configuration, without connecting. */
+/** Finds the app's database settings in the environment, `.env` files and Cloudflare configuration, without connecting. */
 export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppDatabase {
   const all = readSettings(folder, env).filter(({ name }) => !DISPOSABLE.test(name));
   const settings = all
@@ -87,11 +91,15 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
       !FOR_MIGRATIONS.test(name),
       true,
     ].findIndex(Boolean);
+  // A name such as SHOP_DB may repeat a DATABASE_URL that the shell overrides, or that only `.dev.vars.staging` has.
+  const urls = [
+    ...all.filter(({ name }) => known.some((one) => one.name === name)),
+    ...readOtherEnvironments(folder),
+  ].flatMap(({ url }) => url || []);
   const names = [
     ...known.toSorted((a, b) => rank(a) - rank(b)),
     ...candidates.filter(
-      (one) =>
-        !known.includes(one) && known.some(({ url }) => url && identify(url) === identify(one.url)),
+      (one) => !known.includes(one) && urls.some((url) => identify(url) === identify(one.url)),
     ),
   ];
   const local = names[0] && isLocal(names[0].url) ? names[0] : undefined;
@@ -101,10 +109,9 @@ export function findAppDatabase(folder: string, env: NodeJS.ProcessEnv): AppData
     local !== undefined && HOST_NAME.test(name) && isLoopback(url);
   return {
     names,
+    urls,
     local,
-    others: settings
-      .filter((one) => one.url && !names.includes(one) && !isPartOfUrl(one))
-      .map(({ label }) => label),
+    others: settings.filter((one) => one.url && !names.includes(one) && !isPartOfUrl(one)),
     hasRemote: all.some(({ url }) => url && !isLocal(url) && !isLoopback(url)),
   };
 }
@@ -146,6 +153,20 @@ function readSettings(folder: string, env: NodeJS.ProcessEnv): Setting[] {
   return [...inShell, ...fromFiles, ...folders.flatMap(readHyperdrive)];
 }
 
+/** Reads the usual names in files such as `.env.staging`, which a tool loads only for that environment. */
+function readOtherEnvironments(folder: string): Setting[] {
+  return readdirSync(folder)
+    .filter((file) => /^\.(?:env|dev\.vars)\./.test(file))
+    .filter(
+      (file) => ![...FILES, ...SAMPLES].includes(file) && !DISPOSABLE.test(file.toUpperCase()),
+    )
+    .flatMap((file) => {
+      const values = parseEnv(readText(join(folder, file)));
+      return toSettings(values, values, ` in ${file}`);
+    })
+    .filter(({ name }) => USUAL_NAME.test(name));
+}
+
 function toSettings(
   values: NodeJS.Dict<string>,
   scope: NodeJS.Dict<string>,
@@ -173,6 +194,9 @@ interface Bindings {
   readonly env?: Readonly<Record<string, Bindings>>;
 }
 
+/** Matches `DB: bindings.hyperdrive({ … })`, and captures the binding's name and its options. */
+const CF_HYPERDRIVE = /(\w+)['"]?:\s*bindings\.hyperdrive\(([^)]*)/g;
+
 function readHyperdrive(folder: string): Setting[] {
   const read = (extension: string): string => readText(join(folder, `wrangler.${extension}`));
   const top = (parse(read('json') || read('jsonc')) ?? {}) as Bindings;
@@ -181,7 +205,13 @@ function readHyperdrive(folder: string): Setting[] {
     ([, lines = '']) => parseEnv(lines.replaceAll(/ += +/g, '=')),
   );
   const entries = [top, ...Object.values(top.env ?? {})].flatMap((stage) => stage.hyperdrive ?? []);
-  return [...entries, ...tables]
+  // cf's configuration is code, which we don't run. If it computes the URL, miniflare-variables.cjs still sees the result.
+  const code = readText(join(folder, CF_CONFIG)).replaceAll(/(?:^|\s)\/\/.*/gm, '');
+  const calls = [...code.matchAll(CF_HYPERDRIVE)].map(([, binding, options = '']) => ({
+    binding,
+    localConnectionString: /['"]((?:postgres|mysql)[^'"]*)/.exec(options)?.[1],
+  }));
+  return [...entries, ...tables, ...calls]
     .map(({ binding = '', localConnectionString: url = '' }) => ({
       name: `CLOUDFLARE_${HYPERDRIVE}_${binding}`,
       url,

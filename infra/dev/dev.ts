@@ -7,18 +7,24 @@
  * 2. It starts the built-in Postgres (postgres.ts) or uses the app's database (app-database.ts), and runs the migrations
  *    (database.ts).
  * 3. It opens one port that speaks both Postgres and Neon's HTTP protocol (sql-endpoint/), so every driver can use the same URL.
- * 4. It runs the command with that URL, and forwards signals to it.
+ * 4. It runs the command with that URL, and forwards signals to it. A Cloudflare Worker gets the URL another way (cloudflare.ts).
  * 5. When either the command or the database exits, it stops the other.
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 
 import { isLoopback } from '../../shared/lib/http.ts';
 import { findAppDatabase, readText, toVariables } from './app-database.ts';
 import type { AppDatabase } from './app-database.ts';
+import {
+  checkSinglePage,
+  checkWrangler,
+  toWorkerEnvironment,
+  WRANGLER_CONFIGS,
+} from './cloudflare.ts';
 import { openLocalDatabase } from './database.ts';
 import type { LocalDatabase } from './database.ts';
 import { findOrInstallPostgres } from './postgres-programs.ts';
@@ -65,8 +71,14 @@ interface DevOptions {
  */
 export async function dev(options: DevOptions): Promise<number> {
   const { command, folder, env, print } = options;
+  const oldWrangler = checkWrangler(folder);
+  if (oldWrangler !== undefined) {
+    if (/\bwrangler\b/.test(expandScripts(options))) throw new Error(oldWrangler);
+    // Another command may not use wrangler at all, so let it run.
+    if (WRANGLER_CONFIGS.some((name) => existsSync(join(folder, name)))) print(oldWrangler);
+  }
   const own = findAppDatabase(folder, env);
-  for (const label of own.others)
+  for (const { label } of own.others)
     print(
       `${label} was left unchanged. Code that connects with it may use a different database than your jobs.`,
     );
@@ -83,7 +95,8 @@ export async function dev(options: DevOptions): Promise<number> {
       if (url && url !== env['DATABASE_URL'])
         print(`${label} has a different URL and was left unchanged.`);
     print(`starting ${command.join(' ')}`);
-    return await runCommand(options, new AbortController().signal);
+    const forWorkers = { ...env, ...toWorkerEnvironment(env) };
+    return await runCommand({ ...options, env: forWorkers }, new AbortController().signal);
   }
   const local = env['DATABASE_URL'] ? undefined : own.local;
   const chosen = local && { env: { ...env, DATABASE_URL: local.url }, source: local.label };
@@ -116,9 +129,11 @@ async function runApp(options: DevOptions, stateIn: string, own: AppDatabase): P
     if (path === undefined && !given) print('each app prints its dashboard link when it loads');
     else printLink({ url, token, print });
     print('if your app uses a different port, change it in the link');
-    if (hidesDashboard(folder)) print(SINGLE_PAGE_ADVICE);
+    const singlePage = checkSinglePage(folder);
+    if (singlePage !== undefined) print(singlePage);
     print(`starting ${command.join(' ')}`);
     return {
+      own,
       variables: {
         ...toVariables(own, database.url, env['DATABASE_URL']),
         LEASEHOLD_DEV: '1',
@@ -152,23 +167,6 @@ async function runOnFreshDatabase(options: DevOptions, own: AppDatabase): Promis
   }
 }
 
-const SINGLE_PAGE_ADVICE =
-  'your single-page app hides the dashboard. Add to "assets" in your wrangler file: "run_worker_first": ["/leasehold", "/leasehold/*"], plus your own API paths';
-
-/**
- * True if the wrangler configuration makes the dashboard unreachable. In single-page application mode, Cloudflare serves the
- * app's page to browsers without calling the Worker, unless `run_worker_first` covers the path.
- */
-function hidesDashboard(folder: string): boolean {
-  return ['jsonc', 'json', 'toml'].some((extension) => {
-    const text = readText(join(folder, `wrangler.${extension}`));
-    return (
-      text.includes('single-page-application') &&
-      !/run_worker_first\W*(?:true|[^\]]*\/leasehold)/.test(text)
-    );
-  });
-}
-
 /** The resources that `runWithDatabase` sets up before it starts the command. */
 export interface Local {
   readonly state: StateFolder;
@@ -180,6 +178,8 @@ export interface Local {
 export interface Launch {
   /** Environment variables to pass to the command, in addition to `DATABASE_URL`. */
   readonly variables: Readonly<Record<string, string>>;
+  /** The app's own database settings, which `variables` replace. */
+  readonly own?: AppDatabase;
   /** A file descriptor to redirect the command's output to. By default, output goes to the terminal. */
   readonly output?: number;
   /** Runs alongside the command. `ended` aborts when the command exits. If this callback throws, the command is stopped. */
@@ -234,11 +234,13 @@ export async function runWithDatabase(
     const databaseGone = new AbortController();
     void (first ?? database).ended.then(() => databaseGone.abort());
 
-    const { variables, ...launch } = prepare({ state, lock, database });
+    const { variables, own, ...launch } = prepare({ state, lock, database });
     if (options.isShared) lock.note({ databaseUrl: database.url });
     for (const signal of SIGNALS) process.off(signal, quit);
+    const all = { ...env, ...variables, DATABASE_URL: database.url };
+    const forWorkers = toWorkerEnvironment(all, { own, stateFolder: state.path });
     const code = await runCommand(
-      { ...options, ...launch, env: { ...env, ...variables, DATABASE_URL: database.url } },
+      { ...options, ...launch, env: { ...all, ...forWorkers } },
       databaseGone.signal,
     );
     if (!databaseGone.signal.aborted) return code;
@@ -255,14 +257,19 @@ export async function runWithDatabase(
  */
 export function guessPort({ command, folder, env }: Omit<DevOptions, 'print'>): string {
   const read = (path: string): string => readText(join(folder, path));
-  const text = expandScripts({ command, folder });
+  // `cf dev` starts Vite if the app has it, and otherwise wrangler.
+  const hasVite = /"vite":/.test(read('package.json'));
+  const text = expandScripts({ command, folder }).replace(
+    /\bcf dev\b/,
+    hasVite ? 'vite' : 'wrangler',
+  );
   const port = / (?:--port|-p|PORT)[ =](\d+)/.exec(text)?.[1];
   if (port !== undefined) return port;
   const tool = Object.entries(PORTS).find(([name]) => new RegExp(`\\b${name}\\b`).test(text));
   if (tool !== undefined) {
     const configs =
       tool[0] === 'wrangler'
-        ? ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
+        ? [...WRANGLER_CONFIGS, 'wrangler.config.ts']
         : ['ts', 'js', 'mjs'].flatMap((end) => [`vite.config.${end}`, `astro.config.${end}`]);
     const config = configs.map(read).join('\n');
     const fallback = /\bport:.*\benv\.PORT\b.*?(?:\?\?|\|\|) *['"]?(\d+)/.exec(config)?.[1];
@@ -399,13 +406,14 @@ const PORTS = {
   netlify: '8888',
   astro: '4321',
   vite: '5173',
+  vinext: '5173',
   'react-router': '5173',
 };
 
 const PRELOAD = /(?<=^|\s)(?:--require[=\s]|-r\s)\s*("(?:\\.|[^"\\])*"|\S+)/g;
 
 /**
- * Returns NODE_OPTIONS that make every Node process preload wrangler-variables.cjs, which passes our variables to a Worker.
+ * Returns NODE_OPTIONS that make every Node process preload miniflare-variables.cjs, which passes our variables to a Worker.
  *
  * Next.js rewrites NODE_OPTIONS for its server, and mishandles repeated flags. It merges `--require a --require b` into one
  * broken path, and from `--require=a --require=b` it keeps only the last flag. So we use the `=` form and put our flag last.
@@ -416,7 +424,7 @@ export function nodeOptions(env: NodeJS.ProcessEnv): string {
   const preloads = [...given.matchAll(PRELOAD)].map(([, path = '']) =>
     path.startsWith('"') ? path.slice(1, -1).replaceAll(/\\(.)/g, '$1') : path,
   );
-  const ours = join(ROOT, 'infra/dev/wrangler-variables.cjs');
+  const ours = join(ROOT, 'infra/dev/miniflare-variables.cjs');
   const file = preloads.length === 0 ? ours : joinPreloads([...preloads, ours]);
   const quoted = /\s/.test(file) ? JSON.stringify(file) : file;
   return `${given.replaceAll(PRELOAD, '--require=$1')} --require=${quoted}`.trim();

@@ -162,4 +162,4 @@ export function printLink({ url, token, print }: Omit<WatchOptions, 'databaseUrl
 }
 
 const FILTERED =
-  'If a tool filters environment variables, let DATABASE_URL and LEASEHOLD_* through (Turborepo: "passThroughEnv"; serverless-offline: --localEnvironment). NODE_ENV must not be "production".';
+  'If a tool filters environment variables, let DATABASE_URL and LEASEHOLD_* through (Turborepo: "passThroughEnv"; serverless-offline: --localEnvironment). A Worker also needs NODE_OPTIONS, and must run on this machine, so without --remote. NODE_ENV must not be "production".';

@@ -42,6 +42,12 @@ test.for<[string, Files, string | undefined, string[]]>([
     LOCAL,
     ['POSTGRES_URL'],
   ],
+  [
+    'a second name for a URL that is overridden',
+    { '.env': `DATABASE_URL=${REAL}\nADMIN=${REAL}`, '.env.local': `DATABASE_URL=${LOCAL}` },
+    LOCAL,
+    ['DATABASE_URL', 'ADMIN'],
+  ],
   ['a sample', { '.env.example': `POSTGRES_URL=${LOCAL}` }, undefined, ['POSTGRES_URL']],
   [
     'a name of its own',
@@ -70,6 +76,15 @@ test.for<[string, Files, string | undefined, string[]]>([
     'wrangler.toml',
     {
       'wrangler.toml': `[[hyperdrive]]\nbinding = "DB"\nlocalConnectionString = "${LOCAL}"\n[vars]`,
+    },
+    LOCAL,
+    BINDING,
+  ],
+  [
+    'cloudflare.config.ts',
+    {
+      'cloudflare.config.ts': `// OLD: bindings.hyperdrive({ id: 'b' }),
+        DB: bindings.hyperdrive({\n id: 'a', dev: { connectionString: '${LOCAL}' } }),`,
     },
     LOCAL,
     BINDING,

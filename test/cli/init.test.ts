@@ -28,7 +28,12 @@ const WORKER = {
   'wrangler.jsonc': '{ "main": "src/index.js" }',
 };
 
-function createFolder(packages: readonly string[], files: Files = {}) {
+const withCf = (worker: string): Files => ({
+  'src/index.js': 'export default {};',
+  'cloudflare.config.ts': `export default defineConfig({ worker: { ${worker} } });`,
+});
+
+function createFolder(packages: readonly string[], files: Files = {}, manifest: object = {}) {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-init-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const write = (texts: Files): void => {
@@ -38,7 +43,10 @@ function createFolder(packages: readonly string[], files: Files = {}) {
     }
   };
   const dependencies = Object.fromEntries(packages.map((one) => [one.replace(/@\d.*/, ''), '*']));
-  write({ 'package.json': JSON.stringify({ type: 'module', dependencies }), ...files });
+  write({
+    'package.json': JSON.stringify({ type: 'module', dependencies, ...manifest }),
+    ...files,
+  });
   const read = (): Files =>
     Object.fromEntries(
       readdirSync(folder, { recursive: true, withFileTypes: true })
@@ -46,48 +54,61 @@ function createFolder(packages: readonly string[], files: Files = {}) {
         .map(({ parentPath, name }) => join(parentPath, name))
         .map((path) => [relative(folder, path), readFileSync(path, 'utf8')]),
     );
-  /** @param answer gets the output so far; null: this is no terminal */
-  const init = async (answer: ((shown: string) => string) | null = () => 'y') => {
+  /**
+   * @param answer gets the output so far, and answers whether to apply the changes; null: this is no terminal
+   * @param host the answer if init asks for the host
+   */
+  const init = async (
+    answer: ((shown: string) => string) | null = () => 'y',
+    { host = 'server', flags = [] as readonly string[] } = {},
+  ) => {
+    const questions: string[] = [];
+    const ask = async (question: string): Promise<string> => {
+      questions.push(question);
+      return question.endsWith('Host: ') ? host : (answer?.(output) ?? '');
+    };
     let output = '';
     const print = (text: string): void => void (output += text);
-    const code = await runCommandLine(['init'], {
+    const code = await runCommandLine(['init', ...flags], {
       out: print,
       err: print,
       env: {},
       columns: undefined,
       colours: { out: false, err: false },
       readStdin: async () => new Uint8Array(),
-      ask: answer ? async () => answer(output) : undefined,
+      ask: answer ? ask : undefined,
       folder,
       now: Date.now,
       signal: new AbortController().signal,
     });
-    return { code, output };
+    return { code, output, questions };
   };
   return { folder, init, read, write, before: read() };
 }
 
 test.for(Object.entries(TEMPLATES))(
   '%s: init shows each file first, keeps those of the app, and can run twice',
-  async ([name, { packages, files, port, byHand }]) => {
-    const app = createFolder(packages, files);
+  async ([name, { recipe = name, host, packages, files, manifest, port, byHand }]) => {
+    const app = createFolder(packages, files, manifest);
     let shown = '';
-    const { code, output } = await app.init((text) => {
+    const { code, output, questions } = await app.init((text) => {
       shown = text.replaceAll(/^ {4}/gm, '');
       expect(app.read()).toEqual(app.before);
       return 'y';
     });
-    expect(output).toContain(`Recipe: ${name}\n`);
+    expect(output).toContain(`Recipe: ${recipe}\n`);
+    expect(questions).toHaveLength(host ? 2 : 1);
     expect(output).toContain(`curl localhost:${port}/`);
     expect(output.match(/by hand|Manual steps/g) ?? []).toHaveLength(byHand ? 1 : 0);
-    expect(code).toBe(0);
+    expect(output).toContain(byHand ? 'The setup is not finished' : 'Done.');
+    expect(code).toBe(byHand ? 1 : 0);
     const after = app.read();
     for (const path of Object.keys(after).filter((one) => !(one in app.before)))
       expect(shown).toContain(`create: ${path}\n${after[path]}`);
     for (const path of Object.keys(app.before).filter((one) => one !== 'wrangler.jsonc'))
       expect(after[path]).toBe(app.before[path]);
     expect(await app.init()).toMatchObject({
-      code: 0,
+      code: 'cloudflare.config.ts' in after ? 1 : 0,
       output: expect.stringContaining('already') as string,
     });
     expect(app.read()).toEqual(after);
@@ -98,9 +119,8 @@ test('each recipe that init can write has a template, so a test follows the star
   const names = STACKS.filter(({ page, headings }) =>
     findRecipe(page, headings.at(-1))?.commands.some((line) => line.includes('leasehold dev ')),
   ).map(({ headings }) => headings.at(-1) ?? 'Next.js');
-  expect(new Set(Object.keys(TEMPLATES)), 'See test/hosts/recipes/support/templates.ts').toEqual(
-    new Set(names),
-  );
+  const tested = Object.entries(TEMPLATES).map(([name, { recipe }]) => recipe ?? name);
+  expect(new Set(tested), 'See test/hosts/recipes/support/templates.ts').toEqual(new Set(names));
 });
 
 test('all recipes have the same job, and the start page shows the commands that init gives', async () => {
@@ -123,6 +143,69 @@ test('without a yes, init writes nothing', async () => {
   expect(code).toBe(2);
   expect(output).toMatch(/edit: wrangler\.jsonc[^]*version URLs[^]*add --yes/);
   expect(app.read()).toEqual(app.before);
+});
+
+test.for<[string, string[], Files, string]>([
+  ['an empty app', [], {}, "don't say where"],
+  ['Hono alone', ['hono'], { 'src/index.ts': 'const app = new Hono();' }, "don't say where"],
+  ['Bun as a package manager', ['hono'], { 'bun.lock': '{}' }, "don't say where"],
+  [
+    'SvelteKit with adapter-auto',
+    ['@sveltejs/kit', '@sveltejs/adapter-auto'],
+    {},
+    "don't say where",
+  ],
+  ['Nuxt', ['nuxt'], {}, "don't say where"],
+  ['Astro without an adapter', ['astro'], {}, "don't say where"],
+  ['vinext without a Worker', ['next', 'vinext'], {}, "don't say where"],
+  ['an image and Vercel', ['express'], { Dockerfile: '', 'vercel.json': '{}' }, 'server, vercel.'],
+  ['two platforms', ['next'], { ...WORKER, 'vercel.json': '{}' }, 'cloudflare, vercel.'],
+])(
+  'for %s, init asks for the host, or stops and says how to choose',
+  async ([, packages, files, reason]) => {
+    const app = createFolder(packages, files);
+    const { code, output } = await app.init(null, { flags: ['--yes'] });
+    expect(output).toContain(reason);
+    expect(output).toContain('--host and one of: server, cloudflare, vercel, netlify, aws');
+    expect(code).toBe(2);
+    for (const host of ['', 'y'])
+      expect(await app.init(() => 'y', { host, flags: ['--yes'] })).toMatchObject({
+        code: host ? 2 : 1,
+        questions: [expect.stringContaining(reason)],
+      });
+    expect(app.read()).toEqual(app.before);
+  },
+);
+
+test.for<[string, string[], Files, string]>([
+  ['server', [], {}, 'Recipe: Node'],
+  ['server', ['express'], { 'vercel.json': '{}' }, 'Recipe: Express'],
+  ['netlify', [], {}, 'Recipe: Netlify'],
+  ['vercel', ['@sveltejs/kit'], {}, 'Recipe: SvelteKit on Vercel'],
+  ['cloudflare', ['hono'], {}, 'no wrangler.jsonc and no cloudflare.config.ts'],
+  ['cloudflare', ['next'], {}, 'no wrangler.jsonc and no cloudflare.config.ts'],
+  ['aws', [], {}, 'deploy-aws.md'],
+  ['heroku', [], {}, 'The host must be one of'],
+])('--host %s decides for an app with %j and %j', async ([host, packages, files, expected]) => {
+  const { output } = await createFolder(packages, files).init(null, {
+    flags: ['--yes', '--host', host],
+  });
+  expect(output).toContain(expected);
+});
+
+test('with cf, a second run repeats the lines until they are merged', async () => {
+  const app = createFolder([], withCf("entrypoint: 'src/index.js'"));
+  const getLines = async () =>
+    /by hand: cloudflare.*\n((?: {4}.*\n|\n)+)/.exec((await app.init()).output)?.[1]?.trim();
+  const lines = (await getLines()) ?? '';
+  expect(lines).toContain('LeaseholdTimer');
+  expect(await getLines()).toBe(lines);
+  app.write({ 'cloudflare.config.ts': lines });
+  const { code, output } = await app.init();
+  expect([code, output]).toEqual([
+    0,
+    'src/jobs.js already calls leasehold(). Nothing has changed.\n',
+  ]);
 });
 
 test('an edit during the question is not lost', async () => {
@@ -148,6 +231,16 @@ test.for<[string, string[], Files, string]>([
   ['the top of a monorepo', [], { 'pnpm-workspace.yaml': '' }, PAGE],
   ['Astro on Vercel', ['astro', '@astrojs/vercel'], {}, 'run/deploy-serverless.md'],
   ['Astro on Cloudflare', ['astro'], WORKER, PAGE],
+  ['vinext on a server', ['next', 'vinext'], {}, PAGE],
+  ['vinext on Vercel', ['next', 'vinext'], { 'vercel.json': '{}' }, 'run/deploy-serverless.md'],
+  ['SvelteKit with cf', ['@sveltejs/kit'], withCf("entrypoint: 'src/index.js'"), PAGE],
+  ['cf with a computed entrypoint', [], withCf('entrypoint: findMain()'), PAGE],
+  [
+    'cf with two Workers',
+    [],
+    withCf("entrypoint: 'src/index.js' }, api: { entrypoint: 'api.js'"),
+    PAGE,
+  ],
   ['CDK', ['express'], { 'cdk.json': '{}' }, 'run/deploy-aws.md'],
   ['wrangler.toml', [], { 'wrangler.toml': '' }, PAGE],
   [
@@ -714,7 +807,7 @@ export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     'an old wrangler',
     [],
     { ...WORKER, ...installed('wrangler', '4.54.0') },
-    /Nothing has changed\. Run "npm add -D wrangler@4"/,
+    /this app has 4\.54\.0\. To update it, run "npm add -D wrangler@4"\. Nothing has changed/,
   ],
   [
     'a script and pnpm',
@@ -755,10 +848,43 @@ export const Public = () => SetMetadata(PUBLIC_KEY, true);`,
     /need "skipLibCheck": true/,
   ],
   [
-    'both an image and Vercel',
-    ['express'],
-    { Dockerfile: '', 'vercel.json': '{}' },
-    /Because you have a Dockerfile, this setup assumes a long-running server\. On Vercel/,
+    'Hyperdrive in cloudflare.config.ts',
+    [],
+    withCf("entrypoint: './src/index.js', env: { DB: bindings.hyperdrive({ id: 'a' }) }"),
+    /leasehold\/hyperdrive[^]*hyperdrive\(env\['DB'\]\)/,
+  ],
+  [
+    'cf, and its entrypoint in another folder',
+    [],
+    { ...withCf('entrypoint: "./worker/main.ts"'), 'worker/main.ts': 'export default {};' },
+    /create: worker\/with-jobs\.js\n.*'\.\/main\.ts'[^]*entrypoint: '\.\/worker\/with-jobs\.js'/,
+  ],
+  [
+    'cf without Vite',
+    [],
+    withCf("entrypoint: 'src/index.js'"),
+    /dev -- cf dev\n[^]*localhost:8787/,
+  ],
+  [
+    'cf and a single page',
+    [],
+    withCf("entrypoint: 'src/index.js', assets: { notFoundHandling: 'single-page-application' }"),
+    /Manual steps:[^]*runWorkerFirst: \['\/signup', '\/leasehold'/,
+  ],
+  [
+    'cf beside wrangler',
+    [],
+    { ...WORKER, ...withCf("entrypoint: 'src/index.js'") },
+    /wrangler\.jsonc was left unchanged/,
+  ],
+  [
+    'vinext beside Next.js, and a Worker of its own',
+    ['next', 'vinext'],
+    {
+      'wrangler.jsonc': '{ "main": "./worker/index.ts" }',
+      'worker/index.ts': 'export default {};',
+    },
+    /Recipe: vinext[^]*create: worker\/with-jobs\.js\n.*'\.\/index\.ts'[^]*dev -- vite dev/,
   ],
   ['ESLint', ['next', 'eslint'], {}, /npx eslint --fix lib\/jobs\.js .*'app\/leasehold\/\[/],
   ['a Next.js too old for a worker', ['next'], installed('next', '14.2.0'), /separate worker/],

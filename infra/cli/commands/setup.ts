@@ -41,16 +41,21 @@ export const setupCommands: Register = (program) => {
     .command('init')
     .description('set up Leasehold in your app with an example job')
     .option('--yes', 'do not ask for confirmation')
+    .option('--host <name>', 'where your app will run: server, cloudflare, vercel, netlify or aws')
     .addHelpText(
       'after',
       `
 Detects your stack, shows the files it will create, and asks before writing them. It never overwrites a file. On Cloudflare, it
 also adds settings to wrangler.jsonc and points "main" to a new file that imports your Worker. Running it again changes nothing.
 
-Example
-  leasehold init`,
+If your files don't say where the app will run, it asks. Without a terminal, it stops, and you must pass --host.
+It never edits your code, including cloudflare.config.ts. If you have to merge lines by hand, it prints them and exits with ${EXIT.failed}.
+
+Examples
+  leasehold init
+  leasehold init --host server --yes`,
     )
-    .runs(async (cli, options: { readonly yes?: boolean }) => {
+    .runs(async (cli, options: { readonly yes?: boolean; readonly host?: string }) => {
       const { init } = await import('../init/init.ts');
       await init(cli, options);
     });
@@ -74,7 +79,7 @@ Example
       'after',
       `
 Starts Postgres on this machine, creates the tables, and sets DATABASE_URL for your command. Your data is stored in .leasehold/.
-If your shell sets DATABASE_URL, or your .env or wrangler file points to a local database, that database is used instead.
+If your shell sets DATABASE_URL, or your .env or Cloudflare configuration points to a local database, that database is used instead.
 The command also prints a link that signs you in to the dashboard.
 
 Examples

@@ -1,17 +1,13 @@
 /** Inspects an app for `init`, to detect its packages, package manager, database and import style. */
 import { existsSync } from 'node:fs';
-import { dirname, join, relative, resolve } from 'node:path';
+import { join, relative, resolve } from 'node:path';
 
-import { findAppDatabase, HOST_NAME, readText } from '../../dev/app-database.ts';
+import { findAppDatabase, HOST_NAME } from '../../dev/app-database.ts';
+import { findVersion, isBefore } from '../../dev/app-packages.ts';
+import type { Manifest } from '../../dev/app-packages.ts';
 import { findWorkspace, readJsonFile, ROOT } from '../../dev/state-folder.ts';
-import type { Draft, Manifest, SourceFile } from './recipes.ts';
+import type { Draft, SourceFile } from './recipes.ts';
 
-const LOCK_FILES = {
-  'bun.lock': 'bun',
-  'bun.lockb': 'bun',
-  'pnpm-lock.yaml': 'pnpm',
-  'yarn.lock': 'yarn',
-};
 const NOT_THE_APP =
   /(?:^|[/._])(?:tests?|testing|test-\w+|fixtures|spec|e2e|examples?|scripts|mocks?)[/._]/;
 const USES_POSTGRES = [
@@ -63,17 +59,6 @@ export function findFormatter({ folder }: Draft): Formatter | undefined {
   return undefined;
 }
 
-export function findManager({ folder }: Draft): string {
-  for (const one of [folder, findWorkspace(folder)]) {
-    const named = readJsonFile<Manifest>(join(one, 'package.json'))?.packageManager;
-    const manager =
-      /^(?:npm|pnpm|yarn|bun)\b/.exec(named ?? '')?.[0] ??
-      Object.entries(LOCK_FILES).find(([file]) => existsSync(join(one, file)))?.[1];
-    if (manager !== undefined) return manager;
-  }
-  return 'npm';
-}
-
 /**
  * Returns the command that runs a package's executable. That is normally `npx`, but `npx` needs node_modules, so apps that use
  * Yarn Plug'n'Play get `yarn`.
@@ -87,22 +72,10 @@ export function getRange({ manifest }: Pick<Draft, 'manifest'>, name: string): s
   return manifest.dependencies?.[name] ?? manifest.devDependencies?.[name];
 }
 
-/**
- * True if the package's version is older than `than`. Uses the installed version, or else the lowest version in the app's range.
- * False if neither is known.
- */
-export function isOlder(draft: Draft, name: string, than: string): boolean {
-  const installed = JSON.parse(
-    readInstalled(draft.folder, `${name}/package.json`) || '{}',
-  ) as Manifest;
-  const version = /\d[\d.]*/.exec(installed.version ?? getRange(draft, name) ?? '')?.[0];
-  return version !== undefined && version.localeCompare(than, 'en', { numeric: true }) < 0;
-}
-
-/** Reads a package's file from the nearest node_modules that has it. Returns an empty string if it isn't found. */
-export function readInstalled(folder: string, path: string): string {
-  const text = readText(join(folder, 'node_modules', path));
-  return text || folder === dirname(folder) ? text : readInstalled(dirname(folder), path);
+/** True if the app's version of the package is older than `than`. False if that version is unknown. */
+export function isOlder({ folder }: Draft, name: string, than: string): boolean {
+  const version = findVersion(folder, name);
+  return version !== undefined && isBefore(version, than);
 }
 
 /**
@@ -149,7 +122,8 @@ export function listPrerequisites(draft: Draft): string[] {
     ([name, oldest, path]) =>
       `Only ${path} needs a newer "${name}" (${oldest}). Your jobs can use the version you already have.`,
   );
-  const { names, local, others, hasRemote } = findAppDatabase(draft.folder, {});
+  const { names, local, hasRemote, ...database } = findAppDatabase(draft.folder, {});
+  const others = database.others.map(({ label }) => label);
   const [host = '', place = 'your shell'] = others[0]?.split(' in ') ?? [];
   const isInParts = names.length === 0 && others.length === 1 && HOST_NAME.test(host);
   if (isInParts)

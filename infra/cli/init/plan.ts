@@ -5,7 +5,8 @@
  * 2. The `fit…` functions adapt those files to the app's folders, imports, server (server.ts), packages and database (app.ts).
  *    They also rename a file if its name is taken. If the app's files don't tell us something, we add a note for the user. We
  *    also add notes about other queues and services that the app uses (services.ts).
- * 3. For a Cloudflare Worker, the required settings are added to the wrangler configuration.
+ * 3. For a Cloudflare Worker, the required settings are added to the wrangler configuration. The configuration of `cf` is code,
+ *    so the user adds them by hand.
  *
  * See docs/internals/package.md for what `init` is allowed to change.
  */
@@ -15,24 +16,31 @@ import { applyEdits, modify, parse } from 'jsonc-parser';
 import type { ParseError } from 'jsonc-parser';
 
 import { isWatchScript } from '../../../functions/platforms/node/watch-script.ts';
-import { findAppDatabase, readText } from '../../dev/app-database.ts';
+import { CF_CONFIG, findAppDatabase, readText } from '../../dev/app-database.ts';
+import { findManager, readInstalled } from '../../dev/app-packages.ts';
+import type { Manifest } from '../../dev/app-packages.ts';
+import { checkWrangler, WRANGLER_CONFIGS } from '../../dev/cloudflare.ts';
 import { rejected, usageError } from '../errors.ts';
 import {
   findFormatter,
   findImportStyle,
-  findManager,
   findPage,
   findRunner,
   getRange,
   isOlder,
   listAppSources,
   listPrerequisites,
-  readInstalled,
   toModule,
 } from './app.ts';
 import type { Formatter } from './app.ts';
-import { detectStack, findRecipe, isOnlyWorkspace, readWranglerBlocks } from './recipes.ts';
-import type { Draft, Manifest, SourceFile } from './recipes.ts';
+import {
+  detectStack,
+  findRecipe,
+  isOnlyWorkspace,
+  readCfBlock,
+  readWranglerBlocks,
+} from './recipes.ts';
+import type { Draft, Host, SourceFile, UnknownHost } from './recipes.ts';
 import { fitServer } from './server.ts';
 import { listPoolNotes, listServiceNotes, listWorkerNotes } from './services.ts';
 
@@ -60,6 +68,14 @@ export interface Plan {
   readonly notes: readonly string[];
 }
 
+/** An app that already calls `leasehold()`. */
+export interface SetUp {
+  /** The path of the file with that call. */
+  readonly setUpIn: string;
+  /** The lines that the user still has to merge, as far as we can tell. */
+  readonly missing: readonly Change[];
+}
+
 const CREATES_JOBS = /\bleasehold\(\{/;
 /** Matches dev commands that compile TypeScript and can resolve extensionless imports. */
 const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
@@ -67,33 +83,36 @@ const BUNDLES = / (?:vite|nuxt|astro|react-router) dev\b/;
 const OLDEST = { '@tanstack/react-start': '1.132', '@solidjs/start': '2', next: '13.4' };
 
 /**
- * Plans the setup. If Leasehold is already set up, returns the path of the file that calls `leasehold()` instead.
+ * Plans the setup. If Leasehold is already set up, returns the path of the file that calls `leasehold()` instead. If we can't
+ * tell the app's host, returns the candidates, and the caller must ask the user.
  *
+ * @param host the host that the user named
  * @throws {CliError} `no_recipe` if automatic setup isn't possible. The message points to the manual instructions
  */
-export function planInit(folder: string): Plan | { readonly setUpIn: string } {
+export function planInit(folder: string, host?: Host): Plan | SetUp | UnknownHost {
   if (!existsSync(join(folder, 'package.json')))
     throw usageError("There is no package.json here. In your app's folder, run: npm i leasehold");
   const manifest = JSON.parse(read(folder, 'package.json')) as Manifest;
   const sources = listSources(folder).map((path) => ({ path, text: read(folder, path) }));
   const setUpIn = sources.find(({ text }) => CREATES_JOBS.test(text))?.path;
-  if (setUpIn !== undefined) return { setUpIn };
+  if (setUpIn !== undefined) return { setUpIn, missing: listMissing(sources) };
 
-  const stack = detectStack(folder, manifest);
+  const stack = detectStack(folder, manifest, host);
+  if ('found' in stack) return stack;
   const { page } = stack;
   if (!('headings' in stack))
     throw noRecipe(
       { folder, page },
       isOnlyWorkspace(folder)
         ? 'This is the root of a monorepo. Run init in the folder of the app that will define the jobs.'
-        : undefined,
+        : getRange({ manifest }, 'vinext') && 'Automatic setup supports vinext only on Cloudflare.',
     );
   const recipes = [undefined, ...stack.headings].map((heading) => findRecipe(page, heading));
   const command = recipes.at(-1)?.commands.find((line) => line.startsWith('npx leasehold dev '));
   if (command === undefined) throw noRecipe({ folder, page });
   const blocks = recipes.flatMap((recipe) => Object.entries(recipe?.files ?? {}));
   const files = [...new Map(blocks)]
-    .filter(([path]) => path !== 'wrangler.jsonc')
+    .filter(([path]) => path !== 'wrangler.jsonc' && path !== CF_CONFIG)
     .map(([path, text]) => ({ path, text: text.slice(text.indexOf('\n') + 1) }));
   const draft: Draft = {
     folder,
@@ -109,7 +128,6 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
     if (sign === stack.sign && isOlder(draft, sign, oldest))
       throw noRecipe(draft, `Automatic setup needs ${sign} ${oldest} or later.`);
   checkTypeScript(draft);
-  if (stack.note) draft.notes.push(stack.note);
   if (command.endsWith(' src/server.js')) fitServer(draft);
   else fitCommand(draft);
   const name = (manifest.name || basename(resolve(folder))).match(/[a-z\d]+/gi)?.join('-') ?? 'app';
@@ -120,7 +138,15 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
   replace(draft, /\bsignup\b/g, route.slice(1));
   const wranglerBlock = blocks.find(([path]) => path === 'wrangler.jsonc')?.[1];
   const isWorker = stack.hosts.includes('cloudflare');
-  const edits = isWorker ? fitWorker(draft, route, wranglerBlock) : [];
+  // Only these recipes have been tested with cf. The others rely on their framework's adapter, which reads wrangler's file.
+  const usesCf =
+    (stack.sign === CF_CONFIG || stack.sign === 'vinext') && existsSync(join(folder, CF_CONFIG));
+  if (isWorker) replace(draft, /leasehold\/node/g, 'leasehold/cloudflare');
+  const edits = usesCf
+    ? fitCf(draft, route)
+    : isWorker
+      ? fitWrangler(draft, route, wranglerBlock)
+      : [];
   if (stack.sign === 'next') fitNext(draft, route);
   if (stack.jobsFile) replace(draft, /^src\/jobs\.js$/g, stack.jobsFile);
   if (BUNDLES.test(command) && existsSync(join(folder, 'tsconfig.json'))) fitTypeScript(draft);
@@ -162,6 +188,17 @@ export function planInit(folder: string): Plan | { readonly setUpIn: string } {
 }
 
 /**
+ * Returns the lines for `cloudflare.config.ts` if the app exports the timer, but no file declares it. That is the state in which
+ * `init` leaves such an app, so a second run must not say that all is well.
+ */
+function listMissing(sources: readonly SourceFile[]): Change[] {
+  const wrapper = sources.find(({ text }) => /^export \{ LeaseholdTimer \}/m.test(text));
+  const isDeclared = sources.some(({ text }) => /\bLeaseholdTimer['"]?:/.test(text));
+  if (!wrapper || isDeclared || !sources.some(({ path }) => path === CF_CONFIG)) return [];
+  return [toCfChange(wrapper.path)];
+}
+
+/**
  * Checks that the app's TypeScript is recent enough. An older compiler fails on our type declarations as soon as a file imports
  * them, which would break the app's build, tests and `dev` script.
  */
@@ -184,11 +221,22 @@ function checkTypeScript(draft: Draft): void {
 /** Uses the app's dev script if it has one, because that script may load variables, generate code or choose a port. */
 function fitCommand(draft: Draft): void {
   const { scripts = {} } = draft.manifest;
-  // On some hosts, jobs only run locally under the host's emulator (netlify or wrangler). In that case, use the app's dev script
-  // only if it starts the emulator.
-  const emulator = /-- (netlify|wrangler) /.exec(draft.command)?.[1] ?? '';
-  const names = ['dev', 'start:dev', ...(isWatchScript(scripts['start']) ? ['start'] : [])];
-  const script = names.find((name) => scripts[name]?.includes(emulator));
+  // On some hosts, jobs only run locally under the host's emulator. In that case, use the app's dev script only if it starts the
+  // emulator. In a vinext app, "dev" often still starts Next.js.
+  const emulator =
+    draft.stack === 'vinext'
+      ? 'vite'
+      : (/-- (netlify|wrangler|cf) /.exec(draft.command)?.[1] ?? '');
+  const starts = new RegExp(
+    { vite: 'vite|vinext', cf: '\\bcf dev|vite|wrangler' }[emulator] ?? emulator,
+  );
+  const names = [
+    'dev',
+    'dev:vinext',
+    'start:dev',
+    ...(isWatchScript(scripts['start']) ? ['start'] : []),
+  ];
+  const script = names.find((name) => scripts[name] && starts.test(scripts[name]));
   if (script) draft.command = `npx leasehold dev -- ${findManager(draft)} run ${script}`;
   else if (scripts['dev'])
     draft.notes.push(
@@ -630,28 +678,65 @@ interface Wrangler {
 /** The compatibility flags that Leasehold needs, each with the date from which it is enabled by default. */
 const FLAGS = { nodejs_compat: '2026-08-04', enable_ctx_exports: '2025-11-17' };
 
-/**
- * The timer (a Durable Object) learns its role from `ctx.id.name`. In older wrangler versions, the runtime leaves that name out,
- * or forgets it when an alarm wakes an evicted object.
- */
-export const OLDEST_WRANGLER = '4.120';
-
 const TIMER_EXPORT = { type: 'durable-object', storage: 'sqlite' };
 const ENVIRONMENT = 'LEASEHOLD_ENVIRONMENT';
+const CF_WRAPPER = 'src/with-jobs.js';
+const NO_VERSION_URLS =
+  'The Leasehold timer is a Durable Object, so your Worker will not get version URLs.';
+
+/** Matches an entrypoint that is given as a string, or imported with `{ type: 'cf-worker' }`, and captures its path. */
+const CF_ENTRYPOINT =
+  /\bentrypoint['"]?:\s*['"`]([^'"`$]+)['"`]|\bfrom\s*['"]([^'"]+)['"]\s*with\s*\{\s*type:\s*['"]cf-worker/g;
+
+/** Adapts the recipe to a Worker that uses `cf`. Its configuration is code, which we never edit, so the user merges our lines. */
+function fitCf(draft: Draft, route: string): Change[] {
+  const { folder, notes } = draft;
+  const config = readConfig(draft, 'cloudflare');
+  const [main, ...others] = new Set(
+    [...config.matchAll(CF_ENTRYPOINT)].map(([, given, imported]) => given ?? imported),
+  );
+  if (main === undefined || others.length > 0)
+    throw noRecipe(
+      draft,
+      `Automatic setup needs exactly one entrypoint in ${CF_CONFIG}, with a literal path.`,
+    );
+  const wrapper = wrapMain(draft, CF_WRAPPER, main);
+  if (config.includes('single-page-application'))
+    notes.push(`In a single-page app, only the paths in runWorkerFirst reach your Worker. Add these and your own API paths to "assets" in ${CF_CONFIG}:
+    runWorkerFirst: ['${route}', '/leasehold', '/leasehold/*'],`);
+  const unused = WRANGLER_CONFIGS.find((name) => existsSync(join(folder, name)));
+  if (unused)
+    notes.push(
+      `This setup is for cf, so ${unused} was left unchanged. If you still deploy with it, see "Cloudflare Workers" in ${findPage(folder, draft.page)}`,
+    );
+  notes.push(`${NO_VERSION_URLS} Use "cf previews deploy" instead.`);
+  return [toCfChange(wrapper)];
+}
+
+function toCfChange(wrapper: string): Change {
+  return {
+    action: 'by hand',
+    path: CF_CONFIG,
+    text: readCfBlock().replace(CF_WRAPPER, () => wrapper),
+  };
+}
 
 /** Adapts the recipe to a Worker, and returns the edit to its wrangler configuration. Existing comments are preserved. */
-function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
+function fitWrangler(draft: Draft, route: string, block = '{}'): Change[] {
   const { folder, notes } = draft;
   const path = ['wrangler.json', 'wrangler.jsonc'].find((name) => existsSync(join(folder, name)));
   if (path === undefined)
     throw noRecipe(
       draft,
-      'This app has no wrangler.jsonc. If it has a wrangler.toml, convert that (the keys are the same), and run init again.',
+      existsSync(join(folder, CF_CONFIG))
+        ? `Automatic setup supports this framework only with wrangler.jsonc, not with ${CF_CONFIG}.`
+        : `This app has no wrangler.jsonc and no ${CF_CONFIG}. If it has a wrangler.toml, convert that (the keys are the same), and run init again.`,
     );
-  if (isOlder(draft, 'wrangler', OLDEST_WRANGLER))
+  const oldWrangler = checkWrangler(folder);
+  if (oldWrangler !== undefined)
     throw rejected(
       'old_wrangler',
-      `Leasehold needs wrangler ${OLDEST_WRANGLER} or later. Nothing has changed. Run "${findManager(draft)} add -D wrangler@4", then run init again.`,
+      `${oldWrangler} Nothing has changed, so run init again afterwards.`,
     );
   let text = read(folder, path);
   const errors: ParseError[] = [];
@@ -675,7 +760,6 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
     }
   };
 
-  replace(draft, /leasehold\/node/g, 'leasehold/cloudflare');
   const [base, singlePage] = readWranglerBlocks().map((one) => parse(one) as Wrangler);
   const { main } = parse(block) as Wrangler;
   if (main !== undefined) {
@@ -739,9 +823,7 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
       );
     }
   }
-  notes.push(
-    'The Leasehold timer is a Durable Object, so your Worker will not get version URLs. Use "wrangler preview" instead.',
-  );
+  notes.push(`${NO_VERSION_URLS} Use "wrangler preview" instead.`);
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
 
@@ -751,6 +833,11 @@ function fitWorker(draft: Draft, route: string, block = '{}'): Change[] {
  */
 function wrapMain(draft: Draft, wrapper: string, main: string | undefined): string {
   const { folder } = draft;
+  // vinext's own entry is in its package, so our files stay where the recipe has them.
+  if (main?.startsWith('vinext/')) {
+    replace(draft, /\.\/index\.js/g, main);
+    return wrapper;
+  }
   const code = main !== undefined && existsSync(join(folder, main)) ? read(folder, main) : '';
   if (main === undefined || !/^export default (?!class\b)/m.test(code))
     throw noRecipe(draft, "The default export of this Worker's main file is not an object.");

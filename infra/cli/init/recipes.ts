@@ -2,9 +2,12 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { CF_CONFIG } from '../../dev/app-database.ts';
+import type { Manifest } from '../../dev/app-packages.ts';
+import { WRANGLER_CONFIGS } from '../../dev/cloudflare.ts';
 import { isWorkspace, ROOT } from '../../dev/state-folder.ts';
 
-type Host = 'cloudflare' | 'netlify' | 'vercel' | 'aws' | 'server';
+export type Host = keyof typeof HOSTS;
 
 export interface Stack {
   /** A dependency or file whose presence identifies the framework. If omitted, only the host has to match. */
@@ -19,13 +22,12 @@ export interface Stack {
   readonly headings: readonly string[];
   /** The path to use instead of `src/jobs.js`, so that the framework compiles the file. */
   readonly jobsFile?: string;
-  /** Tells the user why this recipe was chosen, if the app also matches another recipe. */
-  readonly note?: string;
 }
 
 const FRAMEWORKS = 'start-frameworks.md';
 const SERVERLESS = 'run/deploy-serverless.md';
 const WORKERS = 'Cloudflare Workers';
+const WITH_CF = 'Cloudflare with cf';
 const VITE_PLUGIN = 'The Cloudflare Vite plugin';
 
 const on = (host: Host, sign: string, ...headings: string[]): Stack => ({
@@ -36,10 +38,11 @@ const on = (host: Host, sign: string, ...headings: string[]): Stack => ({
 });
 
 /**
- * Frameworks that control the app's build. If this list has no recipe for the app's combination of framework and host, we don't
- * fall back to a generic recipe, because it wouldn't work.
+ * Frameworks that control the app's build. The first one that the app has is its framework. If this list has no recipe for that
+ * framework on the app's host, we don't fall back to another recipe, because it wouldn't work.
  */
 const FULL_STACKS: readonly Stack[] = [
+  on('cloudflare', 'vinext', WORKERS, 'vinext'), // checked before Next.js, which such an app often still has
   { sign: 'next', hosts: ['server', 'vercel', 'netlify'], page: 'start-nextjs.md', headings: [] },
   on('cloudflare', 'next', 'Next.js on Cloudflare'),
   on('server', '@sveltejs/kit', 'SvelteKit'),
@@ -57,6 +60,7 @@ const FULL_STACKS: readonly Stack[] = [
 /** All supported stacks. The first match wins. */
 export const STACKS: readonly Stack[] = [
   ...FULL_STACKS,
+  on('cloudflare', CF_CONFIG, WORKERS, WITH_CF),
   on('cloudflare', '@cloudflare/vite-plugin', WORKERS, VITE_PLUGIN),
   { hosts: ['cloudflare'], page: FRAMEWORKS, headings: [WORKERS] },
   { hosts: ['netlify'], page: SERVERLESS, headings: ['Netlify'] },
@@ -71,67 +75,102 @@ export const STACKS: readonly Stack[] = [
   on('server', 'deno.jsonc', 'Deno'),
 ];
 
-/** Each host, the docs page to suggest if no recipe matches, and the dependencies and files that identify the host. */
-const HOSTS: readonly (readonly [host: Host, page: string, signs: readonly string[]])[] = [
-  [
-    'cloudflare',
-    FRAMEWORKS,
-    [
-      'wrangler.jsonc',
-      'wrangler.json',
-      'wrangler.toml',
+/** For each host: the docs page to suggest if no recipe matches, and the dependencies and files that identify the host. */
+const HOSTS = {
+  server: {
+    page: FRAMEWORKS,
+    signs: [
+      './Dockerfile',
+      './Procfile',
+      'fly.toml',
+      'express',
+      'fastify',
+      'koa',
+      '@hono/node-server',
+      '@nestjs/core',
+      '@adonisjs/core',
+      '@sveltejs/adapter-node',
+      '@astrojs/node',
+      '@react-router/serve',
+      '@types/bun',
+      'deno.json',
+      'deno.jsonc',
+    ],
+  },
+  cloudflare: {
+    page: FRAMEWORKS,
+    signs: [
+      ...WRANGLER_CONFIGS,
+      CF_CONFIG,
+      '@cloudflare/vite-plugin',
+      '@opennextjs/cloudflare',
       '@sveltejs/adapter-cloudflare',
       '@astrojs/cloudflare',
     ],
-  ],
-  [
-    'netlify',
-    SERVERLESS,
-    ['netlify.toml', 'netlify/functions', '@sveltejs/adapter-netlify', '@astrojs/netlify'],
-  ],
-  ['vercel', SERVERLESS, ['vercel.json', '.vercel', '@sveltejs/adapter-vercel', '@astrojs/vercel']],
-  [
-    'aws',
-    'run/deploy-aws.md',
-    ['cdk.json', 'template.yaml', 'sst', 'sst.config.ts', 'serverless.yml'],
-  ],
-];
+  },
+  vercel: {
+    page: SERVERLESS,
+    signs: ['vercel.json', '.vercel', '@sveltejs/adapter-vercel', '@astrojs/vercel'],
+  },
+  netlify: {
+    page: SERVERLESS,
+    signs: ['netlify.toml', 'netlify/functions', '@sveltejs/adapter-netlify', '@astrojs/netlify'],
+  },
+  aws: {
+    page: 'run/deploy-aws.md',
+    signs: ['cdk.json', 'template.yaml', 'sst', 'sst.config.ts', 'serverless.yml'],
+  },
+};
 
-/** The fields of an app's `package.json` that `init` reads. */
-export interface Manifest {
-  readonly name?: string;
-  readonly type?: string;
-  readonly scripts?: Readonly<Record<string, string>>;
-  readonly version?: string;
-  readonly packageManager?: string;
-  readonly bin?: string | Readonly<Record<string, string>>;
-  readonly dependencies?: Readonly<Record<string, string>>;
-  readonly devDependencies?: Readonly<Record<string, string>>;
+export const HOST_NAMES = Object.keys(HOSTS) as readonly Host[];
+
+/** The app's files don't say where it runs. `found` lists the hosts that they point to, if there are several. */
+export interface UnknownHost {
+  readonly found: readonly Host[];
 }
 
-const IMAGE_OR_VERCEL =
-  'Because you have a Dockerfile, this setup assumes a long-running server. On Vercel, its jobs would stop between requests, so if you deploy there, follow docs/run/deploy-serverless.md in the package.';
-
-/** Detects the app's stack. If no recipe matches, returns just the docs page for manual setup. */
-export function detectStack(folder: string, manifest: Manifest): Stack | { readonly page: string } {
+/**
+ * Detects the app's stack. If no recipe matches, returns just the docs page for manual setup. We never guess the host, because
+ * the wrong recipe would work in development, and lose its jobs once deployed.
+ *
+ * @param chosen the host that the user named
+ */
+export function detectStack(
+  folder: string,
+  manifest: Manifest,
+  chosen?: Host,
+): Stack | { readonly page: string } | UnknownHost {
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.devDependencies });
   // A `sign` is a package name or a file path. It only counts as a path if it has a dot or slash, so that a folder named `next`
   // isn't mistaken for Next.js.
-  const has = (sign: string): boolean =>
-    packages.includes(sign) || (/[./]/.test(sign) && existsSync(join(folder, sign)));
-  const fits = ({ sign }: Stack): boolean => sign === undefined || has(sign);
-  const rows = FULL_STACKS.some(fits) ? FULL_STACKS : STACKS;
-  // If the app has a Dockerfile and no full-stack framework, assume that it runs on a server even if it has Vercel config. Such
-  // projects often use Vercel only for their docs.
-  const isImage = rows === STACKS && has('./Dockerfile');
-  const hosts = HOSTS.filter(([, , signs]) => signs.some(has));
-  const [host, page] =
-    hosts.find(([name]) => !(isImage && name === 'vercel')) ?? (['server', FRAMEWORKS] as const);
-  const stack =
-    rows.find((row) => fits(row) && row.hosts.includes(host)) ??
-    (host === 'server' && !isOnlyWorkspace(folder) ? on(host, 'leasehold', 'Node') : undefined);
-  if (stack === undefined) return { page };
-  return host === 'server' && hosts.length > 0 ? { ...stack, note: IMAGE_OR_VERCEL } : stack;
+  const has = (sign: string | undefined): boolean =>
+    sign === undefined ||
+    packages.includes(sign) ||
+    (/[./]/.test(sign) && existsSync(join(folder, sign)));
+  const framework = FULL_STACKS.find(({ sign }) => has(sign))?.sign;
+  const rows = STACKS.filter(({ sign }) => (framework ? sign === framework : has(sign)));
+  const found = chosen ? [chosen] : findHosts(has);
+  // A recipe for several hosts detects its host at run time, so we don't need to know which of them it is.
+  const portable = rows.find(({ hosts }) => hosts.length > 1);
+  if (portable && found.every((host) => portable.hosts.includes(host))) return portable;
+  const [host] = found;
+  // No answer would help at the root of a monorepo, so don't ask there.
+  if (host === undefined)
+    return !framework && isOnlyWorkspace(folder) ? { page: FRAMEWORKS } : { found };
+  if (found.length > 1) return { found };
+  const stack = rows.find(({ hosts }) => hosts.includes(host));
+  const isPlainServer = host === 'server' && !framework && !isOnlyWorkspace(folder);
+  return stack ?? (isPlainServer ? on(host, 'leasehold', 'Node') : { page: HOSTS[host].page });
+}
+
+/** Lists the hosts that the app's files point to. */
+function findHosts(has: (sign: string) => boolean): Host[] {
+  const found = HOST_NAMES.filter((host) => HOSTS[host].signs.some(has));
+  const platforms = found.filter((host) => host !== 'server');
+  // A platform's own files outweigh the signs of a server, because platforms run Express too, and most can run a container. But
+  // an app with a Dockerfile often uses Vercel only for its docs.
+  const isUnclear = has('./Dockerfile') && platforms.includes('vercel');
+  return platforms.length === 0 || isUnclear ? found : platforms;
 }
 
 /**
@@ -187,6 +226,11 @@ export function findRecipe(page: string, heading?: string): Recipe | undefined {
     if (language === 'sh') commands.push(...code.replaceAll(/ +#.*/g, '').trim().split('\n'));
   }
   return { files, commands };
+}
+
+/** Returns the settings that every Worker needs in its `cloudflare.config.ts`. */
+export function readCfBlock(): string {
+  return findRecipe(FRAMEWORKS, WITH_CF)?.files[CF_CONFIG]?.replace(/.*\n/, '') ?? '';
 }
 
 /** Returns two `wrangler.jsonc` snippets: the settings for every Worker, and the extra settings for single-page apps. */

@@ -8,9 +8,10 @@
 import { existsSync } from 'node:fs';
 import { join, posix } from 'node:path';
 
+import { findManager } from '../../dev/app-packages.ts';
 import { guessPort } from '../../dev/dev.ts';
 import { printable } from '../terminal.ts';
-import { findImportStyle, findManager, isOlder, listAppSources, toModule } from './app.ts';
+import { findImportStyle, isOlder, listAppSources, toModule } from './app.ts';
 import { findRecipe } from './recipes.ts';
 import type { Draft, SourceFile } from './recipes.ts';
 

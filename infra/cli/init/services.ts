@@ -1,6 +1,7 @@
 /** Notes that `init` prints about the app's existing queues, connection pools and hosted services. */
 import { findAppDatabase } from '../../dev/app-database.ts';
-import { findManager, findPage, findRunner, getRange, listAppSources } from './app.ts';
+import { findManager } from '../../dev/app-packages.ts';
+import { findPage, findRunner, getRange, listAppSources } from './app.ts';
 import type { Draft } from './recipes.ts';
 
 /** Maps the packages of other queues and workflow services to the names of our migration guides. */

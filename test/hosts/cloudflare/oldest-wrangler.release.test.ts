@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
 
-import { OLDEST_WRANGLER } from '../../../infra/cli/init/plan.ts';
+import { OLDEST_WRANGLER } from '../../../infra/dev/cloudflare.ts';
 import { freePort } from '../../../infra/dev/processes.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
 import { OWN_INSPECTOR_PORT } from '../package/support/app.ts';

@@ -227,6 +227,19 @@ describe('dev', { timeout: LONG_MS }, () => {
     },
   );
 
+  test.for([
+    ['NODE_OPTIONS', 'did not reach this Worker'],
+    ['LEASEHOLD_DEV_WORKERS', 'did not reach this process'],
+  ] as const)(
+    'if a tool drops %s, no Worker starts, and the output says why',
+    async ([name, message]) => {
+      const run = start(['dev', '--', 'env', '-u', name, 'npm', 'run', 'dev']);
+      await run.until(message);
+      expect(await run.exit).toBe(1);
+      expect(run.output()).not.toContain('Ready on');
+    },
+  );
+
   test('a Worker gets the address of the database, but not the environment', async () => {
     const run = start(['dev', '--', 'npm', 'run', 'dev'], { SECRET_OF_THE_SHELL: 'x' });
     await run.until('Ready on');

@@ -83,7 +83,9 @@ test.for(Object.entries(APPS))('%s: init needs no guess', async ([, template], c
   for (const [path, text] of Object.entries(template.files))
     app.write({ [path]: text.replace('$PORT', new URL(url).port) });
 
-  const printed = await app.run('npx', ['leasehold', 'init', '--yes']);
+  const init = app.start('npx', ['leasehold', 'init', '--yes']);
+  expect(await init.exit, 'The reader still has lines to add.').toBe(1);
+  const printed = init.output();
   expect(printed.match(/^create: .*/gm)).toEqual([expect.stringMatching(/\/jobs\.ts$/)]);
   const [, path = '', top = '', line, added = ''] =
     /by hand: (\S+)\n.*At the top:\n(.*)\n\n.*statement on line (\d+).*\n((?: {4}.*\n)+)/.exec(

@@ -1,6 +1,6 @@
 /** Follows docs/start.md on each stack, with the Postgres of `leasehold dev`. Then builds the apps, and runs what was built. */
 import { globSync, readFileSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { expect, test, vi, type TestContext } from 'vitest';
 import type { Change } from '../../../infra/cli/init/plan.ts';
 import { localToken } from '../../../infra/dev/secrets.ts';
@@ -9,6 +9,7 @@ import { CRON_SECRET, startFunctions } from '../support/functions/host.ts';
 import { AUTH_SECRET } from '../support/host.ts';
 import { PACKAGES as NEXT } from '../support/vercel/host.ts';
 import { IS_NEWEST, toWanted } from '../package/support/newest.ts';
+import { WITHOUT_DEV_WAKE_UPS } from '../package/support/app.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { Program } from '../../support/program.ts';
@@ -275,6 +276,81 @@ test.concurrent(
   },
 );
 
+const VINEXT_INIT =
+  'npx vinext init --name shop --no-install --skip-check --platform=cloudflare --cdn-cache=none --data-cache=none --image-optimization=none';
+
+test.concurrent.for([
+  [
+    'Cloudflare with cf',
+    'npx cf init new --no-install --package-manager npm && cp -r new/. . && rm -r new',
+    'npx cf deploy --dry-run',
+  ],
+  ['vinext', VINEXT_INIT, 'npx vite build && npx cf deploy --prebuilt --mode production --dry-run'],
+  [
+    'vinext with wrangler',
+    `${VINEXT_INIT} --legacy-wrangler-cloudflare-init`,
+    'npx vite build && npx wrangler deploy --dry-run',
+  ],
+] as const)(
+  '%s: a project from its own generator passes a dry-run deploy, and the built Worker runs a delayed job',
+  async ([name, generate, deploy], context) => {
+    const base = TEMPLATES[name] as Template;
+    const pages = Object.entries(base.files ?? {}).filter(([path]) => path.startsWith('app/'));
+    const trial = await createTrial({ ...base, files: Object.fromEntries(pages) }, context);
+    const { app, url } = trial;
+    await app.run('sh', ['-c', generate]);
+    const read = (path: string): string => readFileSync(join(app.folder, path), 'utf8');
+    // The generator writes today's date, which the pinned workerd would reject one day.
+    const [config = ''] = globSync('{wrangler.jsonc,cloudflare.config.ts}', { cwd: app.folder });
+    app.write({ [config]: read(config).replace(/\d{4}-\d\d-\d\d/, '2026-11-01') });
+    await init(trial, base);
+    if (name === 'Cloudflare with cf') await app.run('npm', ['run', 'typecheck']);
+    else
+      app.write({
+        'app/order/route.js': `import { jobs, sendWelcome } from '../../src/jobs';
+export const POST = async (request) =>
+  jobs.enqueue(sendWelcome, { to: (await request.json()).email }).then(() => new Response('Check your inbox.'));`,
+      });
+
+    // Under `dev`, so that a variable that leaks into the build would show.
+    const secrets = 'echo "$DATABASE_URL $LEASEHOLD_DEV_TOKEN" > .leasehold/secrets';
+    const printed = await app.run('npx', [
+      'leasehold',
+      'dev',
+      '--',
+      'sh',
+      '-c',
+      `${secrets} && ${deploy}`,
+    ]);
+    expect(printed).toMatch(/dry.run/i);
+    const files = globSync('{dist,.cloudflare,.wrangler}/**/{*,.*}', {
+      cwd: app.folder,
+      withFileTypes: true,
+    });
+    const built = files
+      .filter((file) => file.isFile())
+      .map(({ parentPath, name: file }) =>
+        readFileSync(resolve(app.folder, parentPath, file), 'utf8'),
+      );
+    expect(built.some((text) => /"LeaseholdTimer"/.test(text) && text.startsWith('{'))).toBe(true);
+    for (const secret of read('.leasehold/secrets').trim().split(' '))
+      expect(built.some((text) => text.includes(secret))).toBe(false);
+
+    // Only the timer can wake this app.
+    const server = trial.start(
+      'exec npx leasehold dev -- vite preview --port $PORT --host 127.0.0.1',
+      WITHOUT_DEV_WAKE_UPS,
+    );
+    await vi.waitFor(
+      async () => expect((await fetch(`${url}/leasehold/v1/health`)).status).toBe(200),
+      POLLING,
+    );
+    await trial.signUp('ada@example.com', name === 'Cloudflare with cf' ? '/signup' : '/order');
+    await expectPrinted(server, 'Tips for ada@example.com.');
+    expect(await (await fetch(url)).text()).toMatch(/^Hello Shop!$|>Shop<\/h1>/);
+  },
+);
+
 test.concurrent(
   'Netlify: the build runs no job, and its archives run them on the emulator',
   async (context) => {
@@ -341,9 +417,11 @@ async function buildBesideDueJob(
 }
 
 /** Runs `init`, and adds the second job. The sleep gets longer, so that a busy machine can stop in time. */
-async function init({ app }: Trial, { byHand }: Template) {
-  const printed = await app.run('sh', ['-c', 'npx leasehold init --yes --json 2>/dev/null']);
-  const { changes, commands } = JSON.parse(printed) as {
+async function init({ app }: Trial, { byHand, host }: Template) {
+  const line = `npx leasehold init --yes --json ${host ? `--host ${host}` : ''} 2>/dev/null`;
+  const program = app.start('sh', ['-c', line]);
+  expect(await program.exit).toBe(byHand ? 1 : 0);
+  const { changes, commands } = JSON.parse(program.output()) as {
     changes: Change[];
     commands: [string, string];
   };

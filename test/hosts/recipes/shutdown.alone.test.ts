@@ -149,7 +149,7 @@ test.for(CASES)(
 
     const template = { ...(TEMPLATES[stack] as Template), ...changes };
     const trial = await createTrial(template, context);
-    const plan = planInit(trial.app.folder) as Plan;
+    const plan = planInit(trial.app.folder, template.host) as Plan;
     for (const { action, path, text } of plan.changes) {
       const whole = (action === 'by hand' && template.byHand?.(text)) || text;
       trial.app.write({ [path]: whole.replace(/console\.log\(`Welcome.*`\)/, send) });

@@ -9,7 +9,9 @@ const VARIABLE =
   /\bLEASEHOLD_[A-Z_]*[A-Z]\b|(?<=\b(?:env|variables|settings)(?:\.|\['))[A-Z][A-Z_]+\b/g;
 /** Hosts, shells and tools set these. */
 const NOT_OURS =
-  /^(?:(?:AWS|NODE|SUPABASE|TURBO|VERCEL|XDG)_\w+|DEV|INIT_CWD|IS_PULL_REQUEST|NO_COLOR|PATH|PORT)$/;
+  /^(?:(?:AWS|MINIFLARE|NODE|SUPABASE|TURBO|VERCEL|XDG)_\w+|DEV|INIT_CWD|IS_PULL_REQUEST|NO_COLOR|PATH|PORT)$/;
+/** This is how `leasehold dev` talks to its own preload. It isn't a setting, because `dev` always overwrites it. */
+const HANDOVER = 'LEASEHOLD_DEV_WORKERS';
 const MAX_VARIABLES = 21;
 const COMMENT = /^\s*(?:\/?\*|\/\/|#).*$/gm;
 
@@ -38,7 +40,7 @@ test('settings.md lists the variables that the product reads, and they are few',
     .map(({ text }) => text)
     .concat(readIfPresent('wrangler.toml') ?? '')
     .flatMap((text) => text.replaceAll(COMMENT, '').match(VARIABLE) ?? [])
-    .filter((name) => !NOT_OURS.test(name));
+    .filter((name) => !NOT_OURS.test(name) && name !== HANDOVER);
   const page = readIfPresent('docs/reference/settings.md') ?? '';
   const listed = [...page.matchAll(/^\| `(\w+)`/gm)].map(([, name = '']) => name);
   expect(listed.toSorted()).toEqual([...new Set(read)].toSorted());

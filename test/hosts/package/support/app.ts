@@ -145,6 +145,7 @@ function appEnvironment(): NodeJS.ProcessEnv {
     // Next.js sends telemetry from a detached process, which would write into the app's folder while the test removes it.
     NEXT_TELEMETRY_DISABLED: '1',
     WRANGLER_SEND_METRICS: 'false',
+    CF_SEND_TELEMETRY: 'false',
     CLOUDFLARE_CF_FETCH_ENABLED: 'false',
   };
 }

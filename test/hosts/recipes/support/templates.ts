@@ -4,6 +4,9 @@ import { PACKAGES as NEXT } from '../../support/vercel/host.ts';
 
 export const VITE = 'vite@8.4.6';
 export const WRANGLER = 'wrangler@4.170.0';
+export const VITE_PLUGIN = '@cloudflare/vite-plugin@1.72.0';
+/** What `cf init` installs. */
+export const CF = ['cf@1.0.0-beta.28', '@cloudflare/vite-plugin@2.0.0-beta.v.12'];
 export const TYPESCRIPT = ['typescript@5.9.3', '@types/node@24.19.4'];
 export const KIT = [
   VITE,
@@ -23,6 +26,10 @@ export default { plugins: [sveltekit({ adapter: adapter() })] };`,
 });
 
 export interface Template {
+  /** The name that `init` prints, if several templates share a recipe. */
+  readonly recipe?: string;
+  /** The answer that `init` needs, because the app's files don't say where it runs. */
+  readonly host?: 'server';
   /** The same list as in the test of the recipe, so that both share one installation. */
   readonly packages: readonly string[];
   readonly files?: Readonly<Record<string, string>>;
@@ -51,9 +58,42 @@ router.get('/', () => 'Shop');`;
 const TYPED = { 'tsconfig.json': '{}' };
 const WITH_VITE = { port: 5173, flags: '--port $PORT --host 127.0.0.1' };
 
+const VINEXT = [
+  ...REACT,
+  'vinext@1.4.0',
+  '@vitejs/plugin-react@6.4.0',
+  '@vitejs/plugin-rsc@0.5.41',
+  'react-server-dom-webpack@19.3.1',
+];
+/** What `vinext init` leaves in a Next.js app, apart from the Worker's configuration. */
+const WITH_VINEXT = {
+  manifest: { scripts: { dev: 'next dev', 'dev:vinext': 'vite dev --port 3001' } },
+  files: {
+    ...TYPED,
+    'app/layout.tsx': 'export default ({ children }) => <html><body>{children}</body></html>;',
+    'app/page.tsx': 'export default () => <h1>Shop</h1>;',
+    'vite.config.ts': `import { cloudflare } from '@cloudflare/vite-plugin';
+import vinext from 'vinext';
+const viteEnvironment = { name: 'rsc', childEnvironments: ['ssr'] };
+export default { plugins: [vinext(), cloudflare({ viteEnvironment, inspectorPort: false })] };`,
+  },
+  port: 3001,
+  flags: `-- ${WITH_VITE.flags}`,
+  ownPath: '/',
+};
+const CF_WORKER = 'name: "shop", compatibilityDate: "2026-11-04",';
+const VINEXT_WORKER = `${CF_WORKER} compatibilityFlags: ["nodejs_compat"],
+  assets: { htmlHandling: "none", notFoundHandling: "none", runWorkerFirst: ["/*", "!/_next/static/*"] },`;
+
 /** By the name that `init` prints. */
 export const TEMPLATES: Readonly<Record<string, Template>> = {
-  Node: { packages: [], manifest: { type: 'commonjs' }, needsRestart: true, port: 3000 },
+  Node: {
+    host: 'server',
+    packages: [],
+    manifest: { type: 'commonjs' },
+    needsRestart: true,
+    port: 3000,
+  },
   Express: {
     packages: ['express@5.3.0'],
     needsRestart: true,
@@ -61,7 +101,7 @@ export const TEMPLATES: Readonly<Record<string, Template>> = {
     port: 3000,
   },
   Fastify: { packages: ['fastify@5.12.10'], needsRestart: true, port: 3000 },
-  Bun: { packages: ['bun@1.5.0'], files: { 'bun.lock': '{}' }, port: 3000 },
+  Bun: { host: 'server', packages: ['bun@1.5.0'], files: { 'bun.lock': '{}' }, port: 3000 },
   Deno: { packages: [DENO], needsRestart: true, files: { 'deno.json': '{}' }, port: 3000 },
   'Next.js': {
     packages: NEXT,
@@ -134,7 +174,7 @@ export default app`,
     ownPath: '/',
   },
   'The Cloudflare Vite plugin': {
-    packages: [VITE, WRANGLER, '@cloudflare/vite-plugin@1.72.0'],
+    packages: [VITE, WRANGLER, VITE_PLUGIN],
     files: {
       'index.html': '<h1>Page</h1>',
       'worker/index.ts': "export default { fetch: () => new Response('Shop') } satisfies object;",
@@ -149,6 +189,63 @@ export default { plugins: [cloudflare({ inspectorPort: false })] };`,
     },
     ...WITH_VITE,
     ownPath: '/api/',
+  },
+  'Cloudflare with cf': {
+    packages: [VITE, ...CF, ...TYPESCRIPT],
+    manifest: { scripts: { dev: 'cf dev' } },
+    files: {
+      'src/index.ts': `import { env } from "cloudflare:workers";
+export default { fetch: () => new Response(env.WORLD) } satisfies ExportedHandler;`,
+      // `cf dev` passes no flags on to Vite.
+      'vite.config.ts': `import { cloudflare } from "@cloudflare/vite-plugin";
+export default {
+  plugins: [cloudflare({ inspectorPort: false })],
+  server: { host: "127.0.0.1", port: Number(process.env.PORT ?? 5173) },
+};`,
+      'cloudflare.config.ts': `import { bindings, defineConfig } from "cf/config";
+import * as entrypoint from "./src/index.ts" with { type: "cf-worker" };
+export default defineConfig({ worker: { ${CF_WORKER} entrypoint, env: { WORLD: bindings.text("Shop") } } });`,
+    },
+    byHand: (lines) =>
+      lines
+        .replace('worker: {', `$& ${CF_WORKER}`)
+        .replace('env: {', '$& WORLD: bindings.text("Shop"),'),
+    port: 5173,
+    ownPath: '/',
+  },
+  vinext: {
+    ...WITH_VINEXT,
+    packages: [...VINEXT, ...CF],
+    files: {
+      ...WITH_VINEXT.files,
+      'cloudflare.config.ts': `import { bindings, defineConfig, defineWorker } from "cf/config";
+export default defineConfig({
+  worker: defineWorker({ ${VINEXT_WORKER} entrypoint: "vinext/server/fetch-handler", env: { ASSETS: bindings.assets() } }),
+});`,
+    },
+    byHand: (lines) =>
+      lines
+        .replace('worker: {', `$& ${VINEXT_WORKER}`)
+        .replace('env: {', '$& ASSETS: bindings.assets(),'),
+  },
+  'vinext with wrangler': {
+    ...WITH_VINEXT,
+    recipe: 'vinext',
+    packages: [...VINEXT, WRANGLER, VITE_PLUGIN],
+    files: {
+      ...WITH_VINEXT.files,
+      'wrangler.jsonc': JSON.stringify({
+        name: 'shop',
+        main: 'vinext/server/fetch-handler',
+        compatibility_date: '2026-11-01',
+        compatibility_flags: ['nodejs_compat'],
+        assets: {
+          directory: 'dist/client',
+          binding: 'ASSETS',
+          run_worker_first: ['/*', '!/_next/static/*'],
+        },
+      }),
+    },
   },
   'A framework that generates the Worker': {
     packages: [...KIT, WRANGLER, '@sveltejs/adapter-cloudflare@8.0.4'],
@@ -166,6 +263,7 @@ export default { plugins: [cloudflare({ inspectorPort: false })] };`,
   },
   // The builds of SvelteKit, Nuxt, Astro, TanStack Start and React Router prerender a page, so they run server code.
   Nuxt: {
+    host: 'server',
     packages: ['nuxt@4.7.1'],
     files: {
       ...TYPED,
@@ -225,6 +323,7 @@ void NestFactory.create(AppModule).then((app) => app.enableShutdownHooks().liste
     port: 3000,
   },
   'TanStack Start': {
+    host: 'server',
     packages: [
       ...REACT,
       '@tanstack/react-router@1.171.0',
@@ -271,6 +370,7 @@ export default function Root() { return <html><body><Outlet /><Scripts /></body>
     ownPath: '/',
   },
   SolidStart: {
+    host: 'server',
     packages: [
       VITE,
       '@solidjs/start@2.2.2',
@@ -294,6 +394,7 @@ export default createHandler(() => <StartServer document={({ children, scripts }
     ownPath: '/',
   },
   Nitro: {
+    host: 'server',
     packages: [VITE, 'nitro@3.0.260610-beta'],
     files: {
       ...TYPED,

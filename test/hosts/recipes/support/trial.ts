@@ -9,7 +9,8 @@ import { freePort } from '../../../../infra/dev/processes.ts';
 import { ROOT } from '../../../../infra/generate/source-files.ts';
 import type { Template } from './templates.ts';
 
-export const POLLING = { timeout: 90_000, interval: 500 };
+/** The slowest wait is for vinext's first start, which takes about 20 s of CPU time while other trials share the cores. */
+export const POLLING = { timeout: 180_000, interval: 500 };
 const POSTGRES = 'node_modules/@embedded-postgres';
 
 export type Trial = Awaited<ReturnType<typeof createTrial>>;
