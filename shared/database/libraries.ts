@@ -58,6 +58,7 @@ export function recognize(db: unknown): Client | undefined {
     asSequelize(db) ??
     asMikroOrm(db) ??
     asNeonHttp(db) ??
+    asPglite(db) ??
     asPg(db)
   );
 }
@@ -230,6 +231,12 @@ function asNeonHttp(db: unknown): Client | undefined {
     run,
     list: { toQuery: run, send: (list, options) => db.transaction([...list], options) },
   };
+}
+
+/** A transaction of PGlite, which apps use in their tests. */
+function asPglite(db: unknown): Client | undefined {
+  if (!has<Methods<'query'>>(db, 'sql', 'exec', 'rollback', 'query')) return;
+  return { isOpen: true, run: (text, values) => db.query(text, values) };
 }
 
 /** A client or pool of `pg`, or of Neon over a WebSocket. A pool has no `begin` here, because `adapters.ts` sends that itself. */

@@ -25,6 +25,7 @@ test('a transaction, a retry, a sleep and a cron, on the entry for Workers', { t
   const queue = await createTestQueue(jobs, pglite, { env: { SHOP: 'shop' } });
   const db = drizzle(pglite);
   await expect(jobs.transaction(db, (tx) => jobs.enqueue(order, undefined, { tx }).then(() => Promise.reject(new Error('No.'))))).rejects.toThrow('No.');
+  await pglite.transaction((tx) => jobs.enqueue(order, undefined, { tx }).then(() => tx.rollback()));
   await jobs.transaction(db, (tx) => jobs.enqueue(order, undefined, { tx }));
   expect(seen).toEqual([]);
 
