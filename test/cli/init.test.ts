@@ -208,6 +208,18 @@ test('with cf, a second run repeats the lines until they are merged', async () =
   ]);
 });
 
+test.for([
+  ['Sentry.withSentry(() => ({}), app)', 'Sentry.withSentry(yourOptions, jobs.worker({ … }))'],
+  ['instrument(app, config)', 'instrument(jobs.worker({ … }), yourConfig)'],
+])('if the Worker is %s, init says how to put the jobs inside', async ([wrapped, moved]) => {
+  for (const files of [WORKER, withCf("entrypoint: 'src/index.js'")]) {
+    const app = createFolder([], { ...files, 'src/index.js': `export default ${wrapped};` });
+    const [, manual] = (await app.init()).output.split('Manual steps:');
+    expect(manual).toContain('from src/index.js to src/with-jobs.js');
+    expect(manual).toContain(`export default ${moved};`);
+  }
+});
+
 test('an edit during the question is not lost', async () => {
   const app = createFolder([], WORKER);
   const edit = { 'wrangler.jsonc': '{ "main": "src/index.js", "name": "shop" }' };

@@ -827,6 +827,9 @@ function fitWrangler(draft: Draft, route: string, block = '{}'): Change[] {
   return summary === '' ? [] : [{ action: 'edit', path, text, summary }];
 }
 
+/** A call with which Sentry or OpenTelemetry wraps a Worker. */
+const MONITOR = /\b(?:\w+\.)?withSentry(?=\()|(?<=^export default )instrument(?=\()/m;
+
 /**
  * Moves the generated files into the folder of the Worker's main file. Returns the path of our wrapper, which imports that file
  * and replaces it as `main`.
@@ -846,6 +849,12 @@ function wrapMain(draft: Draft, wrapper: string, main: string | undefined): stri
   replace(draft, /\.\/index\.js/g, `./${posix.basename(main)}`);
   if (isTyped) replace(draft, /\/jobs\.js/g, '/jobs.ts');
   move(draft, toPath);
+  const monitor = MONITOR.exec(code)?.[0];
+  if (monitor !== undefined) {
+    draft.notes
+      .push(`Move ${monitor}(…) and its import from ${main} to ${toPath(wrapper)}, so that it wraps jobs.worker. Otherwise it sees none of your jobs:
+    export default ${monitor}(${monitor === 'instrument' ? 'jobs.worker({ … }), yourConfig' : 'yourOptions, jobs.worker({ … })'});`);
+  }
   return toPath(wrapper);
 }
 
