@@ -217,6 +217,7 @@ test.for([
     const [, manual] = (await app.init()).output.split('Manual steps:');
     expect(manual).toContain('from src/index.js to src/with-jobs.js');
     expect(manual).toContain(`export default ${moved};`);
+    expect(manual).toContain('guides/middleware.md');
   }
 });
 

@@ -77,7 +77,8 @@ function netlify(): KnownHost | undefined {
     waitUntil: (task) => getContext()?.waitUntil(task),
     getUrl: () => {
       const { deploy, site } = getContext() ?? {};
-      const isPreview = deploy !== undefined && !/^(?:production|dev)$/.test(deploy.context);
+      // Under `netlify dev`, a site that isn't linked has a deploy without an id.
+      const isPreview = deploy?.id && !/^(?:production|dev)$/.test(deploy.context);
       return isPreview ? `https://${deploy.id}--${site?.name}.netlify.app` : site?.url;
     },
     getEnvironment: () => getContext()?.deploy.context.replace(/^dev$/, 'development'),

@@ -112,6 +112,11 @@ Examples
             isFresh: fresh,
             isBuiltIn: builtIn,
             schemas: schema,
+          }).catch((error: unknown) => {
+            // `dev` explains what is wrong with the user's setup in a plain `Error`, which needs no stack trace.
+            const isExplained =
+              error instanceof Error && error.constructor === Error && !('code' in error);
+            throw isExplained ? rejected('dev_failed', error.message) : error;
           }),
         );
       },

@@ -853,7 +853,8 @@ function wrapMain(draft: Draft, wrapper: string, main: string | undefined): stri
   if (monitor !== undefined) {
     draft.notes
       .push(`Move ${monitor}(…) and its import from ${main} to ${toPath(wrapper)}, so that it wraps jobs.worker. Otherwise it sees none of your jobs:
-    export default ${monitor}(${monitor === 'instrument' ? 'jobs.worker({ … }), yourConfig' : 'yourOptions, jobs.worker({ … })'});`);
+    export default ${monitor}(${monitor === 'instrument' ? 'jobs.worker({ … }), yourConfig' : 'yourOptions, jobs.worker({ … })'});
+Leasehold catches what a job throws. To report that too, add the middleware from ${findPage(folder, 'guides/middleware.md')} to "use".`);
   }
   return toPath(wrapper);
 }
