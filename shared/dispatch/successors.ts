@@ -87,14 +87,16 @@ export function createSuccessorWaker(
 
 /**
  * Returns true if other jobs may be able to start now that this job has ended: the next job with its ordering key, its parent, or
- * its `onDead` or `onCancel` job.
+ * its `onDead` or `onCancel` job. If the job has passed its slot on, its key's next job has been taken care of.
  */
-function makesOthersDue(job: ClaimedJob, { moreDue, outcome }: ReportResult): boolean {
+function makesOthersDue(job: ClaimedJob, end: ReportResult): boolean {
+  const { moreDue, outcome, nextQueue, wakesParent } = end;
   return (
     moreDue === true ||
+    wakesParent === true ||
     outcome === 'cancelled' ||
     outcome === 'dead' ||
-    job.ordering_key !== null ||
+    (job.ordering_key !== null && nextQueue === undefined) ||
     job.origin?.parent_id !== undefined
   );
 }

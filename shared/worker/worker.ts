@@ -56,7 +56,7 @@ export interface WorkerOptions extends LedgerOptions {
   readonly store: Store;
   /** The jobs that have code running, shared by all workers in the process. By default, the worker only tracks its own jobs. */
   readonly liveJobs?: LiveJobs | undefined;
-  /** Maximum total number of steps across all of this worker's jobs. Default: no limit. */
+  /** Maximum total number of steps across all of this worker's jobs. Each handler call counts as one too. Default: no limit. */
   readonly maxSteps?: number | undefined;
   /** Called after each claimed job is reported, including jobs that never started. Must not throw. */
   readonly onEnd: (job: ClaimedJob, outcome: ReportResult) => void;
@@ -379,6 +379,8 @@ export class Worker {
       this.#claimSoon();
       return undefined;
     }
+    // A claim and a report need subrequests too. Without this, a report could fail for lack of them, and its job would run twice.
+    this.#deps.stepBudget.left -= 1;
     // Claim the next job before reporting this one, so that we always hold a lease. The dispatcher counts running invocations by
     // their leases, and would otherwise think that this one had ended.
     this.#sendClaims();

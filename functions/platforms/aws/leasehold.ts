@@ -248,8 +248,8 @@ export function leasehold<const List extends readonly Job[]>(
       hasTime = true;
       const { leasehold: task } = event;
       if (task === 'work') {
-        const { queue, launch_id, watchdog_at } = event;
-        return await runTask(deps, { task, queue, launch_id, watchdog_at });
+        const { queue, launch_id, is_passed, watchdog_at } = event;
+        return await runTask(deps, { task, queue, launch_id, is_passed, watchdog_at });
       }
       if (task === 'forward')
         return receiveWakeUp(deps, { ...event, time: event.time ?? Infinity });

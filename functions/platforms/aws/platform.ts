@@ -58,6 +58,7 @@ const ownEvent = z.union([
     leasehold: z.literal('work'),
     queue: z.string(),
     launch_id: z.uuid().optional(),
+    is_passed: z.boolean().optional(),
     watchdog_at: z.number().optional(),
     app,
     depth,
@@ -115,7 +116,10 @@ export function forwardToFunction(
   });
 }
 
-type Launcher = Pick<Platform, 'launch' | 'wakeAt' | 'wakeTimer' | 'maxWakingWorkers' | 'sweepMs'>;
+type Launcher = Pick<
+  Platform,
+  'launch' | 'passSlot' | 'wakeAt' | 'wakeTimer' | 'maxWakingWorkers' | 'sweepMs'
+>;
 
 /**
  * Returns a factory that creates a launcher for each invocation. The state kept between invocations only avoids redundant AWS
@@ -184,6 +188,9 @@ export function createLaunchers(
       // it finishes. For a moment, three invocations then overlap: that worker, the dispatcher and the next worker. So we allow a
       // third of the quota. Use 0 if the last two of those invocations would exceed `MAX_DEPTH`.
       maxWakingWorkers: room < 2 || !config.timedWakes ? 0 : quota / 3,
+      passSlot: allowsLoops
+        ? ({ task, ...fields }) => invoke({ leasehold: task, ...fields })
+        : undefined,
       launch: async (tasks) => {
         if (room < 0) return await endChain(clock.now());
         const errors: unknown[] = [];

@@ -24,6 +24,7 @@ import {
   getObject,
   isProducerOnly,
   mounted,
+  passSlot,
   TASK_HEADER,
   TIME_LIMIT,
 } from './platform.ts';
@@ -119,7 +120,15 @@ export function leasehold<const List extends readonly Job[]>(
     getIsolate: (workers) => getIsolate(workers),
     fetch: (request) => core.serve(request, path),
     runTask: async (call) => {
-      const deps = await getDeps({ deadline: () => call.deadline, maxSteps: call.maxSteps });
+      const isolate = await loadIsolate();
+      const deps = await getDeps({
+        deadline: () => call.deadline,
+        maxSteps: call.maxSteps,
+        // Without the timer, nothing would notice a lost hand-over.
+        passSlot: isolate.runtime.config.timedWakes
+          ? (task) => passSlot(isolate, call, task)
+          : undefined,
+      });
       const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;
       const running = runTask({ ...deps, sql }, call.task);
       // Our caller is a Durable Object. If a deploy restarts that object, Cloudflare cancels this call. `waitUntil` keeps us

@@ -3,7 +3,8 @@
 -- There is no process listening to the database. Instead, a dispatcher polls, launches workers, sets the wake-up timer, and
 -- exits.
 --   due_queues       counts each queue's workers and the jobs that are ready to start
---   add_launches     records workers that are still starting, so that the next poll counts them
+--   add_launches     divides the free slots among the queues, and records the new workers so that the next poll counts them
+--   pass_slot        lets a worker do the same for its own slot, without the dispatcher
 --   next_wake        returns when the wake-up timer should fire
 --   elect_leader     ensures that only one dispatcher is active at a time
 --
@@ -19,6 +20,7 @@
 --   p_limit      the maximum number of queues to return
 --   p_per_queue  a cap for each queue's counts: its workers, and its due jobs at each priority
 --   p_served     a JSON array of the queues that the caller has handlers for, or null for all queues
+--   p_now        the time by which a job must be due (default: the start of the statement)
 --
 -- Queues with due jobs come first. They are sorted by whether the caller serves them (p_served), and then by longest wait.
 -- A queue that the caller doesn't serve is only included if it has expired leases. Otherwise a thousand queues meant for other
@@ -36,7 +38,7 @@
 --   is_limited     whether the queue has a concurrency limit
 --   oldest_due_at, weight and delivery
 -- Example: select * from leasehold.due_queues(100, 10, '["emails"]');
-create or replace function leasehold.due_queues(p_limit int, p_per_queue int, p_served jsonb default null)
+create or replace function leasehold.due_queues(p_limit int, p_per_queue int, p_served jsonb default null, p_now timestamptz default null)
 returns table (
   queue text,
   due int,
@@ -57,7 +59,7 @@ security definer
 as $$
 #variable_conflict use_column
 declare
-  v_now constant timestamptz := statement_timestamp();
+  v_now constant timestamptz := coalesce(p_now, statement_timestamp());
   -- Whether any recently launched worker failed to start in time. That is rare, so checking once here usually saves a lookup per
   -- queue.
   v_is_any_overdue constant boolean := exists (select from leasehold.launches o where o.expires_at between v_now - interval '5 minutes' and v_now);

@@ -133,6 +133,50 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
   });
 });
 
+describe('many short jobs', { timeout: 120_000 }, () => {
+  const backlog = (count: number, options = {}) =>
+    many(count, { type: 'email.send', name: 'mail', ms: 0, options });
+  const expectEachOnce = async (shop: Shop, count: number): Promise<void> => {
+    await shop.finish();
+    expect(await shop.select('select outcome from leasehold.attempts')).toEqual(
+      Array(count).fill('succeeded'),
+    );
+    expect(await shop.host.violations()).toEqual([]);
+  };
+
+  test.for(['free', 'paid'])(
+    'a slot is passed on within the limits of the %s plan',
+    async (plan) => {
+      const shop = await deploy({ options: { plan }, variables: { PLAN: plan } });
+      shop.proxy.statements.length = 0;
+      await shop.add(...backlog(60, { orderingKey: 'one' }));
+      await expectEachOnce(shop, 60);
+      expect(shop.observer.peak()).toBe(1);
+      // A slot that went through the dispatcher would need one of these. A job that a busy machine slows down may.
+      const detours = shop.proxy.statements.filter((name) =>
+        /^(?:add_launches|wake_successors)$/.test(name),
+      );
+      expect(detours.length).toBeLessThan(15);
+    },
+  );
+
+  test('jobsPerInvocation stays within the subrequests of the free plan', async () => {
+    const shop = await deploy({ jobsPerInvocation: 20, maxConcurrency: 10 });
+    await shop.add(...backlog(120));
+    await expectEachOnce(shop, 120);
+  });
+
+  test('so does POST /v1/work', async () => {
+    const shop = await deploy({ jobsPerInvocation: 100, isCold: true });
+    await shop.select(
+      `select leasehold.enqueue(leasehold.new_job_id(), 'email', 'email.send', '{"name": "mail", "ms": 0}') from generate_series(1, 60)`,
+    );
+    const { jobs_run } = await shop.api.call('POST', '/v1/work', { queue: 'email' });
+    expect(jobs_run).toBeLessThanOrEqual(8);
+    await expectEachOnce(shop, 60);
+  });
+});
+
 describe('events within the limits of the free plan', { timeout: 60_000 }, () => {
   const receiver = useReceiver();
   backlogTest(deploy, receiver, 120);

@@ -44,6 +44,15 @@ test('a deploy, its rollback and the next try each take over a busy timer', LONG
   expect(await app.select(cut)).toEqual([]);
 });
 
+test('a chain of workers that pass their slot on moves to the new code', LONG, async () => {
+  const app = await start();
+  await app.stopTraffic();
+  await app.add({ type: 'mail.old', name: 'chain', ms: 100, count: 600, orderingKey: 'one' });
+  await app.observer.started('chain@first', 10);
+  await app.host.deploy({ version: FIXED });
+  await app.expectStart('chain@fixed');
+});
+
 test('a fix reaches the jobs of busy runners, with no restart and no error', LONG, async () => {
   const app = await start();
   await app.add({ type: 'export', name: 'long' });

@@ -1,6 +1,9 @@
 /**
  * The real worker and dispatcher on a simulated function host, with a real database whose clock is simulated too. The seed
  * decides the latency of each statement, and which responses, launches and invocations get lost. One event runs at a time.
+ *
+ * With the later seeds, workers pass their slots on. Meanwhile an operator pauses one queue and lowers the limit of another, and a
+ * deploy halves `maxConcurrency`.
  */
 import { setImmediate } from 'node:timers/promises';
 import pg from 'pg';
@@ -30,7 +33,8 @@ const QUEUES = ['plain', 'keyed', 'narrow', 'steps', 'batch'] as const;
 const NARROW_LIMIT = 2;
 const JOBS = 40;
 const SWEEP_MS = 120_000;
-const SEEDS = Array.from({ length: 16 }, (_, at) => at + 1);
+const SEEDS = Array.from({ length: 32 }, (_, at) => at + 1);
+const FIRST_SEED_THAT_PASSES = 17;
 
 test.each(SEEDS)(
   'seed %i: each job succeeds once, within all limits, and then the database may sleep',
@@ -104,10 +108,15 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
   const log = new RecordingLog();
   // Without pokes, no launch arrives twice either. Then only the dispatcher decides how many workers start.
   const hasPokes = seed % 4 < 2;
+  const passes = seed >= FIRST_SEED_THAT_PASSES;
   // Then a poll often falls between a worker's report and its next claim, and misses that worker.
-  const hasSlowClaims = seed % 8 >= 6;
+  const hasSlowClaims = seed % 8 >= 6 && !passes;
   const slots = hasSlowClaims ? 1 : 4;
   const leaderWaitMs = seed % 2 === 0 ? 3000 : undefined;
+
+  const jobCount = passes ? 2 * JOBS : JOBS;
+  let maxConcurrency = slots;
+  let handOvers = 0;
 
   let now = start;
   let lastStatementAt = start;
@@ -203,31 +212,33 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
     }
     const jobs = defineJobs((...list) => work(invocation, list));
     const deadline = now + 60_000;
+    const launch: Platform['launch'] = async (tasks) => {
+      for (const task of tasks)
+        for (
+          let copies = happens(0.05) ? 0 : hasPokes && happens(0.05) ? 2 : 1;
+          copies > 0;
+          copies -= 1
+        )
+          schedule(random.pick([5, 50, 1500]), () => void invoke((next) => runTask(next, task)));
+    };
     const platform: Platform = {
       workerName: `function/${random.below(1e9)}`,
       deadline: () => deadline,
       waitUntil: () => undefined,
       feed: { changed: () => undefined, open: () => Promise.reject(new Error('Nobody watches.')) },
       wakeTimer: leaderWaitMs ? { kind: 'coarse', leaderWaitMs } : { kind: 'exact' },
-      launch: async (tasks) => {
-        for (const task of tasks)
-          for (
-            let copies = happens(0.05) ? 0 : hasPokes && happens(0.05) ? 2 : 1;
-            copies > 0;
-            copies -= 1
-          )
-            schedule(random.pick([5, 50, 1500]), () => void invoke((next) => runTask(next, task)));
-      },
+      launch,
+      passSlot: passes ? (task) => ((handOvers += 1), launch([task])) : undefined,
       wakeAt: async (time) => void (happens(0.03) || setAlarm(time)),
     };
-    const jobsPerInvocation = hasSlowClaims ? 5 : random.pick([1, 5]);
+    const jobsPerInvocation = hasSlowClaims ? 5 : passes ? 1 : random.pick([1, 5]);
     const deps: DispatchDeps = {
       sql,
       log,
       timer,
       platform,
       feed: platform.feed,
-      config: parseConfig({}, { maxConcurrency: slots, insertPokes: hasPokes, jobsPerInvocation }),
+      config: parseConfig({}, { maxConcurrency, insertPokes: hasPokes, jobsPerInvocation }),
       handlers: createRegistry(Object.values(jobs)),
       clock: { now: () => now },
       schema: { verified: true },
@@ -268,7 +279,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
     });
   };
 
-  for (let added = 0; added < JOBS; added += 5) {
+  for (let added = 0; added < jobCount; added += 5) {
     schedule(random.below(8000), () => {
       void invoke(async (deps, jobs) => {
         const requests = Array.from({ length: 5 }, () => {
@@ -286,17 +297,58 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       }, false);
     });
   }
+  /** An operator's change, with the wake-up that the API sends after it. */
+  const operate = (afterMs: number, text: string): void =>
+    void schedule(afterMs, () => client.query(text).then(() => setAlarm(now)));
+  if (passes) {
+    const pausedAt = random.between(1000, 15_000);
+    await client.query('create table changes (what text, at timestamptz default virtual.peek())');
+    await client.query(
+      `update leasehold.queues set weight = 3 where name = '${random.pick(QUEUES)}'`,
+    );
+    for (const [afterMs, what, change] of [
+      [pausedAt, 'pause', `set_queue_paused('plain', true, 'simulation')`],
+      [pausedAt + 8000, 'resume', `set_queue_paused('plain', false, 'simulation')`],
+      [
+        random.between(1000, 15_000),
+        'limit',
+        `configure_queue('narrow', '{"concurrency": 1}', 'simulation')`,
+      ],
+    ] as const)
+      operate(afterMs, `select leasehold.${change}; insert into changes values ('${what}')`);
+    schedule(random.between(5000, 25_000), () => {
+      maxConcurrency = slots / 2;
+      return client.query(`insert into changes values ('deploy')`);
+    });
+  }
   await runUntil(start + SWEEP_MS);
   // One sweep makes up for all hints that were lost.
   isRough = false;
   setAlarm(now, tick);
   await runUntil(start + 3 * SWEEP_MS);
   if (lastStatementAt > now - SWEEP_MS / 2) broken.add('never sleeps');
-  if ((await count(`leasehold.job_events where type = 'completed'`)) !== JOBS)
+  if ((await count(`leasehold.job_events where type = 'completed'`)) !== jobCount)
     broken.add('not each job succeeded once');
   if ((await count('leasehold.job_state')) > 0) broken.add('jobs are left');
+  if (passes && handOvers === 0) broken.add('no slot was passed on');
+  for (const [finding, from] of Object.entries(passes ? AFTER_CHANGES : {}))
+    if ((await count(from)) > 0) broken.add(finding);
   return [...broken];
 }
+
+const getTime = (change: string): string => `(select at from changes where what = '${change}')`;
+const ATTEMPTS =
+  '(select a.*, j.queue from leasehold.attempts a join leasehold.jobs j on j.id = a.job_id)';
+/** The workers that were running when the attempt `a` began, with its own. An expired lease has no reliable end. */
+const countWorkers = (where: string): string => `(
+  select count(distinct o.owner) from ${ATTEMPTS} o
+  where ${where} and o.outcome <> 'lease_expired' and o.started_at <= a.started_at and o.ended_at > a.started_at)`;
+/** Selects the attempts that ignored a change. Old code may claim for as long as its invocations last. */
+const AFTER_CHANGES = {
+  'a start in a paused queue': `${ATTEMPTS} a where queue = 'plain' and started_at > ${getTime('pause')} and started_at < ${getTime('resume')}`,
+  'beyond the lowered limit': `${ATTEMPTS} a where queue = 'narrow' and started_at > ${getTime('limit')} and ${countWorkers(`o.queue = 'narrow'`)} > 1`,
+  'beyond the limit of the new code': `${ATTEMPTS} a where started_at > ${getTime('deploy')} + interval '3 s' and ${countWorkers('true')} > 2`,
+};
 
 function defineJobs(work: (...jobs: HandlerJob<number>[]) => Promise<void>) {
   const options = { schema: unchecked<number>(), maxAttempts: 50, lease: '5 s' } as const;

@@ -14,6 +14,7 @@ import type { LambdaJobs } from '../../../../functions/platforms/aws/leasehold.t
 import type { LambdaExtension } from '../../../../functions/platforms/aws/settings.ts';
 import { leasehold as onServerless } from '../../../../functions/platforms/serverless/leasehold.ts';
 import type { AlarmStorage } from '../../../../shared/dispatch/alarm-timer.ts';
+import type { Task } from '../../../../shared/dispatch/platform.ts';
 import { webTimer } from '../../../../shared/lib/web-ports.ts';
 import * as workers from '../../../support/cloudflare-workers.ts';
 import type { World } from './world.ts';
@@ -81,6 +82,9 @@ async function deployWorker(world: World, options: LeaseholdOptions): Promise<Jo
       fetch: async (url: string) => {
         world.bill.invocations += 1;
         await webTimer.sleep(world.getStartMs());
+        const { task } = (context as { props: { leasehold: { task: Task } } }).props.leasehold;
+        if (world.isLost(task))
+          return new Response(null, { headers: { 'leasehold-task': 'done' } });
         return await worker['fetch']?.(new Request(url), workers.env, context);
       },
     }),
@@ -125,7 +129,7 @@ async function deployLambda(world: World, options: LeaseholdOptions): Promise<Jo
 export function deployLambdaContainers(world: World, options: LeaseholdOptions): () => LambdaJobs {
   const { random, bill } = world;
   vi.stubEnv('LEASEHOLD_WORKER_FUNCTION', 'worker');
-  vi.stubEnv('LEASEHOLD_RECURSIVE_LOOP', 'Allow');
+  vi.stubEnv('LEASEHOLD_RECURSIVE_LOOP', process.env['LEASEHOLD_RECURSIVE_LOOP'] ?? 'Allow');
   const timeOutMs = random.pick([200_000, 900_000]);
   const schedules = new Set<number>();
   const scheduler: LambdaExtension = {
@@ -155,7 +159,8 @@ export function deployLambdaContainers(world: World, options: LeaseholdOptions):
   const send = async ({ input }: InvokeCommand): Promise<void> => {
     bill.invocations += 1;
     await world.callHost('launch fails');
-    invoke(JSON.parse(new TextDecoder().decode(input.Payload as Uint8Array)) as never);
+    const event = JSON.parse(new TextDecoder().decode(input.Payload as Uint8Array)) as never;
+    if (!world.isLost(event)) invoke(event);
   };
   vi.spyOn(LambdaClient.prototype, 'send').mockImplementation(send as never);
   invoke({ leasehold: 'tick' });

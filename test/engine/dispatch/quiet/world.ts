@@ -57,6 +57,8 @@ export async function createWorld(db: Fixture, seed: number) {
   const log = new RecordingLog();
   const faults: Fault[] = [];
   const silenced: string[] = [];
+  /** How many slots were passed on, and which of these hand-overs gets lost. */
+  const handOvers = { count: 0, lost: 0 };
   const events = new Set<SimulatedEvent>();
   // A whole hour, so that the seed decides where crons and grids fall, and not the time of day.
   const start = Math.ceil(Date.now() / 3_600_000 + 1) * 3_600_000;
@@ -146,6 +148,10 @@ export async function createWorld(db: Fixture, seed: number) {
     after,
     /** From now on, no statement about this job arrives, so its lease expires. */
     silence: (jobId: string) => void silenced.push(jobId),
+    handOvers,
+    /** Counts the task if it is a hand-over, and returns true if the host loses it without a word. */
+    isLost: (task: object): boolean =>
+      'is_passed' in task && (handOvers.count += 1) === handOvers.lost,
     /** What the host would bill. */
     bill: { writes: 0, objectRequests: 0, invocations: 0, dispatcherMs: 0 },
     /** A request to one of the host's own APIs. */

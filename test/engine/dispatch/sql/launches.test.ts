@@ -12,10 +12,12 @@ const db = await useDatabase();
 const { sql, pool } = db;
 
 const launch = (queue = 'q') => ({ queue, launch_id: randomUUID() });
-const addLaunches = async (launches: readonly object[], seconds = 600) =>
-  (
-    await callSql(sql, 'add_launches', { launches: launches.map((one) => ({ ...one, seconds })) })
-  )[0]?.add_launches;
+const addLaunches = (launches: readonly ReturnType<typeof launch>[], seconds = 600) =>
+  callSql(sql, 'add_launches', {
+    demands: [{ queue: launches[0]?.queue, weight: 1, slots: 0, missing: 9, seconds }],
+    launch_ids: launches.map(({ launch_id }) => launch_id),
+    seed: 1,
+  });
 const claim = (
   more: { limit?: number; lease_seconds?: number; launch_id?: string; worker_id?: string } = {},
 ) => callSql(sql, 'claim_as_app', { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more });
@@ -28,8 +30,13 @@ const count = async (table: string) =>
 describe('leasehold.add_launches', () => {
   test('records each launch once, and skips unknown queues', async () => {
     await addJob(sql, { queue: 'q' });
-    const launches = [launch(), launch(), launch('unknown')];
-    expect([await addLaunches(launches), await addLaunches(launches)]).toEqual([2, 0]);
+    const launches = [launch(), launch()];
+    expect([await addLaunches(launches), await addLaunches(launches)]).toEqual([
+      launches,
+      launches,
+    ]);
+    await addLaunches([launch('unknown')]);
+    expect(await count('launches')).toBe(2);
     expect(await readQueue()).toMatchObject({ launching: 2, workers: 0 });
   });
 

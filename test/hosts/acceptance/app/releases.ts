@@ -14,6 +14,7 @@ export interface Addition {
   readonly ms?: number;
   readonly delay?: Duration;
   readonly count?: number;
+  readonly orderingKey?: string;
 }
 
 export function createShop(env: Readonly<Record<string, string | undefined>>) {
@@ -54,13 +55,12 @@ export function createShop(env: Readonly<Record<string, string | undefined>>) {
           },
     handle: async (request: Request, jobs: Pick<Jobs, 'enqueue'>): Promise<Response> => {
       const addition = (await request.json()) as Addition;
-      const { type, delay, count = 1 } = addition;
+      const { type, delay, orderingKey, count = 1 } = addition;
+      const options = { ...(delay && { delay }), ...(orderingKey && { orderingKey }) };
       // In a gradual deployment, the request may have reached a version without this type.
       const job = all.find((one) => one.type === type);
       if (job === undefined) return new Response(null, { status: 404 });
-      await jobs.enqueue(
-        Array.from({ length: count }, () => job.job(addition, delay && { delay })),
-      );
+      await jobs.enqueue(Array.from({ length: count }, () => job.job(addition, options)));
       return new Response(RELEASE);
     },
   };
