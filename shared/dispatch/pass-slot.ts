@@ -64,7 +64,7 @@ export function withPassedSlot(
       // statement, send the report by itself. If that fails too, the report was at fault.
       const { sqlState, fault } = classifyError(error);
       if (sqlState === undefined || fault === 'connection') throw error;
-      const rows = await sql.query<object>(text, values, options);
+      const rows = await sql.query(text, values, options);
       log.warn('slot_not_passed', errorFields(error));
       return rows.map((row) => ({ ...row, more_due: true }));
     }

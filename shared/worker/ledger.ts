@@ -131,11 +131,16 @@ export class Ledger {
     if (queue.calls === 0) queue.callMs = undefined;
   }
 
-  /** Returns the next claim to send, if any, and reserves capacity for all the jobs that it could return. */
-  beginClaim(): SentClaim | undefined {
+  /**
+   * Returns the next claim to send, if any, and reserves capacity for all the jobs that it could return.
+   *
+   * @param budget how many more handler calls the host's limits allow, including those that are already claimed
+   */
+  beginClaim(budget = Infinity): SentClaim | undefined {
     const state = this.#state;
     const now = this.#clock.now();
     state.timeLeftMs = (this.#options.deadline ?? Infinity) - now;
+    state.callsLeft = Math.min(state.callsLeft, budget - state.calls);
     const next = now < this.#claimsUntil && nextClaim(state);
     if (!next) return undefined;
     const claim = {

@@ -184,7 +184,7 @@ export class Worker {
 
   #sendClaims(): void {
     while (!this.#deps.stopping.aborted && this.#deps.stepBudget.left > 0) {
-      const claim = this.#ledger.beginClaim();
+      const claim = this.#ledger.beginClaim(this.#deps.stepBudget.left);
       if (claim === undefined) return;
       const claiming = this.#claim(claim).then(() => {
         this.#claims.delete(claiming);
