@@ -7,6 +7,7 @@ import { COLD_START_MS, lambdaHost } from '../hosts/support/lambda/host.ts';
 import { nodeHost } from '../hosts/support/node.ts';
 import { startObserver, type Observer, type Run } from '../hosts/support/observer.ts';
 import { vercelHost } from '../hosts/support/vercel/host.ts';
+import { poolerBinary, startPooler, type Pooler } from '../support/pooler.ts';
 import type { BenchDatabase } from './support/bench-database.ts';
 import type { Bench, BenchContext, BenchResult, Target } from './support/bench.ts';
 
@@ -17,7 +18,18 @@ interface Subject {
   readonly variables?: (maxConcurrency: number) => Record<string, string>;
   /** The least share of the ideal rate. */
   readonly bound?: number;
+  /** Puts PgBouncer in front of Postgres, with this many connections to it. */
+  readonly poolSize?: number;
 }
+
+const LAMBDA: Subject = {
+  name: 'lambda',
+  label: 'Lambda',
+  // One machine can't start a hundred processes at once, as AWS does.
+  createHost: (maxConcurrency) =>
+    lambdaHost({ prestarted: maxConcurrency + 5, recursiveLoop: 'Allow' }),
+  bound: 0.7,
+};
 
 const SUBJECTS: readonly Subject[] = [
   {
@@ -33,14 +45,13 @@ const SUBJECTS: readonly Subject[] = [
     createHost: () => cloudflare,
     bound: 0.8,
   },
-  {
-    name: 'lambda',
-    label: 'Lambda',
-    // One machine can't start a hundred processes at once, as AWS does.
-    createHost: (maxConcurrency) =>
-      lambdaHost({ prestarted: maxConcurrency + 5, recursiveLoop: 'Allow' }),
-    bound: 0.7,
-  },
+  LAMBDA,
+  ...[10, 90].map((poolSize) => ({
+    ...LAMBDA,
+    name: `lambda-${poolSize}`,
+    label: `Lambda, PgBouncer with ${poolSize} connections`,
+    poolSize,
+  })),
   {
     name: 'vercel',
     label: 'Vercel with Queues',
@@ -100,6 +111,10 @@ export const burst: Bench<Sizes & { hosts: readonly string[] }> = {
     const results: Measured[] = [];
     try {
       for (const subject of SUBJECTS.filter(({ name }) => parameters.hosts.includes(name))) {
+        if (subject.poolSize !== undefined && poolerBinary() === undefined) {
+          context.progress.print(`${subject.label}: left out, because PgBouncer is not installed.`);
+          continue;
+        }
         context.progress.show(`${subject.label}: installing and starting the app`);
         const host = subject.createHost(parameters.maxConcurrency);
         const installation = installations.get(host.name) ?? (await host.install());
@@ -122,11 +137,17 @@ async function measure(
 ): Promise<Measured> {
   const database = await server.database('burst');
   const observer = await startObserver();
+  let pooler: Pooler | undefined;
   let deployment: Deployment | undefined;
   try {
     await migrate({ connectionString: database.url });
+    const url = new URL(database.url);
+    if (subject.poolSize !== undefined) {
+      pooler = await startPool(url, subject.poolSize);
+      url.port = String(pooler.port);
+    }
     deployment = await installation.start({
-      databaseUrl: database.url,
+      databaseUrl: url.href,
       observerUrl: observer.url,
       variables: subject.variables?.(maxConcurrency) ?? {},
       maxConcurrency,
@@ -159,9 +180,18 @@ async function measure(
     };
   } finally {
     await deployment?.stop();
+    await pooler?.stop();
     await observer.close();
     await database.drop();
   }
+}
+
+function startPool(database: URL, serverConnections: number): Promise<Pooler> {
+  const { hostname: host, port, username: user, password } = database;
+  // Each container keeps up to two connections to the pooler.
+  const settings = ['max_client_conn = 1000'];
+  const upstream = { host, port: Number(port), user, password };
+  return startPooler(poolerBinary() ?? '', upstream, { serverConnections, settings });
 }
 
 /** Dead jobs stay in this table, so they never count as completed. */

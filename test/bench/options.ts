@@ -69,11 +69,11 @@ function report(
 ): BenchResult {
   const ours = (row: Row, figure: keyof Measured) => median(samples(row, 'leasehold', figure));
   const ofPlain = (row: Row, figure: keyof Measured) => ours(row, figure) / ours('plain', figure);
-  const ofBestPeer = (row: Row): number => {
+  const ofBestPeer = (row: Row, figure: keyof Measured = 'jobsPerSecond'): number => {
     const rates = ROWS[row]
       .filter((peer) => systems.includes(peer))
-      .map((peer) => median(samples(row, peer, 'jobsPerSecond')));
-    return rates.length === 0 ? Number.NaN : ours(row, 'jobsPerSecond') / Math.max(...rates);
+      .map((peer) => median(samples(row, peer, figure)));
+    return rates.length === 0 ? Number.NaN : ours(row, figure) / Math.max(...rates);
   };
   const bySystem = (title: string, toCell: (row: Row, system: SystemName) => string | number) => ({
     title,
@@ -108,6 +108,7 @@ function report(
           'row',
           'rate ÷ plain',
           'rate ÷ best peer',
+          'steady rate ÷ best peer',
           'Postgres, µs per job',
           'statements per job',
           'time to add ÷ plain',
@@ -117,6 +118,7 @@ function report(
           row,
           ofPlain(row, 'jobsPerSecond'),
           ofBestPeer(row),
+          ofBestPeer(row, 'steadyPerSecond'),
           ours(row, 'postgresMicrosPerJob'),
           ours(row, 'statementsPerJob'),
           ofPlain(row, 'addMicrosPerJob'),
@@ -125,6 +127,12 @@ function report(
       },
       bySystem('Jobs per second, median (min–max)', (row, system) =>
         spreadText(samples(row, system, 'jobsPerSecond')),
+      ),
+      bySystem('Start-up, ms, median (min–max)', (row, system) =>
+        spreadText(samples(row, system, 'startUpMs')),
+      ),
+      bySystem('Jobs per second after the start-up, median (min–max)', (row, system) =>
+        spreadText(samples(row, system, 'steadyPerSecond')),
       ),
       bySystem('Time to add the list, median µs per job', (row, system) =>
         median(samples(row, system, 'addMicrosPerJob')),

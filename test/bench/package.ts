@@ -84,14 +84,20 @@ function report(results: readonly LoadResult[]): BenchResult {
   const latency = results.filter(({ load }) => load.kind === 'latency');
   const medianCell = (figure: Figure) => (rounds: readonly Measured[]) =>
     Math.round(median(rounds.map((round) => round[figure])));
+  const spreadCell = (figure: Figure) => (rounds: readonly Measured[]) =>
+    spreadText(rounds.map((round) => round[figure]));
   const shareOfFastest = (result: LoadResult, system: SystemName): number =>
     (100 * medianOf(result, system, 'jobsPerSecond')) /
     Math.max(...[...result.rounds.keys()].map((name) => medianOf(result, name, 'jobsPerSecond')));
   const charted = SYSTEMS_BY_KIND.backlog.filter((system) => backlogs[0]?.rounds.has(system));
   return {
     tables: [
-      table('Jobs per second, median (min–max)', rated, (rounds) =>
-        spreadText(rounds.map(({ jobsPerSecond }) => jobsPerSecond)),
+      table('Jobs per second, median (min–max)', rated, spreadCell('jobsPerSecond')),
+      table('Start-up, ms, median (min–max)', rated, spreadCell('startUpMs')),
+      table(
+        'Jobs per second after the start-up, median (min–max)',
+        rated,
+        spreadCell('steadyPerSecond'),
       ),
       table(
         'Processor time of the Node process, µs per job',

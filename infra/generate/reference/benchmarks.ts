@@ -1,6 +1,6 @@
 /**
- * Generates the results on the benchmarks page, and the missed targets in docs/limitations.md. No sentence here judges a result,
- * so the pages stay true whatever the next run measures.
+ * Generates the results and the missed targets on the benchmarks page. No sentence here judges a result, so the page stays
+ * true whatever the next run measures.
  */
 import { markdownTable } from '../../site/markdown.ts';
 import { sourceFiles } from '../source-files.ts';
@@ -16,11 +16,13 @@ const SHOWN_AT: Readonly<Record<string, string>> = {
   bill: '../run/costs.md#per-job',
   distance: '#a-database-that-is-a-network-hop-away',
   'feature-cost': '../run/capacity-planning.md',
+  functions: '#one-job-per-invocation',
   neighbour: '#a-healthy-job-beside-a-failing-queue',
   options: '#jobs-that-use-their-options',
 };
 
 export const BENCHMARK_TABLES = {
+  'functions-bench': () => allTables('functions'),
   distance: () => allTables('distance'),
   'options-bench': () => allTables('options'),
   neighbour: () => allTables('neighbour'),
@@ -59,11 +61,7 @@ function describeResult({ tables, targets, notes }: StoredResult): string {
   const figures = tables.some(({ rows }) => rows.length > MAX_ROWS)
     ? [markdownTable(['what', 'target', 'measured'], targets.map(targetCells))]
     : tables.map(formatTable);
-  const missed = targets
-    .filter(({ reached }) => !reached)
-    .map(targetCells)
-    .map(([what, bound, measured]) => `- **Missed:** ${what}: ${measured} (target ${bound})`);
-  return [...figures, missed.join('\n'), notes.join(' ')].join('\n\n');
+  return [...figures, notes.join(' ')].join('\n\n');
 }
 
 function missedTargetTable(): string {

@@ -36,7 +36,8 @@ const PRICES = {
   trigger: ['Trigger.dev: 100 ms jobs, including compute', 28, SECOND_HAND],
   inngest: ['Inngest: executions', 50, SECOND_HAND],
 } as const;
-const price = (name: keyof typeof PRICES): number => PRICES[name][1];
+/** In US dollars: for a million, except for Neon's CU-hour. */
+export const price = (name: keyof typeof PRICES): number => PRICES[name][1];
 
 const FREE = { objectsPerDay: 100_000, queueOperationsPerMonth: 1_000_000, neonCuHours: 100 };
 /**

@@ -41,7 +41,6 @@ export function referencePages(): readonly ReferencePage[] {
     .concat(
       '../guides/manage-jobs-in-code.md',
       '../run/costs.md',
-      '../limitations.md',
       '../benchmarks/README.md',
       '../../README.md',
     )

@@ -4,10 +4,29 @@ import { readBill } from './costs.ts';
 import { formatCell, readBenchTable } from './table.ts';
 
 export const README_TABLES = {
+  'function-speed': functionTable,
   throughput: throughputTable,
   'start-latency': describeStartLatency,
   'function-hosts': hostTable,
 };
+
+function functionTable(): string {
+  const labels = {
+    'ten-slots': 'jobs of 20 ms, Postgres 5 ms away',
+    'ten-slots-far': 'jobs of 20 ms, Postgres 50 ms away',
+    'one-key': 'empty jobs with one ordering key, 5 ms away',
+  };
+  const systems = ['Leasehold', 'with jobsPerInvocation: 20', 'minimal queue'];
+  const table = markdownTable(
+    ['jobs per second', 'Leasehold', 'with `jobsPerInvocation: 20`', 'minimal queue'],
+    Object.entries(labels).map(([load, label]) => [
+      label,
+      ...systems.map((system) => readMedian('functions', load, system)),
+    ]),
+  );
+  const bill = (host: string) => readBill(host, '1-per-second').perMillion;
+  return `${table}\n\nAt one job a second, a million jobs [cost](docs/run/costs.md) ${bill('Cloudflare')} on Cloudflare, ${bill('AWS Lambda')} on Lambda and ${bill('Vercel with Queues')} with Vercel Queues, plus your plan, compute time and database. Infrequent jobs cost more each.\n`;
+}
 
 function throughputTable(): string {
   const labels: Readonly<Record<string, string>> = {
@@ -17,9 +36,9 @@ function throughputTable(): string {
   };
   const { columns, rows } = readBenchTable('distance', 'at 5 ms');
   const peers = columns.slice(1).filter((name) => !name.startsWith('Leasehold'));
-  const shown = ['Leasehold on workerd', 'Leasehold', ...peers];
-  const table = markdownTable(
-    ['', 'Leasehold on workerd', 'Leasehold in Node', ...peers],
+  const shown = ['Leasehold', ...peers];
+  return markdownTable(
+    ['', ...shown],
     Object.entries(labels).map(([name, label]) => [
       label,
       ...shown.map((system) => {
@@ -29,8 +48,6 @@ function throughputTable(): string {
       }),
     ]),
   );
-  const bill = (host: string) => readBill(host, '1-per-second').perMillion;
-  return `${table}\n\nAt one job a second, a million jobs [cost](docs/run/costs.md) ${bill('Cloudflare')} on Cloudflare, ${bill('AWS Lambda')} on Lambda and ${bill('Vercel with Queues')} with Vercel Queues, plus your plan, compute time and database. Infrequent jobs cost more each.\n`;
 }
 
 function describeStartLatency(): string {

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Payload } from '../package/systems.ts';
 import { serveCommands } from '../support/app-process.ts';
+import { countStartUpJobs, monotonicMs } from '../support/phases.ts';
 import { JOB_MS, ORDERING_KEYS, PARENT, SLOTS, type Row, type SystemName } from './rows.ts';
 import { OPEN } from './systems.ts';
 
@@ -18,7 +19,9 @@ const payloads = Array.from({ length: jobs }, (_, index) => ({ index }));
 const allRan = Promise.withResolvers<void>();
 const failed = new Set<number>();
 const done = new Set<number>();
+const startUpJobs = countStartUpJobs(jobs, SLOTS);
 let running = 0;
+let warmAt = Number.NaN;
 const system = await OPEN[name]({ row, payloads, work });
 
 const commands = {
@@ -29,8 +32,10 @@ const commands = {
     await system.add();
     return performance.now() - begun;
   },
+  /** Returns the time at which the start-up ended. */
   runAll: async () => {
     await Promise.all([system.start(), allRan.promise]);
+    return warmAt;
   },
 };
 serveCommands(commands);
@@ -45,7 +50,8 @@ async function work({ index }: Payload): Promise<void> {
   running += 1;
   await sleep(JOB_MS);
   running -= 1;
-  if (done.add(index).size === jobs + (row === 'children' ? 1 : 0)) allRan.resolve();
+  if (done.add(index).size === startUpJobs) warmAt = monotonicMs();
+  if (done.size === jobs + (row === 'children' ? 1 : 0)) allRan.resolve();
 }
 
 /** A setting that is fast because it breaks the row's rules must not win. */

@@ -5,8 +5,9 @@ import { startDatabaseProxy } from '../../hosts/support/database-proxy.ts';
 import { createMigrated, openPostgresTime, readPeakMegabytes } from '../package/measure.ts';
 import { startAppProcess, TIMEOUT_MS, type AppProcess } from '../support/app-process.ts';
 import type { BenchDatabase, BenchServer } from '../support/bench-database.ts';
+import { monotonicMs, splitRun, type Phases } from '../support/phases.ts';
 import type { AppOptions, Commands } from './app.ts';
-import type { SystemName } from './rows.ts';
+import { SLOTS, type SystemName } from './rows.ts';
 
 /** Where a system keeps its jobs. graphile-worker deletes those that have succeeded. */
 const JOBS: Readonly<Record<SystemName, { open: string; succeeded?: string }>> = {
@@ -34,7 +35,7 @@ export interface Stage {
 }
 
 /** What this machine doesn't show is `NaN`. */
-export interface Measured {
+export interface Measured extends Phases {
   readonly jobsPerSecond: number;
   readonly postgresMicrosPerJob: number;
   readonly statementsPerJob: number;
@@ -77,19 +78,25 @@ export async function measure(
 
     const postgresMicros = await openPostgresTime(observer);
     const before = { postgres: postgresMicros(), statements: proxy.responses() };
-    const begun = performance.now();
-    await worker.call('runAll');
+    // Our parent adds its children while it runs, so in that row, adding is part of every system's time.
+    const begunAt = monotonicMs() - (row === 'children' ? addMs : 0);
+    const warmAt = await worker.call('runAll');
     const { open, succeeded } = JOBS[system];
     // Nobody runs the jobs that the `enqueue` row adds.
     while ((await count(open)) !== (row === 'enqueue' ? jobs : 0)) {
-      if (performance.now() - begun > TIMEOUT_MS)
+      if (monotonicMs() - begunAt > TIMEOUT_MS)
         throw new Error(`${system} ran all jobs of ${row}, but did not complete them.`);
       await sleep(5);
     }
-    // Our parent adds its children while it runs, so in that row, adding is part of every system's time.
-    const ms = performance.now() - begun + (row === 'children' ? addMs : 0);
+    const endedAt = monotonicMs();
     const measured = {
-      jobsPerSecond: jobs / (ms / 1000),
+      jobsPerSecond: jobs / ((endedAt - begunAt) / 1000),
+      // A system may fail all jobs before the first one succeeds, so that row has no steady phase.
+      ...splitRun(jobs, SLOTS, {
+        begunAt,
+        warmAt: row === 'fails-once' ? Number.NaN : warmAt,
+        endedAt,
+      }),
       postgresMicrosPerJob: (postgresMicros() - before.postgres) / jobs,
       statementsPerJob: (proxy.responses() - before.statements) / jobs,
       addMicrosPerJob: row === 'children' ? Number.NaN : (addMs * 1000) / jobs,

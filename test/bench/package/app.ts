@@ -1,6 +1,7 @@
 /** The process of one system. It loads that system's code, and then carries out the commands of the benchmark. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { serveCommands } from '../support/app-process.ts';
+import { countStartUpJobs, monotonicMs } from '../support/phases.ts';
 import { GAP_MS, LOADS, type Load, type SystemName } from './loads.ts';
 import { OPEN, type Payload } from './systems.ts';
 
@@ -18,6 +19,8 @@ const load = LOADS.find(({ name }) => name === options.load) as Load;
 const allRan = Promise.withResolvers<void>();
 const ran = new Set<number>();
 const latencies: number[] = [];
+const startUpJobs = countStartUpJobs(options.jobs, load.concurrency);
+let warmAt = Number.NaN;
 const system = await OPEN[options.system]({ load, run, port: options.port });
 
 const commands = {
@@ -38,8 +41,8 @@ const commands = {
       await sleep(GAP_MS * (0.5 + Math.random()));
     }
   },
-  /** Waits until each handler has run. Returns the ms from adding to starting, for the jobs that were timed. */
-  untilAllRan: () => allRan.promise.then(() => latencies),
+  /** Waits until each handler has run. Returns when the start-up ended, and for the jobs that were timed, the ms from adding to starting. */
+  untilAllRan: () => allRan.promise.then(() => ({ warmAt, latencies })),
   processorMicros: () => {
     const { user, system: kernel } = process.cpuUsage();
     return Promise.resolve(user + kernel);
@@ -52,14 +55,10 @@ async function run({ index, addedAt }: Payload): Promise<void> {
   if (addedAt !== undefined) latencies.push(monotonicMs() - addedAt);
   const ms = load.waitMs?.(index) ?? 0;
   if (ms > 0) await sleep(ms);
-  if (ran.add(index).size === options.jobs) allRan.resolve();
+  if (ran.add(index).size === startUpJobs) warmAt = monotonicMs();
+  if (ran.size === options.jobs) allRan.resolve();
 }
 
 function payloads(): Payload[] {
   return Array.from({ length: options.jobs }, (_, index) => ({ index }));
-}
-
-/** All processes of a machine share this clock. */
-function monotonicMs(): number {
-  return Number(process.hrtime.bigint()) / 1e6;
 }

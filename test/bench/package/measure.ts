@@ -14,6 +14,7 @@ import type { App } from '../../hosts/package/support/app.ts';
 import { startAppProcess, TIMEOUT_MS, type AppProcess } from '../support/app-process.ts';
 import type { BenchDatabase, BenchServer } from '../support/bench-database.ts';
 import { PEERS } from '../support/peer-module.ts';
+import { monotonicMs, splitRun, type Phases } from '../support/phases.ts';
 import type { AppOptions, Commands } from './app.ts';
 import type { Load, SystemName } from './loads.ts';
 
@@ -39,7 +40,7 @@ export interface Trial {
 }
 
 /** What this machine doesn't show is `NaN`. */
-export interface Measured {
+export interface Measured extends Phases {
   readonly jobsPerSecond: number;
   readonly nodeMicrosPerJob: number;
   readonly postgresMicrosPerJob: number;
@@ -63,11 +64,16 @@ export async function installApp(entry = new URL('app.ts', import.meta.url)): Pr
   return app;
 }
 
-/** Creates a database with the schema of the installed package, which `TEST_PACKAGE` can make differ from the sources. */
+/** Creates a database with the schema of the installed package. */
 export async function createMigrated(server: BenchServer, app: App): Promise<BenchDatabase> {
   const database = await server.database('migrated');
-  await app.run('node', ['node_modules/.bin/leasehold', 'migrate'], { DATABASE_URL: database.url });
+  await migrateWith(app, database);
   return database;
+}
+
+/** Installs the schema of the installed package, which `TEST_PACKAGE` can make differ from the sources. */
+export async function migrateWith(app: App, database: BenchDatabase): Promise<void> {
+  await app.run('node', ['node_modules/.bin/leasehold', 'migrate'], { DATABASE_URL: database.url });
 }
 
 export function linkPeers(app: App): void {
@@ -106,18 +112,20 @@ export async function measure(trial: Trial, template: BenchDatabase): Promise<Me
     if (load.kind !== 'backlog') await worker.call('start');
 
     const before = { postgres: postgresMicros(), node: await worker.call('processorMicros') };
-    const begun = performance.now();
+    const begunAt = monotonicMs();
     await producer.call(
       ({ backlog: 'start', steps: 'addAll', latency: 'addSlowly' } as const)[load.kind],
     );
-    const latencies = await worker.call('untilAllRan');
+    const { warmAt, latencies } = await worker.call('untilAllRan');
     while ((await observer.query(OPEN_JOB[system])).rowCount !== 0) {
-      if (performance.now() - begun > TIMEOUT_MS)
+      if (monotonicMs() - begunAt > TIMEOUT_MS)
         throw new Error(`${system} ran all jobs of ${load.name}, but did not complete them.`);
       await sleep(2);
     }
+    const endedAt = monotonicMs();
     return {
-      jobsPerSecond: jobs / ((performance.now() - begun) / 1000),
+      jobsPerSecond: jobs / ((endedAt - begunAt) / 1000),
+      ...splitRun(jobs, load.concurrency, { begunAt, warmAt, endedAt }),
       nodeMicrosPerJob: ((await worker.call('processorMicros')) - before.node) / jobs,
       postgresMicrosPerJob: (postgresMicros() - before.postgres) / jobs,
       peakMegabytes: readPeakMegabytes(worker.pid),

@@ -51,8 +51,8 @@ function ascending(samples: readonly number[]): number[] {
  * @param digits after the point
  */
 export function spreadText(samples: readonly number[], digits = 0): string {
-  if (samples.length === 0) return '–';
   const { median: middle, min, max } = spread(samples);
+  if (Number.isNaN(middle)) return '–';
   const text = (value: number): string =>
     value.toLocaleString('en-GB', { minimumFractionDigits: digits, maximumFractionDigits: digits });
   return `${text(middle)} (${text(min)}–${text(max)})`;

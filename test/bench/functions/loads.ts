@@ -1,0 +1,57 @@
+/** The loads of `npm run bench -- functions`, and the systems that run them. */
+
+export const SYSTEMS = {
+  leasehold: 'Leasehold',
+  several: 'with jobsPerInvocation: 20',
+  minimal: 'minimal queue',
+};
+export type SystemName = keyof typeof SYSTEMS;
+
+/** The distance to Postgres, unless a load says otherwise. */
+export const ROUND_TRIP_MS = 5;
+
+export interface Load {
+  readonly name: string;
+  readonly jobs: number;
+  readonly jobMs: number;
+  /** How many jobs can run at once. */
+  readonly slots: number;
+  /** Whether all jobs have the same ordering key. */
+  readonly hasKey?: boolean;
+}
+
+export interface WorkerdLoad extends Load {
+  /** The app's option. Without it, the default of 100 applies. */
+  readonly maxConcurrency?: number;
+  readonly roundTripMs?: number;
+  /** Jobs are added one by one, with this pause. Without it, they are added as one list. */
+  readonly gapMs?: number;
+  /** The least share of the minimal queue's rate. */
+  readonly bound?: number;
+}
+
+const TEN = { jobMs: 20, slots: 10, maxConcurrency: 10 };
+
+export const WORKERD_LOADS: readonly WorkerdLoad[] = [
+  { name: 'ten-slots', jobs: 300, ...TEN, bound: 0.5 },
+  { name: 'ten-slots-far', jobs: 100, ...TEN, roundTripMs: 50, bound: 0.75 },
+  { name: 'one-key', jobs: 60, jobMs: 0, slots: 1, hasKey: true, maxConcurrency: 10, bound: 0.6 },
+  { name: '100-slots', jobs: 600, jobMs: 20, slots: 100 },
+  { name: 'lone-job', jobs: 20, jobMs: 0, slots: 1, gapMs: 200 },
+];
+
+export const VIRTUAL_HOSTS = { cloudflare: 'Cloudflare', lambda: 'Lambda' };
+export type VirtualHost = keyof typeof VIRTUAL_HOSTS;
+
+/** Each name is also a job type of `virtual-app.ts`. */
+export const VIRTUAL_LOADS: readonly Load[] = [
+  { name: 'ten-slots', jobs: 200, jobMs: 20, slots: 10 },
+  { name: 'one-key', jobs: 60, jobMs: 0, slots: 1, hasKey: true },
+  { name: 'tenants', jobs: 200, jobMs: 20, slots: 10 },
+];
+
+/** What Cloudflare bills for Durable Objects, apart from their time. It doesn't bill a Worker for calling itself. */
+export interface Billed {
+  objectRequests: number;
+  storageWrites: number;
+}
