@@ -33,7 +33,8 @@ begin
   p_jobs := p_jobs || '[]';
 
   for v_run in
-    with input as (
+    -- Compute the keys first. If a lookup below had to compute its key, an index without that key could look cheaper.
+    with input as materialized (
       select i.ordinality::int - 1 as index, i.id, i.queue collate "C" as queue, i.type collate "C" as type, i.unique_key collate "C" as unique_key,
         case when i.debounce_key is null then i.dedup_key else leasehold.debounce_dedup_key(i.type, i.debounce_key) end collate "C" as dedup_key,
         case when i.debounce_key is not null then leasehold.debounce_deadline(p_now, i.max_wait_seconds) end as debounce_until
@@ -380,7 +381,7 @@ declare
   r leasehold.job_state;
 begin
   for v_id in select s.job_id from leasehold.job_state s where s.queue = p_queue and s.dedup_key = p_key order by s.after_job_id is null loop
-    select s.* into r from leasehold.job_state s where s.job_id = v_id and s.dedup_key = p_key for no key update skip locked;
+    select s.* into r from leasehold.job_state s where s.job_id = v_id and (s.dedup_key = p_key) is true for no key update skip locked;
     if not found then
       return null;
     elsif r.after_job_id is not null then

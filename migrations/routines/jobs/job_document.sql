@@ -229,8 +229,8 @@ begin
   for i in 1 .. v_max_jobs loop
     select n.id into v_next
     from leasehold.job_end(coalesce(v_last, p_job_id)) f
-    join leasehold.jobs j on j.id = f.job_id
-    join leasehold.jobs n on n.id = f.replaced_by and n.type = j.type;
+    cross join lateral leasehold.job_by_id(f.job_id) j
+    join lateral leasehold.job_by_id(f.replaced_by) n on n.type = j.type;
     exit when not found;
     v_last := v_next;
   end loop;

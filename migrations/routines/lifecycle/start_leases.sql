@@ -47,6 +47,6 @@ begin
     p_run_seconds * 1000::bigint, j.created_at, j.ordering_key, t.manual_retries, t.note, t.lease_expiries > 0, j.origin,
     false, false, t.stops_at_crash, t.fencing_token = 1, t.has_steps is true
   from taken t
-  join leasehold.jobs j on j.id = t.job_id;
+  cross join lateral leasehold.job_by_id(t.job_id) j;
 end
 $$;
