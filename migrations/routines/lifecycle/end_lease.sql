@@ -90,7 +90,7 @@ begin
     perform leasehold.end_cancelled(c, coalesce(c.cancel_requested_by, c.replace_requested_by, 'leasehold'), c.cancel_reason,
       p_result, p_result_problem, p_result_types, p_cause => v_cause);
   elsif p_state = 'succeeded' then
-    perform leasehold.end_succeeded(r, p_result, p_result_types);
+    perform leasehold.end_succeeded(r, p_result);
   elsif p_state = 'pending' and v_is_person then
     perform leasehold.reopen(r, v_actor);
   elsif p_state <> 'pending' and not v_is_person then

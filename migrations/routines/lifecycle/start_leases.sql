@@ -34,7 +34,13 @@ begin
     from (select unnest(p_ctids), unnest(p_run_ats)) l (tid, run_at)
     -- Check again whether the job is being cancelled. A cancel doesn't wait for our row lock, so it may have committed since we
     -- locked the job. If it has, skip the job, and continue_cancel will end it.
-    where s.ctid = l.tid and (s.is_linked is not true and s.fencing_token = 0 or (leasehold.pending_cancel(s.job_id, s.is_linked)).job_id is null)
+    -- The check for all jobs at once runs only when the first job needs it, and usually saves the checks for each job.
+    where s.ctid = l.tid and (
+      s.is_linked is not true and s.fencing_token = 0
+      or cardinality(p_ctids) > 1
+        and not (select leasehold.may_be_cancelled(array(select x.job_id from leasehold.job_state x where x.ctid = any (p_ctids))))
+      or (leasehold.pending_cancel(s.job_id, s.is_linked)).job_id is null
+    )
     returning s.job_id, s.fencing_token, s.attempt, s.home_lane, s.manual_retries, s.note, s.lease_expiries, s.has_steps,
       q.name is not null and leasehold.is_last_attempt(s, q, s.attempt, v_until) as stops_at_crash, l.run_at as since
   ),
