@@ -77,9 +77,8 @@ begin
   if v_missing > 0 and v_taken < v_few then
     insert into leasehold.launches as l (id, queue, expires_at, is_limited)
     select p_launch_id, q.name, clock_timestamp() + interval '10 seconds', true
-    from leasehold.queues q
-    where q.name = (select c.queue from leasehold.choose_queues(v_demands, 1, p_seed) c)
-      and q.rate_limit_units is null and q.name <> all (coalesce(v_stalled, '{}'))
+    from leasehold.choose_queues(v_demands, 1, p_seed) c, lateral leasehold.queue_by_name(c.queue) q
+    where q.rate_limit_units is null and q.name <> all (coalesce(v_stalled, '{}'))
     on conflict do nothing
     returning l.queue into next_queue;
   end if;

@@ -61,14 +61,15 @@ as $$
 declare
   v_now constant timestamptz := coalesce(p_now, statement_timestamp());
   -- Whether any recently launched worker failed to start in time. That is rare, so checking once here usually saves a lookup per
-  -- queue.
-  v_is_any_overdue constant boolean := exists (select from leasehold.launches o where o.expires_at between v_now - interval '5 minutes' and v_now);
+  -- queue. Here and below, the "order by" makes Postgres choose the index on the time.
+  v_is_any_overdue constant boolean := (
+    select true from leasehold.launches o where o.expires_at between v_now - interval '5 minutes' and v_now order by o.expires_at limit 1
+  ) is true;
 begin
   return query
   with launching as materialized (
     select l.queue, count(*)::int as workers, min(l.expires_at) as until
-    from leasehold.launches l
-    where l.expires_at > v_now
+    from (select x.queue, x.expires_at from leasehold.launches x where x.expires_at > v_now order by x.expires_at offset 0) l
     group by l.queue
   )
   select
@@ -83,7 +84,7 @@ begin
       limit 1
     )
   from (select a.queue from leasehold.queue_activity(v_now) a where a.is_active offset 0) live
-  left join leasehold.queues q on q.name = live.queue
+  left join lateral leasehold.queue_by_name(live.queue) q on true
   left join launching on launching.queue = live.queue
   cross join lateral (select leasehold.is_served(live.queue, q.delivery, p_served)) ours (served)
   left join lateral leasehold.trusted_watermarks(live.queue, v_now) f on true
@@ -178,7 +179,7 @@ declare
   v_watermarked text collate "C";
   s record;
 begin
-  foreach v_watermarked in array array(select q.name from leasehold.queues q where q.has_watermarks order by 1) || null::text loop
+  foreach v_watermarked in array array(select q.name from leasehold.queues q where q.has_watermarks and q.name > '' order by 1) || null::text loop
     loop
       if v_watermarked is null then
         select x.queue, x.lane, x.run_at into s from leasehold.job_state x where (x.queue, x.lane) > (v_queue, v_lane) order by 1, 2, 3 limit 1;

@@ -19,6 +19,9 @@
 --   p_free  each tenant's number of free slots, which can be negative after key_concurrency is lowered
 create or replace function leasehold.share_places(p_queue text, p_keys text[], p_free int[], out placed int, out busy_keys text[])
 language plpgsql
+-- The caller has disabled sorting, which the statements here need.
+set enable_sort = on
+set enable_incremental_sort = on
 as $$
 declare
   v_max_locked constant int := 100;

@@ -242,6 +242,8 @@ async function sagas({ sql, run, start, claim, complete, kill }: Calls) {
 async function keys({ run, add, start, claim, claimMany, complete, completeAll, ...c }: Calls) {
   await add({ ordering_key: run }, { ordering_key: run }, { ordering_key: run });
   await complete(await claim());
+  const slot = { served: [MAIN], slots: 1000, launch_id: uuidv7(), few: 32, seed: 1 };
+  await callSql(c.sql, 'pass_slot', slot);
   await completeAll(await claimMany(1));
   await complete(await claim());
 

@@ -76,9 +76,11 @@ beforeAll(async () => {
       where v.name = '${table}' order by md5(v.id || ' ' || n) offset 0
     ) c`,
   );
-  // The copies need no work: their jobs aren't due, their leases don't expire, and their events were announced.
+  // The copies need no work: their jobs aren't due, their leases don't expire, their events were announced, and no
+  // worker is still starting for them.
   await admin.query(
-    `update copies.job_state set run_at = now() + interval '1 day'; update copies.keyed_events set is_new = false`,
+    `update copies.job_state set run_at = now() + interval '1 day'; update copies.keyed_events set is_new = false;
+     update copies.launches set expires_at = now() - interval '1 hour'`,
   );
   const indexes = await admin.query<[string, string]>({
     text: String.raw`select c.relname, substring(pg_get_indexdef(c.oid, 1, true) from '\w+') from pg_class c where c.relkind = 'i'`,
