@@ -374,13 +374,13 @@ export class Worker {
   #free(queue: Queue, startedAt: number): Promise<unknown> | undefined {
     this.#ledger.endCall(queue, this.#deps.clock.now() - startedAt);
     this.#running -= 1;
+    // A claim and a report need subrequests too. Without this, a report could fail for lack of them, and its job would run twice.
+    this.#deps.stepBudget.left -= 1;
     this.#fillSlots();
     if (this.#options.mode !== 'invocation') {
       this.#claimSoon();
       return undefined;
     }
-    // A claim and a report need subrequests too. Without this, a report could fail for lack of them, and its job would run twice.
-    this.#deps.stepBudget.left -= 1;
     // Claim the next job before reporting this one, so that we always hold a lease. The dispatcher counts running invocations by
     // their leases, and would otherwise think that this one had ended.
     this.#sendClaims();

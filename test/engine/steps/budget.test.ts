@@ -24,20 +24,21 @@ async function addJobs(jobs: number, steps: number): Promise<string[]> {
   return ran;
 }
 
+/** The number of jobs, their steps, and the steps so far after each function. A job that ends uses up one step too. */
 const SIZES = [
-  [1, 30],
-  [5, 6],
-  [6, 5],
+  [1, 30, [10, 20, 30]],
+  [5, 6, [9, 18, 27, 30]],
+  [6, 5, [9, 18, 27, 30]],
 ] as const;
-for (const [jobs, steps] of SIZES) {
+for (const [jobs, steps, totals] of SIZES) {
   const group = jobs === 5 ? {} : { tags: 'slow' };
   test(
-    `${jobs} jobs with ${steps} steps each run ten steps per function, and spend no attempt`,
+    `${jobs} jobs with ${steps} steps each keep to a function's budget of ten, and spend no attempt`,
     group,
     async () => {
       const ran = await addJobs(jobs, steps);
       const config = { ...app.deps().config, jobsPerInvocation: 10 };
-      for (const total of [10, 20, 30]) {
+      for (const total of totals) {
         await run({ platform: { maxSteps: 10 }, config });
         expect(ran).toHaveLength(total);
       }
@@ -48,9 +49,14 @@ for (const [jobs, steps] of SIZES) {
 }
 
 test('a job that was prefetched spends no attempt when the steps are used up', async () => {
-  for (let count = 0; count < 4; count += 1) await add((ctx) => ctx.step('only', () => 1));
+  // After the first job, the budget would suffice for the other three. But the second one's steps use it up.
+  let calls = 0;
+  for (let count = 0; count < 4; count += 1)
+    await add(async (ctx) => {
+      for (const name of calls++ === 0 ? [] : ['one', 'two']) await ctx.step(name, () => 1);
+    });
   const config = { ...app.deps().config, jobsPerInvocation: 10 };
-  await run({ platform: { maxSteps: 2 }, config });
+  await run({ platform: { maxSteps: 4 }, config });
   const { rows } = await app.database.pool.query(
     'select attempt, releases from leasehold.job_state',
   );
@@ -58,6 +64,14 @@ test('a job that was prefetched spends no attempt when the steps are used up', a
     { attempt: 0, releases: 1 },
     { attempt: 0, releases: 1 },
   ]);
+});
+
+test('jobs without steps use up the budget too, and none is claimed beyond it', async () => {
+  for (let count = 0; count < 6; count += 1) await add(async () => 1);
+  const config = { ...app.deps().config, jobsPerInvocation: 10 };
+  await run({ platform: { maxSteps: 3 }, config });
+  const { rows } = await app.database.pool.query('select releases from leasehold.job_state');
+  expect(rows).toEqual(Array(3).fill({ releases: null }));
 });
 
 test('a backoff that ends during an attempt leaves the budget to its step', async () => {
