@@ -22,7 +22,11 @@ interface Hooks {
   readonly getExecutor?: () => KyselyExecutor; // Kysely
   finished?: string; // Sequelize
   readonly savepoints?: readonly Hooks[]; // Sequelize
-  readonly queryRunner?: { query: Method; readonly isTransactionActive: boolean }; // TypeORM
+  readonly queryRunner?: {
+    query: Method;
+    transactionDepth: number;
+    readonly isTransactionActive: boolean;
+  }; // TypeORM
 }
 
 interface KyselyExecutor {
@@ -75,6 +79,9 @@ export async function rejectLateQueries<Value>(
     // TypeORM rejects queries after the rollback, but not while the rollback is in flight. Leave a query runner alone if `db`
     // shares it, because the patch would also reject the app's later queries.
     if (queryRunner && !(db as Hooks).queryRunner) {
+      // If a nested transaction is still open, TypeORM would only roll back to its savepoint. It would then return the connection
+      // to its pool in the middle of the outer transaction.
+      queryRunner.transactionDepth = 1;
       const query = queryRunner.query.bind(queryRunner);
       queryRunner.query = (...args) =>
         queryRunner.isTransactionActive && !COMMIT_OR_ROLLBACK.test(String(args[0]))
