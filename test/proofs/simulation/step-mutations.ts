@@ -92,13 +92,19 @@ export const STEP_MUTATIONS: readonly Mutation[] = [
     name: 'a batch of completions does not tell the parents',
     rule: 'children_match',
     shownBy: 6,
-    faults: [{ routine: 'complete_batch', from: 'and s.is_linked is null', to: '' }],
+    faults: [
+      {
+        routine: 'complete_batch',
+        from: 'case when s.is_linked then s.job_id end',
+        to: 'null::uuid',
+      },
+    ],
   },
   {
     name: 'the end of a child does not wake its parent',
     rule: 'waits_end',
     shownBy: 3,
-    faults: [{ routine: 'end_links', from: 'from ended e', to: 'from ended e where false' }],
+    faults: [{ routine: 'tell_parents', from: 'from ended e', to: 'from ended e where false' }],
   },
   {
     name: 'a parent does not learn that its child is dead',
