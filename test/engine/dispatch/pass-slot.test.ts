@@ -34,7 +34,8 @@ async function work(maxConcurrency?: number, query?: Sql['query']) {
   const config = { ...deps.config, maxConcurrency };
   await runTask({ ...deps, config }, { task: 'work', queue: 'a', launch_id: deps.ids.uuidv7() });
   await app.backgroundDone();
-  const column = async (text: string) => (await pool.query({ text, rowMode: 'array' })).rows.flat();
+  const column = async (text: string) =>
+    (await pool.query<unknown[]>({ text, rowMode: 'array' })).rows.flat();
   const ids = passed.map((task) => task.task === 'work' && task.launch_id);
   expect(await column('select id from leasehold.launches')).toEqual(ids);
   return {

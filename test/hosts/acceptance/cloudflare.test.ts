@@ -164,6 +164,7 @@ describe('many short jobs', { timeout: 120_000 }, () => {
     const shop = await deploy({ jobsPerInvocation: 20, maxConcurrency: 10 });
     await shop.add(...backlog(120));
     await expectEachOnce(shop, 120);
+    expect(shop.observer.runs()).toHaveLength(120);
   });
 
   test('so does POST /v1/work', async () => {

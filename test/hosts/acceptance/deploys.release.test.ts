@@ -37,7 +37,7 @@ test(
     await app.stopTraffic();
     await app.add({ type: 'fresh', name: 'later', ms: 0, delay: '1 s' });
     const looks = async () =>
-      (await app.host.objectStarts()).filter(({ name }) => /^new-/.test(name));
+      (await app.host.objectStarts()).filter(({ name }) => name.startsWith('new-'));
     await expect.poll(looks, POLLING).toHaveLength(2);
     await app.host.deploy({ version: SECOND });
     await app.expectStart('later@second');

@@ -51,6 +51,7 @@ test('a chain of workers that pass their slot on moves to the new code', LONG, a
   await app.observer.started('chain@first', 10);
   await app.host.deploy({ version: FIXED });
   await app.expectStart('chain@fixed');
+  expect(app.observer.peak('chain')).toBe(1);
 });
 
 test('a fix reaches the jobs of busy runners, with no restart and no error', LONG, async () => {
