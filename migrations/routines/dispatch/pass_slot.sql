@@ -6,7 +6,7 @@
 --   p_slots      the maximum number of workers across those queues
 --   p_launch_id  a new UUID for the next worker's launch, or null to leave the slot to the dispatcher. Retrying with the same id
 --                returns the same queue
---   p_few        the slot is only passed on while fewer workers than this are running
+--   p_few        the slot is only passed on while fewer workers than this are running or could start
 --   p_seed       see leasehold.choose_queues
 --
 -- Returns one row:
@@ -74,7 +74,7 @@ begin
 
   -- If it is the turn of a queue with a rate limit or with overdue launches, leave the slot to the dispatcher. The first needs a
   -- timer after each claim, and the second needs probes.
-  if v_missing > 0 and v_taken < v_few then
+  if v_missing > 0 and v_taken < p_slots and least(p_slots, v_taken + v_missing) < p_few then
     insert into leasehold.launches as l (id, queue, expires_at, is_limited)
     select p_launch_id, q.name, clock_timestamp() + interval '10 seconds', true
     from leasehold.choose_queues(v_demands, 1, p_seed) c, lateral leasehold.queue_by_name(c.queue) q

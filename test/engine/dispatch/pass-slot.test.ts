@@ -79,6 +79,11 @@ test.for([
   expect((await work(2)).next).toEqual(next);
 });
 
+test('a backlog that could use many workers is left to the dispatcher', async () => {
+  await add('a', 40);
+  expect((await work(100)).next).toEqual(['dispatcher']);
+});
+
 test('a worker that has lost its lease passes nothing on', async () => {
   await add('a', 2);
   run = () => advanceClock(pool, '1 h').then(() => undefined);
