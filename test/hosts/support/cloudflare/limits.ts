@@ -324,11 +324,12 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     /** Takes each version's class and `env`. */
     limitObjects: (versions: any[], envs: unknown[]) => {
       const limited = versions.map(limitObject);
-      return new Proxy(limited[0] as ReturnType<typeof limitObject>, {
+      type Limited = (typeof limited)[number];
+      return new Proxy(limited[0] as Limited, {
         construct: (_, [state]) => {
           const version = getVersionOf(state.id.name);
           starts.push({ name: state.id.name, version });
-          return new (limited[version] as any)(state, envs[version]);
+          return new (limited[version] as Limited)(state, envs[version]);
         },
       });
     },
