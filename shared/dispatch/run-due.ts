@@ -59,6 +59,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
       concurrency,
       deadline,
       claimsUntil,
+      maxSteps: outer.platform.maxSteps,
       poll: async (deps) => {
         nextAt = Infinity;
         // Collect errors and throw after the loop has stopped, so that no handler outlives this call.

@@ -24,7 +24,7 @@ import {
   getObject,
   isProducerOnly,
   mounted,
-  passSlot,
+  startFollower,
   TASK_HEADER,
   TIME_LIMIT,
 } from './platform.ts';
@@ -126,7 +126,7 @@ export function leasehold<const List extends readonly Job[]>(
         maxSteps: call.maxSteps,
         // Without the timer, nothing would notice a lost hand-over.
         passSlot: isolate.runtime.config.timedWakes
-          ? (task) => passSlot(isolate, call, task)
+          ? (task) => startFollower(isolate, call, task)
           : undefined,
       });
       const sql = plan === 'free' ? withBreaker(deps.sql, deps) : deps.sql;

@@ -12,7 +12,7 @@
 -- Returns one row:
 --   next_queue  the queue for which the caller must start a worker with this launch id, or null
 --   more_due    whether the caller must wake the dispatcher, because more jobs can start
--- Any failure here leaves the slot to the dispatcher, because it must not roll back the job's report.
+-- Any failure here logs a warning and leaves the slot to the dispatcher, because it must not roll back the job's report.
 -- Example: select * from leasehold.pass_slot('["emails"]', 100, gen_random_uuid(), 32, 7);
 create or replace function leasehold.pass_slot(
   p_served jsonb,
@@ -33,6 +33,7 @@ begin
   end if;
   select n.next_queue, n.more_due into next_queue, more_due from leasehold.launch_next(p_served, p_slots, p_launch_id, p_few, p_seed) n;
 exception when others then
+  raise warning 'leasehold: cannot pass a slot on: %', sqlerrm;
   more_due := true;
 end
 $$;

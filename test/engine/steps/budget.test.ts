@@ -2,6 +2,7 @@
 import { setTimeout } from 'node:timers/promises';
 import { expect, test, vi } from 'vitest';
 import { TransientError } from '../../../functions/package/index.ts';
+import { runDue } from '../../../shared/dispatch/run-due.ts';
 import { useFlowApp } from '../../support/flow-app.ts';
 
 const { add, run, app } = await useFlowApp();
@@ -72,6 +73,13 @@ test('jobs without steps use up the budget too, and none is claimed beyond it', 
   await run({ platform: { maxSteps: 3 }, config });
   const { rows } = await app.database.pool.query('select releases from leasehold.job_state');
   expect(rows).toEqual(Array(3).fill({ releases: null }));
+});
+
+test('runDue keeps to the budget too, and says that more is due', async () => {
+  for (let count = 0; count < 6; count += 1) await add(async () => 1);
+  const result = await runDue(app.deps({ platform: { maxSteps: 3 } }), {});
+  expect(result).toMatchObject({ succeeded: 3, failed: 0, other: 0 });
+  expect(Number(result.nextRunAt)).toBeLessThan(Date.now() + 5000);
 });
 
 test('a backoff that ends during an attempt leaves the budget to its step', async () => {
