@@ -100,7 +100,8 @@ const listProblems = tool({
   description:
     'Lists current problems, worst first: failing job types, missing workers, missed schedules, dead jobs and more. ' +
     'Start here when you are asked whether all is well. Returns `{problems}`, each with `kind`, `queue` and a `message` ' +
-    'that says what to do.',
+    'that says what to do. A job that needs a person only becomes a problem after 4 minutes, so also call ' +
+    '`list_escalations`.',
   scope: 'read',
   hints: READ_ONLY,
   input: z.strictObject({}),

@@ -33,7 +33,6 @@ const heldJob = leasedJob
     queue: true,
     type: true,
     fencing_token: true,
-    max_attempts: true,
     lease_seconds: true,
     lease_expires_at: true,
     lease_remaining_ms: true,
@@ -42,6 +41,8 @@ const heldJob = leasedJob
     pick(leasedJob, {
       payload: 'The task.',
       attempt: 'Number of this attempt, starting at 1.',
+      max_attempts:
+        'The most attempts. A queue that escalates may hand the job to a person sooner.',
       note: 'A message from a person to the next worker.',
       idempotency_key:
         'The same on every attempt. Send it to services that support idempotency keys.',

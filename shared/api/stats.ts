@@ -116,7 +116,7 @@ const errorGroup = z.object({
   }),
   has_recovered: z.boolean().meta({
     description:
-      'is true if the group has only past retries, and the failed step or a job of this type has succeeded since the last failure',
+      'is true if the group has only past retries, no job needs a person because of this error, and the failed step or a job of this type has succeeded since the last failure',
   }),
   /** Failed attempts in the time range that led to a retry. */
   retried: count,

@@ -102,6 +102,10 @@ const summaryFields = {
   run_at: instantText,
   attempt: count,
   max_attempts: count,
+  attempt_limit: count.optional().meta({
+    description:
+      'is how many attempts may fail before the job needs a person: the lower of `escalate_after` and `max_attempts`. It is only set if the queue escalates',
+  }),
   /** How many times a person retried the job or sent it back to its queue. Null once the job has finished. */
   manual_retries: count.nullable(),
   /** How many times the job has snoozed since it was added or last retried manually. Null unless the job is pending or running. */

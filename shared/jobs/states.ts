@@ -68,15 +68,23 @@ interface Attempts {
   readonly state: string;
   readonly attempt: number;
   readonly max_attempts: number;
+  readonly attempt_limit?: number | undefined;
 }
 
 /**
- * Formats the attempt count, such as "2 of 15". Omits "of 15" if the job died or was escalated before reaching `max_attempts`,
- * because it would suggest that more attempts are coming.
+ * Formats the attempt count, such as "2 of 15". In a queue that escalates, the limit is the attempt after which a person takes
+ * over. Omits the limit if the job died or was escalated before reaching it, because it would suggest that more attempts are
+ * coming. Also omits a limit that the count has passed, as it does when a person takes the job.
  */
-export function describeAttempts({ state, attempt, max_attempts }: Attempts): string {
-  const isCutShort = (state === 'dead' || state === 'escalated') && attempt !== max_attempts;
-  return isCutShort ? String(attempt) : `${attempt} of ${max_attempts}`;
+export function describeAttempts({
+  state,
+  attempt,
+  max_attempts,
+  attempt_limit,
+}: Attempts): string {
+  const limit = attempt_limit ?? max_attempts;
+  const isCutShort = (state === 'dead' || state === 'escalated') && attempt < limit;
+  return isCutShort || attempt > limit ? String(attempt) : `${attempt} of ${limit}`;
 }
 
 /** Describes why a job is dead or escalated, including which limit it reached. */

@@ -121,7 +121,7 @@ async function readScale(sql: Sql, input: StatsInput, scale: Scale) {
         | ({ name: string; sums: Sums } & Record<'done' | 'failed' | 'lost', ByStep<number>>)[]
         | null;
       done_before: number | null;
-      backlog: { count: number; oldest_at: string | null; series: number[] };
+      backlog: Backlog;
     }
   >(READ_STATS, [...filterValues(input, scale), input.byType, MAX_STATS_GROUPS]);
   if (row === undefined) throw new TypeError('leasehold.read_stats returned no row');
@@ -136,7 +136,8 @@ async function readScale(sql: Sql, input: StatsInput, scale: Scale) {
     series: Object.fromEntries(series) as { [Name in keyof Totals]: Totals[Name][] },
     total,
     done_before: row.done_before,
-    backlog: row.backlog,
+    // The backlog covers all types, so the starts of one type don't show when it drained.
+    backlog: input.type === undefined ? endAtLastStart(row.backlog, steps, scale) : row.backlog,
     parts: (row.parts ?? []).map(({ name, sums, done, failed, lost }) => ({
       name,
       total: toTotals(sums),
@@ -145,6 +146,24 @@ async function readScale(sql: Sql, input: StatsInput, scale: Scale) {
       lost: fillSteps(scale, lost, 0),
     })),
   };
+}
+
+type Backlog = { count: number; oldest_at: string | null; series: number[] };
+
+/**
+ * Ends a drained backlog in the time bucket in which its last job started. The backlog is sampled per minute, so shorter buckets
+ * would otherwise show it for the rest of that minute. If no job started in its last minute, we can't tell when it ended.
+ */
+function endAtLastStart(
+  backlog: Backlog,
+  steps: readonly Totals[],
+  { stepSeconds }: Scale,
+): Backlog {
+  const lastBar = backlog.series.findLastIndex(Boolean);
+  const lastStart = steps.slice(0, lastBar + 1).findLastIndex((step) => step.wait_p50_ms !== null);
+  if (backlog.count > 0 || lastStart < 0 || (lastBar - lastStart) * stepSeconds >= 60)
+    return backlog;
+  return { ...backlog, series: backlog.series.map((jobs, step) => (step > lastStart ? 0 : jobs)) };
 }
 
 type Totals = ReturnType<typeof toTotals>;

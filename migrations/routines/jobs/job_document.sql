@@ -70,6 +70,10 @@ begin
     'escalated', case when s.lane = any (leasehold.lanes('with_person', 'escalated')) then a.side end,
     'parent_id', (select c.parent_id from leasehold.children c where c.child_id = j.id and c.is_own)
   ) || case when w.awaited is null then '{}' else jsonb_build_object('limit', w.awaited) end
+    || coalesce((
+      select jsonb_build_object('attempt_limit', least(leasehold.escalates_after(q, j.id), j.max_attempts))
+      from leasehold.queues q where q.name = j.queue and q.on_exhausted = 'escalate'
+    ), '{}')
   into v_document
   from (select 1) one
   left join leasehold.job_state s on s.job_id = j.id

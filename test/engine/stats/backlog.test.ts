@@ -45,6 +45,19 @@ test('the chart shows how a backlog grew, keeps it after it has drained, and end
   expect(await db.select('select distinct queue from leasehold.backlog_stats')).toEqual(['other']);
 });
 
+test('in buckets of seconds, a drained backlog ends when its last job starts, not with that minute', async () => {
+  await add(2);
+  await rollUpAll(db);
+  const readLastBars = async () =>
+    (await readStats(sql, { range: '1h', byType: false, fit: true })).backlog.series.slice(-4);
+  await claimJob(sql, queue);
+  await advanceClock(pool, '9 s');
+  expect(await readLastBars()).toEqual([2, 2, 2, 2]);
+  await claimJob(sql, queue);
+  await advanceClock(pool, '6 s');
+  expect(await readLastBars()).toEqual([2, 2, 0, 0]);
+});
+
 test('the wait of a step for its limit is backlog at first, and a waiting time once it is over', async () => {
   await scene.configure({ lease_seconds: 3600, timeout_seconds: 3600 });
   const holder = await acquire('');

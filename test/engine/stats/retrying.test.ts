@@ -137,6 +137,17 @@ test('only the retries that a dry run has counted run now, and a repeat runs non
   expect(await api.runRetries({ ...filter, failed_before })).toMatchObject({ count: 0 });
 });
 
+test('an error has not recovered while it keeps a job with a person', async () => {
+  const queue = 'board';
+  await api.putQueue({ queue, on_exhausted: 'escalate', escalate_after: 2 });
+  const job = await fail(await restartAfterFailure(queue));
+  await advanceClock(pool, '31 min');
+  await callSql(sql, 'complete', await start(queue));
+  expect(await groupsOf(queue)).toMatchObject([{ has_recovered: false }]);
+  await api.cancelJobs({ job });
+  expect(await groupsOf(queue)).toMatchObject([{ has_recovered: true }]);
+});
+
 test('an error has recovered only when a job succeeds after it', async () => {
   const queue = 'back';
   const complete = (lease: Lease) => callSql(sql, 'complete', lease);

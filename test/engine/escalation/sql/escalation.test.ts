@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job, JobPage } from '../../../../shared/jobs/schemas.ts';
+import { describeAttempts } from '../../../../shared/jobs/states.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import {
   addEscalatedJob,
@@ -28,6 +29,21 @@ const expectNothingDue = async (queue: string) => {
   const taken = await tryClaim(db.sql, { queue, owner: 'agent-2', claim_id: uuidv7() });
   expect(taken).toBeUndefined();
 };
+
+test.for([
+  [{}, '1 of 3'],
+  [{ escalate_after: 5 }, '1 of 5'],
+  [{ max_attempts: 2 }, '1 of 2'],
+  [{ queue: 'plain', escalate_after: 5 }, '1 of 15'],
+] as const)('a job with %o counts its attempts as %s', async ([options, text]) => {
+  await createEscalatingQueue(db, 'counted');
+  const job = { queue: 'counted', ...options };
+  const job_id = await addJob(db.sql, job);
+  await claimJob(db.sql, job.queue);
+  expect(describeAttempts(await callValue<'get_job', Job>(db.sql, 'get_job', { job_id }))).toBe(
+    text,
+  );
+});
 
 describe('leasehold.escalates_after: a job needs a person', () => {
   test('S2.4 after its third failure, and no worker gets it a fourth time', async () => {
