@@ -41,6 +41,19 @@ export function stored(name: string): Signal<string> {
   return text;
 }
 
+/** Text that lasts as long as this tab, even across reloads. If storage is blocked or full, nothing is kept. */
+export const tabStorage = {
+  read: (name: string) => ifAllowed(() => sessionStorage.getItem(`leasehold_${name}`)),
+  write: (name: string, text: string) =>
+    ifAllowed(() => sessionStorage.setItem(`leasehold_${name}`, text)),
+  /** Removes only our entries, because the dashboard shares its origin with the app. */
+  clear: () =>
+    ifAllowed(() => {
+      for (const key of Object.keys(sessionStorage))
+        if (key.startsWith('leasehold_')) sessionStorage.removeItem(key);
+    }),
+};
+
 function ifAllowed<T>(use: () => T): T | undefined {
   try {
     return use();

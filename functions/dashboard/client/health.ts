@@ -24,7 +24,8 @@ export function hasCritical(problems: readonly Problem[]): boolean {
 
 /**
  * Returns the success rate to display, or null if it is unknown. Also returns null instead of a misleading 100% while jobs keep
- * failing and retrying (`isFailing`). The rate doesn't reflect those failures, because it only counts jobs that have ended.
+ * failing and retrying, or need a person because they failed (`isFailing`). The rate doesn't reflect those failures, because it
+ * only counts jobs that have ended.
  */
 export function getSuccessRate(ofEnded: number | null, isFailing = false): number | null {
   return isFailing && percent(ofEnded) === percent(1) ? null : ofEnded;

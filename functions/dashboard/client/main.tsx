@@ -2,6 +2,7 @@ import { options, render } from 'preact';
 
 import { App } from './app.tsx';
 import { mount, startDashboard, theme } from './dashboard-state.ts';
+import { keepTakenJobs } from './views/queue/taken-jobs.ts';
 
 const DIRECTION_MARKS = /[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 
@@ -47,5 +48,6 @@ async function start(page: HTMLElement): Promise<void> {
   // Apply the theme before the first request, so that the page does not flash.
   theme.subscribe((name) => document.documentElement.setAttribute('data-theme', name));
   await startDashboard();
+  keepTakenJobs();
   render(<App />, page);
 }

@@ -1,4 +1,5 @@
 import type { Mount } from '../../http/mount.ts';
+import { tabStorage } from './browser-ports.ts';
 
 /** The session returned by `GET /dashboard/session`. */
 export interface Session {
@@ -52,6 +53,8 @@ export function goToSignIn({ dashboard }: Mount): void {
 export async function signOut({ dashboard }: Mount): Promise<void> {
   const { ok } = await fetch(`${dashboard}/sign-out`, { method: 'POST' });
   if (!ok) throw new Error('Could not end the session.');
+  // A taken job's payload must not stay behind for the next person at this browser.
+  tabStorage.clear();
   location.assign(`${dashboard}/sign-in`);
 }
 

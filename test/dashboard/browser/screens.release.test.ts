@@ -5,22 +5,13 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { saveScreen } from '../../support/screens.ts';
 import { createAgent } from './support/agent.ts';
-import { axeFaults } from './support/axe.ts';
+import { faultsOf } from './support/windows.ts';
 import { createDashboardHarness } from './support/dashboard-harness.ts';
 import type { Person, ShopHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
 import { runShopDay } from './support/shop-day.ts';
 import type { JobName, ShopDay } from './support/shop-day.ts';
-
-const WINDOWS = [
-  { width: 320, height: 640, colorScheme: 'dark', axe: true },
-  { width: 390, height: 844, colorScheme: 'light', axe: false },
-  { width: 820, height: 1000, colorScheme: 'light', axe: false },
-  { width: 1920, height: 1000, colorScheme: 'dark', axe: true },
-  { width: 1280, height: 1000, colorScheme: 'light', axe: true },
-] as const;
 
 /** `:dead` in a path is that job of the shop's day. The sign is a text that shows when the page has loaded. */
 type Screen = readonly [name: string, path: string, sign: string];
@@ -135,25 +126,6 @@ withBrowser('the screens of the dashboard', () => {
     });
   });
 });
-
-async function faultsOf(page: Page, picture?: string): Promise<string[]> {
-  const faults: string[] = [];
-  await page.mouse.move(0, 0);
-  for (const { width, height, colorScheme, axe } of WINDOWS) {
-    await page.setViewportSize({ width, height });
-    await page.emulateMedia({ colorScheme });
-    const overflow = await page.evaluate(async () => {
-      // Charts follow a new size in the next frame.
-      await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
-      const boxes = [...document.querySelectorAll('html, main, dialog[open], .drawer')];
-      return Math.max(...boxes.map((box) => box.scrollWidth - box.clientWidth));
-    });
-    if (overflow > 0) faults.push(`${width} px: ${overflow} px too wide`);
-    if (picture) await saveScreen(page, `${picture}-${width}.png`);
-    if (axe) faults.push(...(await axeFaults(page)).map((fault) => `${width} px: ${fault}`));
-  }
-  return faults;
-}
 
 /** A well-known time zone in which it is now afternoon. */
 function afternoonZone(): string {

@@ -11,8 +11,8 @@ import type {
 } from '../../../../shared/api/stats.ts';
 import { roughly } from '../../../../shared/health/wait-reason.ts';
 import { fitToData } from '../../../../shared/stats/fit.ts';
-import { clock } from '../dashboard-state.ts';
-import { getEvents, useLive, type Loaded } from '../hooks.ts';
+import { call, clock, overview } from '../dashboard-state.ts';
+import { getEvents, useLive, useReloads, useResource, type Loaded } from '../hooks.ts';
 import { Choice, RANGE_WORDS, RANGES, type Range } from './filters.tsx';
 import {
   clockTime,
@@ -25,7 +25,7 @@ import {
   span,
   wholeNumber,
 } from './format.ts';
-import { Empty, LoadStatus, Moment } from './parts.tsx';
+import { Empty, isQuestion, LoadStatus, Moment } from './parts.tsx';
 
 const RANGE_BEFORE = { '1h': 'the previous hour', '24h': 'yesterday', '7d': 'last week' };
 
@@ -198,7 +198,16 @@ function getBacklog({ backlog, series, total }: Stats, step: number | undefined)
   const count = step === undefined ? backlog.count : (values[step] ?? 0);
   const value = counted({ count, capped: count >= BACKLOG_CAP });
   if (step !== undefined) return { values, value, note: 'Highest value seen' };
-  if (backlog.oldest_at === null) return { values, value, note: 'Nothing is waiting' };
+  if (backlog.oldest_at === null) {
+    // Each bar is the peak of its time bucket, so even the last one can be tall while nothing is waiting.
+    const peak = Math.max(...values);
+    const most = counted({ count: peak, capped: peak >= BACKLOG_CAP });
+    return {
+      values,
+      value: `${value} now`,
+      note: peak > 0 ? `Down from a peak of ${most}` : 'Nothing is waiting',
+    };
+  }
   const waitMs = clock.value - Date.parse(backlog.oldest_at);
   // The wait time percentiles only include jobs that have started, so they look deceptively good when a queue is stuck. Add a
   // caveat if the oldest job in the backlog has already waited longer than the 95th percentile.
@@ -507,6 +516,28 @@ export function useStats(
     { range, queue, type, steps: fit ? 'fit' : undefined },
     getEvents(['created', 'claimed', 'suspended', ...OUTCOMES], queue),
   );
+}
+
+/**
+ * Returns a function that tells whether jobs of a queue, or of one of its types, need a person because they failed. The overview
+ * only has a count that includes questions, so this reads the 100 oldest escalations.
+ */
+export function useEscalatedFailures(only?: string): (queue: string, type?: string) => boolean {
+  const hasAny = overview.value?.queues.some(
+    ({ name, escalated }) => name === (only ?? name) && escalated.count > 0,
+  );
+  const loaded = useResource([only, hasAny], {
+    load: async (signal) =>
+      hasAny ? (await call('listEscalations', { queue: only, limit: 100 }, { signal })).jobs : [],
+  });
+  const failed =
+    loaded.value?.filter(({ escalated }) => escalated && !isQuestion(escalated.reason)) ?? [];
+  useReloads(
+    loaded,
+    ({ type, job_id }) => type === 'escalated' || failed.some(({ id }) => id === job_id),
+  );
+  return (queue, type) =>
+    failed.some((job) => job.queue === queue && job.type === (type ?? job.type));
 }
 
 export function useWorkers(queue?: string): Loaded<WorkerList> {

@@ -25,7 +25,7 @@ import {
   total,
 } from '../health.ts';
 import { useLive, useLoaded } from '../hooks.ts';
-import { Charts, Spark, useErrors, useStats } from '../parts/charts.tsx';
+import { Charts, Spark, useErrors, useEscalatedFailures, useStats } from '../parts/charts.tsx';
 import { getRange, RANGES, type Range } from '../parts/filters.tsx';
 import {
   counted,
@@ -148,24 +148,25 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
   const retrying = total(queues.map((queue) => queue.retrying));
   const throttled = total(queues.flatMap((queue) => queue.delayed_by['limit'] ?? []));
   const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
+  // An escalation only becomes a problem after some minutes, so that it doesn't alert at once. But all is not well until then.
+  const needPerson = (
+    <>
+      <Link to={pathTo('needs-a-person')}>{plural(count, 'job', 'jobs', capped)}</Link>{' '}
+      {count === 1 ? 'needs' : 'need'} a person.
+    </>
+  );
   return (
     <Answer>
       {named.map((problem) => (
         <ProblemLink key={`${problem.kind} ${problem.queue}`} problem={problem} />
       ))}
-      {problems.length === 0 && <strong>{NO_PROBLEM}.</strong>}
+      {problems.length === 0 && <strong>{count > 0 ? needPerson : `${NO_PROBLEM}.`}</strong>}
       {needy > 1 && (
         <strong>
           {needy} of {Math.max(needy, queues.length + left_out)} queues need attention.
         </strong>
       )}
-      {count > 0 && !isNamed && (
-        <>
-          {' '}
-          <Link to={pathTo('needs-a-person')}>{plural(count, 'job', 'jobs', capped)}</Link>{' '}
-          {count === 1 ? 'needs' : 'need'} a person.
-        </>
-      )}
+      {problems.length > 0 && count > 0 && !isNamed && <> {needPerson}</>}
       {problems.length === 0 &&
         retrying.count > 0 &&
         ` ${plural(retrying.count, 'job is', 'jobs are', retrying.capped)} retrying.`}
@@ -173,7 +174,36 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
         throttled.count > 0 &&
         ` ${plural(throttled.count, 'job is', 'jobs are', throttled.capped)} waiting for a limit.`}
       {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
+      {may('work') && <JobsToTake queues={queues} />}
     </Answer>
+  );
+}
+
+const NAMED_PULL_QUEUES = 3;
+
+/** Points to the pull queues whose jobs have waited longest, because a person can take a job on their pages. */
+function JobsToTake({ queues }: Pick<Overview, 'queues'>) {
+  const names = queues
+    .filter(({ delivery, paused }) => delivery === 'pull' && paused === null)
+    .filter(({ due, expired }) => due.count + expired.count > 0)
+    .slice(0, NAMED_PULL_QUEUES)
+    .map(({ name }) => name)
+    .toSorted();
+  if (names.length === 0) return null;
+  return (
+    <>
+      {' '}
+      You can take a job from{' '}
+      {names.map((name, at) => (
+        <span key={name}>
+          {at > 0 && (at < names.length - 1 ? ', ' : ' or ')}
+          <Link to={queuePath(name)} label={`Take a job from ${name}`}>
+            {name}
+          </Link>
+        </span>
+      ))}
+      .
+    </>
   );
 }
 
@@ -195,6 +225,7 @@ function QueueTable(props: {
 }) {
   const now = clock.value;
   const groups = useErrors({ range: '1h' }).value?.groups ?? [];
+  const hasEscalated = useEscalatedFailures();
   const hour = useStats('1h').value;
   const parts = props.stats?.parts ?? [];
   const steps = Math.max(FEWEST_TREND_STEPS, props.stats?.series.done.length ?? 0);
@@ -255,6 +286,7 @@ function QueueTable(props: {
               now={now}
               part={parts.find(({ name }) => name === queue.name)}
               status={status}
+              isFailing={status.isFailing || hasEscalated(queue.name)}
               steps={steps}
             />
           ))}
@@ -312,6 +344,7 @@ function hasDoubt(queue: QueueOverview, hour: Stats | undefined, now: number): b
 function Row(props: {
   readonly queue: QueueOverview;
   readonly status: Status;
+  readonly isFailing: boolean;
   readonly part: Stats['parts'][number] | undefined;
   /** How many of the latest time buckets the row's sparkline shows. */
   readonly steps: number;
@@ -319,7 +352,7 @@ function Row(props: {
 }) {
   const { queue, status, part, steps } = props;
   const { name, oldest_job: oldest } = queue;
-  const rate = getSuccessRate(part?.total.success_rate ?? null, status.isFailing);
+  const rate = getSuccessRate(part?.total.success_rate ?? null, props.isFailing);
   const link = (
     <Link to={queuePath(name)} class="name clip">
       {name}

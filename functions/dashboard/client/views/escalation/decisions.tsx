@@ -14,7 +14,7 @@ import {
   type AskedAction,
 } from '../../dashboard-state.ts';
 import { readJson, secondsSince, span } from '../../parts/format.ts';
-import { Button } from '../../parts/parts.tsx';
+import { Button, errorText } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
 import { Problem } from '../../problem.ts';
 import { withSteps } from '../job/retry.ts';
@@ -168,6 +168,34 @@ export function Answers(props: {
         </Button>
       ))}
     </span>
+  );
+}
+
+const SHOWN_FAILURES = 5;
+
+/** Lists a job's last failures with their workers, so that a person can see whether the job or one worker is at fault. */
+export function FailedAttempts({ job }: { readonly job: Job }) {
+  const all = job.attempts.filter(
+    ({ outcome, error }) => error !== null && (outcome === 'failed' || outcome === 'lease_expired'),
+  );
+  if (all.length === 0) return null;
+  return (
+    <section class="failures" aria-label="Failed attempts">
+      <div class="section-head">
+        <h2>Failed attempts</h2>
+        {all.length > SHOWN_FAILURES && <span class="small quiet">the last {SHOWN_FAILURES}</span>}
+      </div>
+      <ol>
+        {all.slice(-SHOWN_FAILURES).map(({ fencing_token, attempt, owner, outcome, error }) => (
+          <li key={fencing_token}>
+            <small>
+              Attempt {attempt} by {owner}
+            </small>
+            {outcome === 'lease_expired' ? 'The lease expired without a report.' : errorText(error)}
+          </li>
+        ))}
+      </ol>
+    </section>
   );
 }
 

@@ -18,6 +18,7 @@ import { getOutcomeQuestion, OutcomeButtons, SagaOf } from '../job/undos.tsx';
 import {
   askComplete,
   askSendBack,
+  FailedAttempts,
   getQuestion,
   HolderBar,
   HolderLine,
@@ -166,6 +167,14 @@ function Question({ job }: { readonly job: JobSummary }) {
           {escalated.note && <p>Note: {escalated.note}</p>}
           {details && unknown?.map((step) => <StepNeeds job={details} step={step} />)}
         </header>
+        <LoadStatus of={loaded} />
+        {source && (
+          <div class="grounds">
+            {details && <FailedAttempts job={details} />}
+            <SagaOf job={source} />
+            <JsonSection title="Payload" value={source.payload} personal />
+          </div>
+        )}
         {outcomeQuestion ? (
           <form>
             <div class="send">
@@ -173,13 +182,11 @@ function Question({ job }: { readonly job: JobSummary }) {
             </div>
           </form>
         ) : (
-          <AnswerForm job={{ ...details, ...job }} />
+          // Wait for the payload, which would otherwise push the buttons away just as the user clicks.
+          (source || loaded.error !== undefined) && <AnswerForm job={{ ...details, ...job }} />
         )}
       </article>
-      <div class="evidence">
-        <LoadStatus of={loaded} />
-        {source && <Evidence job={job} source={source} />}
-      </div>
+      <div class="evidence">{source && <Evidence job={job} source={source} />}</div>
     </>
   );
 }
@@ -204,14 +211,10 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
     'Question expires': until && <Ago at={until} />,
   };
   return (
-    <>
-      <section>
-        <h2>About this job</h2>
-        <Terms of={facts} />
-      </section>
-      <SagaOf job={source} />
-      <JsonSection title="Payload" value={source.payload} personal />
-    </>
+    <section>
+      <h2>About this job</h2>
+      <Terms of={facts} />
+    </section>
   );
 }
 

@@ -233,7 +233,9 @@ function BarRow(props: {
         >
           {entry.name}
         </button>{' '}
-        {(isMain || entry.byPerson) && <small>{entry.detail}</small>}
+        {(isMain || entry.byPerson) && (
+          <small class={entry.byPerson ? 'by-person clip' : undefined}>{entry.detail}</small>
+        )}
       </p>
       <Track axis={axis} bars={bars} />
       <span class="dur num">

@@ -3,10 +3,18 @@ import { useRef, useState } from 'preact/hooks';
 import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup, Stats } from '../../../../../shared/api/stats.ts';
-import { call, clock, go, may, overview } from '../../dashboard-state.ts';
+import { call, clock, go, may, overview, session } from '../../dashboard-state.ts';
 import { getProblems, getSuccessRate } from '../../health.ts';
-import { getEvents, useLive, useResource } from '../../hooks.ts';
-import { Charts, getTitle, OTHER, useErrors, useStats } from '../../parts/charts.tsx';
+import { getEvents, useLive, useReloads, useResource } from '../../hooks.ts';
+import { compare, withChanges, type JobList, type ListKind } from '../../job-list.ts';
+import {
+  Charts,
+  getTitle,
+  OTHER,
+  useErrors,
+  useEscalatedFailures,
+  useStats,
+} from '../../parts/charts.tsx';
 import { getRange, type Range } from '../../parts/filters.tsx';
 import {
   counted,
@@ -27,6 +35,7 @@ import { isRejected } from '../../problem.ts';
 import { readJobs } from '../../read-jobs.ts';
 import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
 import { Group, toJobFilter } from '../errors.tsx';
+import { Board } from './board.tsx';
 import { Settings } from './settings.tsx';
 import {
   describeHeld,
@@ -76,12 +85,14 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
         <div class="split">
           <div>
             {health && <Summary queue={health} groups={groups} />}
+            <Board queue={queue} />
+            {queue.delivery === 'pull' && <Running queue={queue} />}
             <Failure error={errors.error} retry={errors.reload} />
             {groups.length > 0 && <Errors queue={name} groups={groups} />}
             <TypeCharts queue={name} range={range} fit={!query['range']} type={query['type']} />
             <Steps queue={name} range={range} type={query['type']} />
             <Changes queue={name} type={query['type']} />
-            <Running queue={queue} />
+            {queue.delivery !== 'pull' && <Running queue={queue} />}
           </div>
           <div class="now beside">
             <div>
@@ -299,17 +310,30 @@ function Blocked({ queue }: { readonly queue: string }) {
   );
 }
 
-/** Lists a queue's newest running jobs, with their progress and leases. */
+/**
+ * Lists a queue's newest running jobs, with their holders, progress and leases. People share a pull queue's work, so its list is
+ * longer, and follows each change at once.
+ */
 function Running({ queue }: { readonly queue: QueueDocument }) {
   const now = clock.value;
   const filter = { queue: queue.name, state: 'running' } as const;
-  const { value, error, reload } = useLive(
-    'listJobs',
-    { ...filter, limit: 8 },
-    (event) => event.queue === queue.name && event.type !== 'created',
-  );
+  const isPull = queue.delivery === 'pull';
+  const limit = isPull ? 20 : 8;
+  const kind: ListKind = {
+    holds: (job) => job.queue === queue.name && job.state === 'running',
+    order: (left, right) => compare(right.id, left.id),
+  };
+  const loaded = useResource<JobList>([filter, limit], {
+    async load(signal) {
+      const page = await call('listJobs', { ...filter, limit }, { signal });
+      return { rows: page.jobs, next: page.next_cursor };
+    },
+    update: (list, { jobs }) => (isPull ? withChanges(kind, list, jobs) : list),
+  });
+  useReloads(loaded, (event) => event.queue === queue.name && event.type !== 'created');
+  const { value, error, reload } = loaded;
   if (error !== undefined) return <Failure error={error} retry={reload} />;
-  if (!value?.jobs.length) return null;
+  if (!value?.rows.length) return null;
   return (
     <section class="section running-now" aria-labelledby="running-title">
       <div class="section-head">
@@ -319,7 +343,7 @@ function Running({ queue }: { readonly queue: QueueDocument }) {
         </Link>
       </div>
       <ul class="list">
-        {value.jobs.map(({ id, type, lease }) => {
+        {value.rows.slice(0, limit).map(({ id, type, lease }) => {
           const left = lease ? -secondsSince(lease.expires_at, now) : 0;
           return (
             <li key={id}>
@@ -334,7 +358,9 @@ function Running({ queue }: { readonly queue: QueueDocument }) {
                 <Ring left={left / queue.lease_seconds} />
               </span>
               <small class="clip">
-                {lease?.progress ?? 'Running'} · {lease?.owner}
+                <b>{lease?.owner}</b>
+                {lease?.owner === session.actor && ' (you)'}
+                {lease?.progress && ` · ${lease.progress}`}
               </small>
             </li>
           );
@@ -356,6 +382,7 @@ function TypeCharts(props: {
   const pathWith = (query: Query): string =>
     withQuery(queuePath(queue), { range: fit ? undefined : range, type, ...query });
   const failing = getProblems(overview.value, queue).find(({ kind }) => kind === 'failing');
+  const hasEscalated = useEscalatedFailures(queue);
   // Keep the old rows while new stats load, so that the link that the user clicked doesn't lose focus.
   const parts = useRef<Stats['parts']>([]);
   if (stats.value)
@@ -391,7 +418,12 @@ function TypeCharts(props: {
                 <td class="num">{wholeNumber(total.done)}</td>
                 <td class="num">{wholeNumber(total.dead + total.expired)}</td>
                 <td class="num">
-                  {percent(getSuccessRate(total.success_rate, name === failing?.type))}
+                  {percent(
+                    getSuccessRate(
+                      total.success_rate,
+                      name === failing?.type || hasEscalated(queue, name),
+                    ),
+                  )}
                 </td>
                 <td class="num">{wholeNumber(total.retried)}</td>
                 <td class="num">{millis(total.wait_p50_ms)}</td>

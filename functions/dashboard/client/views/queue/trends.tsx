@@ -4,8 +4,9 @@ import { useMemo, useState } from 'preact/hooks';
 import type { Comparison } from '../../../../../shared/api/stats.ts';
 import { getSeverity, type Change } from '../../../../../shared/stats/changes.ts';
 import { nowMs } from '../../browser-ports.ts';
+import { getSuccessRate } from '../../health.ts';
 import { getEvents, useLive, useTicks } from '../../hooks.ts';
-import { OTHER, OUTCOMES } from '../../parts/charts.tsx';
+import { OTHER, OUTCOMES, useEscalatedFailures } from '../../parts/charts.tsx';
 import { Choice, RANGE_WORDS, type Range } from '../../parts/filters.tsx';
 import { distinctNames, millis, percent, plural, wholeNumber } from '../../parts/format.ts';
 import { Columns } from '../../parts/page.tsx';
@@ -134,6 +135,11 @@ function describePeriod({ period, version }: Comparison): string {
 
 function ComparisonTable({ comparisons }: { readonly comparisons: readonly Comparison[] }) {
   const [period, setPeriod] = useState<string | undefined>(undefined);
+  const hasEscalated = useEscalatedFailures();
+  const getAfter = ({ queue, type, after }: Compared) => ({
+    ...after,
+    success_rate: getSuccessRate(after.success_rate, hasEscalated(queue, type)),
+  });
   const shown = comparisons.find((each) => each.period === period) ?? comparisons[0];
   if (shown === undefined) return null;
   return (
@@ -165,9 +171,9 @@ function ComparisonTable({ comparisons }: { readonly comparisons: readonly Compa
                 <td key={figure} class="num">
                   <span class="quiet">{show(row.before)} →</span>{' '}
                   {row.changes.some((change) => CHANGES[change].figure === figure) ? (
-                    <b>{show(row.after)}</b>
+                    <b>{show(getAfter(row))}</b>
                   ) : (
-                    <span>{show(row.after)}</span>
+                    <span>{show(getAfter(row))}</span>
                   )}
                 </td>
               ))}

@@ -1,0 +1,140 @@
+/**
+ * The jobs that the user has taken from pull queues in this tab, at most one per queue. The tab is a worker like any other: it
+ * claims a job, renews the lease with heartbeats, and ends it with a report.
+ *
+ * The leases and the user's text are kept in `sessionStorage`, so they survive a reload and end with the tab. We can't find them
+ * again by their owner, as we do for escalated jobs, because a script may be working under the same name. A page can't tell a
+ * reload from a closing tab, so it never releases a job by itself. The lease of a closed tab simply expires.
+ */
+import { signal } from '@preact/signals';
+
+import type { LeasedJob } from '../../../../../shared/api/claims.ts';
+import type { ApiInput } from '../../../../../shared/client/connection.ts';
+import { everySecond, newUuid, nowMs, tabStorage } from '../../browser-ports.ts';
+import { call, clock, mount, onChange, session } from '../../dashboard-state.ts';
+import { isRejected } from '../../problem.ts';
+
+/**
+ * Chrome runs a hidden tab's timers only once a minute, so a queue's usual lease of 30 seconds would expire while the user works
+ * in another tab. See https://developer.chrome.com/blog/timer-throttling-in-chrome-88.
+ */
+const TAB_LEASE_SECONDS = 5 * 60;
+const RENEW_MS = 30_000;
+/** How often to ask the server about a lease that should have ended by our clock. */
+const OVERDUE_MS = 3000;
+
+export interface TakenJob {
+  readonly job: LeasedJob;
+  /**
+   * - `held`: the last heartbeat succeeded.
+   * - `unreachable`: it got no answer, so the lease is running out.
+   * - `cancelling`: someone cancelled the job, and any report will end it as cancelled.
+   * - `lost`: the server said that the lease has ended. Only the user can dismiss such a job, because it still has their text.
+   */
+  readonly state: 'held' | 'unreachable' | 'cancelling' | 'lost';
+  /** The result or the reason for a failure, as far as the user has typed it. */
+  readonly text: string;
+}
+
+export const takenJobs = signal<readonly TakenJob[]>([]);
+
+/** The ids of claims that got no response, by queue. Repeating the id returns the same job, instead of leasing a second one. */
+const openClaims = new Map<string, string>();
+/** The jobs whose report is on its way. A heartbeat that arrived after the report would wrongly find the lease lost. */
+const reporting = new Set<LeasedJob>();
+
+/** Restores this tab's jobs, and renews their leases on every page of the dashboard. Call it once the session has loaded. */
+export function keepTakenJobs(): void {
+  const name = JSON.stringify(['taken', mount.api, session.actor]);
+  takenJobs.value = JSON.parse(tabStorage.read(name) ?? '[]') as TakenJob[];
+  takenJobs.subscribe((all) => tabStorage.write(name, JSON.stringify(all)));
+  let renewedAt = 0;
+  const renewAll = (): void => {
+    renewedAt = nowMs();
+    for (const taken of takenJobs.peek()) void renew(taken);
+  };
+  renewAll();
+  everySecond(() => {
+    const isOverdue = takenJobs
+      .peek()
+      .some(
+        ({ job, state }) => state !== 'lost' && Date.parse(job.run_deadline_at) <= clock.peek(),
+      );
+    if (nowMs() - renewedAt >= (isOverdue ? OVERDUE_MS : RENEW_MS)) renewAll();
+  });
+  // If someone else touched a job, ask now whether we still hold it, so that the user doesn't work on in vain.
+  onChange(({ events }) => {
+    const news = events.filter(({ type }) => !['created', 'claimed', 'heartbeat'].includes(type));
+    for (const taken of takenJobs.peek())
+      if (news.some(({ job_id }) => job_id === taken.job.id)) void renew(taken);
+  });
+}
+
+async function renew({ job, state }: TakenJob): Promise<void> {
+  if (state === 'lost' || reporting.has(job)) return;
+  // A heartbeat only renews the lease if its `step` is higher than the last one. The time still is after a reload.
+  const beat = { id: job.id, fencing_token: job.fencing_token, step: Math.floor(clock.peek()) };
+  const next = await call('heartbeatLease', beat).then(
+    ({ cancel_requested }) => (cancel_requested ? 'cancelling' : 'held'),
+    (error: unknown) => (isLost(error) ? 'lost' : 'unreachable'),
+  );
+  if (!reporting.has(job)) change(job, { state: next });
+}
+
+/** Claims the queue's next job. Returns false if no job can start now. */
+export async function takeNextJob(queue: string): Promise<boolean> {
+  const claim_id = openClaims.get(queue) ?? newUuid();
+  openClaims.set(queue, claim_id);
+  const claim = { queue, claim_id, lease_seconds: TAB_LEASE_SECONDS };
+  const [job] = (await call('claimFromQueue', claim)).jobs;
+  openClaims.delete(queue);
+  if (job === undefined) return false;
+  const others = takenJobs.peek().filter((taken) => taken.job.queue !== queue);
+  takenJobs.value = [...others, { job, state: 'held', text: '' }];
+  return true;
+}
+
+/**
+ * Ends the lease with a report, and returns the job's new state. If the lease was already lost, it marks the job as lost and
+ * returns undefined. After any other error, the user still has the job and can repeat the report.
+ */
+export async function reportJob<Verb extends 'complete' | 'fail' | 'release'>(
+  job: LeasedJob,
+  verb: Verb,
+  body: Omit<ApiInput<`${Verb}Lease`>, 'id' | 'fencing_token'>,
+): Promise<string | undefined> {
+  reporting.add(job);
+  try {
+    const input = { ...body, id: job.id, fencing_token: job.fencing_token };
+    const end = await call(`${verb}Lease`, input as ApiInput<`${Verb}Lease`>);
+    dismissJob(job);
+    return (end as { readonly outcome: string }).outcome;
+  } catch (error) {
+    if (!isLost(error)) throw error;
+    change(job, { state: 'lost' });
+    return undefined;
+  } finally {
+    reporting.delete(job);
+  }
+}
+
+export function saveText(job: LeasedJob, text: string): void {
+  change(job, { text });
+}
+
+export function dismissJob(job: LeasedJob): void {
+  takenJobs.value = takenJobs.peek().filter((taken) => taken.job !== job);
+}
+
+/** A lost job never changes, so a slow answer to an earlier heartbeat can't bring it back. */
+function change(job: LeasedJob, fields: Partial<TakenJob>): void {
+  takenJobs.value = takenJobs
+    .peek()
+    .map((taken) =>
+      taken.job === job && taken.state !== 'lost' ? { ...taken, ...fields } : taken,
+    );
+}
+
+function isLost(error: unknown): boolean {
+  return isRejected(error, 'lease_lost', 'not_found');
+}
