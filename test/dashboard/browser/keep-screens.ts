@@ -7,6 +7,7 @@ import { runVitest } from '../../support/run-vitest.ts';
 import { listUnusedScreens } from '../../support/screens.ts';
 
 const TESTS = [
+  'test/dashboard/browser/board-guide.test.ts',
   'test/dashboard/browser/screens.release.test.ts',
   'test/hosts/recipes/start-pictures.release.test.ts',
   'test/hosts/recipes/tutorial.release.test.ts',
