@@ -65,11 +65,11 @@ Parameters:
 
   SafetySweep:
     Type: String
-    Default: rate(1 hour)
+    Default: rate(1 minute)
     AllowedPattern: '(rate|cron)\(.+\)'
     Description: >-
-      How often the worker checks the database for due jobs even without a wake-up. Each check wakes a sleeping database for
-      some minutes.
+      How often the worker drains the queues even without a wake-up. Each time keeps the database awake for some minutes, so
+      choose rate(1 hour) to let an idle database sleep.
   SafetySweepState:
     Type: String
     Default: ENABLED

@@ -70,7 +70,8 @@ export async function buildWorker(
     compatibilityDate: config.compatibility_date,
     compatibilityFlags: config.compatibility_flags,
     code: readFileSync(join(outdir, basename(main).replace(/\.ts$/, '.js')), 'utf8'),
-    vars: config.vars,
+    // Another entry gets the default settings. The service sweeps every minute, which would hide a lost wake-up from a test.
+    vars: entry === undefined ? config.vars : {},
     classes: config.migrations.flatMap(({ new_sqlite_classes: classes = [] }) => classes),
   };
 }

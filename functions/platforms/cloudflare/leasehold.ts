@@ -42,6 +42,8 @@ const APP_CHECK_MS = 60_000;
  * lets us recognize it.
  */
 const OWN_CRON = '7 0-23 * * *';
+/** A cron trigger fires at most once a minute. */
+const FASTEST_CRON_MS = 60_000;
 
 /** Tracks the current incoming request. All apps share this storage, because they share that request's subrequest budget. */
 const requests = createAsyncStorage<UserRequest>();
@@ -138,13 +140,13 @@ export function leasehold<const List extends readonly Job[]>(
     },
     onRequest: async (isOwn, waitUntil) => {
       if (webClock.now() >= checkedAt + (isOwn ? OWN_CHECK_MS : APP_CHECK_MS))
-        waitUntil(checkTimer());
+        waitUntil(checkTimer('request'));
       // Initialize Leasehold before the app handles the request. In development, this points Neon's driver at the local database,
       // and the app's own queries rely on that too. Ignore errors, because `checkTimer` logs them.
       if (cached === undefined) await loadIsolate().catch(() => undefined);
     },
     onCron: async () => {
-      if (await checkTimer()) return;
+      if (await checkTimer('cron')) return;
       const { tick } = await import('../../../shared/dispatch/dispatcher.ts');
       await tick(await getDeps({ wakeAt: () => Promise.resolve() }));
     },
@@ -224,17 +226,21 @@ export function leasehold<const List extends readonly Job[]>(
    * Asks the timer object to repair its alarm and pick up schedules from a new deployment. Returns false if the check failed or
    * the timer is disabled.
    */
-  const checkTimer = async (): Promise<boolean> => {
+  const checkTimer = async (cause: 'cron' | 'request'): Promise<boolean> => {
     checkedAt = webClock.now();
     try {
       const isolate = await loadIsolate();
       if (isProducerOnly(isolate)) return true;
-      const { timedWakes } = isolate.runtime.config;
+      const { timedWakes, safetySweepMs = Infinity } = isolate.runtime.config;
       if (!timedWakes) return false;
       const { hash } = isolate.runtime.declared;
       const check = () => getObject(isolate, TIMER).check(hash);
       // Try twice, because a call fails if the timer is restarting with new code.
       await reportBeside(await check().catch(check), isolate);
+      // An app that sweeps every minute expects each cron to drain its queues. The timer's own sweep isn't enough for that,
+      // because it comes a minute after the last tick, which may have run just before this cron.
+      if (cause === 'cron' && safetySweepMs <= FASTEST_CRON_MS)
+        await getObject(isolate, TIMER).wakeAt(webClock.now());
       return true;
     } catch (error) {
       // Unless the setup is wrong, the failure is probably brief, so let the next request retry immediately.

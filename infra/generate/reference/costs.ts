@@ -57,6 +57,7 @@ const LOADS = {
 
 export const COST_TABLES = {
   'neon-hours': neonTable,
+  'drain-costs': drainTable,
   'job-costs': jobTable,
   'wait-costs': waitTable,
   prices: () =>
@@ -72,19 +73,36 @@ export const COST_TABLES = {
  */
 function neonTable(): string {
   return markdownTable(
-    ['jobs an hour', 'hours awake', 'a month', `the free ${FREE.neonCuHours} CU-hours`],
+    ['jobs an hour', ...NEON_COLUMNS],
     [0, 1, 8, 60].map((jobs) => {
       const hours = MONTH_HOURS * (1 - (55 / 60) * Math.exp((-jobs * 332) / 3600));
-      const cuHours = hours * 0.25;
-      const days = (FREE.neonCuHours / cuHours) * MONTH_DAYS;
-      return [
-        String(jobs),
-        hours.toFixed(0),
-        `$${(cuHours * price('neon')).toFixed(2)}`,
-        days >= MONTH_DAYS ? 'suffice' : `run out on day ${Math.ceil(days)}`,
-      ];
+      return [String(jobs), ...neonCells(hours)];
     }),
   );
+}
+
+/** The same estimate for a standalone service without jobs, by how often it drains its queues. */
+function drainTable(): string {
+  return markdownTable(
+    ['an idle service drains', ...NEON_COLUMNS],
+    [
+      ['every minute, as shipped', ...neonCells(MONTH_HOURS)],
+      ['every hour', ...neonCells((MONTH_HOURS * 5) / 60)],
+    ],
+  );
+}
+
+const NEON_COLUMNS = ['hours awake', 'a month', `the free ${FREE.neonCuHours} CU-hours`];
+
+/** Returns the cells of `NEON_COLUMNS` for Neon's smallest size, if it is awake for this many hours a month. */
+function neonCells(hours: number): string[] {
+  const cuHours = hours * 0.25;
+  const days = (FREE.neonCuHours / cuHours) * MONTH_DAYS;
+  return [
+    hours.toFixed(0),
+    `$${(cuHours * price('neon')).toFixed(2)}`,
+    days >= MONTH_DAYS ? 'suffice' : `run out on day ${Math.ceil(days)}`,
+  ];
 }
 
 // Invocations aren't listed for Cloudflare, because it doesn't bill a Worker for calling itself.

@@ -41,6 +41,7 @@ export function referencePages(): readonly ReferencePage[] {
     .concat(
       '../guides/manage-jobs-in-code.md',
       '../run/costs.md',
+      '../run/standalone-service.md',
       '../benchmarks/README.md',
       '../../README.md',
     )

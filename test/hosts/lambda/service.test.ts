@@ -15,6 +15,7 @@ import { AUTH_SECRET } from '../support/host.ts';
 import { apiGatewayEvent, responseTo } from '../support/lambda/http-events.ts';
 import { serviceOnLambda, WORKER } from '../support/lambda/service.ts';
 import type { ServiceDeployment, StackOptions } from '../support/lambda/service.ts';
+import { readTemplate, type Node } from '../support/lambda/template.ts';
 
 const TICK = { leasehold: 'tick' };
 const PULLED_JOB = { queue: 'pulled', type: 'write', payload: null };
@@ -117,6 +118,41 @@ describe('C.1 C.6 the service on Lambda', { timeout: 60_000 }, () => {
     expect(viewer.events.length).toBeGreaterThan(0);
     for (const event of viewer.events) expect(added).toContain(event.job_id);
     expect(viewer.messages.at(-1)).toMatchObject({ event: 'hand_over', data: { reason: 'time' } });
+  });
+});
+
+describe('C.6 the schedule of the SAM template', { timeout: 120_000 }, () => {
+  const { Parameters: parameters, Resources: resources } = readTemplate();
+  const schedule = resources['SafetySweepSchedule']?.Properties ?? {};
+  const fire = async ({ host }: Shop<ServiceDeployment>): Promise<void> => {
+    host.cloud.invokeAsync(WORKER, JSON.parse((schedule['Target'] as Node)['Input'] as string) as object);
+    await host.cloud.settled();
+  };
+
+  test('fires every minute, and starts a job that was added in SQL each time, even just after another tick', async () => {
+    const getDefault = (name: string) => parameters[(schedule[name] as Node)['Ref'] as string]?.['Default'];
+    expect(['State', 'ScheduleExpression'].map(getDefault)).toEqual(['ENABLED', 'rate(1 minute)']);
+
+    const service = await deploy({});
+    await service.host.cloud.settled();
+    for (let cron = 1; cron <= 3; cron += 1) {
+      await service.host.loseWakeUps();
+      const id = await addJob(service.db.sql, { ...TEST_JOB, queue: TEST_JOB.type });
+      await fire(service);
+      expect(await service.api.job(id)).toMatchObject({ state: 'succeeded', attempt: 1 });
+    }
+  });
+
+  test('is all that wakes an idle service, so its database sleeps with a longer SafetySweep', async () => {
+    const triggers = Object.values(resources).filter(
+      (one) => /::(?:Schedule|Rule)$/.test(one.Type) || 'Events' in one.Properties,
+    );
+    expect(triggers).toMatchObject([{ Properties: { ScheduleExpression: { Ref: 'SafetySweep' } } }]);
+
+    const service = await deploy({ isCold: true });
+    await fire(service);
+    expect(service.proxy.statements).not.toEqual([]);
+    expect(await service.host.wakeUps()).toEqual([]);
   });
 });
 

@@ -7,10 +7,11 @@ import { withBroker } from '../../../proofs/brokers/support/with-broker.ts';
 import { view } from '../../../engine/history/support/viewer.ts';
 import { appendMany, expireShards, pendingCount } from '../../../engine/outbox/support/outbox.ts';
 import { findDoubleLeases } from '../../../support/lease-log.ts';
+import { addJob } from '../../../support/sql/lease-core.ts';
 import { serviceSuite, TEST_JOB, useReceiver } from '../../acceptance/service-suite.ts';
 import { createApi } from '../../support/api.ts';
 import { serviceOnCloudflare } from '../../support/cloudflare/host.ts';
-import { POLLING, useHost } from '../../support/deploy.ts';
+import { POLLING, useHost, type Shop } from '../../support/deploy.ts';
 
 /** Longer than any test. The statement waits until its sender is gone. */
 const HELD = { kind: 'delay', ms: 60_000 } as const;
@@ -74,6 +75,44 @@ describe('C.1 C.6 the service on Cloudflare', { timeout: 60_000 }, () => {
     expect(responses[0]?.status).toBe(200);
     expect(responses.find(({ status }) => status === 429)?.headers.get('retry-after')).toBe('10');
     expect((await ask('calm')).status).toBe(200);
+  });
+});
+
+describe('C.6 the cron of wrangler.toml', { timeout: 300_000 }, () => {
+  const IN_SQL = { ...TEST_JOB, queue: TEST_JOB.type };
+  /** Waits until no tick runs, and the timer won't start one for this long. */
+  const untilQuietFor = (ms: number, { host }: Shop) =>
+    expect
+      .poll(async () => Number((await host.wakeUps())[0]) - Date.now(), { ...POLLING, timeout: 90_000 })
+      .toBeGreaterThan(ms);
+
+  test('starts a job that was added in SQL each time, even just after another tick', async () => {
+    const service = await deploy();
+    for (let cron = 1; cron <= 3; cron += 1) {
+      // `finish` gives up before the timer fires, so only the cron can start the job.
+      await untilQuietFor(POLLING.timeout, service);
+      const id = await addJob(service.db.sql, IN_SQL);
+      await service.host.fireCron();
+      await service.finish();
+      expect(await service.api.job(id)).toMatchObject({ state: 'succeeded', attempt: 1 });
+    }
+  });
+
+  test('lets an idle database sleep with LEASEHOLD_SAFETY_SWEEP_MINUTES = "60", and a POST still starts its job', async () => {
+    const service = await deploy({ variables: { LEASEHOLD_SAFETY_SWEEP_MINUTES: '60' } });
+    const { api, host, select, finish } = service;
+    await untilQuietFor(50 * 60_000, service);
+    await expect
+      .poll(() => select(`select leasehold.last_maintenance('tick')`), POLLING)
+      .not.toEqual([null]);
+    const observe = async () => [await host.wakeUps(), host.endpoint.requests];
+
+    const before = await observe();
+    for (let minute = 1; minute < 60; minute += 1) await host.fireCron();
+    expect(await observe()).toEqual(before);
+
+    await api.enqueue(TEST_JOB);
+    await finish();
   });
 });
 

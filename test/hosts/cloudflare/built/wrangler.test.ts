@@ -59,9 +59,9 @@ describe.each([undefined, 'staging'])('C.6 environment %s', (env) => {
     expect(config.observability).toMatchObject({ enabled: true });
   });
 
-  test('contains no secret, because the defaults of all settings are right', () => {
-    expect(config.vars).toEqual({ LEASEHOLD_ENVIRONMENT: env });
-    expect(parseConfig(SECRETS)).toMatchObject({ timedWakes: true, safetySweepMs: 3_600_000 });
+  test('contains no secret, and sweeps as often as its cron fires', () => {
+    expect(config.vars).toEqual({ LEASEHOLD_ENVIRONMENT: env, LEASEHOLD_SAFETY_SWEEP_MINUTES: '1' });
+    expect(parseConfig({ ...SECRETS, ...config.vars })).toMatchObject({ timedWakes: true, safetySweepMs: 60_000 });
   });
 });
 
