@@ -5,21 +5,26 @@
  * - `npm test -- --slow`: all else that a change must pass, such as the API, hosts, the browser, installations and kills.
  * - `npm test -- --pooled`: the tests of the database behind PgBouncer.
  * - `npm test -- --release`: exact counts, simulations, brokers, more hosts, frameworks and examples.
+ * - `npm test -- --crash`, `npm test -- --boundary`: the crash tests of the queue, or the boundary tests of the outbox.
  * - `npm test -- <file>`: the tests of a file or folder, whichever group they are in.
  *
  * The last line is `N passed, N failed`, with `, N skipped` where tests were skipped. The exit code says the same.
  */
 import { runVitest } from './support/run-vitest.ts';
+import { readTestList, TEST_LISTS } from './support/test-lists.ts';
 
 const GROUPS: Readonly<Record<string, readonly string[]>> = {
   '--slow': ['--project=slow*'],
   '--pooled': ['--project=pooled'],
   '--release': ['--project=release*'],
+  ...Object.fromEntries(TEST_LISTS.map((name) => [`--${name}`, readTestList(name).flatMap(({ files }) => files)])),
 };
 
 const args = process.argv.slice(2).flatMap((arg) => GROUPS[arg] ?? arg);
 // The quick group is faster if Node loads the TypeScript itself. Watch mode and the mocks of hosts need Vite's loader.
 if (args.length === 0) args.push('--experimental.viteModuleRunner=false');
-const { passed, failed, skipped } = await runVitest(args);
+const lists = TEST_LISTS.filter((name) => process.argv.includes(`--${name}`));
+const titles = lists.length > 0 ? new RegExp(`(?:${lists.join('|')}) test \\(`) : undefined;
+const { passed, failed, skipped } = await runVitest(args, titles);
 console.log(`${passed} passed, ${failed} failed${skipped === 0 ? '' : `, ${skipped} skipped`}`);
 process.exitCode = failed === 0 ? 0 : 1;

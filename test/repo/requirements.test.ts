@@ -1,6 +1,7 @@
 /** docs/internals/requirements.md says which test proves which requirement. The titles of the tests must match. */
 import { describe, expect, test } from 'vitest';
 import { readIfPresent, sourceFiles } from '../../infra/generate/source-files.ts';
+import { readTestList, TEST_LISTS } from '../support/test-lists.ts';
 import { titlesOf } from './syntax.ts';
 
 /** An id of any group, such as S1.4 or C.2. The groups are those of the page, so this file can't forget one. */
@@ -30,12 +31,10 @@ const rows: Row[] = page.split('\n').flatMap((line) => {
   ];
 });
 
-const idsByFile = new Map(
-  sourceFiles('test', ['.test.ts', 'suite.ts']).map((file) => [
-    file.path,
-    new Set(titlesOf(file).flatMap((title) => title.match(ID) ?? [])),
-  ]),
+const titlesByFile = sourceFiles('test', ['.test.ts', 'suite.ts']).map(
+  (file) => [file.path, titlesOf(file).join('\n')] as const,
 );
+const idsByFile = new Map(titlesByFile.map(([file, titles]) => [file, new Set(titles.match(ID))]));
 
 describe('docs/internals/requirements.md', () => {
   test('lists every requirement once, and skips none of a group', () => {
@@ -74,6 +73,18 @@ describe('docs/internals/requirements.md', () => {
       files.filter((file) => !idsByFile.get(file)?.has(id)).map((file) => `${id}: ${file}`),
     );
     expect(wrong).toEqual([]);
+  });
+
+  test.for(TEST_LISTS)('npm test -- --%s finds the tests of each row by their titles', (name) => {
+    const list = readTestList(name);
+    expect(list.length).toBeGreaterThan(0);
+    expect(list.filter(({ files }) => files.length === 0)).toEqual([]);
+    const listed = list.flatMap(({ label, files }) => files.map((file) => `${label}: ${file}`));
+    const labels = new RegExp(`${name} test \\(\\w\\)`, 'g');
+    const found = titlesByFile.flatMap(([file, titles]) =>
+      (titles.match(labels) ?? []).map((label) => `${label}: ${file}`),
+    );
+    expect(new Set(found)).toEqual(new Set(listed));
   });
 
   test('an open requirement has no test', () => {

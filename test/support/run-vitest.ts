@@ -16,6 +16,7 @@ interface Tally {
 }
 
 interface Result {
+  readonly fullName: string;
   readonly status: string;
   readonly tags: readonly string[];
 }
@@ -30,8 +31,12 @@ interface Report {
   }[];
 }
 
-/** Runs the test files with vitest: all, or those that `args` name. Vitest prints its own report. */
-export async function runVitest(args: readonly string[]): Promise<Tally> {
+/**
+ * Runs the test files with vitest: all, or those that `args` name. Vitest prints its own report.
+ *
+ * @param titles runs only the tests whose titles match, and prints each of them. The others don't count as skipped
+ */
+export async function runVitest(args: readonly string[], titles?: RegExp): Promise<Tally> {
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-report-'));
   const report = join(folder, 'report.json');
   // Tests start hundreds of processes. With this, only the first one compiles a file.
@@ -39,12 +44,12 @@ export async function runVitest(args: readonly string[]): Promise<Tally> {
   try {
     const exitCode = await vitest([
       'run',
-      '--reporter=default',
+      ...(titles ? ['--reporter=verbose', '--hideSkippedTests', `--testNamePattern=${titles.source}`] : ['--reporter=default']),
       '--reporter=json',
       `--outputFile.json=${report}`,
       ...args,
     ]);
-    return tally(readReport(report), exitCode);
+    return tally(readReport(report), exitCode, titles);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
@@ -72,7 +77,7 @@ function readReport(file: string): Report | undefined {
 }
 
 /** Counts one failure for a file that could not be loaded, and one for an error outside of tests. */
-function tally(report: Report | undefined, exitCode: number): Tally {
+function tally(report: Report | undefined, exitCode: number, titles?: RegExp): Tally {
   if (!report) return { passed: 0, failed: 1, skipped: 0 };
   const unloaded = report.testResults.filter(
     (file) =>
@@ -82,7 +87,7 @@ function tally(report: Report | undefined, exitCode: number): Tally {
   return {
     passed: report.numPassedTests,
     failed: failed === 0 && exitCode !== 0 ? 1 : failed,
-    skipped: report.testResults.flatMap((file) => listSkipped(file.assertionResults)).length,
+    skipped: report.testResults.flatMap((file) => listSkipped(file.assertionResults)).filter(({ fullName }) => titles?.test(fullName) ?? true).length,
   };
 }
 

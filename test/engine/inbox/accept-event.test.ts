@@ -121,7 +121,7 @@ describe('leasehold.new_receipt_problem names the error', () => {
 /**
  * What each policy does with versions in this order: `2` accepted, `2=` stale, `2!` a gap, `2"` the same event again.
  */
-describe('S4.4 versions out of order', () => {
+describe('S4.4 versions out of order; boundary test (e)', () => {
   test.each<[Policy, readonly number[], string]>([
     ['any', [3, 1, 2, 2], '3 1 2 2"'],
     ['apply-newer-only', [1, 3, 2, 5, 4, 6, 6], '1 3 2= 5 4= 6 6"'],

@@ -65,7 +65,7 @@ describe.each(['any', 'apply-newer-only', 'strict'] as const)('policy %s', (poli
     event: { id, aggregateType: 'order', aggregateId, version: 1 },
   });
 
-  test('S4.5 two deliveries at the same time have one effect: the second waits and is a duplicate', async () => {
+  test('S4.5 two deliveries at the same time have one effect: the second waits and is a duplicate; boundary test (d)', async () => {
     const [first, second] = await Promise.all([delivery('first'), delivery('second')]);
     const event = receipt();
     expect(await first.process(event)).toMatchObject({ outcome: 'applied' });

@@ -35,7 +35,7 @@ function at(events: readonly OrderEvent[], version: number): OrderEvent {
 }
 
 describe('leasehold.park_event and leasehold.parked_event', () => {
-  test('S4.4 an event after a gap is parked, and applied when the missing one has been applied', async () => {
+  test('S4.4 an event after a gap is parked, and applied when the missing one has been applied; boundary test (e)', async () => {
     const events = orderEvents(4);
     const { aggregateId: aggregate } = at(events, 1);
     const consumer = orderedConsumer(db.pool);

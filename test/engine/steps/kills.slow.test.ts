@@ -16,7 +16,7 @@ import { useRealDate } from '../../support/clock.ts';
 
 useRealDate();
 
-test('S1.12 a killed order has every effect once, and no job is stuck', async () => {
+test('S1.12 a killed order has every effect once, and no job is stuck; crash test (d)', async () => {
   // Always between the charge and its answer. Then around random mails, and around the last one, which wakes the parent.
   const killAt = [1, randomInt(2, 50), randomInt(50, 100), 101];
   let kills = Promise.resolve();

@@ -184,7 +184,7 @@ describe('events within the limits of the free plan', { timeout: 60_000 }, () =>
   neighboursTest(deploy, receiver);
 });
 
-describe('S3.3 workerd is killed around the report of a job', { timeout: 60_000 }, () => {
+describe('S3.3 workerd is killed around the report of a job; crash test (d)', { timeout: 60_000 }, () => {
   test.for([
     { point: 'before it is sent', isCommitted: false, outcomes: ['lease_expired', 'succeeded'] },
     { point: 'after its commit', isCommitted: true, outcomes: ['succeeded'] },

@@ -125,7 +125,7 @@ withBroker('orders over NATS', () => {
     };
   }
 
-  test('S4.1 S4.5 each order changes the stock once, and an order that was rolled back is never sent', async () => {
+  test('S4.1 S4.5 each order changes the stock once, and an order that was rolled back is never sent; boundary test (a)', async () => {
     for (let at = 1; at <= 10; at += 1) {
       await placeOrder(shop, { id: `order-${at}`, sku: 'lamp', quantity: at });
       await changeQuantity(shop, `order-${at}`, at + 1);
@@ -146,7 +146,7 @@ withBroker('orders over NATS', () => {
     });
   });
 
-  test('S4.3 broker down: events are published later, in order and once', async () => {
+  test('S4.3 broker down: events are published later, in order and once; boundary test (b)', async () => {
     await placeOrder(shop, { id: 'order-1', sku: 'lamp', quantity: 1 });
     await changeQuantity(shop, 'order-1', 5);
     await placeOrder(shop, { id: 'order-2', sku: 'teapot', quantity: 2 });
@@ -169,7 +169,7 @@ withBroker('orders over NATS', () => {
     expect(await reserveAndTally()).toMatchObject({ applied: 3, wrong: 0, stockIsRight: true });
   });
 
-  test('S4.3 relay crashes before the mark: the event is sent again with the same id and has no second effect', async () => {
+  test('S4.3 relay crashes before the mark: the event is sent again with the same id and has no second effect; boundary test (c)', async () => {
     // The stream normally drops duplicates. Without that, the repeated event reaches the consumer.
     await manager.streams.update(STREAM, { duplicate_window: nanos(100) });
     await placeOrder(shop, { id: 'order-1', sku: 'lamp', quantity: 1 });
@@ -215,7 +215,7 @@ withBroker('orders over NATS', () => {
     });
   });
 
-  test('S4.5 the same event delivered to two consumers at once has one effect', async () => {
+  test('S4.5 the same event delivered to two consumers at once has one effect; boundary test (d)', async () => {
     await addConsumer('inventory-too');
     const both = ['inventory', 'inventory-too'].map((durable) => consumerProcess({ durable }));
     const deliveries = both.map(({ next }) => next());
@@ -252,7 +252,7 @@ withBroker('orders over NATS', () => {
     expect(await reserveAndTally()).toMatchObject({ applied: 6, wrong: 0, stockIsRight: true });
   });
 
-  test('an unknown schema version is acknowledged, and its job dies visibly', async () => {
+  test('an unknown schema version is acknowledged, and its job dies visibly; boundary test (f)', async () => {
     await db.pool.query(
       `select leasehold.append_event(leasehold.new_job_id(), 'order', 'order-v2', 'order.placed', '{}', p_schema_version => 2)`,
     );

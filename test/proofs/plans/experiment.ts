@@ -1,11 +1,10 @@
 import { uuidv7 } from 'uuidv7';
 import { fillQueue } from '../../support/sql/backlog.ts';
 import { buffers, explain, nodes } from '../../support/sql/explained.ts';
-import { claimFaults, MAX_CLAIM_BUFFERS } from '../../support/sql/plan-rules.ts';
+import { claimFaults, LONG_CLAIM, MAX_CLAIM_BUFFERS } from '../../support/sql/plan-rules.ts';
 import { measureJobCosts, STAGES, type JobCost } from '../../support/sql/job-cost.ts';
 import type { Experiment, Lab } from '../experiment.ts';
 
-const CALL = 'select * from leasehold.claim($1, $2, $3)';
 const FILL_AT_ONCE = 100_000;
 
 export const plans: Experiment = {
@@ -25,8 +24,8 @@ export const plans: Experiment = {
           total += more;
           progress(`${total} of ${depth} jobs added`);
         }
-        for (let i = 0; i < 3; i += 1) await explain(client, CALL, ['deep', 'warm-up', uuidv7()]);
-        const statements = await explain(client, CALL, ['deep', 'worker', uuidv7()]);
+        for (let i = 0; i < 3; i += 1) await explain(client, LONG_CLAIM, ['deep', 'warm-up', uuidv7()]);
+        const statements = await explain(client, LONG_CLAIM, ['deep', 'worker', uuidv7()]);
         const outer = statements.at(-1);
         const scans = statements
           .flatMap((one) => nodes(one.plan))

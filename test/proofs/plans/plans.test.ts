@@ -13,7 +13,7 @@ import {
 } from '../../support/sql/old-snapshot.ts';
 import {
   claimFaults,
-  MAX_CLAIM_BUFFERS,
+  LONG_CLAIM, MAX_CLAIM_BUFFERS,
   pagesOf,
   planFaults,
 } from '../../support/sql/plan-rules.ts';
@@ -38,16 +38,15 @@ afterAll(async () => {
 });
 
 const claimPlans = async (queue: string): Promise<readonly ExplainedStatement[]> => {
-  const call = 'select * from leasehold.claim($1, $2, $3)';
   // The first calls of a session read the catalogs of Postgres, so they are not measured.
-  await client.query(call, [queue, 'warm-up', uuidv7()]);
-  await explain(client, call, [queue, 'warm-up', uuidv7()]);
-  return explain(client, call, [queue, 'worker', uuidv7()]);
+  await client.query(LONG_CLAIM, [queue, 'warm-up', uuidv7()]);
+  await explain(client, LONG_CLAIM, [queue, 'warm-up', uuidv7()]);
+  return explain(client, LONG_CLAIM, [queue, 'worker', uuidv7()]);
 };
 
 describe('query plans of the most frequent calls', () => {
   test.each(['never analyzed', 'analyzed', 'stale'])(
-    'S3.5 a claim from a long queue uses one ordered index scan per lane, with statistics %s',
+    'S3.5 a claim from a long queue uses one ordered index scan per lane, with statistics %s; crash test (j)',
     async (statistics) => {
       if (statistics === 'analyzed') await db.pool.query('analyze leasehold.job_state');
       // Statistics without this queue: this is usual for a queue that was empty a moment ago.
@@ -73,7 +72,7 @@ describe('query plans of the most frequent calls', () => {
   /** Takes a job. Returns the first three parameters of a report. */
   const lease = async (): Promise<[jobId: string, owner: string, token: string]> => {
     const { rows } = await client.query<{ job_id: string; fencing_token: string }>(
-      'select * from leasehold.claim($1, $2, $3)',
+      LONG_CLAIM,
       ['deep', 'w', uuidv7()],
     );
     return rows[0] === undefined ? missing() : [rows[0].job_id, 'w', rows[0].fencing_token];
@@ -253,8 +252,7 @@ describe('query plans of the most frequent calls', () => {
       );
     const pages = (): Promise<number> =>
       steadyPages(db.pool, async () => {
-        const call = 'select * from leasehold.claim($1, $2, $3)';
-        const statements = await explain(client, call, ['keys', 'worker', uuidv7()]);
+        const statements = await explain(client, LONG_CLAIM, ['keys', 'worker', uuidv7()]);
         expect(planFaults(statements)).toEqual([]);
         return pagesOf(statements);
       });

@@ -24,7 +24,7 @@ const SERVED = 10;
 const BONUS_SECONDS = 600;
 
 describe('priorities under a flood', () => {
-  test('S1.13 at 120 % load, with ten high jobs per low job, a low job waits at most the bonus longer than a high job', async () => {
+  test('S1.13 at 120 % load, with ten high jobs per low job, a low job waits at most the bonus longer than a high job; crash test (h)', async () => {
     const queue = 'flood';
     let clock = 0;
     let sinceLow = 0;

@@ -68,7 +68,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     expect(job).toMatchObject({ state: 'retrying', waiting_for: 'time', attempt: 2 });
   });
 
-  test('S1.10 a job that never reports is dead after its last attempt, with the reason', async () => {
+  test('S1.10 a job that never reports is dead after its last attempt, with the reason; crash test (f)', async () => {
     await callValue(db.sql, 'configure_queue', {
       queue: 'hangs',
       settings: { backoff_initial_ms: 0 },
@@ -189,7 +189,7 @@ describe('leasehold.reap_expired_lease, as part of a claim', () => {
     },
   );
 
-  test('a locked row is skipped', async () => {
+  test('a locked row is skipped; crash test (g)', async () => {
     const locked = await addJob(db.sql, { queue: 'locked' });
     const free = await addJob(db.sql, { queue: 'locked' });
     const client = await db.pool.connect();

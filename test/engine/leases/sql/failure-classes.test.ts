@@ -167,7 +167,7 @@ describe('the number of attempts', () => {
     expect(await wait(1)).toBe(600 * JITTER);
   });
 
-  test('a dead job shows its last error, and the errors of all attempts', async () => {
+  test('a dead job shows its last error, and the errors of all attempts; crash test (f)', async () => {
     const jobId = await addJob(db.sql, { queue: 'r3', max_attempts: 3 });
     await failUntilDead('r3', jobId, twentyTimes('transient'));
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({

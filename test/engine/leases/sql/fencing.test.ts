@@ -41,7 +41,7 @@ describe('fencing', () => {
     expect(await snapshot(db.pool, jobId)).toBe(expired);
   });
 
-  test('S1.4 S2.3 a paused worker changes nothing when it wakes up after another worker took its job', async () => {
+  test('S1.4 S2.3 a paused worker changes nothing when it wakes up after another worker took its job; crash test (c)', async () => {
     const jobId = await addJob(db.sql, { queue: 'paused' });
     const a = await claimJob(db.sql, 'paused', 'worker-a');
     await expireLease(db.pool, jobId);

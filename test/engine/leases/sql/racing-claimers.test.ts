@@ -9,7 +9,7 @@ const { http } = db;
 
 describe('many workers at one queue', () => {
   test(
-    'S3.2 over HTTP, 8 workers and 80 jobs: each job is taken and completed exactly once',
+    'S3.2 over HTTP, 8 workers and 80 jobs: each job is taken and completed exactly once; crash test (a)',
     { tags: 'slow' },
     async () => {
       const race = await raceThrough({ sql: http.sql, queue: 'http', jobs: 80, claimers: 8 });

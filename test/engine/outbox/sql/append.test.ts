@@ -56,7 +56,7 @@ describe('an event and the rows that it describes', () => {
     expect(await versionsOf('helper')).toEqual([1]);
   });
 
-  test('S4.1 are rolled back together: no event, no pending row, and the version can be used again', async () => {
+  test('S4.1 are rolled back together: no event, no pending row, and the version can be used again; boundary test (a)', async () => {
     const before = await append(db.sql, { aggregateId: 'undone' });
     const failing = inTransaction(async (client) => {
       await client.query(`insert into orders values ('undone')`);

@@ -148,7 +148,7 @@ describe('an event that fails (leasehold.sort_held_events)', () => {
 });
 
 describe('quarantine (leasehold.check_chosen)', () => {
-  test('S4.7 takes an event that failed all its attempts while others got through; only its own aggregate waits', async () => {
+  test('S4.7 takes an event that failed all its attempts while others got through; only its own aggregate waits; boundary test (g)', async () => {
     const [bad = '', good = ''] = await sameShard(2);
     const ids = await appendRounds(db.sql, [bad, good], 2);
     const [poison = '', behind = ''] = ids.get(bad) ?? [];
@@ -177,7 +177,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
     expect((await event(later.eventId)).state).toBe('published');
   });
 
-  test('S4.7 takes an event at once when the receiver rejects it, and stores the reason', async () => {
+  test('S4.7 takes an event at once when the receiver rejects it, and stores the reason; boundary test (f)', async () => {
     const { eventId } = await append(db.sql, { schemaVersion: 9 });
     publisher.script = () => rejected;
     expect(await relay(db.sql, publisher)).toMatchObject({ quarantined: 1, failed: 0 });
@@ -188,7 +188,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
     });
   });
 
-  test('takes no events during an outage: they wait until the receiver is back', async () => {
+  test('takes no events during an outage: they wait until the receiver is back; boundary test (b)', async () => {
     const { eventId } = await append(db.sql);
     publisher.script = () => failed;
     for (let pass = 0; pass < 5; pass += 1) {

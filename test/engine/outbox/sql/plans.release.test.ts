@@ -36,7 +36,7 @@ async function aggregateOfAnotherShard(): Promise<string> {
   return rows[0]?.id ?? '';
 }
 
-describe('a batch of the relay', () => {
+describe('a batch of the relay; boundary test (h)', () => {
   test('costs the same with 1,000 and with 100,000 published events, and never scans the history', async () => {
     await fillPublished(db.pool, 1000);
     const few = await batchCost(client, BATCH);

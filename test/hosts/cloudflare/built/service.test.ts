@@ -119,7 +119,7 @@ describe('C.6 the cron of wrangler.toml', { timeout: 300_000 }, () => {
 describe('without pokes and without a timer', { timeout: 60_000 }, () => {
   const deployQuiet = () => deployTuned({ variables: { ...receiver.variables, ...CRON_ONLY } });
 
-  test('S1.16 the cron alone starts every job, once', async () => {
+  test('S1.16 the cron alone starts every job, once; crash test (i)', async () => {
     const { api, host, select, finish } = await deployQuiet();
     await api.call('POST', '/v1/jobs/batch', { jobs: Array.from({ length: 5 }, () => TEST_JOB) });
     expect(await select('select 1 from leasehold.attempts')).toEqual([]);
@@ -135,7 +135,7 @@ describe('without pokes and without a timer', { timeout: 60_000 }, () => {
     { point: 'before its mark', held: /leasehold\.acknowledge_events/, sent: [0, 1, 2, 0, 1, 2] },
     { point: 'after its mark', unheard: /leasehold\.acknowledge_events/, sent: [0, 1, 2] },
   ])(
-    'S4.3 if the relay is killed $point, the next one sends the rest, with the same ids',
+    'S4.3 if the relay is killed $point, the next one sends the rest, with the same ids; boundary test (c)',
     async ({ unheard, held = unheard, sent }) => {
       const { host, db, select } = await deployQuiet();
       const { faults } = host.endpoint;
