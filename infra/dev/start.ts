@@ -13,6 +13,7 @@ import { createClient } from '../../shared/client/client.ts';
 import { parseConnectionString } from '../../shared/database/neon.ts';
 import { isLoopback } from '../../shared/lib/http.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
+import { addTasks, runAgent, SUPPORT_QUEUE } from './demo-agent.ts';
 import { runWithDatabase, SIGNALS } from './dev.ts';
 import type { Launch, Local } from './dev.ts';
 import { commandLine, freePort } from './processes.ts';
@@ -182,6 +183,7 @@ function prepareWorker(local: Local, origin: string, app: App): Launch {
       setInterval(() => void runCron(), CRON_MS).unref();
       const workflow = app === SHOP ? await openShop(url, token) : undefined;
       console.log(banner(app, origin, secrets.devToken, local, workflow));
+      if (app === SHOP) await openSupport(url, token, secrets.authSecret, signal);
     },
   };
 }
@@ -211,6 +213,17 @@ async function openShop(url: string, token: string): Promise<string> {
   });
   await client.enqueue('shop.open', {}, { queue: 'shop', uniqueKey: 'open' });
   return id;
+}
+
+/** Fills the demo's task board, and lets the agent work under its own name. The shop keeps running if that fails. */
+async function openSupport(url: string, token: string, authSecret: string, signal: AbortSignal): Promise<void> {
+  const agent = { subject: 'tea-agent', scopes: ['work', 'read'], queues: [SUPPORT_QUEUE], days: 1 };
+  try {
+    await addTasks(createClient({ url, token }));
+    await runAgent(createClient({ url, token: await localToken(authSecret, agent) }), signal);
+  } catch (error) {
+    if (!isStopping && !signal.aborted) console.error(`· the demo's agent has stopped: ${String(error)}`);
+  }
 }
 
 /**
@@ -252,15 +265,21 @@ function banner(
   const signIn = isLoopback(new URL(database.url).hostname)
     ? `Open the dashboard (this link signs you in):\n\n  ${origin}${app.dashboard}/sign-in?token=${devToken}`
     : `Open ${origin}${app.dashboard}, and sign in with the token in ${state.authorization}`;
+  const tour = `
+  your task ${origin}${app.dashboard}/queues/${SUPPORT_QUEUE}
+  events    ${origin}${app.dashboard}/outbox
+  workflow  ${origin}${app.dashboard}/jobs/${workflow}
+  AI chat   ${origin}
+  code      docs/examples/tea-shop/`;
   return `
-${app === SHOP ? 'A demo tea shop is running. A few of its jobs fail, one order is rolled back, and another is waiting for you.' : 'Leasehold is ready.'}
+${app === SHOP ? 'A demo tea shop is running. Some jobs fail on purpose, and a task waits for you.' : 'Leasehold is ready.'}
 
 ${signIn}
-${workflow ? `\nThen watch a workflow with a retry, children, a limit and undos:\n\n  ${origin}${app.dashboard}/jobs/${workflow}\n` : ''}
+
 Add a job:
 
   curl -sS ${origin}${app.path}/v1/jobs ${authorization} -H 'content-type: application/json' -d '${JSON.stringify(app.firstJob(origin))}'
-${app === SHOP ? `\n  AI chat   ${origin}\n  code      docs/examples/tea-shop/shop.ts` : ''}
+${app === SHOP ? tour : ''}
   database  ${database.description}
   logs      ${state.workerLog}
 

@@ -1,5 +1,5 @@
 /** The jobs of the tea shop. They are real jobs; the bank, the carrier, the mail server and the supplier are played by `work`. */
-import { defineJob, defineLimit, PermanentError, TransientError } from 'leasehold';
+import { defineEvent, defineJob, defineLimit, PermanentError, TransientError } from 'leasehold';
 import { z } from 'zod';
 
 const CUSTOMERS = ['ada', 'grace', 'alan', 'edsger', 'barbara', 'donald', 'radia', 'leslie'];
@@ -54,11 +54,18 @@ const refund = defineJob({
   },
 });
 
+/** It leaves through the outbox, and loyalty.ts consumes it. */
+const orderPaid = defineEvent({
+  type: 'order.paid',
+  schema: z.object({ order: z.string(), customer: z.string(), cents: z.int() }),
+  outbox: { aggregateType: 'order', aggregateId: ({ order }) => order },
+});
+
 const fulfilOrder = defineJob({
   type: 'order.fulfil',
   queue: 'orders',
   schema: z.object({ customer: z.string(), tea: z.string(), cents: z.int().positive() }),
-  run: async ({ payload: { customer, tea, cents } }, ctx) => {
+  run: async ({ id, payload: { customer, tea, cents } }, ctx) => {
     await ctx.step('reserve', () => work(200), { undo: releaseStock.job() });
     const charge = await ctx.step(
       'charge',
@@ -75,6 +82,7 @@ const fulfilOrder = defineJob({
       if (verdict?.answer !== 'ship')
         throw new PermanentError('The order was not approved.', { code: 'not_approved' });
     }
+    await ctx.publish('paid', orderPaid, { order: `${customer}-${id.slice(-8)}`, customer, cents });
     await ctx.sleep('pack', '5 s');
     await ctx.step('ship', () => ship(customer), { pivot: true, check: 'person' });
     await ctx.spawn('finish', [
@@ -140,6 +148,13 @@ const exportSales = defineJob({
   },
 });
 
+/** A task without a `run`: an agent or a person takes it. `npm start` adds five, and its agent leaves the last one for you. */
+const answerCustomer = defineJob({
+  type: 'support.answer',
+  queue: 'support',
+  schema: z.object({ question: z.string() }),
+});
+
 /** Orders for the next minute, one every 4 seconds, and a large one that waits for its packers. */
 function nextOrders() {
   const orders = Array.from({ length: 15 }, (_, index) => {
@@ -185,6 +200,7 @@ export const SHOP_JOBS = [
   sendMail,
   syncStock,
   exportSales,
+  answerCustomer,
 ];
 
 async function ship(customer: string): Promise<void> {

@@ -7,6 +7,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 
+import { readIfPresent } from '../../../infra/generate/source-files.ts';
 import { processesWith } from '../../support/processes.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { Program } from '../../support/program.ts';
@@ -35,10 +36,11 @@ afterEach(async () => {
 afterAll(() => checkout.remove());
 
 describe('npm start', { timeout: LONG_MS }, () => {
-  test('the link shows a shop at work, the command adds a job, a second start is refused, Ctrl-C stops all', async () => {
+  test('the link shows a shop at work, the command adds a job, the tour of the README works, a second start is refused, Ctrl-C stops all', async () => {
     const run = start();
     await run.until(READY);
-    const { get, listTypes, origin } = await signIn(run);
+    const visitor = await signIn(run);
+const { get, listTypes, origin } = visitor;
     expect(await (await get('/')).text()).toContain('?asset=dashboard.js');
     expect((await get('/assets/dashboard.js')).status).toBe(200);
     const { id } = json(findCurl(run));
@@ -68,6 +70,8 @@ describe('npm start', { timeout: LONG_MS }, () => {
       .poll(async () => await (await fetch(chatUrl, { headers })).text(), POLLING)
       .toContain('approval-requested');
 
+    await followReadme(visitor);
+
     expect(filesOthersCanRead(join(checkout.path, '.leasehold'))).toEqual(['.gitignore']);
     const header = readFileSync(join(checkout.path, '.leasehold/authorization'), 'utf8');
     expect(run.output()).not.toContain(header.trim().split(' ').at(-1));
@@ -86,8 +90,8 @@ describe('npm start', { timeout: LONG_MS }, () => {
   test('--empty has nothing of the shop, and keeps its data and its link through a kill -9', async () => {
     const killed = start(['--empty']);
     await killed.until(READY);
-    json(findCurl(killed));
     const before = await signIn(killed);
+    json(readCurl('docs/run/standalone-service.md', before.origin));
     await expect.poll(() => before.listTypes('succeeded'), POLLING).toEqual(['http.request']);
     process.kill(holder().pid, 'SIGKILL');
     await killed.exit;
@@ -135,6 +139,30 @@ describe('npm start', { timeout: LONG_MS }, () => {
   });
 });
 
+/** Orders tea, finds the order's event at its consumer, and takes the task that the agent has left. */
+async function followReadme({ call, listTypes, origin }: Awaited<ReturnType<typeof signIn>>) {
+  json(readCurl('README.md', origin));
+  // The printed command has ordered for "you" too.
+  await expect
+    .poll(() => listTypes('succeeded&queue=loyalty&search=you'), POLLING)
+    .toEqual(['points.award', 'points.award']);
+
+  await expect.poll(() => listTypes('succeeded&queue=support'), POLLING).toHaveLength(4);
+  type Listed = { jobs: [{ id: string; fencing_token: string }] };
+  const [answered] = (await call<Listed>('/v1/jobs?state=succeeded&queue=support')).jobs;
+  expect(await call(`/v1/jobs/${answered.id}`)).toMatchObject({ finished_by: 'tea-agent' });
+  const [task] = (await call<Listed>('/v1/queues/support/claims', {})).jobs;
+  expect(task).toMatchObject({ fencing_token: '1', payload: { question: 'Which tea do you like best?' } });
+  await call(`/v1/leases/${task.id}/complete`, { fencing_token: task.fencing_token });
+  expect(await listTypes('succeeded&queue=support')).toHaveLength(5);
+}
+
+/** Returns the first `curl` of a page, for the port that this run got. */
+function readCurl(page: string, origin: string): string {
+  const command = /^curl [^`]+/m.exec(readIfPresent(page) ?? '')?.[0] ?? 'false';
+  return command.replaceAll('http://127.0.0.1:8787', origin);
+}
+
 function start(args: readonly string[] = [], env: Readonly<Record<string, string>> = {}): Program {
   running = npmStart(checkout.path, args, env);
   return running;
@@ -149,20 +177,25 @@ async function signIn(run: Program) {
   const link = new URL(/http\S+sign-in\S+/.exec(run.output())?.[0] ?? '');
   const response = await fetch(link, { redirect: 'manual' });
   const [cookie = ''] = response.headers.get('set-cookie')?.split(';') ?? [];
-  const get = (path: string) =>
-    fetch(`${holder().url}${path}`, { headers: { cookie, 'sec-fetch-site': 'same-origin' } });
+  const headers = { cookie, 'sec-fetch-site': 'same-origin', 'content-type': 'application/json' };
+  const get = (path: string) => fetch(`${holder().url}${path}`, { headers });
+  const call = async <Result>(path: string, body?: object): Promise<Result> => {
+    const post = body && { method: 'POST', body: JSON.stringify(body) };
+    return (await (await fetch(`${holder().url}${path}`, { headers, ...post })).json()) as Result;
+  };
   const listTypes = async (state: string): Promise<string[]> => {
     const { jobs } = (await (await get(`/v1/jobs?state=${state}`)).json()) as {
       jobs: { type: string }[];
     };
     return jobs.map(({ type }) => type).toSorted();
   };
-  return { origin: link.origin, query: link.search, cookie, get, listTypes };
+  return { origin: link.origin, query: link.search, cookie, get, call, listTypes };
 }
 
 /** Runs a command in a shell. */
 function json(command: string): Record<string, unknown> {
   const printed = execFileSync('sh', ['-c', command], {
+    cwd: checkout.path,
     encoding: 'utf8',
     env: plainEnvironment(),
   });
