@@ -4,10 +4,10 @@ import { buffers, nodes, type ExplainedStatement } from './explained.ts';
 export const MAX_CLAIM_BUFFERS = 50;
 
 /**
- * The claim to measure, with a lease of an hour. On a busy machine, a default lease expires while the table is being filled. The
- * next claim would then recover that job, which reads more pages than a plain claim.
+ * The claim to measure, with the longest lease that a queue's default timeout allows. On a busy machine, a lease of 30 s expires
+ * while the table is being filled. The next claim would then recover that job, which reads more pages.
  */
-export const LONG_CLAIM = 'select * from leasehold.claim($1, $2, $3, p_lease_seconds => 3600)';
+export const LONG_CLAIM = 'select * from leasehold.claim($1, $2, $3, p_lease_seconds => 900)';
 
 /**
  * Lists what is wrong with the plans of one frequent call: a sort, a bitmap scan, a sequential scan, or rows that
