@@ -17,7 +17,9 @@ const GROUPS: Readonly<Record<string, readonly string[]>> = {
   '--slow': ['--project=slow*'],
   '--pooled': ['--project=pooled'],
   '--release': ['--project=release*'],
-  ...Object.fromEntries(TEST_LISTS.map((name) => [`--${name}`, readTestList(name).flatMap(({ files }) => files)])),
+  ...Object.fromEntries(
+    TEST_LISTS.map((name) => [`--${name}`, readTestList(name).flatMap(({ files }) => files)]),
+  ),
 };
 
 const args = process.argv.slice(2).flatMap((arg) => GROUPS[arg] ?? arg);

@@ -216,13 +216,24 @@ async function openShop(url: string, token: string): Promise<string> {
 }
 
 /** Fills the demo's task board, and lets the agent work under its own name. The shop keeps running if that fails. */
-async function openSupport(url: string, token: string, authSecret: string, signal: AbortSignal): Promise<void> {
-  const agent = { subject: 'tea-agent', scopes: ['work', 'read'], queues: [SUPPORT_QUEUE], days: 1 };
+async function openSupport(
+  url: string,
+  token: string,
+  authSecret: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const agent = {
+    subject: 'tea-agent',
+    scopes: ['work', 'read'],
+    queues: [SUPPORT_QUEUE],
+    days: 1,
+  };
   try {
     await addTasks(createClient({ url, token }));
     await runAgent(createClient({ url, token: await localToken(authSecret, agent) }), signal);
   } catch (error) {
-    if (!isStopping && !signal.aborted) console.error(`· the demo's agent has stopped: ${String(error)}`);
+    if (!isStopping && !signal.aborted)
+      console.error(`· the demo's agent has stopped: ${String(error)}`);
   }
 }
 

@@ -44,7 +44,9 @@ export async function runVitest(args: readonly string[], titles?: RegExp): Promi
   try {
     const exitCode = await vitest([
       'run',
-      ...(titles ? ['--reporter=verbose', '--hideSkippedTests', `--testNamePattern=${titles.source}`] : ['--reporter=default']),
+      ...(titles
+        ? ['--reporter=verbose', '--hideSkippedTests', `--testNamePattern=${titles.source}`]
+        : ['--reporter=default']),
       '--reporter=json',
       `--outputFile.json=${report}`,
       ...args,
@@ -87,7 +89,9 @@ function tally(report: Report | undefined, exitCode: number, titles?: RegExp): T
   return {
     passed: report.numPassedTests,
     failed: failed === 0 && exitCode !== 0 ? 1 : failed,
-    skipped: report.testResults.flatMap((file) => listSkipped(file.assertionResults)).filter(({ fullName }) => titles?.test(fullName) ?? true).length,
+    skipped: report.testResults
+      .flatMap((file) => listSkipped(file.assertionResults))
+      .filter(({ fullName }) => titles?.test(fullName) ?? true).length,
   };
 }
 

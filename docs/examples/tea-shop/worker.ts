@@ -18,9 +18,11 @@ const jobs = leasehold({
   name: 'shop',
   jobs: [...SHOP_JOBS, awardPoints, chat.job],
   limits: SHOP_LIMITS,
-  queues: { stock: { backoff: { initial: '2 s', max: '1 min' } },
-// The task board. The timeout is how long a person or an agent may hold a task.
-support: { delivery: 'pull', timeout: '1 h' } },
+  queues: {
+    stock: { backoff: { initial: '2 s', max: '1 min' } },
+    // The task board. The timeout is how long a person or an agent may hold a task.
+    support: { delivery: 'pull', timeout: '1 h' },
+  },
   use: [apiDocs, mcp, metrics, toLoyalty],
 });
 

@@ -184,27 +184,31 @@ describe('events within the limits of the free plan', { timeout: 60_000 }, () =>
   neighboursTest(deploy, receiver);
 });
 
-describe('S3.3 workerd is killed around the report of a job; crash test (d)', { timeout: 60_000 }, () => {
-  test.for([
-    { point: 'before it is sent', isCommitted: false, outcomes: ['lease_expired', 'succeeded'] },
-    { point: 'after its commit', isCommitted: true, outcomes: ['succeeded'] },
-  ])('$point, each run has the same key', async ({ isCommitted, outcomes }) => {
-    const shop = await deploy({ lease: '2 s' });
-    const { faults } = shop.host.endpoint;
-    const match = /leasehold\.complete/;
-    if (isCommitted) faults.next({ kind: 'drop_after_commit' }, { match });
-    const held = faults.next({ kind: 'delay', ms: 60_000 }, { match });
-    const [id = ''] = await shop.add({ type: 'email.send', name: 'mail', ms: 0 });
-    await held.fired;
-    await shop.host.kill();
+describe(
+  'S3.3 workerd is killed around the report of a job; crash test (d)',
+  { timeout: 60_000 },
+  () => {
+    test.for([
+      { point: 'before it is sent', isCommitted: false, outcomes: ['lease_expired', 'succeeded'] },
+      { point: 'after its commit', isCommitted: true, outcomes: ['succeeded'] },
+    ])('$point, each run has the same key', async ({ isCommitted, outcomes }) => {
+      const shop = await deploy({ lease: '2 s' });
+      const { faults } = shop.host.endpoint;
+      const match = /leasehold\.complete/;
+      if (isCommitted) faults.next({ kind: 'drop_after_commit' }, { match });
+      const held = faults.next({ kind: 'delay', ms: 60_000 }, { match });
+      const [id = ''] = await shop.add({ type: 'email.send', name: 'mail', ms: 0 });
+      await held.fired;
+      await shop.host.kill();
 
-    await shop.finish();
-    expect(await shop.api.job(id)).toMatchObject({
-      attempts: outcomes.map((outcome) => ({ outcome })),
+      await shop.finish();
+      expect(await shop.api.job(id)).toMatchObject({
+        attempts: outcomes.map((outcome) => ({ outcome })),
+      });
+      expect(shop.observer.runs().map((run) => run.idempotencyKey)).toEqual(outcomes.map(() => id));
     });
-    expect(shop.observer.runs().map((run) => run.idempotencyKey)).toEqual(outcomes.map(() => id));
-  });
-});
+  },
+);
 
 test('a plain job takes one invocation and no alarm, and a job with a child three and two', async () => {
   // With this lease, all jobs share the first one's watchdog, which doesn't fire during the test.

@@ -125,12 +125,16 @@ describe('C.6 the schedule of the SAM template', { timeout: 120_000 }, () => {
   const { Parameters: parameters, Resources: resources } = readTemplate();
   const schedule = resources['SafetySweepSchedule']?.Properties ?? {};
   const fire = async ({ host }: Shop<ServiceDeployment>): Promise<void> => {
-    host.cloud.invokeAsync(WORKER, JSON.parse((schedule['Target'] as Node)['Input'] as string) as object);
+    host.cloud.invokeAsync(
+      WORKER,
+      JSON.parse((schedule['Target'] as Node)['Input'] as string) as object,
+    );
     await host.cloud.settled();
   };
 
   test('fires every minute, and starts a job that was added in SQL each time, even just after another tick', async () => {
-    const getDefault = (name: string) => parameters[(schedule[name] as Node)['Ref'] as string]?.['Default'];
+    const getDefault = (name: string) =>
+      parameters[(schedule[name] as Node)['Ref'] as string]?.['Default'];
     expect(['State', 'ScheduleExpression'].map(getDefault)).toEqual(['ENABLED', 'rate(1 minute)']);
 
     const service = await deploy({});
@@ -147,7 +151,9 @@ describe('C.6 the schedule of the SAM template', { timeout: 120_000 }, () => {
     const triggers = Object.values(resources).filter(
       (one) => /::(?:Schedule|Rule)$/.test(one.Type) || 'Events' in one.Properties,
     );
-    expect(triggers).toMatchObject([{ Properties: { ScheduleExpression: { Ref: 'SafetySweep' } } }]);
+    expect(triggers).toMatchObject([
+      { Properties: { ScheduleExpression: { Ref: 'SafetySweep' } } },
+    ]);
 
     const service = await deploy({ isCold: true });
     await fire(service);

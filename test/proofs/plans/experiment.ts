@@ -24,7 +24,8 @@ export const plans: Experiment = {
           total += more;
           progress(`${total} of ${depth} jobs added`);
         }
-        for (let i = 0; i < 3; i += 1) await explain(client, LONG_CLAIM, ['deep', 'warm-up', uuidv7()]);
+        for (let i = 0; i < 3; i += 1)
+          await explain(client, LONG_CLAIM, ['deep', 'warm-up', uuidv7()]);
         const statements = await explain(client, LONG_CLAIM, ['deep', 'worker', uuidv7()]);
         const outer = statements.at(-1);
         const scans = statements

@@ -13,7 +13,8 @@ import {
 } from '../../support/sql/old-snapshot.ts';
 import {
   claimFaults,
-  LONG_CLAIM, MAX_CLAIM_BUFFERS,
+  LONG_CLAIM,
+  MAX_CLAIM_BUFFERS,
   pagesOf,
   planFaults,
 } from '../../support/sql/plan-rules.ts';
@@ -71,10 +72,11 @@ describe('query plans of the most frequent calls', () => {
 
   /** Takes a job. Returns the first three parameters of a report. */
   const lease = async (): Promise<[jobId: string, owner: string, token: string]> => {
-    const { rows } = await client.query<{ job_id: string; fencing_token: string }>(
-      LONG_CLAIM,
-      ['deep', 'w', uuidv7()],
-    );
+    const { rows } = await client.query<{ job_id: string; fencing_token: string }>(LONG_CLAIM, [
+      'deep',
+      'w',
+      uuidv7(),
+    ]);
     return rows[0] === undefined ? missing() : [rows[0].job_id, 'w', rows[0].fencing_token];
   };
 

@@ -40,7 +40,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
     const run = start();
     await run.until(READY);
     const visitor = await signIn(run);
-const { get, listTypes, origin } = visitor;
+    const { get, listTypes, origin } = visitor;
     expect(await (await get('/')).text()).toContain('?asset=dashboard.js');
     expect((await get('/assets/dashboard.js')).status).toBe(200);
     const { id } = json(findCurl(run));
@@ -152,7 +152,10 @@ async function followReadme({ call, listTypes, origin }: Awaited<ReturnType<type
   const [answered] = (await call<Listed>('/v1/jobs?state=succeeded&queue=support')).jobs;
   expect(await call(`/v1/jobs/${answered.id}`)).toMatchObject({ finished_by: 'tea-agent' });
   const [task] = (await call<Listed>('/v1/queues/support/claims', {})).jobs;
-  expect(task).toMatchObject({ fencing_token: '1', payload: { question: 'Which tea do you like best?' } });
+  expect(task).toMatchObject({
+    fencing_token: '1',
+    payload: { question: 'Which tea do you like best?' },
+  });
   await call(`/v1/leases/${task.id}/complete`, { fencing_token: task.fencing_token });
   expect(await listTypes('succeeded&queue=support')).toHaveLength(5);
 }

@@ -83,7 +83,10 @@ describe('C.6 the cron of wrangler.toml', { timeout: 300_000 }, () => {
   /** Waits until no tick runs, and the timer won't start one for this long. */
   const untilQuietFor = (ms: number, { host }: Shop) =>
     expect
-      .poll(async () => Number((await host.wakeUps())[0]) - Date.now(), { ...POLLING, timeout: 90_000 })
+      .poll(async () => Number((await host.wakeUps())[0]) - Date.now(), {
+        ...POLLING,
+        timeout: 90_000,
+      })
       .toBeGreaterThan(ms);
 
   test('starts a job that was added in SQL each time, even just after another tick', async () => {

@@ -60,8 +60,14 @@ describe.each([undefined, 'staging'])('C.6 environment %s', (env) => {
   });
 
   test('contains no secret, and sweeps as often as its cron fires', () => {
-    expect(config.vars).toEqual({ LEASEHOLD_ENVIRONMENT: env, LEASEHOLD_SAFETY_SWEEP_MINUTES: '1' });
-    expect(parseConfig({ ...SECRETS, ...config.vars })).toMatchObject({ timedWakes: true, safetySweepMs: 60_000 });
+    expect(config.vars).toEqual({
+      LEASEHOLD_ENVIRONMENT: env,
+      LEASEHOLD_SAFETY_SWEEP_MINUTES: '1',
+    });
+    expect(parseConfig({ ...SECRETS, ...config.vars })).toMatchObject({
+      timedWakes: true,
+      safetySweepMs: 60_000,
+    });
   });
 });
 
