@@ -14,7 +14,9 @@ import { createServiceHarness, type ServiceHarness } from './support/dashboard-h
 import { faultsOf } from './support/windows.ts';
 
 const GUIDE = readFileSync(join(ROOT, 'docs/guides/task-board.md'), 'utf8');
-const ME = { subject: 'local-developer', scopes: SCOPES };
+/** The names that `npm start` gives to its token file and to its sign-in link. */
+const TERMINAL = { subject: 'local-developer', scopes: SCOPES };
+const BROWSER = { subject: 'developer' };
 
 withBrowser('the guide to the task board', () => {
   let dashboard: ServiceHarness;
@@ -24,7 +26,7 @@ withBrowser('the guide to the task board', () => {
     folder = mkdtempSync(join(tmpdir(), 'leasehold-board-'));
     // What the reader has after `npm start`.
     mkdirSync(join(folder, '.leasehold'));
-    const header = `authorization: Bearer ${await dashboard.deployment.token(ME)}\n`;
+    const header = `authorization: Bearer ${await dashboard.deployment.token(TERMINAL)}\n`;
     writeFileSync(join(folder, '.leasehold/authorization'), header);
     const cli = `"${process.execPath}" "${join(ROOT, 'infra/cli/main.ts')}"`;
     writeFileSync(join(folder, 'package.json'), JSON.stringify({ scripts: { cli } }));
@@ -57,7 +59,7 @@ withBrowser('the guide to the task board', () => {
     'S2.4 a task goes from curl through an agent and three failures to a person',
     { timeout: 180_000 },
     async () => {
-      const { page, complaints } = await dashboard.person(ME, { reducedMotion: 'reduce' });
+      const { page, complaints } = await dashboard.person(BROWSER, { reducedMotion: 'reduce' });
       const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
       const region = (name: string) => page.getByRole('region', { name });
       const openBoard = async () => {
@@ -84,7 +86,7 @@ withBrowser('the guide to the task board', () => {
       await follow('Read the history');
       await page.goto('/dashboard/jobs');
       await page.getByRole('link', { name: 'refund.review' }).click();
-      await region('Timeline').getByText('local-developer').last().waitFor();
+      await region('Timeline').getByText('developer', { exact: true }).waitFor();
       expect(await faultsOf(page, 'board-history')).toEqual([]);
 
       await follow('Take a task yourself');
@@ -94,7 +96,7 @@ withBrowser('the guide to the task board', () => {
       await page
         .getByLabel('Result, or why it failed')
         .fill('Sent the right tea. No refund needed.');
-      await region('Running now').getByText('local-developer (you)').waitFor();
+      await region('Running now').getByText('developer (you)').waitFor();
       await page.getByText('2 running, 0 queued').waitFor();
       expect(await faultsOf(page, 'board-taken')).toEqual([]);
 

@@ -156,7 +156,7 @@ withBrowser('the task board', () => {
     const { id, page } = await begin();
     expect(await page.getByRole('timer').innerText()).toMatch(/^(19|20) min left$/);
     await page.getByRole('link', { name: 'Schedules' }).first().click();
-    // Headless Chromium never hides a tab. `fastForward` runs each due timer only once, as a hidden tab does.
+    // Playwright keeps every tab visible, so we pretend. `fastForward` runs each due timer only once, as a hidden tab does.
     await setHidden(page, true);
     const passHidden = async (minutes: number) => {
       await passMinutes(minutes);
