@@ -378,7 +378,7 @@ function createRuntime(options: LeaseholdOptions, parts: RuntimeOptions & CorePa
     createDeps,
     serve: async (request, platform, mount = parts.mount) => {
       // A wake-up is never forwarded twice, so tell the sender that it has the wrong target.
-      if (platform.isProducerOnly && platform.forward && request.headers.has(FORWARDED))
+      if (platform.role === 'producer' && platform.forward && request.headers.has(FORWARDED))
         return new Response('This process runs no jobs.', { status: 503 });
       const { createApp } = await import('../http/app.ts');
       const metrics = platform.metrics ?? ownMetrics;

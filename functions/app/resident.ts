@@ -189,7 +189,7 @@ export function createIdlePlatform(
     recovered: { last: 0, others: 0 },
     liveJobs: new Map(),
     waitUntil: () => undefined,
-    isProducerOnly: true,
+    role: 'producer',
     launch: async () => undefined,
     wakeTimer: { kind: 'exact' },
     wakeAt: async () => undefined,

@@ -114,7 +114,7 @@ async function onFailure(
   const [proof, cause] = [getProof(text), describeCause(error)];
   // Ignore an exhausted connection pool, unless this process runs no worker and the statement was storing jobs. In the cases that
   // we ignore, the dispatcher sends its own alert over a spare connection (`alerts.ts`).
-  if (isPoolExhausted(error) && (deps.platform.worker || proof < PROOF.storesJobs)) return;
+  if (isPoolExhausted(error) && (deps.platform.role === 'server' || proof < PROOF.storesJobs)) return;
   const now = steady(deps.clock).now();
   const last = watch.outage;
   const outage = (watch.outage =
@@ -134,7 +134,7 @@ async function onFailure(
   if (!isNewRound || !app.onAlert) return;
   // This process may never get another request, so ask the dispatcher to keep checking the database.
   const time = steady(deps.clock).toWall(now + ALERT_CHECK_MS);
-  await (deps.platform.isProducerOnly
+  await (deps.platform.role === 'producer'
     ? deps.platform.forward?.({ queues: [], time, relay: false })
     : setWakeTimer(deps, time, true));
 }

@@ -255,7 +255,7 @@ export const SERVICE_API = {
       }
       requireQueue(call, queue);
       // In a long-running process, just wake the worker. Running the job here would bypass the worker's concurrency limit.
-      if (call.platform.worker)
+      if (call.platform.role === 'server')
         return { body: { outcome: 'woken', queue }, changed: { queues: [queue] } };
       // Make our own worker the lease's owner, not the caller. Otherwise the caller could use the lease to forge the job's
       // outcome over HTTP.

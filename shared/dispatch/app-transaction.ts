@@ -74,7 +74,7 @@ export async function useAppTransaction(
   return {
     sql: { ...createTransactionSql(adapter, xid), schema },
     start: async (changed) => {
-      if (platform.isProducerOnly && !platform.forward) await start(changed);
+      if (platform.role === 'producer' && !platform.forward) await start(changed);
       else if (freezes) await start({ dispatch: true, watchdog: changed.watchdog });
       else await startAfterCommit(deps, xid, changed, start);
     },
@@ -172,7 +172,7 @@ async function armBeforeCommit(deps: DispatchDeps): Promise<void> {
     sending && waitAtMost(timer, WAIT_MS, () => sending),
     // Set the timer that wakes the dispatcher if this process crashes. Its delay depends on a queue's lease duration, and the
     // empty queue name selects the default.
-    platform.worker || platform.isProducerOnly ? undefined : armBeforeClaim(deps, ''),
+    platform.role === 'function' ? armBeforeClaim(deps, '') : undefined,
   ]);
 }
 

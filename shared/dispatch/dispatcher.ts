@@ -386,7 +386,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
   const deferred = poll.has_deferred_work ? await runDeferredWork(sql) : { failed: [] };
   // `runDeferredWork` may have made jobs due that the poll above didn't see. If the worker is in-process, wake it for them now.
   // It enforces its own concurrency limit, so it doesn't need to wait for the next poll.
-  if (deferred.woken && deps.platform.worker) wakeHere(deps, { queues: deferred.woken });
+  if (deferred.woken && deps.platform.role === 'server') wakeHere(deps, { queues: deferred.woken });
   const failed = [...poll.failed, ...deferred.failed];
   for (const part of failed) log.error('poll_query_failed', part);
 

@@ -83,12 +83,12 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
   const platform: Platform = {
     ...host,
     wakeTimer: { kind: 'exact' },
-    isProducerOnly: false,
+    role: 'server',
     stopping: stopping.signal,
     waitUntil,
     // Once woken, the in-process worker claims as many jobs as it has room for. So one wake-up per queue is enough, and a poll
     // can stop counting at a queue's first due job. `pauseFactor` limits polling to a tenth of the loop's time.
-    worker: {
+    slots: {
       pauseFactor: 10,
       countPokes: () => 1,
       admitPokes: (_, wanted) => wanted,

@@ -53,7 +53,7 @@ export function createSuccessorWaker(
    */
   let isLimited = false;
   return (job, end) => {
-    isLimited ||= !platform.worker && job.is_limited === true;
+    isLimited ||= platform.role !== 'server' && job.is_limited === true;
     const { outcome, runAt } = end;
     const isSuccess = outcome === 'succeeded';
     const hasSuccessors = makesOthersDue(job, end);
@@ -62,14 +62,14 @@ export function createSuccessorWaker(
     // allowed if a parent job could be waiting. It is also allowed after a success, except in two cases:
     // - The worker is in-process, so it will claim the next job itself.
     // - Other jobs are waiting for a free slot, so the dispatcher must choose among them.
-    const mayPoke = mayHaveParent || (isSuccess && !platform.worker && !isLimited);
+    const mayPoke = mayHaveParent || (isSuccess && platform.role !== 'server' && !isLimited);
     // If other jobs can now start and a poke isn't allowed, wake the dispatcher. There is no need to call `wake_successors`,
     // which would only tell us to do the same. The exception is a host that elects a leader: there the query may find that a
     // dispatcher is already polling.
     const dispatch = hasSuccessors && !mayPoke && isExact;
     // A wait usually ends long before its timeout, as in a `ctx.call`. So if a watchdog fires first, leave that time to its poll.
     // We don't rely on a watchdog that may fire late, or that the timer of an in-process worker may have discarded.
-    const mayLeave = outcome === 'suspended' && isExact && !platform.worker;
+    const mayLeave = outcome === 'suspended' && isExact && platform.role !== 'server';
     const needsTimer = runAt && !(mayLeave && hasWatchdog(deps, +runAt));
     if (dispatch || runAt) wakeHere(deps, { dispatch, runAt: needsTimer ? [runAt] : [] });
     if (dispatch) unblockElsewhere(deps, { dispatch });
@@ -107,7 +107,7 @@ async function findSuccessors(
 ): Promise<Changed> {
   // With an in-process worker, there is no need to work out which workers to start. Just wake any waiting parent jobs and request
   // a dispatcher poll, which doesn't cost an invocation here.
-  if (platform.worker) {
+  if (platform.role === 'server') {
     const queues: string[] | null = await callValue(sql, 'wake_parents', {});
     return { queues: queues ?? [], dispatch: true };
   }

@@ -146,6 +146,7 @@ export function createTestApp(database: Fixture, options: AppOptions = {}): Test
       suspendGraceMs: 0,
       waitUntil: database.waitUntil,
       launch: async (tasks) => void launched.push(...tasks),
+      role: 'function',
       wakeTimer: { kind: 'exact' },
       wakeAt: async (time) => void wakes.push(time),
       feed,

@@ -5,6 +5,7 @@
 import process from 'node:process';
 import type { Writable } from 'node:stream';
 
+import { chooseRole } from '../../../shared/dispatch/platform.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import { runTask } from '../../../shared/dispatch/tasks.ts';
 import { isUnserved, receiveWakeUp } from '../../../shared/dispatch/wake-ups.ts';
@@ -163,7 +164,7 @@ export function leasehold<const List extends readonly Job[]>(
       const platform = {
         ...createLauncher(event),
         // Whichever function receives a task or a wake-up is the worker function.
-        ...(event ? { forward: runtime.forward } : target),
+        ...(event ? { role: 'function' as const, forward: runtime.forward } : target),
         ...(!hasHandledEvent &&
           !hasWorkerVariable && { launch: refuseToInvokeSelf, wakeAt: refuseToInvokeSelf }),
         workerName,
@@ -306,14 +307,15 @@ function chooseTarget(
   runtime: Runtime,
   settings: LambdaSettings,
   name: string | undefined,
-): Pick<Platform, 'forward' | 'isProducerOnly'> {
+): Pick<Platform, 'forward' | 'role'> {
   const { forward, handlers, ports } = runtime;
-  if (forward) return { forward, isProducerOnly: !handlers.runsJobs };
+  if (forward) return { forward, role: chooseRole({ forward, canRunJobs: handlers.runsJobs }) };
   const workerName = settings.workerFunction.replace(/^.*:function:/, '').split(':')[0];
   const hasAll =
     handlers.runsJobs && !handlers.jobs.some(({ queue }) => isUnserved(runtime, queue));
-  if (hasAll || workerName === settings.env['AWS_LAMBDA_FUNCTION_NAME']) return {};
-  return { forward: forwardToFunction(settings, ports, name), isProducerOnly: true };
+  const canRunJobs = hasAll || workerName === settings.env['AWS_LAMBDA_FUNCTION_NAME'];
+  const toWorker = canRunJobs ? undefined : forwardToFunction(settings, ports, name);
+  return { forward: toWorker, role: chooseRole({ forward: toWorker, canRunJobs }) };
 }
 
 /**

@@ -22,7 +22,7 @@ import {
   TIMER,
   createPlatform,
   getObject,
-  isProducerOnly,
+  getRole,
   mounted,
   startFollower,
   TASK_HEADER,
@@ -230,7 +230,7 @@ export function leasehold<const List extends readonly Job[]>(
     checkedAt = webClock.now();
     try {
       const isolate = await loadIsolate();
-      if (isProducerOnly(isolate)) return true;
+      if (getRole(isolate) === 'producer') return true;
       const { timedWakes, safetySweepMs = Infinity } = isolate.runtime.config;
       if (!timedWakes) return false;
       const { hash } = isolate.runtime.declared;

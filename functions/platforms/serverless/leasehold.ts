@@ -5,6 +5,7 @@
  * - On a server, `start` runs a worker. If a framework loads the app's modules several times, all copies share that worker.
  * - In a dev server, the most recently loaded code starts a worker automatically.
  */
+import { chooseRole } from '../../../shared/dispatch/platform.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import { callUnawaited, guardLogger } from '../../../shared/lib/guard-logger.ts';
@@ -180,7 +181,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
         ...name,
         ...shared.ofWorkers,
         // With `wakeUrl`, a function still runs the jobs that it has handlers for. A server only does so after `start`.
-        isProducerOnly: forward !== undefined && !(isFunction && handlers.runsJobs),
+        role: chooseRole({ forward, canRunJobs: isFunction && handlers.runsJobs }),
       },
     serve: (request, path) => {
       const { pathname } = new URL(request.url);

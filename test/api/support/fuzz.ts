@@ -140,6 +140,7 @@ function fuzzDeps(sql: Sql): HttpDeps {
       deadline: () => clock.now() + 30_000,
       waitUntil: () => undefined,
       launch: async () => undefined,
+      role: 'function',
       wakeTimer: { kind: 'exact' },
       wakeAt: async () => undefined,
       feed,

@@ -65,7 +65,7 @@ function createSleeper(isCold: boolean, more = {}) {
   let runtime: Runtime = start();
   const platform: Platform = {
     ...createIdlePlatform(runtime, 'test'),
-    isProducerOnly: false,
+    role: 'function',
     waitUntil: db.waitUntil,
     launch: async (all) =>
       all.forEach((task) => db.waitUntil(runTask(runtime.createDeps(platform), task))),

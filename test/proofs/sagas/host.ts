@@ -77,6 +77,7 @@ export function startHost(
           void runTask({ ...deps, platform: { ...deps.platform, ...limits } }, task);
         });
     },
+    role: 'function',
     wakeTimer: { kind: 'exact' },
     wakeAt: async (at, keep) =>
       mode === 'node' ? await worker.deps.platform.wakeAt(at) : setAlarm(at, keep),

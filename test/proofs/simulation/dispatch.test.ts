@@ -226,6 +226,7 @@ async function simulate(ground: Ground, seed: number): Promise<string[]> {
       deadline: () => deadline,
       waitUntil: () => undefined,
       feed: { changed: () => undefined, open: () => Promise.reject(new Error('Nobody watches.')) },
+      role: 'function',
       wakeTimer: leaderWaitMs ? { kind: 'coarse', leaderWaitMs } : { kind: 'exact' },
       launch,
       passSlot: passes ? (task) => ((handOvers += 1), launch([task])) : undefined,

@@ -290,6 +290,7 @@ export class Trial {
       deadline: () => Infinity,
       waitUntil: (task) => void background.push(task),
       launch: ignore,
+      role: 'function',
       wakeTimer: { kind: 'exact' },
       wakeAt: ignore,
       forward: ignore,

@@ -61,6 +61,7 @@ export function createFunctionHost(db: Fixture, options: FunctionHostOptions): F
   const alarm = new FakeAlarm({ now: webClock.now, fire: (isRetry) => wakeTimer.fire(isRetry) });
   const createPlatform = (wakes: number, launches: number): Partial<Platform> => ({
     deadline: () => webClock.now() + 30_000,
+    role: 'function',
     wakeTimer: { kind: 'exact' },
     wakeAt: async (time) => {
       for (let copy = 0; copy < wakes; copy += 1) await wakeTimer.wakeAt(time);
