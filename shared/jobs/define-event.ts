@@ -61,7 +61,14 @@ export interface EventDefinition<Type extends string = string, Input = any, Outp
   readonly '~options': EventOptions<Type, Input, Output>;
 }
 
+/**
+ * The data that you pass when you publish this event, before its schema applies any defaults or transforms.
+ *
+ * @example type NewOrder = EventInput<typeof orderPlaced>;
+ */
 export type EventInput<Event extends EventDefinition> = NonNullable<Event['~data']>['input'];
+
+/** The data that jobs receive from this event, after its schema has applied any defaults and transforms. */
 export type EventOutput<Event extends EventDefinition> = NonNullable<Event['~data']>['output'];
 
 type DataArgs<Input, Options = PublishOptions> = [Input] extends [undefined]

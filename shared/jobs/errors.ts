@@ -120,6 +120,7 @@ export class TransientError extends ClassedError {
  * @param after a duration, a date, or a `Retry-After` header value (seconds or an HTTP date). If the header is missing or the
  *   date is in the past, the normal backoff applies
  * @throws {LeaseholdError} `invalid_request` if `after` is not a duration or a valid date, or for an invalid `code`
+ * @see https://www.rfc-editor.org/rfc/rfc9110#name-retry-after for the header's two formats
  * @example throw new RetryAfter('2 min', 'The mail service is busy.')
  * @example throw new RetryAfter(response.headers.get('retry-after'))
  */

@@ -21,6 +21,9 @@ const LEADING_WITH = /^\s*with(?:\s+recursive)?\s/i;
  * `nodejs_compat` compatibility flag.
  *
  * @param binding the Worker's Hyperdrive binding, such as `env.HYPERDRIVE`
+ * @returns a database that connects once for each statement. So this call doesn't notice a database that can't be reached. Calls
+ *   such as `enqueue` do, and reject with the `LeaseholdError` `database_unavailable`
+ * @throws {TypeError} if the binding is undefined, because the Worker's configuration lacks it
  * @example const sql = hyperdrive(env.HYPERDRIVE);
  */
 export function hyperdrive({ connectionString }: { readonly connectionString: string }): Sql {
