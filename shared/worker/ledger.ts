@@ -256,6 +256,20 @@ export class Ledger {
     return wasLimiting || mode === 'shared' || unreported > MAX_UNREPORTED;
   }
 
+  /** @internal Returns what has begun and not ended, apart from this many running calls. */
+  countOpen(running: number): Record<string, number> {
+    const { calls, inFlight, recovered, unreported } = this.#state;
+    const queues = [...this.#queues.values()];
+    return {
+      claims: inFlight.length,
+      calls: calls - running,
+      queueCalls: queues.reduce((sum, queue) => sum + Math.abs(queue.calls), -running),
+      reports: queues.reduce((sum, queue) => sum + Math.abs(queue.unreported), Math.abs(unreported)),
+      // If the process shares these counts, they include its other workers' jobs.
+      ...(this.#options.recovered === undefined && recovered),
+    };
+  }
+
   #timeTrip(sentAt: number): void {
     this.#tripsMs = [this.#clock.now() - sentAt, ...this.#tripsMs].slice(0, TIMED_CLAIMS);
     // Wait for a second sample, because the first claim may include the time to open the connection.

@@ -159,6 +159,16 @@ export class Worker {
     await waitAtMost(timer, noticeMs, () => this.idle());
   }
 
+  /**
+   * @internal Names the counters that aren't back at zero although the worker is idle. The tests check this after each test. A
+   * handler that ignores its signal keeps its slot, so its call doesn't count.
+   */
+  findLeaks(): string[] {
+    if (this.#pending > 0 || this.#waiting.length > 0) return [];
+    const counts = { ...this.#ledger.countOpen(this.#running), attempts: this.#attempts.length };
+    return Object.entries(counts).flatMap(([name, count]) => (count ? `${count} ${name}` : []));
+  }
+
   /** Schedules a claim instead of sending it immediately, so that one claim can replace several jobs that finish together. */
   #claimSoon(): void {
     if (this.#willClaim) return;

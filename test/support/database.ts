@@ -4,6 +4,7 @@ import { inject } from 'vitest';
 
 import { createPgSql } from '../../functions/platforms/node/pg.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
+import { auditDatabase } from './audit.ts';
 import { pauseClock, startClock, useRealDate } from './clock.ts';
 import { NODE_PORTS } from './node-ports.ts';
 import { asAdmin, dropDatabase, testPooler, testServer, testTemplate } from './server.ts';
@@ -24,7 +25,7 @@ export interface TestDatabase {
 export interface OwnDatabase extends TestDatabase {
   /** The connections of `sql`. */
   readonly sqlPool: pg.Pool;
-  /** Closes the pool and drops the database, even with open connections. */
+  /** Audits the database, unless it has the real clock. Then closes the pool and drops the database, even with open connections. */
   drop(): Promise<void>;
 }
 
@@ -78,7 +79,14 @@ export async function createTestDatabase({
     drop: async () => {
       await pool.end();
       if (sqlPool !== pool) await sqlPool.end();
-      await dropDatabase(name);
+      // The test may have broken its own connections, so the audit gets a new one.
+      const auditor = createPool(`${pgUrl}?options=-c jit=off`);
+      try {
+        if (clock !== 'real') await auditDatabase(auditor, 'file');
+      } finally {
+        await auditor.end();
+        await dropDatabase(name);
+      }
     },
   };
 }

@@ -4,12 +4,14 @@ import { types } from '@neondatabase/serverless';
 import fc from 'fast-check';
 import { afterAll, beforeEach, expect, vi } from 'vitest';
 
+import { useAudit } from './audit.ts';
 import { useFixedDate, useRealDate } from './clock.ts';
 import { SEED } from './conditions.ts';
 import { endLoan } from './fixture.ts';
 import { seededRandom } from './seeded-random.ts';
 
 await endLoan();
+useAudit();
 
 // The other tests start hosts and browsers, which have the machine's date.
 const FIXED_DATE = /\/test\/(?:engine|api|cli|dashboard(?!\/browser))\/|\.quick\.test\.ts$/;

@@ -6,7 +6,7 @@
  * So each test worker keeps one database with its connections, and lends it to one file after another:
  *
  * - Before each test, the rows are deleted, and the clocks go back to the start date.
- * - After each test, the fixture waits for the work that was given to `waitUntil`.
+ * - After each test, the fixture waits for the work that was given to `waitUntil`, and audits the rows (`audit.ts`).
  * - After each file, its own tables go, and its pool and addresses stop working. So a forgotten timer cannot take a job of the next file.
  * - If a file has changed more than that, such as a routine or a grant, the next file gets a new, cold database. The
  *   option `changesSchema` avoids that.
@@ -19,6 +19,7 @@ import { createPgSql } from '../../functions/platforms/node/pg.ts';
 import { RESET_SESSION } from '../../infra/dev/sql-endpoint/statements.ts';
 import { createNeonSql } from '../../shared/database/neon.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
+import { auditDatabase } from './audit.ts';
 import { restartDate, shareClock, startClock } from './clock.ts';
 import { createTestDatabase } from './database.ts';
 import type { OwnDatabase, TestDatabase } from './database.ts';
@@ -91,11 +92,14 @@ export async function useDatabase(options: FixtureOptions = {}): Promise<Fixture
     return rows.map((row) => row.reset);
   };
   await reset();
+  if (resetPer === 'file') afterAll(() => auditDatabase(database.resetPool, 'file'));
   afterAll(fixture.backgroundDone);
   if (resetPer === 'file') return fixture;
 
   let count = 0;
-  beforeEach(async () => {
+  beforeEach(async ({ onTestFinished }) => {
+    // This runs after the test's own clean-up, which may still have to release a lock.
+    onTestFinished(() => auditDatabase(database.resetPool, 'test'));
     const tables = await reset();
     // Otherwise a test could pass only because its scene is gone.
     if ((count += 1) === 1 && tables.length > 0)
@@ -117,7 +121,7 @@ async function createKeptDatabase(name: string): Promise<KeptDatabase> {
   // Postgres discards all plans of a session when that setting changes.
   const resetPool = new pg.Pool({
     connectionString: database.pgUrl,
-    options: '-c session_replication_role=replica -c lock_timeout=20s -c timezone=UTC',
+    options: '-c session_replication_role=replica -c lock_timeout=20s -c timezone=UTC -c jit=off',
     idleTimeoutMillis: 0,
   }).on('error', ignore);
   return { ...database, http, resetPool, catalogHash: await hashCatalog(database.pool) };
@@ -164,7 +168,7 @@ const INSTALL = `
       create role ${BORROWER} superuser;
       execute format('alter role ${BORROWER} set role %I', current_user);
     end if;
-    for v_table in select oid from pg_class where relnamespace = 'leasehold'::regnamespace and relkind = 'r' loop
+    for v_table in select oid from pg_class where relnamespace::regnamespace::text in ('leasehold', 'test_audit') and relkind = 'r' loop
       execute format('insert into test_fixture.first_rows select $1, jsonb_agg(t order by t::text) from %s t', v_table) using v_table;
       -- New statistics would change the plans in the middle of some test.
       execute format('alter table %s set (autovacuum_enabled = false)', v_table);

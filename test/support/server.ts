@@ -9,6 +9,7 @@ import { inject } from 'vitest';
 
 import { migrate, migrationSql } from '../../infra/migrate.ts';
 import { installTestClock } from './clock.ts';
+import { WATCH_PERMITS } from './sql/invariants.ts';
 import { addStateChecks, STATE_CHECKS } from './sql/state-checks.ts';
 
 declare module 'vitest' {
@@ -71,6 +72,7 @@ async function findOrCreateTemplate(clock: TemplateClock): Promise<string> {
   const hash = createHash('sha256')
     .update(await migrationSql())
     .update(STATE_CHECKS.join())
+    .update(WATCH_PERMITS)
     .update(String(installTestClock));
   const prefix = `template_${clock}_`;
   const name = `${prefix}${hash.digest('hex').slice(0, 16)}`;
@@ -81,13 +83,15 @@ async function findOrCreateTemplate(clock: TemplateClock): Promise<string> {
   const draft = `${prefix}draft`;
   await asAdmin(`create database ${draft} strategy file_copy`);
   const connectionString = `${(await testServer()).url}/${draft}`;
-  if (clock === 'test') {
-    const pool = new pg.Pool({ connectionString });
-    await installTestClock(pool);
+  const pool = new pg.Pool({ connectionString });
+  try {
+    if (clock === 'test') await installTestClock(pool);
+    await migrate({ connectionString });
+    await addStateChecks(connectionString);
+    if (clock === 'test') await pool.query(WATCH_PERMITS);
+  } finally {
     await pool.end();
   }
-  await migrate({ connectionString });
-  await addStateChecks(connectionString);
   await asAdmin(`alter database ${draft} rename to ${name}`);
   return name;
 }

@@ -10,7 +10,6 @@ import { tick } from '../../../shared/dispatch/dispatcher.ts';
 import { defineJob } from '../../../shared/handlers/define-job.ts';
 import { TransientError } from '../../../shared/jobs/errors.ts';
 import { useDatabase } from '../../support/fixture.ts';
-import { findDoubleLeases } from '../../support/lease-log.ts';
 import { createFunctionHost } from './support/function-host.ts';
 import type { FunctionHost, FunctionHostOptions } from './support/function-host.ts';
 
@@ -59,21 +58,13 @@ async function finished(): Promise<number> {
   return rows[0]?.done ?? 0;
 }
 
-async function outcome(): Promise<{ readonly finished: number; readonly faults: string[] }> {
-  return {
-    finished: await finished(),
-    faults: await findDoubleLeases(db.pool),
-  };
-}
-
-const ALL_ONCE = { finished: JOBS, faults: [] };
-
+// The audit after each test checks the leases.
 describe('S1.16 all jobs finish, and no job has two leases at the same time', () => {
   test('in a normal deployment without a cron', async () => {
     await start({ sweepMs: null });
     await enqueueAll();
     await host.pass(10 * MINUTE_MS, { cron: false });
-    expect(await outcome()).toEqual(ALL_ONCE);
+    expect(await finished()).toBe(JOBS);
   });
 
   test('when all wake-ups and pokes of requests are lost, because the sweeps start the jobs', async () => {
@@ -82,14 +73,14 @@ describe('S1.16 all jobs finish, and no job has two leases at the same time', ()
     await host.app.backgroundDone();
     expect(await finished()).toBe(0);
     await host.pass(4 * 60 * MINUTE_MS);
-    expect(await outcome()).toEqual(ALL_ONCE);
+    expect(await finished()).toBe(JOBS);
   });
 
   test('when every wake-up and every poke arrives twice', async () => {
     await start({ sweepMs: null, wakes: 'doubled', pokes: 'doubled' });
     await enqueueAll();
     await host.pass(10 * MINUTE_MS, { cron: false });
-    expect(await outcome()).toEqual(ALL_ONCE);
+    expect(await finished()).toBe(JOBS);
   });
 
   test('when the storage of the wake-up timer is deleted again and again', async () => {
@@ -99,7 +90,7 @@ describe('S1.16 all jobs finish, and no job has two leases at the same time', ()
       host.wipe();
       await host.pass(MINUTE_MS);
     }
-    expect(await outcome()).toEqual(ALL_ONCE);
+    expect(await finished()).toBe(JOBS);
   });
 
   test('without a wake-up timer, because each cron run dispatches', async () => {
@@ -110,6 +101,6 @@ describe('S1.16 all jobs finish, and no job has two leases at the same time', ()
       await tick(host.deps);
       await host.app.backgroundDone();
     }
-    expect(await outcome()).toEqual(ALL_ONCE);
+    expect(await finished()).toBe(JOBS);
   });
 });

@@ -6,8 +6,8 @@ import { startBroker, stored } from '../../../proofs/brokers/support/broker.ts';
 import { withBroker } from '../../../proofs/brokers/support/with-broker.ts';
 import { view } from '../../../engine/history/support/viewer.ts';
 import { appendMany, expireShards, pendingCount } from '../../../engine/outbox/support/outbox.ts';
-import { findDoubleLeases } from '../../../support/lease-log.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
+import { auditDatabase } from '../../../support/audit.ts';
 import { serviceSuite, TEST_JOB, useReceiver } from '../../acceptance/service-suite.ts';
 import { createApi } from '../../support/api.ts';
 import { serviceOnCloudflare } from '../../support/cloudflare/host.ts';
@@ -43,7 +43,7 @@ describe('C.1 C.6 the service on Cloudflare', { timeout: 60_000 }, () => {
     await api.enqueue(TEST_JOB);
     await Promise.all(Array.from({ length: 25 }, () => api.enqueue(TEST_JOB)));
     await finish();
-    expect(await findDoubleLeases(db.pool)).toEqual([]);
+    await auditDatabase(db.pool, 'test');
   });
 
   test('a Worker is production by default, and runs no job in a database of another environment', async () => {

@@ -1,7 +1,7 @@
 /** The rules of unique keys, debounce and expiry. Each is a query for the jobs that break it. */
 import type pg from 'pg';
 
-import type { HistoryRule, ReportBuilder } from './report.ts';
+import type { Check, ReportBuilder } from './report.ts';
 import { streamRows } from './rows.ts';
 
 const EXPIRES_AT = `j.run_at + j.expires_in_seconds * interval '1 second'`;
@@ -9,7 +9,7 @@ const earlier = (types: string): string =>
   `exists (select from leasehold.job_events p where p.job_id = j.id and p.id < e.id and p.type in (${types}))`;
 const HAS_STEPS = `exists (select from leasehold.steps t where t.job_id = j.id)`;
 
-const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string])[] = [
+export const KEY_OPTION_CHECKS: readonly Check[] = [
   [
     'unique_key',
     'has the unique key of another job',
@@ -49,7 +49,7 @@ const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string
 ];
 
 export async function checkKeyOptions(client: pg.ClientBase, report: ReportBuilder): Promise<void> {
-  for (const [rule, text, query] of CHECKS) {
+  for (const [rule, text, query] of KEY_OPTION_CHECKS) {
     for await (const { id } of streamRows<{ id: string }>(client, query))
       report.fault(rule, id, text);
   }

@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import type { HistoryRule, ReportBuilder } from './report.ts';
+import type { Check, ReportBuilder } from './report.ts';
 import { streamRows } from './rows.ts';
 
 /** The `onDead` jobs, with the job that they name and the commit that added them. */
@@ -9,7 +9,7 @@ const ADDED = `
   where o.type like '%.onDead'`;
 
 /** Each query returns the jobs that break a rule. They assume that the declarations are older than the deaths. */
-const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string])[] = [
+const CHECKS: readonly Check[] = [
   [
     'on_dead_once',
     'has not got exactly one onDead job in the commit of a death',

@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import type { HistoryRule, ReportBuilder } from './report.ts';
+import type { Check, ReportBuilder } from './report.ts';
 import { streamRows } from './rows.ts';
 
 /** Open waits of jobs that are due later than anything in the log. An operator may postpone a job on purpose. */
@@ -10,7 +10,7 @@ const SLEEPING = `
     and not exists (select from leasehold.job_events e where e.job_id = s.job_id and e.type = 'edited')`;
 
 /** Each query returns the jobs that break a rule. None calls a routine, because the routine may be the broken part. */
-const CHECKS: readonly (readonly [rule: HistoryRule, text: string, query: string])[] = [
+export const STEP_CHECKS: readonly Check[] = [
   [
     'waits_end',
     'sleeps although its signal has arrived',
@@ -90,7 +90,7 @@ export async function checkSteps(
   report: ReportBuilder,
   stepEffects: string | undefined,
 ): Promise<void> {
-  const checks = [...CHECKS];
+  const checks = [...STEP_CHECKS];
   if (stepEffects !== undefined) {
     checks.push([
       'effects_once',

@@ -29,6 +29,9 @@ export const HISTORY_RULES = {
 
 export type HistoryRule = keyof typeof HISTORY_RULES;
 
+/** A rule, what to say of a job that breaks it, and a query for the ids of such jobs. */
+export type Check<Rule = HistoryRule> = readonly [rule: Rule, text: string, query: string];
+
 export interface HistoryFault {
   readonly rule: HistoryRule;
   /** The id of the job. Null if the fault is in an event or a key. */
