@@ -114,7 +114,8 @@ async function onFailure(
   const [proof, cause] = [getProof(text), describeCause(error)];
   // Ignore an exhausted connection pool, unless this process runs no worker and the statement was storing jobs. In the cases that
   // we ignore, the dispatcher sends its own alert over a spare connection (`alerts.ts`).
-  if (isPoolExhausted(error) && (deps.platform.role === 'server' || proof < PROOF.storesJobs)) return;
+  if (isPoolExhausted(error) && (deps.platform.role === 'server' || proof < PROOF.storesJobs))
+    return;
   const now = steady(deps.clock).now();
   const last = watch.outage;
   const outage = (watch.outage =

@@ -264,7 +264,10 @@ export class Ledger {
       claims: inFlight.length,
       calls: calls - running,
       queueCalls: queues.reduce((sum, queue) => sum + Math.abs(queue.calls), -running),
-      reports: queues.reduce((sum, queue) => sum + Math.abs(queue.unreported), Math.abs(unreported)),
+      reports: queues.reduce(
+        (sum, queue) => sum + Math.abs(queue.unreported),
+        Math.abs(unreported),
+      ),
       // If the process shares these counts, they include its other workers' jobs.
       ...(this.#options.recovered === undefined && recovered),
     };

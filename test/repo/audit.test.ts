@@ -24,7 +24,8 @@ const log = (job: number, type: string, token: number, state?: string): string =
   `insert into leasehold.job_events (job_id, type, actor, fencing_token, next_state)
    values (${id(job)}, '${type}', 'test', ${token}, ${state ? `'${state}'` : 'null'});`;
 const run = (job: number): string => log(job, 'claimed', 1) + log(job, 'failed', 1, 'pending');
-const remove = (job: number): string => `delete from leasehold.job_state where job_id = ${id(job)};`;
+const remove = (job: number): string =>
+  `delete from leasehold.job_state where job_id = ${id(job)};`;
 
 test.for<[string, string]>([
   ['a token that did not grow', run(5) + run(5)],

@@ -66,7 +66,7 @@ test('the dispatcher is woken too if another slot is free', async () => {
 
 test.for([
   ['a paused queue', 'update leasehold.queues set paused_at = now()', []],
-  ['a lowered limit', 'update leasehold.queues set concurrency = 1', []],
+  ['a lowered limit', `select leasehold.configure_queue('a', '{"concurrency": 1}')`, []],
   [
     'a rate',
     'update leasehold.queues set rate_limit_units = 9, rate_limit_per_ms = 9',

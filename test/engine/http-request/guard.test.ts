@@ -7,6 +7,7 @@ import { defineJob } from '../../../shared/handlers/define-job.ts';
 import type { Job } from '../../../shared/handlers/define-job.ts';
 import type { Outbound } from '../../../shared/lib/ports.ts';
 import { useApp } from '../../support/app.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { SIGNING_KEY } from '../../support/receiver.ts';
 import { HOSTILE_HOSTS } from './support/hostile-hosts.ts';
 
@@ -42,6 +43,7 @@ async function send({ type }: Job, payloads: readonly object[], lookup?: Outboun
     const request = await app.request('POST', '/v1/work', { body: { queue: type } });
     await app.callApp({ deps: app.deps({ outbound }) }, request);
   }
+  breaksInvariant('accepted_is_kept');
   const { rows } = await app.database.pool.query<{ code: string }>(
     `delete from leasehold.dead_jobs returning error ->> 'code' as code`,
   );

@@ -9,6 +9,7 @@ import {
   unchecked,
 } from '../../../functions/package/index.ts';
 import { useApp } from '../../support/app.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 
 type State = 'new' | 'dead' | 'retrying' | 'waiting' | 'asking';
@@ -158,6 +159,7 @@ for (const [name, state, call] of CALLS) {
     /^(POST|PUT|PATCH|DELETE) /.test(name) ? { tags: 'slow' } : {},
     async () => {
       const observe = async (isLost: boolean): Promise<string> => {
+        breaksInvariant('accepted_is_kept');
         await app.database.pool.query('delete from leasehold.job_state');
         await jobs.queues.resume(order);
         const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });

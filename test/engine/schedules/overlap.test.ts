@@ -5,6 +5,7 @@ import type { Schedule } from '../../../shared/schedules/schemas.ts';
 import { slotJobId } from '../../../shared/schedules/slots.ts';
 import { useApp } from '../../support/app.ts';
 import { dailyAt, TICKING_APP, withSchedules } from './support/with-schedules.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 
 const app = await useApp(TICKING_APP);
 const db = app.database;
@@ -33,6 +34,7 @@ describe('overlap', () => {
   test('skip: slots fire again when the running job has ended', async () => {
     await schedules.put('overlap', { cron: dailyAt(-60), overlap: 'skip' });
     await fireSlot('overlap', -60 - 24 * 60);
+    breaksInvariant('accepted_is_kept');
     await db.pool.query('delete from leasehold.job_state');
     await fireSlot('overlap', -60);
     expect(await countFired('overlap')).toBe(2);

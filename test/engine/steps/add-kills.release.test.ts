@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { afterAll, expect, test } from 'vitest';
 
+import { breaksInvariant } from '../../support/audit.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { useRealDate } from '../../support/clock.ts';
 
@@ -30,6 +31,7 @@ test('three mails are three, with SIGKILL before and after each statement of the
     isKilled = first.signal === 'SIGKILL';
     if (isKilled) kills.push(first.stdout.split('\n').at(-1));
     const { status, stderr } = isKilled ? work(point, Infinity) : first;
+    breaksInvariant('accepted_is_kept');
     const { rows } = await db.pool.query<{ payload: string }>(TAKE_MAILS);
     const mails = rows.map(({ payload }) => payload).toSorted();
     expect({ point, failure: status !== 0 && stderr, mails }).toEqual({

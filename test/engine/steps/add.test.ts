@@ -5,6 +5,7 @@ import { defineEvent, defineJob, unchecked } from '../../../functions/package/in
 import { runOnce } from '../../../functions/package/testing.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { useApp } from '../../support/app.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { advanceAllClocks } from '../../support/clock.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 import type { Script } from '../../support/flow-app.ts';
@@ -24,6 +25,7 @@ const { pool, sql } = app.database;
 
 /** Returns the payloads of the mails since the last call. */
 async function takeMails(): Promise<string[]> {
+  breaksInvariant('accepted_is_kept');
   const { rows } = await pool.query<{ payload: string }>(
     `delete from leasehold.job_state s using leasehold.jobs j where j.id = s.job_id and j.type = 'mail' returning j.payload`,
   );

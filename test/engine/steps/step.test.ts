@@ -7,6 +7,7 @@ import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { PermanentError, TransientError } from '../../../shared/jobs/errors.ts';
 import type { Timer } from '../../../shared/lib/ports.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { tryClaimAsPerson } from '../../support/sql/lease-core.ts';
 import { seededRandom } from '../../support/seeded-random.ts';
 import { NO_IDLE, useFlowApp } from '../../support/flow-app.ts';
@@ -97,6 +98,7 @@ describe('a handler only gets errors that are checkpointed', () => {
     await add((ctx) =>
       ctx
         .step('a', async () => {
+          breaksInvariant('log_rebuilds_state');
           await pool.query('update leasehold.job_state set fencing_token = 9');
           throw new PermanentError('No.', { code: 'declined' });
         })
@@ -247,6 +249,7 @@ describe('S1.12 a step that must not run twice', () => {
     ['lease_lost', () => pool.query('update leasehold.job_state set fencing_token = 9')],
     ['cancelled', (id: string) => jobs.cancel(id)],
   ])('does not begin after %s, and the signal says why', async (outcome, interfere) => {
+    if (outcome === 'lease_lost') breaksInvariant('log_rebuilds_state');
     const charge = vi.fn<(value: unknown) => void>();
     let signal: AbortSignal | undefined;
     await add(async (ctx) => {

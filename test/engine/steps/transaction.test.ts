@@ -2,6 +2,7 @@ import { neon } from '@neondatabase/serverless';
 import { expect, test } from 'vitest';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { createNotes, notes } from '../transaction/support/notes.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { useFlowApp } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
 
@@ -32,6 +33,7 @@ test('a worker that has lost its lease commits no rows', async () => {
   await add((ctx) =>
     ctx.transaction('book', pool, async (tx) => {
       await tx.query(INSERT, ['late']);
+      breaksInvariant('log_rebuilds_state');
       await pool.query('update leasehold.job_state set fencing_token = 9');
     }),
   );

@@ -1,6 +1,7 @@
 import { QueueClient } from '@vercel/queue';
 import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { App } from '../package/support/app.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { acceptanceSuite, expectNoTenants, many, SLOTS } from './suite.ts';
@@ -108,6 +109,7 @@ describe('with only a cron', { timeout: 90_000 }, () => {
     const errors = `select error ->> 'code' from leasehold.attempts where error is not null`;
     await expect.poll(() => shop.select(errors), POLLING).toEqual(['run_deadline_exceeded']);
 
+    breaksInvariant('accepted_is_kept');
     await shop.select('delete from leasehold.job_state where lane = 3');
     await expect.poll(() => host.vercel.isIdle(), POLLING).toBe(true);
     expect(await shop.select('select count(*)::int from leasehold.job_state')).toEqual([1]);

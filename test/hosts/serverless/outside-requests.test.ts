@@ -3,6 +3,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { afterAll, beforeEach, expect, onTestFinished, test } from 'vitest';
 
+import { breaksInvariant } from '../../support/audit.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
@@ -10,6 +11,7 @@ import { startLoopbackServer } from '../../support/loopback-server.ts';
 const db = await createTestDatabase({ clock: 'running' });
 afterAll(() => db.drop());
 beforeEach(async () => {
+  breaksInvariant('accepted_is_kept');
   await db.pool.query('delete from leasehold.job_state');
   await addJob(db.sql, { queue: 'mail', type: 'mail' });
 });
@@ -75,6 +77,7 @@ test.for([
   'a request to a plain server runs its job, and logs %s once',
   async ([event, options]) => {
     // A poke runs one job, and the one from SQL has had no wake-up.
+    breaksInvariant('accepted_is_kept');
     await db.pool.query('delete from leasehold.job_state');
     const output = await runScript(`import { createServer } from 'node:http';
     const jobs = create({ ${options} });

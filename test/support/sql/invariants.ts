@@ -103,13 +103,16 @@ const CHECKS: readonly Check<SqlInvariant>[] = [
       where e.type = 'claimed' and e.details ->> 'lane' is null`),
   ],
   [
+    // When a type changes its queue, an unblocked job may be parked again without an event.
     'ordering_key',
     'was unblocked while its key was at its limit',
     overfull(`
       select k.job_id, array[k.queue, k.ordering_key], k.key_concurrency, e.id,
         (select min(n.id) from leasehold.job_events n where n.job_id = e.job_id and n.id > e.id and n.type in (${LEAVES_KEY}))
       from keyed_jobs k, lateral (select * from leasehold.job_events x where x.job_id = k.job_id offset 0) e
-      where k.key_mode = 'ordered' and e.type = 'unparked'`),
+      where k.key_mode = 'ordered' and e.type = 'unparked'
+        and not exists (select from leasehold.job_events m where m.type = 'edited' and m.details ? 'queue')
+        and not exists (select from leasehold.queues m where m.shares_keys_with is not null)`),
   ],
   [
     // A job may pass one that was not committed yet. The window only spares us a comparison of all pairs.

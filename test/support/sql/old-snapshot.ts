@@ -1,5 +1,6 @@
 import type pg from 'pg';
 import { fillQueue } from './backlog.ts';
+import { breaksInvariant } from '../audit.ts';
 
 /** Switches autovacuum off for all tables, because its own snapshots would keep dead entries. */
 export async function withoutAutovacuum(pool: pg.Pool): Promise<void> {
@@ -53,6 +54,7 @@ export async function leaveDeadEntries(
      where queue = $1`,
     [queue],
   );
+  breaksInvariant('accepted_is_kept');
   await pool.query('delete from leasehold.job_state where queue = $1', [queue]);
   await fillQueue(pool, queue, live);
 }

@@ -2,6 +2,7 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 
 import { completeStatement } from '../../../../shared/transaction/commit.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { pgTransaction } from '../../../support/pg-transaction.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 import { addJobs, countRunning, fine, workOnce } from '../../support/counted-work.ts';
@@ -95,6 +96,7 @@ describe('a function that may take several jobs', () => {
 
   test('goes on after a lost lease, whose report changes nothing', async () => {
     scripted.behaviours.set('loses', async () => {
+      breaksInvariant('log_rebuilds_state');
       await scripted.app.database.pool.query(
         `update leasehold.job_state set fencing_token = fencing_token + 1, owner = 'other' where lane = 0`,
       );

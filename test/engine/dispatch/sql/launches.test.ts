@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { untilBlocked } from '../../../support/locks.ts';
@@ -73,6 +74,7 @@ test('leasehold.due_queues counts each worker once, and the jobs that the concur
   expect(await readQueue()).toMatchObject({ due: 3, startable: 1, workers: 2, is_limited: true });
   await expireLease(pool, jobId);
   expect(await readQueue()).toMatchObject({ due: 4, expired: 1, startable: 2, workers: 1 });
+  breaksInvariant('queue_limit');
   await pool.query('update leasehold.queues set concurrency = 1');
   expect(await readQueue()).toMatchObject({ startable: 0 });
   await pool.query('update leasehold.queues set paused_at = now()');

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import { readPoll } from '../../../../shared/dispatch/poll.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { advanceClock, readClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease } from '../../../support/sql/lease-core.ts';
@@ -72,6 +73,7 @@ describe('leasehold.next_wake', () => {
     for (let job = 0; job < 3; job += 1) await addJob(db.sql, { queue: 'mine' });
     await claimJob(db.sql, 'mine');
     await claimJob(db.sql, 'mine');
+    breaksInvariant('accepted_is_kept');
     await db.pool.query('delete from leasehold.job_state where lane = 0');
     await advanceClock(db.pool, '20 s');
     expect(await nextIn()).toBe(40);
@@ -99,6 +101,7 @@ describe('leasehold.next_wake', () => {
     expect(await nextIn()).toBe(3600);
     await addJob(db.sql, { queue: 'mine', delay_ms: 60_000 });
     expect(await nextIn()).toBe(60);
+    breaksInvariant('accepted_is_kept');
     await db.pool.query('delete from leasehold.job_state');
     await callValue(db.sql, 'set_schedule_paused', { name, paused: true, actor: 'maria' });
     expect(await nextIn()).toBeNull();

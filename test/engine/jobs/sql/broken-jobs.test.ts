@@ -7,6 +7,7 @@ import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql, callValue, queryClaim } from '../../../../shared/database/call-sql.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { advanceClock, advanceClockTo } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addEscalatedJob, createEscalatingQueue } from '../../../support/sql/escalated.ts';
@@ -50,6 +51,7 @@ async function addRestoredJob(queue: string): Promise<string> {
     jobId,
   ]);
   await db.pool.query('select leasehold.complete($1, $2, $3)', [jobId, owner, fencingToken]);
+  breaksInvariant('ends_once', 'log_rebuilds_state');
   await db.pool.query('insert into leasehold.job_state select * from kept_rows where job_id = $1', [
     jobId,
   ]);

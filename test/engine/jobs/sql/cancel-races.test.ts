@@ -4,6 +4,7 @@ import { expect, test } from 'vitest';
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import { runDeferredWork } from '../../../../shared/dispatch/poll.ts';
 import { unlessCancelled } from '../../../../shared/jobs/cancel-guard.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
@@ -196,6 +197,7 @@ test('a cancel waits for the transaction that replaces its job, and reaches the 
 
 test('a delete waits for the retry of a dead job, and keeps it', async () => {
   const { job_id } = await scene.start();
+  breaksInvariant('log_rebuilds_state');
   await db.pool.query(
     `select leasehold.bury(s, now(), 'w', 'permanent', '{}', 'dead') from leasehold.job_state s where job_id = $1`,
     [job_id],

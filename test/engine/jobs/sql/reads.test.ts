@@ -5,6 +5,7 @@ import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { readSchemaVersion, SCHEMA_VERSION } from '../../../../shared/database/schema.ts';
 import { enqueueBatch } from '../../../../shared/jobs/enqueue.ts';
 import type { Job, JobSearchPage } from '../../../../shared/jobs/schemas.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { readClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease, newJob } from '../../../support/sql/lease-core.ts';
@@ -43,6 +44,7 @@ describe('leasehold.get_job and leasehold.job_document', () => {
   test('shows the newest attempts up to a limit, and the URL of the earlier ones', async () => {
     const jobId = await addJob(db.sql, { queue: 'often' });
     const attempt = async (token: number): Promise<void> => {
+      breaksInvariant('no_lost_reports', 'log_rebuilds_state');
       await db.pool.query(
         `insert into leasehold.job_events
            (job_id, fencing_token, attempt, actor, since, at, type, next_state)

@@ -2,6 +2,7 @@ import { expect } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { JobSearchPage } from '../../../../shared/jobs/schemas.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 
@@ -60,6 +61,7 @@ export function withSearch(db: Fixture) {
   async function addRows(count: number, numbers: number): Promise<void> {
     // These ids have the time of the database, and must be newer than those from `Date`.
     await advanceClock(db.pool, '10 min');
+    breaksInvariant('accepted_is_kept');
     await db.pool.query(
       `with first as (
          insert into leasehold.jobs (id, run_at, created_at, max_attempts, home_lane, queue, type, created_by, payload)

@@ -4,6 +4,7 @@ import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import type { FailureClass } from '../../../../shared/jobs/errors.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import type { QueueSettings } from '../../../../shared/queues/settings.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { advanceClock, JITTER } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob, claimJob, expireLease, makeDue } from '../../../support/sql/lease-core.ts';
@@ -155,6 +156,7 @@ describe('the number of attempts', () => {
         `select round(extract(epoch from retry_at - ended_at))::int as seconds from leasehold.attempts where job_id = $1`,
         [jobId],
       );
+      breaksInvariant('accepted_is_kept');
       await db.pool.query('delete from leasehold.job_state where job_id = $1', [jobId]);
       return (rows[0] as { seconds: number }).seconds;
     };

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { readPoll } from '../../../../shared/dispatch/poll.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import {
@@ -147,6 +148,7 @@ describe('leasehold.due_queues', () => {
       ['running', 0, 0],
     ]);
     expect((await readPoll(db.sql, { limit: 1, perQueue: 3 })).queues).toHaveLength(1);
+    breaksInvariant('accepted_is_kept');
     await db.pool.query('delete from leasehold.job_state');
     expect((await readPoll(db.sql, { limit: 10, perQueue: 3 })).queues).toEqual([]);
   });

@@ -1,6 +1,7 @@
 import type pg from 'pg';
 
 import { rollUpStats } from '../../../../shared/stats/roll-up.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import type { TestDatabase } from '../../../support/database.ts';
 import { waitForStableLog } from '../../../support/stable-log.ts';
 
@@ -11,6 +12,7 @@ export async function addCompletions(
   count: number,
   ago = '0',
 ): Promise<void> {
+  breaksInvariant('no_lost_reports', 'ends_once');
   await client.query(
     `insert into leasehold.job_events (job_id, at, since, type, actor, next_state)
      select $1, now() - $3::interval, now() - $3::interval - n * interval '1 ms', 'completed', 'test', 'succeeded'

@@ -4,6 +4,7 @@ import { callRow, callSql, callValue } from '../../../../shared/database/call-sq
 import type { Args } from '../../../../shared/database/call-sql.ts';
 import { LeaseholdError } from '../../../../shared/lib/errors.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { advanceClock, readClock } from '../../../support/clock.ts';
 import { addJob, expireLease } from '../../../support/sql/lease-core.ts';
 import type { Lease } from '../../../support/sql/lease-core.ts';
@@ -63,7 +64,8 @@ const CASES: Record<string, { before?: (job: Lease) => Promise<unknown>; step?: 
 
 test.each(Object.entries(CASES))(
   'leasehold.save_steps does the same as single calls, with %s',
-  async (_, { before, step }) => {
+  async (name, { before, step }) => {
+    if (name === 'a newer lease') breaksInvariant('log_rebuilds_state');
     const [job, other] = [await scene.start({ dedup_key: 'd' }), await scene.start()];
     await advanceClock(db.pool, '1 s');
     await before?.(job);

@@ -6,6 +6,7 @@ import type { BatchContext, BatchJob, JobContext } from '../../../../functions/p
 import { ABORT_GRACE_MS } from '../../../../shared/lib/limits.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
 import { useApp } from '../../../support/app.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { SkippingClock } from '../../../support/skipping-clock.ts';
 import { withJobs } from '../../../support/with-jobs.ts';
 import { createNotes } from './notes.ts';
@@ -78,6 +79,7 @@ export async function useEndings() {
     });
     /** Makes the worker abort the handler's signal. */
     const stop = async (): Promise<void> => {
+      breaksInvariant('log_rebuilds_state');
       const text = 'update leasehold.job_state set fencing_token = 9 where job_id = $1';
       if (ending === 'a lost lease') await pool.query(text, [id]);
       if (ending === 'a cancel') await jobs.cancel(id);

@@ -8,6 +8,8 @@ const EXPIRES_AT = `j.run_at + j.expires_in_seconds * interval '1 second'`;
 const earlier = (types: string): string =>
   `exists (select from leasehold.job_events p where p.job_id = j.id and p.id < e.id and p.type in (${types}))`;
 const HAS_STEPS = `exists (select from leasehold.steps t where t.job_id = j.id)`;
+/** A step that only waits for a retry or a limit has done nothing yet. */
+const HAS_PROGRESS = `exists (select from leasehold.steps t where t.job_id = j.id and t.state <> 'retrying')`;
 
 export const KEY_OPTION_CHECKS: readonly Check[] = [
   [
@@ -43,7 +45,7 @@ export const KEY_OPTION_CHECKS: readonly Check[] = [
     'has expired early, or with steps',
     `select j.id from leasehold.jobs j join leasehold.job_events e on e.job_id = j.id
      where e.type = 'cancelled' and e.actor = 'leasehold' and e.details ->> 'reason' = 'expired'
-       and (j.expires_in_seconds is null or ${HAS_STEPS} or ${earlier(`'retried'`)}
+       and (j.expires_in_seconds is null or ${HAS_PROGRESS} or ${earlier(`'retried'`)}
          or e.at < ${EXPIRES_AT} and e.fencing_token = 0 and j.ordering_key is null and j.dedup_key is null)`,
   ],
 ];

@@ -40,12 +40,13 @@ export const STEP_CHECKS: readonly Check[] = [
      having count(*) > (select count(*) from leasehold.signals g where g.job_id = t.job_id and g.taken)`,
   ],
   [
+    // A person adds a rerun, and a rollback adds the question about a pivot.
     'children_match',
     'was not added in one commit with a step of its parent',
     `select j.id as job_id from leasehold.jobs j
      join leasehold.jobs parent on parent.id::text = j.origin ->> 'parent_id'
      join leasehold.job_events c on c.job_id = j.id and c.type = 'created'
-     where j.origin ? 'parent_id' and not exists (
+     where j.origin ? 'parent_id' and c.details -> 'rerun_of' is null and (j.type, c.actor) <> ('leasehold.question', 'leasehold') and not exists (
        select from leasehold.job_events e where e.job_id = parent.id and e.type = 'step' and e.xact_id = c.xact_id)`,
   ],
   [
