@@ -22,14 +22,18 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
     await shop.finish();
     const leaseEnd = async () => Number((await shop.host.wakeUps())[0]) - addedAt;
     await expect.poll(leaseEnd, POLLING).toBeGreaterThan(30_000);
-    const asked = await shop.host.wakeUps();
     expect(await leaseEnd()).toBeLessThan(60_000);
 
-    await shop.host.loseWakeUps();
-    const afterRequest = async (): Promise<number[]> => {
+    const afterRequest = async (): Promise<number> => {
       await (await fetch(`${shop.host.url}/leasehold/v1/health`)).text();
-      return await shop.host.wakeUps();
+      return await leaseEnd();
     };
+    // If the last poll saw the second job's lease, the alarm is set to its end. After the first repair, only the kept time is left.
+    await shop.host.loseWakeUps();
+    await expect.poll(afterRequest, POLLING).toBeGreaterThan(30_000);
+    const asked = await leaseEnd();
+    expect(asked).toBeLessThan(60_000);
+    await shop.host.loseWakeUps();
     await expect.poll(afterRequest, POLLING).toEqual(asked);
   });
 
