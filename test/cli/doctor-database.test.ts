@@ -2,6 +2,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { useApp } from '../support/app.ts';
+import { breaksInvariant } from '../support/audit.ts';
 import { advanceClock } from '../support/clock.ts';
 import { askDoctor } from '../support/ask-doctor.ts';
 import { withCli } from '../support/with-cli.ts';
@@ -50,6 +51,7 @@ test('takes a URL without a password', async () => {
 });
 
 test('due work is fine only if a worker takes jobs of its queue', async () => {
+  breaksInvariant('accepted_is_kept');
   await changeForNow(
     `select leasehold.enqueue(leasehold.new_job_id(), 'mails', 't', '{}') from generate_series(1, 2)`,
     'delete from leasehold.job_state',

@@ -5,6 +5,7 @@ import type { Finding } from '../../infra/cli/doctor/finding.ts';
 import { checkVacuum } from '../../infra/cli/doctor/tables.ts';
 import { SCHEMA_VERSION } from '../../shared/database/schema.ts';
 import { useApp } from '../support/app.ts';
+import { breaksInvariant } from '../support/audit.ts';
 import { advanceClock, useRealDate } from '../support/clock.ts';
 import { askDoctor } from '../support/ask-doctor.ts';
 import { createTestDatabase } from '../support/database.ts';
@@ -233,6 +234,7 @@ describe('doctor', () => {
 
   test('names a job that cannot be processed, with its SQLSTATE', async () => {
     const { id } = await cli.client.enqueue('try', 1, { queue: 'broken' });
+    breaksInvariant('accepted_is_kept');
     const [finding] = await findingsWhile(
       `update leasehold.job_state set attempt = 2147483647 where queue = 'broken';
        select leasehold.quarantine_broken('broken')`,

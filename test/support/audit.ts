@@ -26,6 +26,9 @@ export function breaksInvariant(...rules: SqlInvariant[]): void {
  * @param scope whose rows the database holds
  */
 export async function auditDatabase(pool: pg.Pool, scope: keyof typeof excused): Promise<void> {
+  // Tests of migrations and of other schemas drop or rename ours.
+  if ((await pool.query(`select where to_regclass('leasehold.job_events') is null`)).rowCount)
+    return;
   // The name keeps the plan, which takes far longer to make than to run.
   const { rows } = await pool.query<{ rule: SqlInvariant; text: string; id: string }>({
     name: 'audit',

@@ -82,21 +82,13 @@ export async function createTestDatabase({
       // The test may have broken its own connections, so the audit gets a new one.
       const auditor = createPool(`${pgUrl}?options=-c jit=off`);
       try {
-        if (clock !== 'real' && (await hasSchema(auditor))) await auditDatabase(auditor, 'file');
+        if (clock !== 'real') await auditDatabase(auditor, 'file');
       } finally {
         await auditor.end();
         await dropDatabase(name);
       }
     },
   };
-}
-
-/** Tests of migrations and of other schemas drop ours. */
-async function hasSchema(pool: pg.Pool): Promise<boolean> {
-  return (
-    (await pool.query(`select where to_regclass('leasehold.job_events') is not null`)).rowCount ===
-    1
-  );
 }
 
 function createPool(connectionString: string): pg.Pool {

@@ -2,6 +2,7 @@ import { afterAll, expect, test } from 'vitest';
 
 import { rollUpStats } from '../../../shared/stats/roll-up.ts';
 import { listErrors, readStats } from '../../../shared/stats/stats.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, shareClock } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -144,6 +145,7 @@ test(
     for (let n = 0; n < 120; n += 1) await addJob(db.sql, { queue: 'wide', type: `t${n}` });
     const { at } = await stats('wide');
     for (const types of [70, 120]) {
+      breaksInvariant('no_lost_reports');
       await db.pool.query(
         `insert into leasehold.job_events (job_id, at, type, actor, next_state, error)
        select id, $1, 'failed', 'test', 'pending', jsonb_build_object('code', type)

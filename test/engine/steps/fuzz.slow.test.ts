@@ -1,6 +1,7 @@
 /** The first few of `npm run prove -- steps`. */
 import { expect, onTestFinished, test } from 'vitest';
 import { Trial } from '../../proofs/steps/trial.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { useRealDate } from '../../support/clock.ts';
 
@@ -10,6 +11,8 @@ const db = await useDatabase();
 
 /** Returns the story of the first program that has such a fault. */
 async function findFault(start: string, programs = 60): Promise<string | undefined> {
+  // Each trial deletes the jobs that the last one left.
+  breaksInvariant('accepted_is_kept');
   for (let seed = 1; seed <= programs; seed += 1) {
     const trial = new Trial(db.pool, seed);
     await trial.run();
@@ -42,6 +45,7 @@ test.each([
 ])(
   'the fuzzer fails if %s between attempts',
   async (_, fault, statement) => {
+    breaksInvariant('signals_once', 'steps_stay', 'waits_end');
     await db.pool.query(`
     create function fault() returns trigger language plpgsql as $$ begin ${statement}; return null; end $$;
     create trigger fault after insert on leasehold.job_events for each row when (new.type = 'claimed') execute function fault()`);

@@ -8,6 +8,7 @@ import { Escalate, Snooze } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { completeStatement, stepStatement } from '../../../shared/transaction/commit.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { expireLease } from '../../support/sql/lease-core.ts';
 import { readClock } from '../../support/clock.ts';
 import { useFlowApp, double } from '../../support/flow-app.ts';
@@ -82,6 +83,7 @@ test('the report of the worker does not stand in for a finish that was lost', as
   const id = await add(async (ctx) => {
     await pool.query('create table standby as table leasehold.job_state');
     await ctx.finish(pool, write('credit'));
+    breaksInvariant('ends_once', 'log_rebuilds_state');
     await pool.query('insert into leasehold.job_state table standby; delete from ledger');
   });
   expect(await run()).toMatchObject({ outcome: 'lease_lost' });

@@ -154,7 +154,8 @@ const CHECKS: readonly Check<SqlInvariant>[] = [
        union all select event_id, 1 from leasehold.outbox_published
      ) places (id, place) group by id having sum(place) <> 1`,
   ],
-  ...KEY_OPTION_CHECKS,
+  // That check assumes that no debounced job has a delay, which only holds in the proofs.
+  ...KEY_OPTION_CHECKS.filter(([, text]) => text !== 'is due after its longest wait'),
   ...STEP_CHECKS,
 ];
 

@@ -41,6 +41,7 @@ export async function addTraffic(
   },
 ): Promise<void> {
   const { from, to, version, perMinute = 2, runMs = 100, end = 'completed' } = traffic;
+  breaksInvariant('no_lost_reports', 'ends_once');
   await pool.query(
     `insert into leasehold.job_events (job_id, at, since, type, actor, next_state)
      select $1, at, case type when 'completed' then at - $5::int * interval '1 ms' end, type, 'web#1@' || $6,

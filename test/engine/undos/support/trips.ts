@@ -2,6 +2,7 @@ import type { JobContext, StepContext, StepOptions } from '../../../../functions
 import { rehearse } from '../../../../functions/package/testing.ts';
 import type { RehearseOptions } from '../../../../functions/package/testing.ts';
 import { useSagaApp, refuse, timeOut } from './saga-app.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 
 export type Script = (ctx: JobContext) => unknown;
 export type Options = StepOptions<string, string>;
@@ -66,6 +67,7 @@ export async function useTrips() {
   }
 
   async function onPostgres(script: Script, name = '') {
+    breaksInvariant('accepted_is_kept');
     await pool.query('delete from leasehold.job_state');
     reset();
     playing = name;
