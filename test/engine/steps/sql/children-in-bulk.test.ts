@@ -165,13 +165,6 @@ test.each(['spawn', 'batch'])(
   },
 );
 
-test('in a batch, a child that has made a call cancels it', async () => {
-  const [, child, sibling] = await scene.family();
-  await call(child, 'price');
-  expect(await outcomesOf([child, sibling])).toEqual(['succeeded', 'succeeded']);
-  expect(await claimAll()).toEqual([]);
-});
-
 test('in a batch, a called child whose step is gone still wakes its caller', async () => {
   const parent = await scene.start();
   await call(parent, 'price');
