@@ -2,12 +2,16 @@ import type pg from 'pg';
 import type { Check, ReportBuilder } from './report.ts';
 import { streamRows } from './rows.ts';
 
-/** Open waits of jobs that are due later than anything in the log. An operator may postpone a job on purpose. */
+/**
+ * Open waits of jobs that are due later than anything in the log, and that aren't listed to be woken. An operator may postpone a
+ * job on purpose.
+ */
 const SLEEPING = `
   select t.job_id from leasehold.job_state s
   join leasehold.steps t on t.job_id = s.job_id and s.waits_for <> '' and (t.name = s.waits_for or t.state = 'open')
   where s.lane in (1, 2, 3, 4, 9) and s.run_at > (select max(at) + interval '1 hour' from leasehold.job_events)
-    and not exists (select from leasehold.job_events e where e.job_id = s.job_id and e.type = 'edited')`;
+    and not exists (select from leasehold.job_events e where e.job_id = s.job_id and e.type = 'edited')
+    and not exists (select from leasehold.jobs_to_wake w where w.job_id = s.job_id)`;
 
 /** Each query returns the jobs that break a rule. None calls a routine, because the routine may be the broken part. */
 export const STEP_CHECKS: readonly Check[] = [
@@ -21,7 +25,6 @@ export const STEP_CHECKS: readonly Check[] = [
     'waits_end',
     'sleeps although its children have ended',
     `${SLEEPING} and t.kind in ('join', 'question')
-     and not exists (select from leasehold.jobs_to_wake w where w.job_id = t.job_id)
      and not exists (
        select from leasehold.children c join leasehold.job_state child on child.job_id = c.awaited_id
        where c.parent_id = t.job_id and c.step_id = coalesce((t.options -> 'spawn')::bigint, t.id)
