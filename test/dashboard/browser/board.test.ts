@@ -56,6 +56,22 @@ withBrowser('the task board', () => {
     return page;
   }
 
+  /** Lets the next such request reach the server, and drops its response. */
+  async function loseResponse(page: Page, path: string): Promise<void> {
+    await page.route(
+      path,
+      async (route) => {
+        const { url } = dashboard.worker;
+        const response = await route.fetch({
+          headers: { ...(await route.request().allHeaders()), origin: url },
+        });
+        expect(response.status()).toBe(200);
+        await route.abort();
+      },
+      { times: 1 },
+    );
+  }
+
   /** Adds a job, which anna takes and begins to answer. */
   async function begin() {
     const id = await add();
@@ -199,24 +215,14 @@ withBrowser('the task board', () => {
     await button(again, TAKE).waitFor();
   });
 
-  test('a claim whose response was lost takes no second job, and a failed heartbeat loses nothing', async () => {
+  test('a claim whose response was lost takes no second job, even after a reload, and a failed heartbeat loses nothing', async () => {
     await add();
     const second = await add('task-1');
     const page = await open('anna');
-    await page.route(
-      '**/claims',
-      async (route) => {
-        const { url } = dashboard.worker;
-        const response = await route.fetch({
-          headers: { ...(await route.request().allHeaders()), origin: url },
-        });
-        expect(response.status()).toBe(200);
-        await route.abort();
-      },
-      { times: 1 },
-    );
+    await loseResponse(page, '**/claims');
     await button(page, TAKE).click();
     await page.getByText('The server cannot be reached').waitFor();
+    await page.reload();
     await button(page, TAKE).click();
     expect(await region(page, 'Payload').innerText()).toContain('task-0');
     expect((await read(second)).state).toBe('queued');
@@ -229,6 +235,21 @@ withBrowser('the task board', () => {
     await page.clock.fastForward(30_000);
     await warning.waitFor({ state: 'detached' });
     await button(page, 'Complete').waitFor();
+  });
+
+  test('a report whose response was lost can no longer be edited, and is repeated until it is confirmed', async () => {
+    const { id, page } = await begin();
+    await page.route('**/complete', (route) => route.abort());
+    await loseResponse(page, '**/complete');
+    await button(page, 'Complete').click();
+    await button(page, 'Send it again').waitFor();
+    expect(await field(page).isEditable()).toBe(false);
+    await page.reload();
+    await button(page, 'Send it again').waitFor();
+    await page.unroute('**/complete');
+    await page.reload();
+    await button(page, TAKE).waitFor();
+    expect(await read(id)).toMatchObject({ state: 'succeeded', result: 'Half done' });
   });
 
   test('the holder learns that the job was cancelled', async () => {

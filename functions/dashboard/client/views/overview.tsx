@@ -193,7 +193,7 @@ function JobsToTake({ queues }: Pick<Overview, 'queues'>) {
   return (
     <>
       {' '}
-      You can take a job from{' '}
+      You can take a queued job from{' '}
       {names.map((name, at) => (
         <span key={name}>
           {at > 0 && (at < names.length - 1 ? ', ' : ' or ')}

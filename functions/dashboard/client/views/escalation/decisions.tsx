@@ -126,7 +126,8 @@ export function askResolveStep({ id, undos }: Job, name: string, happened: boole
  */
 export function jsonOrText(text = ''): JsonValue | undefined {
   const { value, problem } = readJson(text);
-  if (problem && /^\s*[{[]/.test(text)) throw new Problem(`${problem} Put plain text in quotes.`);
+  if (problem && /^\s*[{[]/.test(text))
+    throw new Problem(`${problem} Plain text that begins with a bracket needs quotes around it.`);
   return problem ? text || undefined : value;
 }
 

@@ -2,7 +2,7 @@
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
 import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
-import { clock, may, notify } from '../../dashboard-state.ts';
+import { clock, may } from '../../dashboard-state.ts';
 import { useLoaded } from '../../hooks.ts';
 import { Field, ProblemLine, useSubmit } from '../../parts/form.tsx';
 import { secondsSince, shortId, span } from '../../parts/format.ts';
@@ -18,6 +18,7 @@ import {
   saveText,
   takeNextJob,
   takenJobs,
+  type Report,
   type TakenJob,
 } from './taken-jobs.ts';
 
@@ -92,7 +93,7 @@ function YourJob({ taken }: { readonly taken: TakenJob }) {
           rows={4}
           value={text}
           onInput={(next) => saveText(job, next)}
-          input={{ maxlength: RESULT.max, readonly: isLost }}
+          input={{ maxlength: RESULT.max, readonly: isLost || taken.report !== undefined }}
         />
         {isLost ? (
           // Keep "Dismiss" away from where "Complete" was, because the lease may end just as the user clicks.
@@ -128,8 +129,15 @@ const WARNINGS = {
     'Your lease could not be renewed.',
     'This tab keeps trying. Unless it gets through soon, the job goes back to the queue.',
   ],
+  unconfirmed: [
+    'Your report is not confirmed yet.',
+    'This tab keeps sending it, so leave it open.',
+  ],
   cancelling: ['Someone cancelled this job.', 'Stop working on it, and release it.'],
-  lost: ['You no longer hold this job.', 'Your lease has ended, so someone else may have it now.'],
+  lost: [
+    'You no longer hold this job.',
+    'Your lease has ended, so the job may be done, or someone else may have it.',
+  ],
 };
 
 function Warning({ taken: { job, state } }: { readonly taken: TakenJob }) {
@@ -139,34 +147,35 @@ function Warning({ taken: { job, state } }: { readonly taken: TakenJob }) {
     <div class="note watch" role="alert">
       <p>
         <b>{title}</b> {advice}{' '}
-        {state !== 'unreachable' && <Link to={jobPath(job.id)}>See what happened</Link>}
+        {(state === 'lost' || state === 'cancelling') && (
+          <Link to={jobPath(job.id)}>See what happened</Link>
+        )}
       </p>
     </div>
   );
 }
 
-const OUTCOMES: Readonly<Record<string, string>> = {
-  succeeded: 'The job is complete.',
-  retrying: 'The failure was recorded. The job will be retried.',
-  dead: 'The failure was recorded. The job is dead.',
-  escalated: 'The job now needs a person’s decision.',
-  cancelled: 'The job was cancelled.',
-};
-
-function Reports({ taken: { job, text } }: { readonly taken: TakenJob }) {
+function Reports({ taken: { job, state, text, report } }: { readonly taken: TakenJob }) {
   const reports = {
-    complete: () => reportJob(job, 'complete', { result: jsonOrText(text) }),
-    fail() {
+    complete: (): Report => ({ name: 'completeLease', body: { result: jsonOrText(text) } }),
+    fail(): Report {
       if (text.trim() === '')
         throw new Problem('Say why it failed, so that the next worker knows.');
-      return reportJob(job, 'fail', { error: { message: text } });
+      return { name: 'failLease', body: { error: { message: text } } };
     },
-    release: () => reportJob(job, 'release', {}),
+    release: (): Report => ({ name: 'releaseLease', body: {} }),
   };
   const { problem, run } = useSubmit(async (verb: keyof typeof reports = 'complete') => {
-    const outcome = await reports[verb]();
-    if (outcome) notify(OUTCOMES[outcome] ?? 'Released. Others can take it.');
+    await reportJob(job, report ?? reports[verb]());
   });
+  if (state === 'unconfirmed')
+    return (
+      <div class="send">
+        <Button class="primary" onClick={() => run()}>
+          Send it again
+        </Button>
+      </div>
+    );
   return (
     <>
       {problem && <ProblemLine>{problem}</ProblemLine>}
@@ -180,7 +189,8 @@ function Reports({ taken: { job, text } }: { readonly taken: TakenJob }) {
         </Button>
       </div>
       <p class="hint">
-        This tab renews your lease. If you close it, the job goes back to the queue.
+        This tab keeps renewing a lease of five minutes. If you close it without a release, that
+        lease runs out and counts as a failed attempt.
       </p>
     </>
   );

@@ -11,8 +11,8 @@ import { signal } from '@preact/signals';
 import type { LeasedJob } from '../../../../../shared/api/claims.ts';
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import { everySecond, newUuid, nowMs, tabStorage } from '../../browser-ports.ts';
-import { call, clock, mount, onChange, session } from '../../dashboard-state.ts';
-import { isRejected } from '../../problem.ts';
+import { call, clock, mount, notify, onChange, session } from '../../dashboard-state.ts';
+import { describe, isRejected } from '../../problem.ts';
 
 /**
  * Chrome runs a hidden tab's timers only once a minute, so a queue's usual lease of 30 seconds would expire while the user works
@@ -28,19 +28,28 @@ export interface TakenJob {
   /**
    * - `held`: the last heartbeat succeeded.
    * - `unreachable`: it got no answer, so the lease is running out.
+   * - `unconfirmed`: the report got no answer, so it may or may not be stored.
    * - `cancelling`: someone cancelled the job, and any report will end it as cancelled.
    * - `lost`: the server said that the lease has ended. Only the user can dismiss such a job, because it still has their text.
    */
-  readonly state: 'held' | 'unreachable' | 'cancelling' | 'lost';
+  readonly state: 'held' | 'unreachable' | 'unconfirmed' | 'cancelling' | 'lost';
   /** The result or the reason for a failure, as far as the user has typed it. */
   readonly text: string;
+  /**
+   * The report that was sent, until the server answers it. We repeat exactly this one, because the server would take a changed
+   * report for a repeat too, and drop the change.
+   */
+  readonly report?: Report | undefined;
 }
+
+type Verb = 'completeLease' | 'failLease' | 'releaseLease';
+export type Report = {
+  [Name in Verb]: { name: Name; body: Omit<ApiInput<Name>, 'id' | 'fencing_token'> };
+}[Verb];
 
 export const takenJobs = signal<readonly TakenJob[]>([]);
 
-/** The ids of claims that got no response, by queue. Repeating the id returns the same job, instead of leasing a second one. */
-const openClaims = new Map<string, string>();
-/** The jobs whose report is on its way. A heartbeat that arrived after the report would wrongly find the lease lost. */
+/** The jobs whose report is on its way, so that we don't repeat it yet. */
 const reporting = new Set<LeasedJob>();
 
 /** Restores this tab's jobs, and renews their leases on every page of the dashboard. Call it once the session has loaded. */
@@ -70,49 +79,67 @@ export function keepTakenJobs(): void {
   });
 }
 
-async function renew({ job, state }: TakenJob): Promise<void> {
+async function renew({ job, state, report }: TakenJob): Promise<void> {
   if (state === 'lost' || reporting.has(job)) return;
+  if (report)
+    return await reportJob(job, report).catch((error: unknown) => notify(describe(error).what));
   // A heartbeat only renews the lease if its `step` is higher than the last one. The time still is after a reload.
   const beat = { id: job.id, fencing_token: job.fencing_token, step: Math.floor(clock.peek()) };
   const next = await call('heartbeatLease', beat).then(
     ({ cancel_requested }) => (cancel_requested ? 'cancelling' : 'held'),
     (error: unknown) => (isLost(error) ? 'lost' : 'unreachable'),
   );
-  if (!reporting.has(job)) change(job, { state: next });
+  // If a report was sent meanwhile, this heartbeat may have come after it, and wrongly found the lease lost.
+  if (!takenJobs.peek().some((taken) => taken.job === job && taken.report))
+    change(job, { state: next });
 }
 
 /** Claims the queue's next job. Returns false if no job can start now. */
 export async function takeNextJob(queue: string): Promise<boolean> {
-  const claim_id = openClaims.get(queue) ?? newUuid();
-  openClaims.set(queue, claim_id);
+  // Keep the claim's id until it is answered, also across a reload. Repeating it returns the same job, instead of a second one.
+  const name = JSON.stringify(['claim', mount.api, session.actor, queue]);
+  const claim_id = tabStorage.read(name) || newUuid();
+  tabStorage.write(name, claim_id);
   const claim = { queue, claim_id, lease_seconds: TAB_LEASE_SECONDS };
   const [job] = (await call('claimFromQueue', claim)).jobs;
-  openClaims.delete(queue);
+  tabStorage.write(name, '');
   if (job === undefined) return false;
   const others = takenJobs.peek().filter((taken) => taken.job.queue !== queue);
   takenJobs.value = [...others, { job, state: 'held', text: '' }];
   return true;
 }
 
+const OUTCOMES: Readonly<Record<string, string>> = {
+  succeeded: 'The job is complete.',
+  retrying: 'The failure was recorded. The job will be retried.',
+  dead: 'The failure was recorded. The job is dead.',
+  escalated: 'The job now needs a person’s decision.',
+  cancelled: 'The job was cancelled.',
+};
+
 /**
- * Ends the lease with a report, and returns the job's new state. If the lease was already lost, it marks the job as lost and
- * returns undefined. After any other error, the user still has the job and can repeat the report.
+ * Ends the lease with a report, and tells the user the outcome. If the lease was already lost, it marks the job as lost. Without an
+ * answer, the report is repeated in place of each heartbeat.
+ *
+ * @throws {LeaseholdApiError} if the report is invalid. The user then still has the job, and can change their text
  */
-export async function reportJob<Verb extends 'complete' | 'fail' | 'release'>(
-  job: LeasedJob,
-  verb: Verb,
-  body: Omit<ApiInput<`${Verb}Lease`>, 'id' | 'fencing_token'>,
-): Promise<string | undefined> {
+export async function reportJob(job: LeasedJob, report: Report): Promise<void> {
   reporting.add(job);
+  change(job, { report });
   try {
-    const input = { ...body, id: job.id, fencing_token: job.fencing_token };
-    const end = await call(`${verb}Lease`, input as ApiInput<`${Verb}Lease`>);
+    const end = await call(report.name, {
+      ...report.body,
+      id: job.id,
+      fencing_token: job.fencing_token,
+    });
     dismissJob(job);
-    return (end as { readonly outcome: string }).outcome;
+    notify(OUTCOMES[end.outcome] ?? 'Released. Others can take it.');
   } catch (error) {
-    if (!isLost(error)) throw error;
-    change(job, { state: 'lost' });
-    return undefined;
+    if (isRejected(error, 400, 413, 422)) {
+      change(job, { state: 'held', report: undefined });
+      throw error;
+    }
+    change(job, { state: isLost(error) ? 'lost' : 'unconfirmed' });
   } finally {
     reporting.delete(job);
   }
