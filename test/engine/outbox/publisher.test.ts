@@ -1,5 +1,6 @@
 /** `publisher(send)`: what the app's function gets, and what its errors do to an event. */
 import { HTTP } from 'cloudevents';
+import fc from 'fast-check';
 import { expect, test } from 'vitest';
 
 import { readCloudEvent } from '../../../functions/package/inbox.ts';
@@ -64,6 +65,17 @@ test('a PermanentError quarantines the event, with its code and message', async 
 test('a RetryAfter delays the retry', async () => {
   const held = await failWith(new RetryAfter('20 min'));
   expect(held).toMatchObject({ code: 'retry_after', quarantined: false, waitsLong: true });
+});
+
+test('any RetryAfter up to a day reaches the relay unchanged', async () => {
+  await fc.assert(
+    fc.asyncProperty(fc.integer({ min: 1, max: 86_400 }), async (seconds) => {
+      const target = create(() => Promise.reject(new RetryAfter(`${seconds} s`)));
+      expect(await target.publish(publishedEvent(), new AbortController())).toMatchObject({
+        retryAfterMs: seconds * 1000,
+      });
+    }),
+  );
 });
 
 const refused = Object.assign(new Error('connect to kafka://app:hush@broker'), {

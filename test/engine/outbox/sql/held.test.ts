@@ -222,6 +222,35 @@ describe('quarantine (leasehold.check_chosen)', () => {
     expect(await event(alone.eventId)).toMatchObject({ state: 'quarantined', attempts: 10 });
   });
 
+  test.for([
+    ['beside others that get through', true],
+    ['alone', false],
+  ] as const)(
+    'a replayed event that fails %s gets as many tries as a new one',
+    async ([, hasOthers]) => {
+      const [poison = ''] = (await appendRounds(db.sql, ['bad'], 1)).get('bad') ?? [];
+      publisher.script = ({ id }) => (id === poison ? failed : undefined);
+      const countTries = async (): Promise<number> => {
+        const before = publisher.attempts(poison).length;
+        while ((await event(poison)).state !== 'quarantined') {
+          await makeHoldsDue(db.pool);
+          await relay(db.sql, publisher, { maxAttempts: 2 });
+          if (!hasOthers) continue;
+          await append(db.sql, { aggregateId: 'good' });
+          await relay(db.sql, publisher, { maxAttempts: 2 });
+        }
+        return publisher.attempts(poison).length - before;
+      };
+      const asNew = await countTries();
+      await callSql(db.sql, 'replay_events', {
+        event_ids: [poison],
+        reason: 'Again.',
+        actor: 'ana',
+      });
+      expect(await countTries()).toBe(asNew);
+    },
+  );
+
   test('S4.7 replay needs event ids and a reason; it publishes the same event and then those behind it', async () => {
     const [bad = '', other = ''] = await sameShard(2);
     const ids = await appendRounds(db.sql, [bad, other], 3);
