@@ -3,6 +3,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { Readable } from 'node:stream';
 import type { ReadableStream as NodeStream } from 'node:stream/web';
+import fc from 'fast-check';
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -65,6 +66,29 @@ const add = (queue = 'followed'): ReturnType<Client['enqueue']> =>
   client.enqueue('t', 1, { queue });
 
 describe('the event log', () => {
+  test('a message is the same, however the network cuts it into chunks', async () => {
+    await fc.assert(
+      fc.asyncProperty(
+        fc.string({ unit: 'grapheme' }),
+        fc.integer({ min: 1, max: 9 }),
+        async (name, size) => {
+          const bytes = Buffer.from(`event: overview\ndata: ${JSON.stringify({ name })}\n\n`);
+          const body = new ReadableStream<Uint8Array>({
+            start(controller) {
+              for (let at = 0; at < bytes.length; at += size)
+                controller.enqueue(bytes.subarray(at, at + size));
+            },
+          });
+          const fetch = async () =>
+            new Response(body, { headers: { 'content-type': 'text/event-stream' } });
+          const stream = followLog(createClient({ url: 'https://example.com', fetch }));
+          expect((await nextOf(stream, 'overview')).overview).toEqual({ name });
+          await stream.return();
+        },
+      ),
+    );
+  });
+
   test(
     'S2.7 a broken stream continues where it stopped, with each event once',
     { tags: 'slow' },
