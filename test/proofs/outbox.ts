@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { RELAY_BATCH_EVENTS } from '../../shared/lib/limits.ts';
+import { MAX_RELAY_SHARDS, RELAY_BATCH_EVENTS } from '../../shared/lib/limits.ts';
 import { appendMany, clearOutbox, pendingCount, relay } from '../engine/outbox/support/outbox.ts';
 import { batchCost, fillPublished } from '../engine/outbox/support/relay-cost.ts';
 import { relayRace } from '../engine/outbox/support/relay-race.ts';
@@ -100,8 +100,16 @@ async function lateCommit({ pool, sql, short, print, progress }: Lab): Promise<s
   }
 }
 
-/** a slow receiver, and two relays that are killed after sending. */
-async function slowReceiver({ pool, short, print, progress }: Lab): Promise<string[]> {
+/**
+ * A slow receiver, and two relays that are killed after sending. A kill may repeat one batch of each shard that the relay holds.
+ *
+ * @param maxRequests the host's budget. With one, a relay holds a single shard
+ */
+async function slowReceiver(
+  { pool, short, print, progress }: Lab,
+  maxRequests?: number,
+): Promise<string[]> {
+  const shards = maxRequests === undefined ? MAX_RELAY_SHARDS : 1;
   const http = await createHttpSql({ sqlUrl: pool.options.connectionString ?? '' });
   const receiver = await startReceiver([SIGNING_KEY]);
   try {
@@ -117,16 +125,19 @@ async function slowReceiver({ pool, short, print, progress }: Lab): Promise<stri
       killEvery: short ? 500 : 3000,
       kills: short ? 2 : 8,
       invocationMs: 15_000,
+      maxRequests,
       progress,
     });
     print(
-      `  ${report.events} events to a slow receiver, ${report.kills} relays killed: ${report.duplicates} repeats, ${report.disordered.length} aggregates out of order, ${Math.round(report.milliseconds / 1000)} s`,
+      `  ${report.events} events to a slow receiver, ${report.kills} relays killed (shards per relay: ${shards}): ${report.duplicates} repeats, ${report.disordered.length} aggregates out of order, ${Math.round(report.milliseconds / 1000)} s`,
     );
     return [
       ...(report.events === (short ? 3000 : 30_000) ? [] : ['events are missing']),
       ...(report.disordered.length === 0 ? [] : ['the events of an aggregate were out of order']),
       ...(report.unsigned === 0 ? [] : ['a request was not signed']),
-      ...(report.duplicates <= report.kills * RELAY_BATCH_EVENTS ? [] : ['too many repeats']),
+      ...(report.duplicates <= report.kills * shards * RELAY_BATCH_EVENTS
+        ? []
+        : ['too many repeats']),
       ...((await pendingCount(pool)) === 0 ? [] : ['some events were not published']),
     ];
   } finally {
@@ -141,7 +152,8 @@ export const outbox: Experiment = {
     'A relay with 5 million published events, a late commit (I1), a slow receiver and killed relays (R16)',
   run: async (lab) => {
     const faults: string[] = [];
-    for (const part of [lateCommit, slowReceiver, cost]) {
+    const withBudget = (one: Lab) => slowReceiver(one, 1_000_000);
+    for (const part of [lateCommit, withBudget, slowReceiver, cost]) {
       await clearOutbox(lab.pool);
       faults.push(...(await part(lab)));
     }
