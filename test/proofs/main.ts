@@ -78,6 +78,7 @@ if (help || names.length === 0 || unknown.length > 0) {
   for (const { name, summary } of EXPERIMENTS) console.log(`  ${name.padEnd(18)} ${summary}`);
   process.exitCode = unknown.length > 0 ? 2 : 0;
 } else {
+  console.log('Starting a Postgres for this run…');
   const folder = mkdtempSync(join(tmpdir(), 'leasehold-prove-'));
   const postgres = await startPostgres({
     dataDir: folder,

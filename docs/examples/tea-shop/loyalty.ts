@@ -8,7 +8,7 @@ import { processOnce, readCloudEvent } from 'leasehold/inbox';
 import type { EventMessage } from 'leasehold/relay';
 import { z } from 'zod';
 
-const paidOrder = z.object({ customer: z.string(), cents: z.int() });
+const orderPaid = z.object({ data: z.object({ customer: z.string(), cents: z.int() }) });
 
 export const awardPoints = defineJob({
   type: 'points.award',
@@ -16,7 +16,7 @@ export const awardPoints = defineJob({
   // The handler checks the payload, so that an event that it can't read becomes a failed job on the dashboard.
   schema: unchecked<unknown>(),
   run: ({ payload }) => {
-    const { customer, cents } = paidOrder.parse(payload);
+    const { customer, cents } = orderPaid.parse(payload).data;
     return { customer, points: Math.floor(cents / 100) };
   },
 });
@@ -29,6 +29,6 @@ export async function receiveEvent(jobs: Jobs, message: EventMessage, env: unkno
   if (event.type !== 'order.paid') return;
   const sql = neon((env as { DATABASE_URL: string }).DATABASE_URL);
   await processOnce(sql, { consumer: 'loyalty', sender: 'shop', event, jobs }, [
-    awardPoints.job(event.payload),
+    awardPoints.job({ event: event.type, eventId: event.id, data: event.payload }),
   ]);
 }

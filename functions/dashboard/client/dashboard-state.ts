@@ -147,7 +147,8 @@ export function reloadAll(): void {
   loadOverview();
 }
 
-function loadOverview(): void {
+/** Reloads the queues' counts and problems. The event stream sends them too, but a few seconds after a change. */
+export function loadOverview(): void {
   call('readOverview', {}).then(takeOverview, (error: unknown) => (overviewFailure.value = error));
 }
 

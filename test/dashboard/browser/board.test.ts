@@ -170,7 +170,7 @@ withBrowser('the task board', () => {
   test('S1.5 a hidden tab on another page keeps its lease with one timer a minute, until the timeout of the queue', async () => {
     await agent.call('PUT', `/v1/queues/${queue}`, { timeout_seconds: 1200 });
     const { id, page } = await begin();
-    expect(await page.getByRole('timer').innerText()).toMatch(/^(19|20) min left$/);
+    expect(await page.getByRole('timer').innerText()).toMatch(/^Times out in (19|20) min$/);
     await page.getByRole('link', { name: 'Schedules' }).first().click();
     // Playwright keeps every tab visible, so we pretend. `fastForward` runs each due timer only once, as a hidden tab does.
     await setHidden(page, true);

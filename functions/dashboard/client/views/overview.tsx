@@ -174,15 +174,18 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
         throttled.count > 0 &&
         ` ${plural(throttled.count, 'job is', 'jobs are', throttled.capped)} waiting for a limit.`}
       {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
-      {may('work') && <JobsToTake queues={queues} />}
+      {may('work') && <JobsToTake queues={queues} also={count > 0} />}
     </Answer>
   );
 }
 
 const NAMED_PULL_QUEUES = 3;
 
-/** Points to the pull queues whose jobs have waited longest, because a person can take a job on their pages. */
-function JobsToTake({ queues }: Pick<Overview, 'queues'>) {
+/**
+ * Points to the pull queues whose jobs have waited longest, because a person can take a job on their pages. Set `also` after a
+ * sentence about jobs that need a person, because these are different jobs.
+ */
+function JobsToTake({ queues, also }: Pick<Overview, 'queues'> & { readonly also: boolean }) {
   const names = queues
     .filter(({ delivery, paused }) => delivery === 'pull' && paused === null)
     .filter(({ due, expired }) => due.count + expired.count > 0)
@@ -193,7 +196,7 @@ function JobsToTake({ queues }: Pick<Overview, 'queues'>) {
   return (
     <>
       {' '}
-      You can take a queued job from{' '}
+      You can {also && 'also '}take a queued job from{' '}
       {names.map((name, at) => (
         <span key={name}>
           {at > 0 && (at < names.length - 1 ? ', ' : ' or ')}

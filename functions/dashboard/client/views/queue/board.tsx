@@ -119,7 +119,7 @@ function TimeLeft({ taken: { job } }: { readonly taken: TakenJob }) {
   return (
     <span class="end" role="timer">
       <Ring left={(left * 1000) / job.run_remaining_ms} />
-      {span(left)} left
+      Times out in {span(left)}
     </span>
   );
 }

@@ -11,7 +11,7 @@ import { signal } from '@preact/signals';
 import type { LeasedJob } from '../../../../../shared/api/claims.ts';
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import { everySecond, newUuid, nowMs, tabStorage } from '../../browser-ports.ts';
-import { call, clock, mount, notify, onChange, session } from '../../dashboard-state.ts';
+import { call, clock, loadOverview, mount, notify, onChange, session } from '../../dashboard-state.ts';
 import { describe, isRejected } from '../../problem.ts';
 
 /**
@@ -106,6 +106,7 @@ export async function takeNextJob(queue: string): Promise<boolean> {
   if (job === undefined) return false;
   const others = takenJobs.peek().filter((taken) => taken.job.queue !== queue);
   takenJobs.value = [...others, { job, state: 'held', text: '' }];
+  loadOverview();
   return true;
 }
 
@@ -133,6 +134,7 @@ export async function reportJob(job: LeasedJob, report: Report): Promise<void> {
       fencing_token: job.fencing_token,
     });
     dismissJob(job);
+    loadOverview();
     notify(OUTCOMES[end.outcome] ?? 'Released. Others can take it.');
   } catch (error) {
     if (isRejected(error, 400, 413, 422)) {
