@@ -35,7 +35,7 @@ export interface StartOptions {
   readonly concurrency?: number;
   /**
    * The queues that this process runs, each with its own concurrency from 1 to 10,000, such as `{ mail: 10, export: 2 }`. If you
-   * pass `{}`, no worker starts. Default: all queues, sharing the process's `concurrency`.
+   * pass `{}`, nothing starts, not even the outbox's relay. Default: all queues, sharing the process's `concurrency`.
    */
   readonly queues?: Readonly<Record<string, number>>;
   /**

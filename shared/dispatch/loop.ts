@@ -24,6 +24,8 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
   const host = outer.platform;
   const { detach = (run) => run() } = host;
   const stopping = new AbortController();
+  const { claimsUntil = Infinity } = options;
+  const isStopping = (): boolean => stopping.signal.aborted || clock.now() >= claimsUntil;
 
   const tasks = new Set<Promise<unknown>>();
   const waitUntil = (task: Promise<unknown>): void => {
@@ -66,11 +68,11 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     do {
       again.set(task.task, false);
       await runTask(deps, task);
-    } while (again.get(task.task) === true && !stopping.signal.aborted);
+    } while (again.get(task.task) === true && !isStopping());
     again.delete(task.task);
   };
   const launch = async (launched: readonly Task[]): Promise<void> => {
-    if (stopping.signal.aborted) return;
+    if (isStopping()) return;
     for (const task of launched) {
       if (task.task !== 'work') waitUntil(runAlone(task));
       else if (options.takesPokes?.() !== false) worker.wake(task.queue);
@@ -84,7 +86,7 @@ export function createLoop(outer: DispatchDeps, options: LoopOptions) {
     ...host,
     wakeTimer: { kind: 'exact' },
     role: 'server',
-    stopping: stopping.signal,
+    isStopping,
     waitUntil,
     // Once woken, the in-process worker claims as many jobs as it has room for. So one wake-up per queue is enough, and a poll
     // can stop counting at a queue's first due job. `pauseFactor` limits polling to a tenth of the loop's time.

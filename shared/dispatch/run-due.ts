@@ -12,8 +12,8 @@ export interface RunDueOptions {
   /** Maximum number of handlers to run concurrently, from 1 to 10,000. Default: `maxConcurrency` if you set it, otherwise 10. */
   readonly concurrency?: number;
   /**
-   * Stop starting new jobs after this much time. Running jobs are allowed to finish. Default: half of the remaining time in a
-   * serverless function, and no limit elsewhere.
+   * Stop starting jobs and sending outbox events after this much time. Those that have begun are allowed to finish. Default: half
+   * of the remaining time in a serverless function, and no limit elsewhere.
    */
   readonly stopAfter?: Duration;
 }

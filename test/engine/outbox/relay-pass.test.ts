@@ -187,6 +187,20 @@ describe('time limits and the lease', () => {
     expect(relay.claims[0]?.leaseSeconds).toBe(6);
   });
 
+  test.each([3000, 10_000, 16_900, 17_100, 60_000])(
+    'in a function of %i ms, a timeout is only held against an event that got its 15 seconds',
+    async (invocationMs) => {
+      const relay = scriptedRelay([['a/1']]);
+      relay.publish = () => deferred<never>().promise;
+      await relay.time.runUntil(relay.start({ invocationMs }));
+      // The database doesn't hold a failure against the event if it comes with a delay.
+      const [result] = relay.acknowledgements.at(-1)?.results ?? [];
+      const isCutShort = invocationMs < 17_000;
+      expect(result).toMatchObject({ error: { code: isCutShort ? 'out_of_time' : 'timeout' } });
+      expect(Object.hasOwn(result ?? {}, 'retry_after_ms')).toBe(isCutShort);
+    },
+  );
+
   test('a pass takes no more batches after 20 seconds', async () => {
     const batches = Array.from({ length: 200 }, (_, i) => [`a/${i + 1}`]);
     const relay = scriptedRelay(batches);
@@ -207,7 +221,7 @@ describe('time limits and the lease', () => {
       if (id === 'a/2') stop.abort();
       return { outcome: 'published' };
     };
-    const pass = relay.start({ stopping: stop.signal });
+    const pass = relay.start({ isStopping: () => stop.signal.aborted });
     expect(await pass).toMatchObject({ published: 2, ended: 'time_up' });
     expect(relay.sent).toEqual(['a/1', 'a/2']);
     expect(relay.time.sleeping).toBe(0);

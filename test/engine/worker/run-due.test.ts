@@ -4,9 +4,11 @@ import { expect, test } from 'vitest';
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { Job } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import { publisher } from '../../../functions/package/relay.ts';
 import { advanceAllClocks, advanceAllClocksTo, NO_GRACE } from '../../support/clock.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import { appendMany, pendingCount } from '../outbox/support/outbox.ts';
 import { FAR_DAY } from '../schedules/support/far-day.ts';
 
 const db = await useDatabase({ clock: 'running' });
@@ -118,6 +120,26 @@ test('after stopAfter it begins no job, and lets those that run finish', async (
   expect(result).toMatchObject({ succeeded: 2, failed: 0, other: 0 });
   expect(Number(result.nextRunAt)).toBeLessThan(Date.now() + 2000);
 });
+
+test.each([1, 20])(
+  'after stopAfter it sends no more events of %i aggregates, and says that it is needed again',
+  async (aggregates) => {
+    let sent = 0;
+    const late = Promise.withResolvers<void>();
+    const use = [publisher(() => ((sent += 1), late.promise))];
+    const jobs = leasehold({ jobs: [], database: db.pool, logger: new RecordingLog(), use });
+    for (let at = 0; at < aggregates; at += 1) await appendMany(db.pool, `order ${at}`, 5);
+    const running = jobs.runDue({ stopAfter: '20 s' });
+    await expect.poll(() => sent).toBeGreaterThan(0);
+    await advanceAllClocks(db.pool, '20 s');
+    const begun = sent;
+    late.resolve();
+    const { nextRunAt } = await running;
+    expect(sent).toBe(begun);
+    expect(await pendingCount(db.pool)).toBe(aggregates * 5 - begun);
+    expect(Number(nextRunAt)).toBeLessThan(Date.now() + 2000);
+  },
+);
 
 test('throws in the database of another environment, and for a wrong option', async () => {
   await createJobs([]).runDue();

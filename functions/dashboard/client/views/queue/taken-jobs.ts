@@ -11,7 +11,15 @@ import { signal } from '@preact/signals';
 import type { LeasedJob } from '../../../../../shared/api/claims.ts';
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import { everySecond, newUuid, nowMs, tabStorage } from '../../browser-ports.ts';
-import { call, clock, loadOverview, mount, notify, onChange, session } from '../../dashboard-state.ts';
+import {
+  call,
+  clock,
+  loadOverview,
+  mount,
+  notify,
+  onChange,
+  session,
+} from '../../dashboard-state.ts';
 import { describe, isRejected } from '../../problem.ts';
 
 /**
