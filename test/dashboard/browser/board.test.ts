@@ -252,6 +252,23 @@ withBrowser('the task board', () => {
     expect(await read(id)).toMatchObject({ state: 'succeeded', result: 'Half done' });
   });
 
+  test.for([400, 413, 422])(
+    'after a report that is rejected with %i, the tab keeps its lease and sends what the person types next',
+    async (status) => {
+      const { id, page } = await begin();
+      const json = { status, code: 'invalid_request', title: 'Invalid', detail: 'Not like that.' };
+      const reject = { status, contentType: 'application/problem+json', json };
+      await page.route('**/complete', (route) => route.fulfill(reject), { times: 1 });
+      await button(page, 'Complete').click();
+      await page.getByText(json.detail).waitFor();
+      await Promise.all([page.waitForResponse('**/heartbeat'), page.clock.fastForward(30_000)]);
+      await field(page).fill('Better');
+      await button(page, 'Complete').click();
+      await button(page, TAKE).waitFor();
+      expect(await read(id)).toMatchObject({ state: 'succeeded', result: 'Better' });
+    },
+  );
+
   test('the holder learns that the job was cancelled', async () => {
     const { id, page } = await begin();
     await region(page, 'Running now').getByText('anna (you)').waitFor();

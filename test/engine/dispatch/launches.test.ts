@@ -95,17 +95,20 @@ describe('S1.15 no queue starves', () => {
     expect(await launched()).toEqual({ b: 1 });
   });
 
-  test('while the workers of producers exceed the default of maxConcurrency, a queue without a worker gets one', async () => {
-    await add('a', DEFAULT_MAX_CONCURRENCY + 2);
-    for (let poke = 0; poke <= DEFAULT_MAX_CONCURRENCY; poke += 1)
-      await pool.query(`select from leasehold.claim('a', 'poked', gen_random_uuid())`);
-    await add('b', 3);
-    // Claims would reject a worker beyond a limit that the app has set.
-    expect(await launched()).toEqual({});
-    const config = { ...host.deps().config, maxConcurrency: undefined };
-    expect((await poll({ config })).launches).toEqual({ b: 1 });
-    expect((await poll({ config })).launches).toEqual({});
-  });
+  test.each([1, 10, DEFAULT_MAX_CONCURRENCY])(
+    'while the workers of producers exceed the default of maxConcurrency by %i, a queue without a worker gets one',
+    async (excess) => {
+      await add('a', DEFAULT_MAX_CONCURRENCY + excess + 1);
+      for (let poke = 0; poke < DEFAULT_MAX_CONCURRENCY + excess; poke += 1)
+        await pool.query(`select from leasehold.claim('a', 'poked', gen_random_uuid())`);
+      await add('b', 3);
+      // Claims would reject a worker beyond a limit that the app has set.
+      expect(await launched()).toEqual({});
+      const config = { ...host.deps().config, maxConcurrency: undefined };
+      expect((await poll({ config })).launches).toEqual({ b: 1 });
+      expect((await poll({ config })).launches).toEqual({});
+    },
+  );
 
   test('with fewer slots than queues, a weighted lot decides', { tags: 'slow' }, async () => {
     await configure('b', { weight: 3 });

@@ -67,17 +67,25 @@ test('the dispatcher is woken too if another slot is free', async () => {
 test.for([
   ['a paused queue', 'update leasehold.queues set paused_at = now()', []],
   ['a lowered limit', `select leasehold.configure_queue('a', '{"concurrency": 1}')`, []],
-  [
-    'a rate',
-    'update leasehold.queues set rate_limit_units = 9, rate_limit_per_ms = 9',
-    ['dispatcher'],
-  ],
 ] as const)('%s gets no slot from a worker', async ([, change, next]) => {
   await add('a', 4);
   await pool.query(`select leasehold.claim('a', 'other', gen_random_uuid())`);
   run = () => pool.query(change).then(() => undefined);
   expect((await work(2)).next).toEqual(next);
 });
+
+// Only the dispatcher sets the timer for a rate's next start. So it doesn't matter how much of the rate is left.
+test.for([1, 2, 3, 1000].flatMap((units) => [null, 'key'].map((key) => ({ units, key }))))(
+  'a queue with a rate of $units gets no slot from a worker, with the ordering key $key',
+  async ({ units, key }) => {
+    await add('a', 4, key);
+    const rate = { rate_limit_units: units, rate_limit_per_ms: 60_000 };
+    await pool.query(`select leasehold.configure_queue('a', $1)`, [rate]);
+    const { next, outcomes } = await work(1);
+    expect(outcomes).toEqual(['succeeded']);
+    expect(next).not.toContain('a');
+  },
+);
 
 test('a backlog that could use many workers is left to the dispatcher', async () => {
   await add('a', 40);

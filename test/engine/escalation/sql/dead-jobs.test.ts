@@ -319,6 +319,25 @@ describe('leasehold.note_dead_job, list_dead_jobs, matching_dead_jobs', () => {
       ).rejects.toThrow(/limit/);
   });
 
+  test('pages of any size return each matching job once, also if jobs died at the same time', async () => {
+    const ids = new Set<string>();
+    for (let job = 0; job < 6; job += 1) ids.add(await addDeadJob('paged'));
+    // Jobs that one statement buries can have the same time. Our clock gives each its own, so round those times.
+    await db.pool.query(`update leasehold.job_state set run_at = date_trunc('hour', run_at)`);
+    const all = { queue: 'paged', type: null, reason: null, from: null, until: null };
+    for (let limit = 1; limit <= ids.size; limit += 1) {
+      const seen: string[] = [];
+      for (let after = {}; ;) {
+        const page = await callSql(db.sql, 'matching_dead_jobs', { ...all, limit, ...after });
+        const last = page.at(-1);
+        if (last === undefined || seen.length > ids.size) break;
+        seen.push(...page.map((job) => job.job_id));
+        after = { after_at: last.dead_at.toISOString(), after_id: last.job_id };
+      }
+      expect(seen.toSorted()).toEqual([...ids].toSorted());
+    }
+  });
+
   test('a filter returns only the jobs that match', async () => {
     const mine = await addDeadJob('filter', { type: 'a' });
     await addDeadJob('filter', { type: 'b' });
