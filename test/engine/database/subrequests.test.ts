@@ -43,6 +43,22 @@ test("without subrequests, a handler's own call is not resent", async () => {
   expect(requests).toHaveLength(1);
 });
 
+test.each([5000, 30_000, 300_000])(
+  "a handler's own call gives up within the %i ms that its lease had left, however often that is renewed",
+  async (leftMs) => {
+    const { sql, time } = fakeDriver(async () =>
+      time.now() < startedAt + 2 * leftMs ? sqlErrorAnswer('57P03') : rowsAnswer(),
+    );
+    const startedAt = time.now();
+    const ports = { clock: time, timer: time.timer, log: new RecordingLog() };
+    const ofHandler = outlastOutages(ports, () => time.now() + leftMs, sql);
+    await expect(time.runUntil(ofHandler.query('select 1', []))).rejects.toMatchObject({
+      code: 'database_unavailable',
+    });
+    expect(time.now() - startedAt).toBeLessThan(1.5 * leftMs);
+  },
+);
+
 test('a lock conflict is no outage, and is retried at once', async () => {
   const { sql, time } = fakeDriver(async ({ number }) =>
     number < 4 ? sqlErrorAnswer('40P01') : rowsAnswer(),
