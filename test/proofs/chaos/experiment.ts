@@ -196,6 +196,7 @@ async function play(
       const report = await checkHistory(pool, {
         accepted: ledger.openIds(),
         drained: last,
+        slowSends: 'table slow_sends',
         // Retention deletes old events from the inbox, so check only the recent ones.
         eventEffects: `select consumer, 'shop' as sender, event_id, aggregate, version, place as applied_order
           from applied where at > clock_timestamp() - interval '2 minutes'`,

@@ -17,6 +17,7 @@ import { startSqlEndpoint } from '../../support/sql-endpoint.ts';
 import type { SqlEndpoint } from '../../support/sql-endpoint.ts';
 import { addStateChecks } from '../../support/sql/state-checks.ts';
 import { createDatabase } from '../databases.ts';
+import { WATCH_SLOW_SENDS } from '../simulation/history/check-outbox.ts';
 import { KilledPostgres } from './killed-postgres.ts';
 import { HANDLER_QUEUE, LEASE_SECONDS, PULL_QUEUE } from './plan.ts';
 import type { Plan } from './plan.ts';
@@ -60,6 +61,7 @@ export async function setStage(plan: Plan, random: SeededRandom): Promise<Stage>
   await addStateChecks(`${direct}/${DATABASE}`);
   const pool = quietPool(`${direct}/${DATABASE}`, 16);
   await scaleRetention(pool);
+  await pool.query(WATCH_SLOW_SENDS);
   await pool.query(`
     create table orders (id uuid primary key);
     create table applied (at timestamptz not null default clock_timestamp(), place bigint generated always as identity,

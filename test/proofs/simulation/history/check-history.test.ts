@@ -100,6 +100,19 @@ describe('the history checker', () => {
     expect(faults.map((fault) => fault.rule)).toContain(rule);
   });
 
+  test('allows a late mark only under the lease of that slow send', async () => {
+    await withoutTriggers(BROKEN.find(([rule]) => rule === 'shard_leases')?.[2] ?? '');
+    const findsFault = async (lease: string): Promise<boolean> => {
+      const slowSends = `select ${lease} from leasehold.outbox_published`;
+      const { faults } = await checkHistory(db.pool, { ...options, slowSends });
+      return faults.some(({ rule }) => rule === 'shard_leases');
+    };
+    expect(await findsFault(`event_id, fencing_token, at + interval '1 s'`)).toBe(false);
+    expect(await findsFault(`event_id, fencing_token, at`)).toBe(true);
+    expect(await findsFault(`event_id, fencing_token + 1, at + interval '1 s'`)).toBe(true);
+    expect(await findsFault(`gen_random_uuid(), fencing_token, at + interval '1 s'`)).toBe(true);
+  });
+
   test('allows attempts from before a queue escalated', async () => {
     await withoutTriggers(
       `update leasehold.jobs set escalate_after = 1 where id = '${ids['decided']}'`,

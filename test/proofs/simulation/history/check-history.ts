@@ -40,6 +40,8 @@ export interface HistoryOptions {
   readonly stepEffects?: string;
   /** A query for the effects of events that consumers applied. `checkApplied` describes its columns. */
   readonly eventEffects?: string;
+  /** A query for the leases of slow sends: `event_id, fencing_token, leased_until`. See `WATCH_SLOW_SENDS`. */
+  readonly slowSends?: string;
   /** Maximum number of faults in the report; all are counted. Default 100. */
   readonly mostFaults?: number;
 }
@@ -68,7 +70,7 @@ export async function checkHistory(
     await checkKeyOptions(client, report);
     await checkSteps(client, report, options.stepEffects);
     await checkOnDead(client, report);
-    await checkOutbox(client, report);
+    await checkOutbox(client, report, options.slowSends);
     report.counts.consumed = await countConsumed(client);
     const { jobEffects, eventEffects, drained = false } = options;
     if (jobEffects !== undefined) await checkJobEffects(client, report, jobEffects);

@@ -12,6 +12,19 @@ interface AppendedRow {
   readonly done_at: number | null;
 }
 
+const NO_SLOW_SENDS = 'select null::uuid, null::bigint, null::timestamptz where false';
+
+/** The lease of a slow send leaves no history, so this trigger keeps each one in the table `slow_sends`. */
+export const WATCH_SLOW_SENDS = `
+  create table public.slow_sends (event_id uuid, fencing_token bigint, leased_until timestamptz);
+  create function public.keep_slow_send() returns trigger language plpgsql security definer as $$
+  begin
+    insert into public.slow_sends values (new.event_id, new.sending_token, new.run_at);
+    return null;
+  end $$;
+  create trigger keep_slow_send after insert or update on leasehold.outbox_holds
+    for each row when (new.sending_token is not null) execute function public.keep_slow_send()`;
+
 const APPENDED = `
   select e.id, e.aggregate_type || ' ' || e.aggregate_id as aggregate, e.version::float8 as version,
     a.version::float8 as newest, e.position::float8 as position,
@@ -28,7 +41,11 @@ const APPENDED = `
  * Checks that the versions of an aggregate have no gap, that each event is either pending or published, and that they
  * were published in order.
  */
-export async function checkOutbox(client: pg.ClientBase, report: ReportBuilder): Promise<void> {
+export async function checkOutbox(
+  client: pg.ClientBase,
+  report: ReportBuilder,
+  slowSends = NO_SLOW_SENDS,
+): Promise<void> {
   let before: AppendedRow | undefined;
   const fault = (row: AppendedRow, text: string): void =>
     report.fault('aggregate_order', null, `${row.aggregate}, version ${row.version}: ${text}`);
@@ -54,24 +71,31 @@ export async function checkOutbox(client: pg.ClientBase, report: ReportBuilder):
     before = row;
   }
   checkLast(before);
-  await checkShards(client, report);
+  await checkShards(client, report, slowSends);
 }
 
 /**
  * Checks that the fencing tokens of a shard never go back. A relay locks the shard when it marks events as published,
- * so the marks have the order of its tokens.
+ * so the marks have the order of its tokens. Only a slow send may be marked later, because it has a lease of its own.
  */
-async function checkShards(client: pg.ClientBase, report: ReportBuilder): Promise<void> {
+async function checkShards(
+  client: pg.ClientBase,
+  report: ReportBuilder,
+  slowSends: string,
+): Promise<void> {
   const marks = `
     select shard, token, token_before from (
-      select s.shard, u.fencing_token::float8 as token,
+      select s.shard, u.event_id, u.at, u.fencing_token::float8 as token,
         max(u.fencing_token) over (partition by s.shard order by u.at, u.fencing_token
           rows between unbounded preceding and 1 preceding)::float8 as token_before
       from leasehold.outbox_published u
       join leasehold.outbox_events e on e.id = u.event_id
       cross join lateral (select leasehold.outbox_shard(e.aggregate_type, e.aggregate_id)) s (shard)
       where u.fencing_token is not null
-    ) m where token < token_before`;
+    ) m
+    where token < token_before and not exists (
+      select from (${slowSends}) w (event_id, fencing_token, leased_until)
+      where w.event_id = m.event_id and w.fencing_token = m.token and w.leased_until > m.at)`;
   type Mark = { shard: number; token: number; token_before: number };
   for await (const { shard, token, token_before } of streamRows<Mark>(client, marks)) {
     const text = `shard ${shard}: marked under token ${token} after ${token_before}`;

@@ -13,7 +13,8 @@ export const HISTORY_RULES = {
   debounce: 'a debounced job is due by the longest wait of the first job that it replaces',
   expiry: 'no attempt starts after its job has expired, and no job expires early or half done',
   aggregate_order: 'events of an aggregate are published and applied in order, and none is lost',
-  shard_leases: 'a relay cannot mark events of a shard that another relay has claimed since',
+  shard_leases:
+    'a relay cannot mark events of a shard that another relay has claimed since, except its own slow sends',
   effects_once: 'an effect recorded with a job, a step or an event exists once',
   steps_stay: 'a finished step never changes, and a finished iteration gets no more steps',
   waits_end: 'a job wakes when its signal has arrived, or its last child has ended',
