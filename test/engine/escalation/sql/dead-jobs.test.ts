@@ -326,15 +326,15 @@ describe('leasehold.note_dead_job, list_dead_jobs, matching_dead_jobs', () => {
     await db.pool.query(`update leasehold.job_state set run_at = date_trunc('hour', run_at)`);
     const all = { queue: 'paged', type: null, reason: null, from: null, until: null };
     for (let limit = 1; limit <= ids.size; limit += 1) {
-      const seen: string[] = [];
+      const seen: unknown[] = [];
       for (let after = {}; ;) {
         const page = await callSql(db.sql, 'matching_dead_jobs', { ...all, limit, ...after });
         const last = page.at(-1);
         if (last === undefined || seen.length > ids.size) break;
         seen.push(...page.map((job) => job.job_id));
-        after = { after_at: last.dead_at.toISOString(), after_id: last.job_id };
+        after = { after_at: last.dead_at?.toISOString(), after_id: last.job_id };
       }
-      expect(seen.toSorted()).toEqual([...ids].toSorted());
+      expect(seen.map(String).toSorted()).toEqual([...ids].toSorted());
     }
   });
 
