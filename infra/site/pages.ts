@@ -109,7 +109,10 @@ function toSitePath(path: string): string {
   if (path === 'docs/README.md') return 'contents.md';
   if (path === OPENAPI) return 'http/index.md';
   if (path === TYPESCRIPT) return 'reference/typescript/index.md';
-  const inSite = path.startsWith('docs/') ? path.slice('docs/'.length) : `repository/${path}`;
+  // VitePress skips hidden folders, so `.github` loses its dot.
+  const inSite = path.startsWith('docs/')
+    ? path.slice('docs/'.length)
+    : `repository/${path.replace(/^\./, '')}`;
   if (PICTURE.test(path)) return inSite;
   if (path.endsWith('.md')) return inSite.replace(/README\.md$/, 'index.md');
   // Replace the dots, because VitePress would treat a link to `a.json` as a file download.
