@@ -67,6 +67,11 @@ test('the dispatcher is woken too if another slot is free', async () => {
 test.for([
   ['a paused queue', 'update leasehold.queues set paused_at = now()', []],
   ['a lowered limit', `select leasehold.configure_queue('a', '{"concurrency": 1}')`, []],
+  [
+    'a rate',
+    'update leasehold.queues set rate_limit_units = 9, rate_limit_per_ms = 9',
+    ['dispatcher'],
+  ],
 ] as const)('%s gets no slot from a worker', async ([, change, next]) => {
   await add('a', 4);
   await pool.query(`select leasehold.claim('a', 'other', gen_random_uuid())`);
