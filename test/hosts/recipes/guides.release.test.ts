@@ -76,6 +76,7 @@ test('idempotency: after a crash, only the first sample charges twice', LONG, as
   const end = `await jobs.runDue(); console.log((await jobs.list()).jobs[0].state);`;
   const run = await install(
     getSamples('guides/idempotency')
+      .filter((sample) => sample.includes('const chargeCard'))
       .slice(0, 4)
       .map((sample) => bank + withOrder(sample, 'chargeCard') + end),
   );

@@ -207,7 +207,12 @@ test.concurrent.for(Object.entries(TOOLS))(
   async ([, tool], context) => {
     const { trial, remote, second } = await setUp(tool, context);
     trial.start(`exec npx leasehold dev -- ${tool.command}`);
-    const found = await vi.waitFor(async () => (await fetch(`${trial.url}/probe`)).json(), POLLING);
+    const found = await vi.waitFor(async () => {
+      const response = await fetch(`${trial.url}/probe`);
+      // Until its own worker is ready, Nuxt responds with a 503 that is JSON too.
+      expect(response.status).toBe(200);
+      return response.json();
+    }, POLLING);
     expect(remote.calls()).toBe(0);
     expect(found).toEqual({
       DATABASE_URL: 'leasehold',

@@ -1,7 +1,10 @@
 import type pg from 'pg';
 import { IS_SHIPPED } from '../../../support/sql/state-checks.ts';
 
-/** Returns one line for each function, relation, column, constraint, index, trigger and migration, with rights and comments. */
+/**
+ * Returns one line for each function, relation, column, constraint, index, trigger and migration, with rights and comments.
+ * It leaves out the constraints and the trigger that only a test's database has.
+ */
 export async function describeSchema(pool: pg.Pool): Promise<string[]> {
   const { rows } = await pool.query<{ fact: string }>(`
     select concat_ws(' ', oid::regprocedure, md5(pg_get_functiondef(oid)), proacl, obj_description(oid, 'pg_proc')) as fact
@@ -12,7 +15,8 @@ export async function describeSchema(pool: pg.Pool): Promise<string[]> {
       from information_schema.columns where table_schema = 'leasehold'
     union all select concat_ws(' ', conname, pg_get_constraintdef(oid)) from pg_constraint where connamespace = 'leasehold'::regnamespace and ${IS_SHIPPED}
     union all select indexdef from pg_indexes where schemaname = 'leasehold'
-    union all select pg_get_triggerdef(oid) from pg_trigger where not tgisinternal
+    union all select pg_get_triggerdef(oid) from pg_trigger
+      where not tgisinternal and tgfoid::regproc::text not like 'test_audit.%'
     union all select name from leasehold.migrations
     order by 1`);
   return rows.map(({ fact }) => fact);
