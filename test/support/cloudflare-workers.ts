@@ -21,3 +21,16 @@ const workerExports: Record<'default' | 'LeaseholdTimer', object> = {
 export { workerExports as exports };
 
 export function waitUntil(): void {}
+
+/** Returns the storage of a Durable Object. It keeps values but no alarm, so the test calls `alarm()` itself. */
+export function createStorage() {
+  const stored = new Map<string, unknown>();
+  return {
+    get: async (key: string) => stored.get(key),
+    put: async (key: string, value: unknown) => void stored.set(key, value),
+    getAlarm: async () => null,
+    setAlarm: async () => undefined,
+    deleteAlarm: async () => undefined,
+    sync: async () => undefined,
+  };
+}

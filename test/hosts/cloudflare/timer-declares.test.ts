@@ -1,6 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { SCHEMA_VERSION } from '../../../shared/database/schema.ts';
+import { createStorage } from '../../support/cloudflare-workers.ts';
 
 interface Cloudflare {
   leasehold(options: { readonly jobs: []; database(): object }): { worker(): object };
@@ -31,15 +32,7 @@ test('the timer reports the schedules again after a minute, because the database
     return [{}];
   };
   leasehold({ jobs: [], database: () => ({ query }) }).worker();
-  const stored = new Map<string, unknown>();
-  const storage = {
-    get: async (key: string) => stored.get(key),
-    put: async (key: string, value: unknown) => void stored.set(key, value),
-    getAlarm: async () => null,
-    setAlarm: async () => undefined,
-    deleteAlarm: async () => undefined,
-  };
-  const context = { storage, id: { name: 'timer' } };
+  const context = { storage: createStorage(), id: { name: 'timer' } };
   vi.useFakeTimers({ toFake: ['Date'] });
   onTestFinished(() => void vi.useRealTimers());
   await new LeaseholdTimer(context).alarm();

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 
-import { exports as workerExports } from '../../support/cloudflare-workers.ts';
+import { createStorage, exports as workerExports } from '../../support/cloudflare-workers.ts';
 
 interface Cloudflare {
   leasehold(options: { readonly jobs: []; database(): object }): { worker(): object };
@@ -31,19 +31,11 @@ test('a timer that keeps its code restarts once for each version that is deploye
   const before = workerExports.LeaseholdTimer;
   workerExports.LeaseholdTimer = { getByName: () => ({ check: async () => deployed }) };
   onTestFinished(() => void (workerExports.LeaseholdTimer = before));
-  const stored = new Map<string, unknown>();
-  const storage = {
-    get: async (key: string) => stored.get(key),
-    put: async (key: string, value: unknown) => void stored.set(key, value),
-    getAlarm: async () => null,
-    setAlarm: async () => undefined,
-    deleteAlarm: async () => undefined,
-    sync: async () => undefined,
-  };
+  const storage = createStorage();
   const restarts: number[] = [];
   const context = { storage, id: { name: 'timer' }, abort: () => restarts.push(deployed) };
   const own = await new LeaseholdTimer(context).check();
-  stored.set('version', { declared: own });
+  await storage.put('version', { declared: own });
 
   for (const version of [own, own + 1, own + 1, own + 1, own + 2, own + 2]) {
     deployed = version;

@@ -144,8 +144,8 @@ export const WATERMARK_FAULTS: readonly WatermarkFault[] = [
     faults: [
       {
         routine: 'retry',
-        from: 'v_now := clock_timestamp();',
-        to: `v_now := clock_timestamp() - interval '1 minute';`,
+        from: 'double precision), clock_timestamp())',
+        to: `double precision), clock_timestamp() - interval '1 minute')`,
       },
     ],
     shownBy: [
