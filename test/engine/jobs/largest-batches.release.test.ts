@@ -5,6 +5,7 @@ import { defineEvent, defineJob, unchecked } from '../../../functions/package/in
 import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeJobs } from '../../../functions/package/node.ts';
 import { useApp } from '../../support/app.ts';
+import { breaksInvariant } from '../../support/audit.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
@@ -78,6 +79,8 @@ test('a job spawns 100,000 children, and joins their results', async () => {
   const job = await overTcp.enqueue(parent);
   await overTcp.runDue();
   expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
+  // Running the children would take too long, so only their parent's records say that they have succeeded.
+  breaksInvariant('children_match');
   await pool.query(
     `update leasehold.children set state = 'succeeded', result = to_jsonb(position)`,
   );

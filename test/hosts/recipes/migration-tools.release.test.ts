@@ -19,7 +19,7 @@ export const users = pgTable('users', { email: text().primaryKey() });`,
   {
     // Prisma 7 downloads its schema engine from a host of its own. Version 6 also has it as WebAssembly, in the package.
     name: 'Prisma',
-    packages: ['prisma@6.19.0', '@prisma/adapter-pg@7.10.0'],
+    packages: ['prisma@=6.19.0', '@prisma/adapter-pg@=7.10.0'],
     files: {
       'prisma.config.js': `import { PrismaPg } from '@prisma/adapter-pg';
 // This experimental adapter cuts a script at each semicolon, also inside of a function. So send it whole.

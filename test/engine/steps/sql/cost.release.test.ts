@@ -4,6 +4,7 @@ import { expect, test } from 'vitest';
 import { callRow, callSql, callValue } from '../../../../shared/database/call-sql.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
+import { breaksInvariant } from '../../../support/audit.ts';
 import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { callStep } from '../../../support/sql/step-calls.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
@@ -14,6 +15,8 @@ const db = await useDatabase();
 const scene = withQueue(db);
 
 test('no call reads the steps, signals or children of other jobs, even with plans from a small database', async () => {
+  // The rows that fill the tables belong to no job.
+  breaksInvariant('steps_stay', 'children_match');
   await db.pool.query('vacuum analyze');
   const rowsRead = await scene.inTransaction(async (sql) => {
     // From the sixth call on, Postgres may keep a plan.
