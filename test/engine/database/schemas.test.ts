@@ -227,20 +227,24 @@ test('the migration of one app does not wait for that of another', async () => {
   });
 });
 
-test('an app keeps its jobs if its schema is renamed and migrated, and runs none before that', async () => {
-  await migrate({ connectionString: pgUrl, schema: 'before' });
-  await createApp('before').enqueue(echo, '');
-  await pool.query('alter schema before rename to my_leasehold');
-  await migrate({ connectionString: pgUrl, schema: 'before' });
-  // The app was stopped for the rename, so it has new connections.
-  const database = new pg.Pool({ connectionString: pgUrl });
-  onTestFinished(() => database.end());
-  await expect(
-    leasehold({ jobs: [echo], database, schema: 'my_leasehold' }).runDue(),
-  ).rejects.toThrow('migrate --schema my_leasehold');
-  await migrate({ connectionString: pgUrl, schema: 'my_leasehold' });
-  expect(await createApp('my_leasehold').runDue()).toMatchObject({ succeeded: 1 });
-});
+test(
+  'an app keeps its jobs if its schema is renamed and migrated, and runs none before that',
+  { tags: 'slow' },
+  async () => {
+    await migrate({ connectionString: pgUrl, schema: 'before' });
+    await createApp('before').enqueue(echo, '');
+    await pool.query('alter schema before rename to my_leasehold');
+    await migrate({ connectionString: pgUrl, schema: 'before' });
+    // The app was stopped for the rename, so it has new connections.
+    const database = new pg.Pool({ connectionString: pgUrl });
+    onTestFinished(() => database.end());
+    await expect(
+      leasehold({ jobs: [echo], database, schema: 'my_leasehold' }).runDue(),
+    ).rejects.toThrow('migrate --schema my_leasehold');
+    await migrate({ connectionString: pgUrl, schema: 'my_leasehold' });
+    expect(await createApp('my_leasehold').runDue()).toMatchObject({ succeeded: 1 });
+  },
+);
 
 // If this fails, a new statement names the schema in a way that `inSchema` does not know.
 test('only job types, one setting and our actor keep the word in the installed SQL', async () => {

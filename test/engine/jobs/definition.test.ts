@@ -151,24 +151,28 @@ test('the limits of a definition are those of its queue, and `queues` wins', asy
   ]);
 });
 
-test('a `cron` entry skips overlaps for as long as the code says so', async () => {
-  const deploy = async (options: object) => {
-    const cron = { pattern: '@hourly', ...options };
-    const slow = defineJob({ type: 'slow', cron, run: (_job, ctx) => ctx.sleep('nap', '1 day') });
-    jobs = leasehold({ jobs: [slow], database: pool, logger: new RecordingLog() });
-    await jobs.runDue();
-  };
-  const countAfterAnHour = async () => {
-    await advanceAllClocks(pool, '1 h');
-    await jobs.runDue();
-    return (await jobs.list({ type: 'slow' })).jobs.length;
-  };
-  await expect(deploy({ overlap: false })).rejects.toThrow('must be "allow" or "skip"');
-  await deploy({ overlap: 'skip' });
-  expect([await countAfterAnHour(), await countAfterAnHour()]).toEqual([1, 1]);
-  await deploy({});
-  expect(await countAfterAnHour()).toBe(2);
-});
+test(
+  'a `cron` entry skips overlaps for as long as the code says so',
+  { tags: 'slow' },
+  async () => {
+    const deploy = async (options: object) => {
+      const cron = { pattern: '@hourly', ...options };
+      const slow = defineJob({ type: 'slow', cron, run: (_job, ctx) => ctx.sleep('nap', '1 day') });
+      jobs = leasehold({ jobs: [slow], database: pool, logger: new RecordingLog() });
+      await jobs.runDue();
+    };
+    const countAfterAnHour = async () => {
+      await advanceAllClocks(pool, '1 h');
+      await jobs.runDue();
+      return (await jobs.list({ type: 'slow' })).jobs.length;
+    };
+    await expect(deploy({ overlap: false })).rejects.toThrow('must be "allow" or "skip"');
+    await deploy({ overlap: 'skip' });
+    expect([await countAfterAnHour(), await countAfterAnHour()]).toEqual([1, 1]);
+    await deploy({});
+    expect(await countAfterAnHour()).toBe(2);
+  },
+);
 
 test('each entry of `cron` adds a job with its payload, which knows its scheduled time', async () => {
   // Between the two slots, the first would be a year after the second.

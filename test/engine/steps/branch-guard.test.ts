@@ -27,24 +27,29 @@ const saga =
     }
   };
 
+async function expectChanged(script: Script): Promise<void> {
+  await add(script);
+  expect(await run(NO_IDLE)).toMatchObject({ outcome: 'retrying' });
+  expect(await runLater(NO_IDLE)).toMatchObject(CHANGED);
+  expect(ran).toEqual(['charge', 'refund']);
+}
+
 describe('after a refund for an error outside of steps', () => {
   test.each<[string, Script]>([
     ['run a step', saga(ship)],
     ['wait', saga((ctx) => ctx.sleep('rest', '1 day'))],
     ['add a child', saga((ctx) => ctx.call('child', double, 1))],
     ['return', saga(() => undefined)],
-    ['finish', saga((ctx) => ctx.finish(pool, async () => ran.push('finish')))],
     [
       'end its iteration',
       (ctx) =>
         ctx.loop('l', 0, async (_, iteration) => iteration.end(await saga(() => 1)(iteration))),
     ],
-  ])('the next attempt does not %s', async (_, script) => {
-    await add(script);
-    expect(await run(NO_IDLE)).toMatchObject({ outcome: 'retrying' });
-    expect(await runLater(NO_IDLE)).toMatchObject(CHANGED);
-    expect(ran).toEqual(['charge', 'refund']);
-  });
+  ])('the next attempt does not %s', (_, script) => expectChanged(script));
+
+  test('the next attempt does not finish', { tags: 'slow' }, () =>
+    expectChanged(saga((ctx) => ctx.finish(pool, async () => ran.push('finish')))),
+  );
 
   test('only "Retry anyway" ships', async () => {
     const id = await add(saga(ship, new PermanentError('No.', { code: 'no_address' })));
