@@ -27,12 +27,12 @@ const saga =
     }
   };
 
-async function expectChanged(script: Script): Promise<void> {
+/** Returns the outcomes of the first two attempts, and the steps that ran in them. */
+async function runTwice(script: Script) {
   await add(script);
-  expect(await run(NO_IDLE)).toMatchObject({ outcome: 'retrying' });
-  expect(await runLater(NO_IDLE)).toMatchObject(CHANGED);
-  expect(ran).toEqual(['charge', 'refund']);
+  return { first: await run(NO_IDLE), second: await runLater(NO_IDLE), ran };
 }
+const HELD_BACK = { first: { outcome: 'retrying' }, second: CHANGED, ran: ['charge', 'refund'] };
 
 describe('after a refund for an error outside of steps', () => {
   test.each<[string, Script]>([
@@ -45,11 +45,15 @@ describe('after a refund for an error outside of steps', () => {
       (ctx) =>
         ctx.loop('l', 0, async (_, iteration) => iteration.end(await saga(() => 1)(iteration))),
     ],
-  ])('the next attempt does not %s', (_, script) => expectChanged(script));
+  ])('the next attempt does not %s', async (_, script) => {
+    expect(await runTwice(script)).toMatchObject(HELD_BACK);
+  });
 
-  test('the next attempt does not finish', { tags: 'slow' }, () =>
-    expectChanged(saga((ctx) => ctx.finish(pool, async () => ran.push('finish')))),
-  );
+  // A `finish` that is held back counts as an open write. So after its report, the worker waits `MIDDLEWARE_GRACE_MS` for a rollback.
+  test('the next attempt does not finish', { tags: 'slow' }, async () => {
+    const finish = saga((ctx) => ctx.finish(pool, async () => ran.push('finish')));
+    expect(await runTwice(finish)).toMatchObject(HELD_BACK);
+  });
 
   test('only "Retry anyway" ships', async () => {
     const id = await add(saga(ship, new PermanentError('No.', { code: 'no_address' })));
