@@ -258,7 +258,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'events after a failed one are not held back',
     rule: 'aggregate_order',
     shownBy: 13,
-    faults: [{ routine: 'sort_held_events', from: 'd.position > (', to: 'd.position < (' }],
+    faults: [{ routine: 'next_publishable_events', from: 'd.position > (', to: 'd.position < (' }],
   },
   {
     name: 'the inbox accepts an event twice',

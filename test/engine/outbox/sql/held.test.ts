@@ -43,7 +43,7 @@ async function sameShard(count: number): Promise<string[]> {
   return rows.map(({ id }) => id);
 }
 
-describe('an event that fails (leasehold.sort_held_events)', () => {
+describe('an event that fails (leasehold.next_publishable_events)', () => {
   test('S4.4 holds back only its own aggregate, and the order is kept when it is published', async () => {
     const [bad = '', good = ''] = await sameShard(2);
     const ids = await appendRounds(db.sql, [bad, good], 4);
