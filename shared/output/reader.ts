@@ -123,7 +123,10 @@ interface Budget {
 /** The state shared by all of this process's readers that use the same database. */
 interface Shared {
   /** Cached reads, keyed by job id and cursor. A read resolves to undefined if the job doesn't exist. */
-  readonly reads: Map<string, { readonly read: Promise<Read | undefined>; staleAt: number }>;
+  readonly reads: Map<
+    string,
+    { readonly read: Promise<Read | undefined>; readonly sentAt: number; staleAt: number }
+  >;
   readonly budgets: Map<string, Budget>;
   sweptAt: number;
 }
@@ -141,10 +144,11 @@ export async function openWatch(
   request: WatchRequest,
 ): Promise<ReadableStream<Uint8Array> | undefined> {
   const cursor = /^\d{1,9}_\d{1,9}$/.exec(request.cursor ?? '')?.[0] ?? START;
-  const first = await readShared(ports, request.jobId, cursor);
+  const openedAt = ports.clock.now();
+  const first = await readShared(ports, request.jobId, cursor, openedAt);
   if (first === undefined) return undefined;
   const gone = new AbortController();
-  const events = follow(ports, request, first, gone.signal);
+  const events = follow(ports, { ...request, openedAt }, first, gone.signal);
   // Use `pull` for backpressure. We read again only after the host has consumed the last event, so events don't pile up in memory
   // for a slow browser.
   return new ReadableStream({
@@ -163,7 +167,12 @@ export async function openWatch(
 
 async function* follow(
   ports: ReaderPorts,
-  { jobId, maxReads = Infinity, ...request }: WatchRequest,
+  {
+    jobId,
+    openedAt,
+    maxReads = Infinity,
+    ...request
+  }: WatchRequest & { readonly openedAt: number },
   first: Read | 'busy',
   gone: AbortSignal,
 ): AsyncGenerator<Uint8Array, void> {
@@ -189,7 +198,7 @@ async function* follow(
         break;
       }
       if (!(await pause(timer, pauseMs, gone))) return;
-      read = await readShared(ports, jobId, read.cursor, read.nextAt);
+      read = await readShared(ports, jobId, read.cursor, openedAt, read.nextAt);
     }
   } catch (error) {
     log.warn('watch_failed', { job_id: jobId, ...errorFields(error) });
@@ -202,6 +211,8 @@ async function* follow(
 /**
  * Reads a page of output, sharing the query and its cached result with other readers at the same cursor.
  *
+ * @param openedAt when the reader's response began. A reader stops for good when it sees that the job is dead, but the job may
+ * have been retried just before the reader came. So it never takes that state from an earlier read, and waits for the next one
  * @param plannedAt the time that this poll was scheduled for. A cached page expires at about that time, so if the timer fires
  * slightly early, the poll would get the previous page again. To avoid that, we treat `plannedAt` as already reached
  */
@@ -209,13 +220,19 @@ async function readShared(
   ports: ReaderPorts,
   jobId: string,
   cursor: string,
+  openedAt: number,
   plannedAt = 0,
 ): Promise<Read | 'busy' | undefined> {
   const { reads, budgets } = getShared(ports);
   const key = `${jobId} ${cursor}`;
   const now = ports.clock.now();
   const known = reads.get(key);
-  if (known !== undefined && Math.max(now, plannedAt) < known.staleAt) return await known.read;
+  if (known !== undefined && Math.max(now, plannedAt) < known.staleAt) {
+    const read = await known.read;
+    if (read?.update.state !== 'dead' || known.sentAt >= openedAt) return read;
+    await pause(ports.timer, known.staleAt - ports.clock.now());
+    return await readShared(ports, jobId, cursor, known.sentAt, known.staleAt);
+  }
 
   const budget = getBudget(budgets, jobId, now);
   let giveBack;
@@ -224,7 +241,11 @@ async function readShared(
     if (!giveBack) return 'busy';
     budget.seeks -= 1;
   }
-  const entry = { read: readEvent(ports, jobId, cursor), staleAt: now + MAX_SHARED_MS };
+  const entry = {
+    read: readEvent(ports, jobId, cursor),
+    sentAt: now,
+    staleAt: now + MAX_SHARED_MS,
+  };
   reads.set(key, entry);
   try {
     const read = await entry.read;

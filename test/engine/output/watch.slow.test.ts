@@ -37,8 +37,15 @@ const long = defineJob({
     await gates.wait(payload);
   },
 });
+let isMended = false;
+const doomed = defineJob({
+  type: 'doomed',
+  run: () => {
+    if (!isMended) throw new PermanentError('No.', { code: 'failed' });
+  },
+});
 const ORIGIN = 'https://app.example.com';
-const app = await startApp([talk, wait, long], { watchOrigins: [ORIGIN] });
+const app = await startApp([talk, wait, long, doomed], { watchOrigins: [ORIGIN] });
 const { jobs, url, follow } = app;
 
 const get = (token: string, headers: object = {}, path = '/v1/watch') =>
@@ -189,6 +196,20 @@ describe('a reader', () => {
     // Alone, each of them would read at least once.
     expect(reads()).toBeGreaterThan(0);
     expect(reads()).toBeLessThan(50);
+  });
+
+  test('that comes after a retry does not end with the dead state that another reader just saw', async () => {
+    const job = await jobs.enqueue(doomed);
+    await expect.poll(async () => (await jobs.get(job))?.state).toBe('dead');
+    // The read of a quiet job is shared for the longest time.
+    await advanceClock(app.db.pool, '1 min');
+    expect(await app.readAll(job)).toMatchObject({ state: 'dead' });
+    isMended = true;
+    await jobs.retry(job.id);
+    const reads = countReads();
+    const crowd = await Promise.all(Array.from({ length: 30 }, () => app.readAll(job)));
+    expect(new Set(crowd.map(({ state }) => state))).toEqual(new Set(['succeeded']));
+    expect(reads()).toBeLessThan(30);
   });
 });
 
