@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { freePort } from '../../../infra/dev/processes.ts';
 import { ROOT } from '../../../infra/dev/state-folder.ts';
 import { startFunctions } from '../support/functions/host.ts';
-import { advanceClock } from '../../support/clock.ts';
+import { advanceClock, resumeClock } from '../../support/clock.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import type { Program } from '../../support/program.ts';
 import { openExample, type Example } from './support/example.ts';
@@ -150,7 +150,7 @@ test(
   'as the README warns, a deployment with a new first step fails a run that sleeps',
   LONG,
   async () => {
-    const { host, wake, untilAsleep } = await deploy('paused');
+    const { db, host, wake, untilAsleep } = await deploy('paused');
     const readStatus = await signUp(host.url);
     await untilAsleep();
     await host.kill();
@@ -158,6 +158,8 @@ test(
     const source = readFileSync(join(example.app.folder, path), 'utf8');
     example.app.write({ [path]: source.replace('await send', `await send('New.'); await send`) });
     await example.app.run('npm', ['run', 'build']);
+    // If the build took less time than the run sleeps, its job snoozes for the rest.
+    await resumeClock(db.pool);
     await wake();
     await expect.poll(readStatus, POLLING).toBe('failed');
   },
