@@ -231,6 +231,7 @@ async function readShared(
     const read = await known.read;
     if (read?.update.state !== 'dead' || known.sentAt >= openedAt) return read;
     await pause(ports.timer, known.staleAt - ports.clock.now());
+    // Accept any read after this one, so that a clock that was set back can't make the reader wait again and again.
     return await readShared(ports, jobId, cursor, known.sentAt, known.staleAt);
   }
 

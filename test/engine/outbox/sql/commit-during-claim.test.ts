@@ -7,7 +7,7 @@ import { beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { useDatabase } from '../../../support/fixture.ts';
 import { untilBlocked } from '../../../support/locks.ts';
-import { append, makeHoldsDue, relay } from '../support/outbox.ts';
+import { append, makeHoldsDue, relay, sameShard } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 import type { ScriptedPublisher } from '../support/scripted-publisher.ts';
 import { acknowledge, allPublished, claim, claimed } from '../support/shard-calls.ts';
@@ -53,11 +53,6 @@ const appendIn = (client: pg.PoolClient, order: string) =>
   client.query(`select leasehold.append_event(leasehold.new_job_id(), 'order', $1, 'changed')`, [
     order,
   ]);
-
-const aggregatesOfOneShard = () =>
-  db.select<string>(
-    `select i::text from generate_series(1, 3000) i where leasehold.outbox_shard('order', i::text) = 5`,
-  );
 
 async function holdWithTwoWaiting({ order, producer, publisher }: Scene): Promise<void> {
   await append(db.sql, { aggregateId: order });
@@ -111,7 +106,7 @@ const CASES: readonly [string, number[], (scene: Scene) => Promise<unknown>][] =
 test.each(CASES)(
   'S4.4 events are sent in order, at whichever point of a claim a producer commits %s',
   async (_, versions, prepare) => {
-    const [neighbour = '', rejected = '', ...orders] = await aggregatesOfOneShard();
+    const [neighbour = '', rejected = '', ...orders] = await sameShard(db.pool, 200);
     const producer = await begin();
     let gap = 0;
     for (let hasStopped = true; hasStopped; await producer.query('begin')) {
@@ -143,7 +138,7 @@ test.each(CASES)(
 );
 
 test('S4.4 two claims in one transaction do not hide the event of a producer that is still open', async () => {
-  const [order = '', neighbour = ''] = await aggregatesOfOneShard();
+  const [order = '', neighbour = ''] = await sameShard(db.pool, 2);
   // A snapshot only lists open transactions that are older than one that has ended, and here the producer is not.
   const [earlier, producer, reader] = [await begin(), await begin(), await begin()];
   await earlier.query('select pg_current_xact_id()');

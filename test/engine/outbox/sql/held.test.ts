@@ -11,6 +11,7 @@ import {
   makeHoldsDue,
   pendingCount,
   relay,
+  sameShard,
 } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 import type { ScriptedPublisher } from '../support/scripted-publisher.ts';
@@ -35,17 +36,9 @@ async function event(id: string): Promise<OutboxEventDetails> {
   return found;
 }
 
-async function sameShard(count: number): Promise<string[]> {
-  const { rows } = await db.pool.query<{ id: string }>(
-    `select i::text as id from generate_series(1, 10000) i where leasehold.outbox_shard('order', i::text) = 5 limit $1`,
-    [count],
-  );
-  return rows.map(({ id }) => id);
-}
-
 describe('an event that fails (leasehold.next_publishable_events)', () => {
   test('S4.4 holds back only its own aggregate, and the order is kept when it is published', async () => {
-    const [bad = '', good = ''] = await sameShard(2);
+    const [bad = '', good = ''] = await sameShard(db.pool, 2);
     const ids = await appendRounds(db.sql, [bad, good], 4);
     publisher.script = (one) => (one.aggregateId === bad && one.version === 2 ? failed : undefined);
     expect(await relay(db.sql, publisher)).toMatchObject({
@@ -107,7 +100,7 @@ describe('an event that fails (leasehold.next_publishable_events)', () => {
     'S4.4 does not slow down other aggregates, even with 700 events waiting behind it',
     { tags: 'slow' },
     async () => {
-      const [bad = '', good = ''] = await sameShard(2);
+      const [bad = '', good = ''] = await sameShard(db.pool, 2);
       await append(db.sql, { aggregateId: bad });
       publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
       await relay(db.sql, publisher);
@@ -149,7 +142,7 @@ describe('an event that fails (leasehold.next_publishable_events)', () => {
 
 describe('quarantine (leasehold.check_chosen)', () => {
   test('S4.7 takes an event that failed all its attempts while others got through; only its own aggregate waits; boundary test (g)', async () => {
-    const [bad = '', good = ''] = await sameShard(2);
+    const [bad = '', good = ''] = await sameShard(db.pool, 2);
     const ids = await appendRounds(db.sql, [bad, good], 2);
     const [poison = '', behind = ''] = ids.get(bad) ?? [];
     publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
@@ -202,7 +195,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
   });
 
   test('takes an event that keeps failing while others are published, so no event is retried forever', async () => {
-    const [bad = '', good = ''] = await sameShard(2);
+    const [bad = '', good = ''] = await sameShard(db.pool, 2);
     const poison = await append(db.sql, { aggregateId: bad });
     publisher.script = (one) => (one.aggregateId === bad ? failed : undefined);
     for (let pass = 0; pass < 3; pass += 1) {
@@ -252,7 +245,7 @@ describe('quarantine (leasehold.check_chosen)', () => {
   );
 
   test('S4.7 replay needs event ids and a reason; it publishes the same event and then those behind it', async () => {
-    const [bad = '', other = ''] = await sameShard(2);
+    const [bad = '', other = ''] = await sameShard(db.pool, 2);
     const ids = await appendRounds(db.sql, [bad, other], 3);
     publisher.script = () => rejected;
     await relay(db.sql, publisher);

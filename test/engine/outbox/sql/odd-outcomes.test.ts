@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { callValue } from '../../../../shared/database/call-sql.ts';
 import type { PublishOutcome } from '../../../../shared/outbox/publish.ts';
 import { useDatabase } from '../../../support/fixture.ts';
-import { appendRounds, relay } from '../support/outbox.ts';
+import { appendRounds, relay, sameShard } from '../support/outbox.ts';
 import { scriptedPublisher } from '../support/scripted-publisher.ts';
 
 const db = await useDatabase();
@@ -23,11 +23,7 @@ const ODD: readonly unknown[] = [
 ];
 
 test('any outcome of a publisher is recorded, so the rest of the batch is not sent again', async () => {
-  const { rows } = await db.pool.query<{ id: string }>(
-    `select i::text as id from generate_series(1, 10000) i where leasehold.outbox_shard('order', i::text) = 5 limit $1`,
-    [ODD.length + 1],
-  );
-  const [good = '', ...odd] = rows.map(({ id }) => id);
+  const [good = '', ...odd] = await sameShard(db.pool, ODD.length + 1);
   const ids = await appendRounds(db.sql, [good, ...odd], 1);
   const publisher = scriptedPublisher();
   publisher.script = ({ aggregateId }) =>

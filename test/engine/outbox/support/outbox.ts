@@ -69,6 +69,15 @@ export async function appendRounds(
   return ids;
 }
 
+/** Returns the ids of `count` orders whose events share a shard. */
+export async function sameShard(pool: pg.Pool, count: number): Promise<string[]> {
+  const { rows } = await pool.query<{ id: string }>(
+    `select i::text as id from generate_series(1, 10000) i where leasehold.outbox_shard('order', i::text) = 5 limit $1`,
+    [count],
+  );
+  return rows.map(({ id }) => id);
+}
+
 /** Runs one pass of the relay with one minute of time. */
 export async function relay(
   sql: Sql,
