@@ -228,14 +228,15 @@ export type StopReason =
 
 /**
  * The abort reason on a handler's signal, which tells you why the handler must stop. Like a standard abort reason, it's a
- * `DOMException` named `AbortError`. A write such as `enqueue` also throws it if the attempt or step that calls it is already over.
+ * `DOMException` named `AbortError`. `ctx.finish` and `ctx.transaction` also throw it if their attempt or step is over, and
+ * `ctx.enqueue` and `ctx.publish` if the job was cancelled.
  *
  * @example if (signal.reason?.why === 'cancelled') await undo();
  */
 export class JobStopped extends DOMException {
   /**
    * Why the signal was aborted. `interrupted` means that the attempt ended at a step: the job has to wait, was paused or has
-   * failed. For a rejected write, it also means that the calling code threw, or that its step timed out or lost a race.
+   * failed. For a transaction, it also means that the calling code has ended, or that its step timed out or lost a race.
    */
   readonly why: StopReason | 'interrupted';
 

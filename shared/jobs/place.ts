@@ -1,9 +1,10 @@
 /**
- * Says where a running job adds another job, so that the new job gets the same idempotency key when that code runs again. This
- * file only names the place. The database derives the key (`leasehold.with_added_keys`), and docs/internals/jobs.md has the reasons.
+ * Says where a running job adds another job, so that the new job gets the same idempotency key if a restore or a failover loses it
+ * and it is added again. This file only names the place. The database derives the key (`leasehold.with_added_keys`).
  *
- * A provider skips a request whose key it knows, so a key that is wrongly kept loses work, and a key that is wrongly new only
- * repeats work. Whenever we can't tell that a call is a repeat, the job therefore gets no place, and its key is its id.
+ * Only a job that commits together with a step or with its adder's success has a place, because no retry adds it a second time. Two
+ * jobs that can both run may find different work, and a provider would skip one of them if they shared a key. See "The keys of added
+ * jobs" in docs/internals/jobs.md.
  */
 import { hashCode } from '../lib/hash.ts';
 import type { NewJob } from './options.ts';
@@ -11,13 +12,11 @@ import type { NewJob } from './options.ts';
 /** Marks a `NewJob` whose id the caller chose. It's a symbol, so that it isn't sent to the database. */
 export const HAS_CHOSEN_ID = Symbol('hasChosenId');
 
-/** One run of a piece of code that a retry would run again from its start. */
+/** The commit that adds the jobs. */
 export interface Place {
-  /** The name of the step, or an empty string for the handler itself. */
+  /** The name of the step, or an empty string for `ctx.finish`. */
   readonly step: string;
-  /** True if the jobs are committed together with the step's result or the job's success. */
-  readonly isAtomic?: true;
-  /** Stands for the run, if it can add jobs in several calls. Equal jobs are counted across those calls. */
+  /** Stands for one run of a transaction's callback. Equal jobs are counted across all of its calls. */
   readonly run?: object;
 }
 
@@ -26,11 +25,11 @@ const COUNTS = /* @__PURE__ */ new WeakMap<object, Map<string, number>>();
 
 /**
  * Sets `added_as` on each job. We number a job only among the equal jobs of its run, and not among all of them. So it keeps its
- * key if a retry adds the jobs in another order, or leaves some out.
+ * key if the repeat adds the jobs in another order, or leaves some out.
  */
 export function withPlace<Job extends object>(
   jobs: readonly Job[],
-  { step, isAtomic, run = {} }: Place,
+  { step, run = {} }: Place,
 ): Job[] {
   const counts = COUNTS.get(run) ?? new Map<string, number>();
   COUNTS.set(run, counts);
@@ -40,14 +39,14 @@ export function withPlace<Job extends object>(
     const fingerprint = toFingerprint(job);
     const count = (counts.get(fingerprint) ?? 0) + 1;
     counts.set(fingerprint, count);
-    return { ...job, added_as: `${fingerprint} ${count}${isAtomic ? '!' : ':'}${step}` };
+    return { ...job, added_as: `${fingerprint} ${count}!${step}` };
   });
 }
 
 /**
  * Hashes what tells one piece of work from another. Due times are left out, because they are often computed from the clock.
  * A weak hash is enough: two jobs of a run that collide get different counts, and the database hashes the payload again.
- * The result is part of stored keys, so changing this function renews the keys of jobs that are retried across that release.
+ * The result is part of stored keys, so changing this function renews the keys of jobs that are added again across that release.
  */
 function toFingerprint(job: Partial<NewJob>): string {
   const text = JSON.stringify(

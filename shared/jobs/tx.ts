@@ -7,10 +7,17 @@ import { LeaseholdError } from '../lib/errors.ts';
 import { createAsyncScope } from '../lib/web-ports.ts';
 import type { Changed } from './changed.ts';
 
+/** The running job that a transaction completes, or whose step it records. */
+export interface Fence {
+  readonly jobId: string;
+  /** An empty string for `ctx.finish`. */
+  readonly step: string;
+}
+
 /** A transaction opened by `runTransaction`. We know when it commits, so the dispatcher doesn't have to poll for its jobs. */
 export interface OwnTransaction extends Transaction {
-  /** True if the transaction ends with a statement that fails if the running job was cancelled. */
-  readonly isFenced: boolean | undefined;
+  /** Set if the transaction ends with a statement that fails if the running job was cancelled. */
+  readonly fence: Fence | undefined;
   /** Makes the transaction wait for `call` before committing, and roll back if it fails, even if the callback doesn't await it. */
   track<Value>(call: Promise<Value>): Promise<Value>;
   /**
@@ -25,6 +32,14 @@ export interface OwnTransaction extends Transaction {
  * later calls on them are rejected.
  */
 export const OWN_TRANSACTIONS = /* @__PURE__ */ new WeakMap<object, OwnTransaction>();
+
+/** The error for a call with the `tx` of a transaction that has ended. */
+export function hasEnded(): LeaseholdError {
+  return new LeaseholdError(
+    'invalid_request',
+    'This transaction has ended. Await every call inside the callback.',
+  );
+}
 
 /** Used to recognize a transaction. In every supported library, a transaction is either a function or has one of these methods. */
 const METHODS = ['query', 'execute', 'executeQuery', '$queryRaw', 'commit'];

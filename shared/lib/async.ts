@@ -148,3 +148,9 @@ export async function inParallel<Item>(
   await Promise.all(Array.from({ length: Math.min(limit, items.length) }, runWaiting));
   return { fulfilled, rejected };
 }
+
+/** Keeps a rejection from ending the process with all of its other jobs, because the app's code may not await this promise. */
+export function markHandled<Value>(promise: Promise<Value>): Promise<Value> {
+  promise.catch(() => undefined);
+  return promise;
+}

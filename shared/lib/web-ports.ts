@@ -96,9 +96,6 @@ export function createAsyncStorage<Store>(): AsyncStorage<Store> | undefined {
   return hooks && new hooks.AsyncLocalStorage<Store>();
 }
 
-/** Nothing tells us when the last branch of failed code ends, and the storage can't be disabled while an entry lingers. */
-const LINGER_MS = 30_000;
-
 /**
  * Creates an async context that only lasts until `run` settles. `get` returns the entry after an `await` inside `run`, but not in
  * a timer that fires after `run` has finished.
@@ -108,9 +105,6 @@ export function createAsyncScope<Entry extends object>() {
   // If a job is suspended in the middle of `run`, that call never finishes, so its entry is never removed. A WeakMap lets the
   // entry be garbage collected anyway. It holds the number of calls that use each entry.
   const running = new WeakMap<Entry, number>();
-  /** Until when each entry lingers, and when the last of them stops. */
-  const lingering = new WeakMap<Entry, number>();
-  let lingersUntil = 0;
   let count = 0;
   const scope = {
     isSupported: storage !== undefined,
@@ -118,19 +112,8 @@ export function createAsyncScope<Entry extends object>() {
       const entry = storage?.getStore();
       return entry && running.get(entry) ? entry : undefined;
     },
-    /**
-     * Keeps the current entry visible to `getLingering` for a while after its code has ended. Call this when that code throws,
-     * because the other branches of a `Promise.all` then keep running.
-     */
-    linger(): void {
-      const entry = storage?.getStore();
-      if (entry) lingering.set(entry, (lingersUntil = performance.now() + LINGER_MS));
-    },
-    /** Like `get`, but also returns an entry that lingers. */
-    getLingering(): Entry | undefined {
-      const entry = storage?.getStore();
-      return entry && (lingering.get(entry) ?? 0) > performance.now() ? entry : scope.get();
-    },
+    /** Like `get`, but also returns an entry whose own `run` has settled, as long as any other is still running. */
+    getInherited: (): Entry | undefined => storage?.getStore(),
     /** Calls `run` outside the current context, so that neither it nor any async work it starts can see the entry. */
     exit<Value>(run: () => Value): Value {
       return storage?.getStore() ? storage.run(undefined, run) : run();
@@ -145,7 +128,7 @@ export function createAsyncScope<Entry extends object>() {
         count -= 1;
         try {
           // Disable the storage when it isn't in use, because before Node 24 it slows down every promise in the process.
-          if (count === 0 && performance.now() >= lingersUntil) storage?.disable();
+          if (count === 0) storage?.disable();
         } catch {
           // Cloudflare Workers doesn't implement `disable`, and doesn't need it.
         }

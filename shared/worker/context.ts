@@ -5,13 +5,13 @@ import type {
   HandlerJob,
   JobContext,
 } from '../handlers/context.ts';
-import { JobStopped } from '../jobs/errors.ts';
 import type { Progress } from '../leases/lease.ts';
 import type { ClaimedJob } from '../leases/store.ts';
 import type { Clock } from '../lib/ports.ts';
 import { createOutputFunctions } from '../output/writer.ts';
 import type { Output } from '../output/writer.ts';
 import type { Steps } from '../steps/types.ts';
+import type { Stop } from './stop.ts';
 
 // `context.signal` is a getter, because an AbortController is costly and most handlers never read it.
 const GET_SIGNAL = Symbol('signal');
@@ -39,7 +39,7 @@ interface ContextParts
     readonly clock: Clock & { readonly wall?: Clock };
     readonly fetch: AttemptContext['fetch'];
   };
-  readonly signal: HandlerSignal;
+  readonly stop: Stop;
   readonly progress: Progress;
   /** The handler's deadline, in milliseconds on the local clock. */
   readonly endsAt: number;
@@ -52,7 +52,7 @@ interface ContextParts
  * after a spread.
  */
 export function createContext(parts: ContextParts): WorkerContext {
-  const { lease, signal, progress, endsAt, steps, write, hold } = parts;
+  const { lease, stop, progress, endsAt, steps, write, hold } = parts;
   const { clock, fetch } = parts.ports;
   const { stream, log } = createOutputFunctions(write);
   const context: Omit<WorkerContext, 'signal'> & WithSignal = {
@@ -66,7 +66,7 @@ export function createContext(parts: ContextParts): WorkerContext {
     note: parts.note,
     lease,
     fetch: (url, init = {}, policy) => {
-      const either = init.signal ? AbortSignal.any([signal.read(), init.signal]) : signal.read();
+      const either = init.signal ? AbortSignal.any([stop.read(), init.signal]) : stop.read();
       return hold(fetch(url, { ...init, signal: either }, policy), 'fetch');
     },
     defer: parts.defer,
@@ -86,48 +86,9 @@ export function createContext(parts: ContextParts): WorkerContext {
     '~add': steps['~add'],
     '~fail': steps['~fail'],
     // Keep this field last, because V8 is slow at adding the fields that follow a computed key.
-    [GET_SIGNAL]: () => signal.read(),
+    [GET_SIGNAL]: () => stop.read(),
   };
   return Object.defineProperty(context, 'signal', LAZY_SIGNAL) as WorkerContext & WithSignal;
-}
-
-/** The signal that tells a handler to stop. */
-export class HandlerSignal {
-  /**
-   * Which code could have reacted to an abort. This tells us whether a handler that returned may have stopped early.
-   * - `nobody`: nothing has used the signal, so the handler did all of its work.
-   * - `steps`: the handler never read the signal, but it uses steps, which stop on an abort.
-   * - `handler`: the handler has read the signal.
-   */
-  listener: 'nobody' | 'steps' | 'handler' = 'nobody';
-  #controller: AbortController | undefined;
-
-  get hasFired(): boolean {
-    return this.#controller?.signal.aborted === true;
-  }
-
-  /** Returns the signal for internal use, without marking it as read by the handler. */
-  get(): AbortSignal {
-    return (this.#controller ??= new AbortController()).signal;
-  }
-
-  /** Returns the signal and marks it as read by the handler. `ctx.fetch` uses this too. */
-  read(): AbortSignal {
-    this.listener = 'handler';
-    return this.get();
-  }
-
-  noteSteps(): void {
-    if (this.listener === 'nobody') this.listener = 'steps';
-  }
-
-  fire(why: JobStopped['why']): void {
-    (this.#controller ??= new AbortController()).abort(new JobStopped(why));
-  }
-
-  throwIfFired(): void {
-    this.#controller?.signal.throwIfAborted();
-  }
 }
 
 /**

@@ -1,7 +1,7 @@
--- A job's idempotency key is normally its id. That won't do for a job that another job adds, whether by enqueue or publish, or as
--- a child, an undo, or an onDead or onCancel job. A retry, a restore or a failover can add such a job again under a new id, and a
--- provider must still recognise the repeat. So these jobs get a key that is derived from the job that added them. It is stored in
--- origin.idempotency_key.
+-- A job's idempotency key is normally its id. That won't do for a job that commits together with a step or the end of another job:
+-- by a named call or a transaction of ctx, or as a child, an undo, or an onDead or onCancel job. A restore or a failover can lose such
+-- a job and add it again under a new id, and a provider must still recognise the repeat. So these jobs get a key that is derived from
+-- the job that added them. It is stored in origin.idempotency_key.
 
 -- leasehold.idempotency_key_of: returns a job's idempotency key. Internal.
 create or replace function leasehold.idempotency_key_of(j leasehold.jobs) returns text

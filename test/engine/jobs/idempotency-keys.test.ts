@@ -2,10 +2,9 @@
  * The idempotency keys of jobs that a job adds, as a provider that honours keys sees them. Restores are tested in
  * `database/restore.slow.test.ts`.
  */
-import { AsyncResource } from 'node:async_hooks';
 import { neon } from '@neondatabase/serverless';
 import { uuidv7 } from 'uuidv7';
-import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 
 import {
   defineEvent,
@@ -14,12 +13,11 @@ import {
   Snooze,
   unchecked,
 } from '../../../functions/package/index.ts';
-import type { EnqueueOptions, JobContext } from '../../../functions/package/index.ts';
+import type { JobContext, JobRequest } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import type { NodeOptions } from '../../../functions/package/node.ts';
 import { useApp } from '../../support/app.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
-import { createGates } from '../../support/node-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 
 const app = await useApp();
@@ -51,7 +49,10 @@ const fanOut = defineJob({
 const undo = defineJob({ type: 'undo', find: () => true, run: () => undefined });
 const inBatches = defineJob({
   type: 'batch',
-  runBatch: async (_jobs, ctx) => void (await script(ctx as JobContext, (runs += 1))),
+  runBatch: async (all, ctx) => {
+    for (const { context } of all)
+      await context.finish(pool, (tx) => ctx.enqueue(mail, 'ada', { tx }));
+  },
 });
 
 function open(options: Partial<NodeOptions> = {}) {
@@ -70,6 +71,9 @@ beforeEach(() => {
   [requests, runs] = [0, 0];
   jobs = open();
 });
+
+/** Only a derived key is a version 8 UUID. */
+const isDerived = (key: string): boolean => key[14] === '8';
 
 /** Runs all jobs to their end, and returns what the provider has acted on. */
 async function drain(): Promise<unknown[]> {
@@ -97,33 +101,6 @@ function retry(handler: typeof script): Promise<unknown[]> {
   });
 }
 
-test.for(['a handler', 'a step'])(
-  'the branches of %s keep their keys after another branch has thrown',
-  async (where) => {
-    const gates = createGates();
-    let late: Promise<unknown> | undefined;
-    const fan = async (count: number): Promise<void> => {
-      const adding = gates.wait('late').then(() => jobs.enqueue(mail, 'bob'));
-      late ??= adding;
-      if (count > 1) gates.open('late');
-      const failing = count === 1 && Promise.reject(new Error('Failed halfway.'));
-      await Promise.all([jobs.enqueue(mail, 'ann'), adding, failing]);
-      await late;
-    };
-    const acts = await run((ctx, count) =>
-      where === 'a step' ? ctx.step('fan', () => fan(count)) : fan(count),
-    );
-    expect([acts, requests]).toEqual([['ann', 'bob'], 4]);
-  },
-);
-
-test("the order of a payload's properties does not change its key", async () => {
-  const acts = await retry((ctx, count) =>
-    ctx.enqueue(mail, count === 1 ? { a: 1, b: 2 } : { b: 2, a: 1 }),
-  );
-  expect([acts, requests]).toEqual([[{ a: 1, b: 2 }], 2]);
-});
-
 type Add = (ctx: JobContext, names: string[]) => Promise<unknown>;
 const each =
   (add: (ctx: JobContext, name: string) => Promise<unknown>): Add =>
@@ -143,107 +120,83 @@ describe.each(
   }),
 )('with %s', (_name, add) => {
   test.each(['handler', 'step'])(
-    'a retried %s sends each mail once and each deliberate repeat once, in whatever order',
+    'each job that a retried %s adds again has its own key, because it may find other work',
     async (where) => {
       const work = async (ctx: JobContext, count: number) => {
-        await add(ctx, count === 1 ? ['ada', 'bob', 'ada'] : ['new', 'ada', 'ada', 'ada', 'bob']);
+        await add(ctx, ['ada', 'bob']);
         if (count === 1) throw new Error('Failed halfway.');
       };
       const sent = await run((ctx, count) =>
         where === 'step' ? ctx.step('mail', () => work(ctx, count)) : work(ctx, count),
       );
-      expect(sent).toEqual(['ada', 'ada', 'ada', 'bob', 'new']);
-      expect(requests).toBe(8);
+      expect(sent).toEqual(['ada', 'ada', 'bob', 'bob']);
+      for (const key of acted.keys()) expect(isDerived(key)).toBe(false);
     },
   );
 });
 
-describe('a repeat keeps its key', () => {
-  test('with a Date in its payload, another due time, and headers from middleware', async () => {
+describe.each(['finish', 'ctx.transaction'])('the callback of %s', (call) => {
+  const commit = (ctx: JobContext, work: (tx: object) => Promise<unknown>) =>
+    call === 'finish'
+      ? ctx.finish(pool, work)
+      : ctx.transaction('save', pool, async (tx) => void (await work(tx)));
+
+  test('gives equal jobs different keys, across calls and within a list', async () => {
+    const sent = await run((ctx) =>
+      commit(ctx, async (tx) => {
+        await ctx.enqueue(mail, 'ada', { tx });
+        await jobs.enqueue(mail, 'ada', { tx });
+        await ctx.enqueue([mail.job('ada'), mail.job('ada')], { tx });
+        await ctx.publish([signedUp.event('ada'), signedUp.event('ada')], { tx });
+      }),
+    );
+    expect([sent.length, [...acted.keys()].every(isDerived)]).toEqual([6, true]);
+  });
+
+  /** A rollback stands in for a restore here. Returns the keys that each of two runs gave its jobs. */
+  async function addTwice(toJobs: (run: number) => JobRequest[]): Promise<string[][]> {
+    const keys: string[][] = [];
+    await run((ctx, count) =>
+      commit(ctx, async (tx) => {
+        await jobs.enqueue(toJobs(count), { tx });
+        const { rows } = await (tx as typeof pool).query<{ key: string }>(
+          `select leasehold.idempotency_key_of(j) as key from leasehold.jobs j where type = 'mail' order by 1`,
+        );
+        if (keys.push(rows.map(({ key }) => key)) === 1) throw new Error('Rolled back.');
+      }),
+    );
+    return keys;
+  }
+
+  test('gives the same keys when it runs again, with other orders, due times and headers from middleware', async () => {
     jobs = open({
       use: [{ enqueue: ({ headers }, next) => ((headers['trace'] = uuidv7()), next()) }],
     });
-    const payload = { at: new Date(0) };
-    expect(
-      await retry((ctx, count) => ctx.enqueue(mail, payload, { delay: `${count} s` })),
-    ).toEqual([payload]);
-    expect(requests).toBe(2);
+    const [first, second] = await addTwice((count) =>
+      count === 1
+        ? [mail.job({ a: 1, at: new Date(0) }), mail.job('ada')]
+        : [mail.job('ada', { delay: '1 s' }), mail.job({ at: new Date(0), a: 1 })],
+    );
+    expect([second, second?.length]).toEqual([first, 2]);
   });
 
-  test('if a later job of the same run replaces it', async () => {
-    const options = { debounce: { key: 'ada', wait: '1 s' } } as const;
-    const sent = await retry(async (ctx) => {
-      await ctx.enqueue(mail, 'ada', options);
-      await ctx.enqueue(mail, 'ada', options);
-    });
-    expect(sent).toEqual(['ada']);
-  });
-
-  test('if finish commits what an earlier attempt rolled back, beside an equal job of the handler', async () => {
-    const sent = await run(async (ctx, count) => {
-      await ctx.enqueue(mail, 'ada');
-      return await ctx.finish(pool, async (tx) => {
-        await ctx.enqueue(mail, 'ada', { tx });
-        if (count === 1) throw new Error('Rolled back.');
-      });
-    });
-    expect([sent, requests]).toEqual([['ada', 'ada'], 3]);
-  });
-
-  test('if a long-running worker stores the jobs of several handlers in one statement', async () => {
-    const gates = createGates();
-    const failed = new Set<string>();
-    script = async (ctx, count) => {
-      if (count === 2) gates.open('both');
-      await gates.wait('both');
-      await ctx.enqueue(mail, 'ada');
-      if (failed.size < failed.add(ctx.lease.jobId).size) throw new Error('Failed halfway.');
-    };
-    await jobs.enqueue([fanOut.job(), fanOut.job()]);
-    const running = await jobs.start({ concurrency: 2 });
-    onTestFinished(() => running.stop());
-    await expect.poll(() => requests).toBe(2);
-    await running.stop();
-    expect([await drain(), requests]).toEqual([['ada', 'ada'], 4]);
-  });
-
-  test('and so do the jobs that it adds in turn', async () => {
-    const relay = defineJob({ type: 'relay', run: (_job, ctx) => ctx.enqueue(mail, 'ada') });
-    jobs = open({ jobs: [mail, fanOut, relay] });
-    expect([await retry((ctx) => ctx.enqueue(relay)), requests]).toEqual([['ada'], 2]);
+  test.each(
+    Object.entries<(text: string) => JobRequest>({
+      payload: (text) => mail.job(text),
+      "payload's type": (text) => mail.job(text === 'a1' ? new Date(0) : new Date(0).toISOString()),
+      id: () => mail.job('ada', { id: uuidv7() }),
+      uniqueKey: (text) => mail.job('ada', { uniqueKey: text }),
+      dedupKey: (text) => mail.job('ada', { dedupKey: text }),
+      orderingKey: (text) => mail.job('ada', { orderingKey: text }),
+      debounce: (text) => mail.job('ada', { debounce: { key: text, wait: '1 s' } }),
+      headers: (text) => mail.job('ada', { headers: { tenant: text } }),
+    }),
+  )('gives a new key if only the %s differs', async (_name, toJob) => {
+    expect(new Set((await addTwice((count) => [toJob(`a${count}`)])).flat()).size).toBe(2);
   });
 });
 
 describe('new work gets a new key', () => {
-  test.each(
-    Object.entries<(text: string) => EnqueueOptions>({
-      id: () => ({ id: uuidv7() }),
-      uniqueKey: (text) => ({ uniqueKey: text }),
-      dedupKey: (text) => ({ dedupKey: text }),
-      orderingKey: (text) => ({ orderingKey: text }),
-      debounce: (text) => ({ debounce: { key: text, wait: '1 s' } }),
-      headers: (text) => ({ headers: { tenant: text } }),
-    }),
-  )('if only its "%s" differs', async (_name, toOptions) => {
-    const sent = await retry(async (ctx, count) => {
-      await ctx.enqueue(mail, 'alone', toOptions(`a${count}`));
-      await ctx.enqueue([mail.job('listed', toOptions(`b${count}`))]);
-    });
-    expect(sent).toEqual(['alone', 'alone', 'listed', 'listed']);
-  });
-
-  test('if its payload is a Date instead of the same text', async () => {
-    const at = new Date(0);
-    expect(
-      await retry((ctx, count) => ctx.enqueue(mail, count === 1 ? at : at.toISOString())),
-    ).toHaveLength(2);
-  });
-
-  test('if the same fields come in another order within one attempt', async () => {
-    const both = [mail.job({ a: 1, b: 2 }), mail.job({ b: 2, a: 1 })];
-    expect(await retry((ctx) => ctx.enqueue(both))).toHaveLength(2);
-  });
-
   test.each(
     Object.entries<(ctx: JobContext) => Promise<unknown>>({
       "an event's chosen id": (ctx) => ctx.publish(signedUp, 'next', { id: uuidv7() }),
@@ -278,14 +231,14 @@ describe('new work gets a new key', () => {
       return await ctx.finish(overHttp, [mail.job('ada')]);
     });
     expect(sent).toHaveLength(17);
-    // Only a derived key is a version 8 UUID.
-    for (const key of acted.keys()) expect(key[14]).toBe('8');
+    // The plain step and the call with `tx: null` would add their jobs again in a retry.
+    expect([...acted.keys()].filter(isDerived)).toHaveLength(13);
   });
 
   test('in each link of a chain', async () => {
     const sent = await run(async (ctx, count) => {
-      await ctx.enqueue(mail, 'ada');
-      if (count < 3) await ctx.enqueue(fanOut);
+      await ctx.enqueue('mail', mail, 'ada');
+      if (count < 3) await ctx.enqueue('next', fanOut);
     });
     expect(sent).toHaveLength(3);
   });
@@ -302,73 +255,9 @@ describe('new work gets a new key', () => {
     expect(await drain()).toHaveLength(5);
   });
 
-  test("after a step's snooze, even if another step fails the attempt", async () => {
-    const gates = createGates();
-    const sent = await run((ctx, count) =>
-      Promise.all([
-        ctx.step('fail', () => {
-          gates.open('failed');
-          if (count === 1) throw new Error('Down.');
-        }),
-        ctx.step('poll', async () => {
-          await gates.wait('failed');
-          await ctx.enqueue(mail, 'ping');
-          if (count === 1) throw new Snooze('1 s');
-        }),
-      ]),
-    );
-    expect(sent).toEqual(['ping', 'ping']);
-  });
-
-  test('in runBatch, because the retry may be another batch', async () => {
-    script = async (ctx, count) => {
-      await ctx.enqueue(mail, 'ctx');
-      await jobs.enqueue(mail, 'jobs');
-      if (count === 1) throw new Error('Failed halfway.');
-    };
-    await jobs.enqueue(inBatches);
-    expect(await drain()).toEqual(['ctx', 'ctx', 'jobs', 'jobs']);
-  });
-
-  test('in onError, ctx.defer and middleware, which act for each attempt', async () => {
-    const reports: Promise<unknown>[] = [];
-    jobs = open({
-      onError: () => void reports.push(jobs.enqueue(mail, 'onError')),
-      use: [
-        {
-          run: async ({ type }, _ctx, next) => {
-            if (type === 'fan-out') await jobs.enqueue(mail, 'middleware');
-            return await next();
-          },
-        },
-      ],
-    });
-    await run((ctx, count) => {
-      ctx.defer(() => ctx.enqueue(mail, 'defer'));
-      throw count === 1 ? new Error('Down.') : new PermanentError('Still down.');
-    });
-    await Promise.all(reports);
-    const sent = await drain();
-    expect(sent).toEqual(['defer', 'defer', 'middleware', 'middleware', 'onError', 'onError']);
-  });
-
-  test('in a shared client that has inherited the async context of an earlier attempt', async () => {
-    let onMessage: (() => Promise<unknown>) | undefined;
-    const sent = await retry(async () => {
-      onMessage ??= AsyncResource.bind(() => jobs.enqueue(mail, 'message'));
-      await onMessage();
-    });
-    expect(sent).toEqual(['message', 'message']);
-  });
-
-  test("with jobs.enqueue on Deno, where a request can run in a handler's async context", async () => {
-    vi.stubGlobal('Deno', {});
-    onTestFinished(() => void Reflect.deleteProperty(globalThis, 'Deno'));
-    const sent = await retry(async (ctx) => {
-      await ctx.enqueue(mail, 'ctx');
-      await jobs.enqueue(mail, 'jobs');
-    });
-    expect(sent).toEqual(['ctx', 'jobs', 'jobs']);
+  test('for each job of a batch that finishes by itself', async () => {
+    await jobs.enqueue([inBatches.job(), inBatches.job()]);
+    expect([await drain(), [...acted.keys()].every(isDerived)]).toEqual([['ada', 'ada'], true]);
   });
 });
 
@@ -390,30 +279,30 @@ describe('when a person acts on the dead job', () => {
     return id;
   }
 
-  test('a retry keeps the keys', async () => {
+  test('a retry repeats only the job of the step that failed', async () => {
     await jobs.retry(await die());
-    expect([await drain(), requests]).toEqual([ALL, 4]);
+    expect([await drain(), requests]).toEqual([[...ALL, 'last'].toSorted(), 4]);
   });
 
-  test('a retry from a step renews them', async () => {
+  test('a retry from a step renews the keys', async () => {
     await jobs.retry(await die(), { fromStep: 'first' });
     expect(await drain()).toEqual([...ALL, ...ALL].toSorted());
   });
 
-  test('a rerun renews them', async () => {
+  test('a rerun renews the keys', async () => {
     await jobs.rerun(await die());
     expect(await drain()).toEqual([...ALL, ...ALL].toSorted());
   });
 
-  test("a saga's retry renews them, because their work may have been undone", async () => {
+  test("a saga's retry renews the keys, because their work may have been undone", async () => {
     script = async (ctx, count) => {
       await ctx.step('book', async () => !!(await ctx.enqueue(mail, 'book')), { undo: undo.job() });
-      await ctx.step('confirm', () => ctx.enqueue(mail, 'confirm'));
+      await ctx.enqueue('confirm', mail, 'confirm');
       if (count === 1) throw new PermanentError('Sold out.');
     };
     const { id } = await jobs.enqueue(fanOut);
     await drain();
-    await jobs.retry(id);
+    await jobs.retry(id, { fromStep: 'confirm' });
     expect(await drain()).toEqual(['book', 'book', 'confirm', 'confirm']);
   });
 });

@@ -1,6 +1,6 @@
 /**
- * Code that we gave up adds nothing more, while code that we still wait for keeps its rights. The rollbacks are tested with each
- * library in transaction/abandoned.test.ts.
+ * When exactly a transaction of `ctx` is given up, and how it is rolled back. outliving-code.test.ts has the table of what code can
+ * still do after its attempt, and transaction/abandoned.test.ts repeats the rollbacks with each library.
  */
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres';
@@ -9,16 +9,15 @@ import pg from 'pg';
 import postgres4 from 'postgres-4';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 
-import { defineJob, JobStopped } from '../../../functions/package/index.ts';
-import type { JobContext, Middleware } from '../../../functions/package/index.ts';
+import { defineJob } from '../../../functions/package/index.ts';
+import type { BatchJob, JobContext, Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
-import { runOnce } from '../../../functions/package/testing.ts';
-import { outsideCallback } from '../../../shared/jobs/tx.ts';
-import { ABORT_GRACE_MS, HANDLER_GRACE_MS } from '../../../shared/lib/limits.ts';
+import { ABORT_GRACE_MS } from '../../../shared/lib/limits.ts';
 import { startDatabaseProxy } from '../../hosts/support/database-proxy.ts';
+import { advanceClock } from '../../support/clock.ts';
+import { createGates } from '../../support/node-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
-import { ENDINGS, next, polled, STEP_TIMEOUT, useEndings } from '../transaction/support/endings.ts';
-import type { Ending } from '../transaction/support/endings.ts';
+import { next, polled, useEndings } from '../transaction/support/endings.ts';
 import { faultyPool } from '../transaction/support/faulty-pool.ts';
 import { notes } from '../transaction/support/notes.ts';
 
@@ -46,115 +45,6 @@ function createPause() {
     wake: () => (woken.resolve(), outcome.promise),
   };
 }
-
-type Write = (ctx: Pick<JobContext, 'enqueue' | 'publish'>) => Promise<unknown>;
-const WRITES = Object.entries<Write>({
-  'ctx.enqueue': (ctx) => ctx.enqueue(next),
-  'ctx.enqueue of a list': (ctx) => ctx.enqueue([next.job(), next.job()]),
-  'ctx.publish': (ctx) => ctx.publish(polled, 1),
-  'jobs.enqueue': () => jobs.enqueue(next),
-  'jobs.publish': () => jobs.publish(polled, 1),
-  'jobs.transaction': () => jobs.transaction(pool, (tx) => jobs.enqueue(next, undefined, { tx })),
-  'jobs.schedules.upsert': () => jobs.schedules.upsert('next', next, { cron: '0 9 * * *' }),
-  'jobs.queues.pause': () => jobs.queues.pause('next'),
-});
-
-/** Returns the writes that weren't rejected, how many jobs were added, and how many rejections were logged. */
-async function tryWrites(
-  ending: Ending,
-  toHandler: (run: (ctx: Parameters<Write>[0]) => Promise<void>) => Parameters<typeof start>[1],
-) {
-  const pause = createPause();
-  const tryAll = async (ctx: Parameters<Write>[0]) => {
-    const allowed = [];
-    for (const [name, write] of WRITES)
-      if (!((await write(ctx).catch((error: unknown) => error)) instanceof JobStopped))
-        allowed.push(name);
-    return allowed;
-  };
-  const attempt = await start(
-    ending,
-    toHandler((ctx) => pause.before(() => tryAll(ctx))),
-  );
-  await pause.reached;
-  await attempt.end();
-  const allowed = await pause.wake();
-  const logged = app.log.events.filter((event) => event === 'write_rejected').length;
-  return { allowed, added: await countAdded(), logged };
-}
-
-const ALL_REJECTED = { allowed: [], added: 0, logged: WRITES.length };
-const ALSO_ROLLED_BACK = { ...ALL_REJECTED, logged: WRITES.length + 1 };
-
-describe.each(ENDINGS)('after %s', (ending) => {
-  test.each(
-    Object.entries<Parameters<typeof tryWrites>[1]>({
-      'the handler': (run) => run,
-      'its step': (run) => (ctx) => ctx.step('poll', () => run(ctx)),
-      runBatch: (run) => ({ batch: (_, ctx) => run(ctx as JobContext) }),
-    }),
-  )('each write of %s is rejected and logged', async (_, toHandler) => {
-    expect(await tryWrites(ending, toHandler)).toEqual(ALL_REJECTED);
-  });
-
-  test('each write of a callback that was rolled back is rejected and logged', async () => {
-    const tried = await tryWrites(
-      ending,
-      (run) => (ctx) => ctx.finish(pool, () => outsideCallback(() => run(ctx))),
-    );
-    expect(tried).toEqual(ALSO_ROLLED_BACK);
-  });
-});
-
-test('each write of a step that timed out is rejected and logged', async () => {
-  const tried = await tryWrites(
-    "a step's timeout",
-    (run) => (ctx) => ctx.step('poll', () => run(ctx), STEP_TIMEOUT),
-  );
-  expect(tried).toEqual(ALL_REJECTED);
-});
-
-test('each write of a callback whose step timed out is rejected and logged', async () => {
-  const tried = await tryWrites(
-    "a step's timeout",
-    (run) => (ctx) =>
-      ctx.transaction('poll', pool, () => outsideCallback(() => run(ctx)), STEP_TIMEOUT),
-  );
-  expect(tried).toEqual(ALSO_ROLLED_BACK);
-});
-
-test('a handler that hangs beside a step adds nothing after its timeout', async () => {
-  const [pause, isInStep] = [createPause(), Promise.withResolvers<void>()];
-  const attempt = await start('its timeout', (ctx) =>
-    Promise.all([
-      ctx.step('beside', () => new Promise<void>(() => isInStep.resolve())),
-      pause.before(() => jobs.enqueue(next)),
-    ]),
-  );
-  await isInStep.promise;
-  // The step gets less time than the handler, so the scheduler ends the attempt first.
-  await attempt.stop();
-  await attempt.working;
-  expect(await pause.wake()).toBeInstanceOf(JobStopped);
-});
-
-test('if a step throws, its other branches add nothing more, and the step is retried', async () => {
-  const pause = createPause();
-  const { working } = await start('its timeout', (ctx) =>
-    Promise.all([
-      ctx.step('fan out', async () => {
-        await Promise.all([pause.before(() => ctx.enqueue(next)), Promise.reject(new Error('no'))]);
-      }),
-      ctx.step('beside', async () => {
-        await pause.reached;
-        await new Promise(setImmediate);
-        await pause.wake();
-      }),
-    ]),
-  );
-  expect((await working).body).toMatchObject({ outcome: 'retrying' });
-  expect(await pause.wake()).toBeInstanceOf(JobStopped);
-});
 
 test('a job does not succeed if its handler swallows the error of a `finish` that was cut off', async () => {
   const { working } = await start('its timeout', {
@@ -215,31 +105,6 @@ test('a step that lost a race is rolled back, while its handler goes on', async 
   expect([await stored(id), await countAdded()]).toMatchObject([{ state: 'succeeded' }, 1]);
 });
 
-test('a handler that has thrown adds the job that it had begun to add, but no later one', async () => {
-  const pause = createPause();
-  const { working } = await start('its timeout', (ctx) => {
-    void pause.before(async () => {
-      await ctx.schedules.upsert('next', next, { cron: '0 9 * * *' }).catch(() => undefined);
-      return await ctx.enqueue(next);
-    });
-    void ctx.enqueue(next);
-    throw new Error('The poll took too long.');
-  });
-  await working;
-  expect(await pause.wake()).toBeInstanceOf(JobStopped);
-  await expect.poll(countAdded).toBe(1);
-});
-
-test('a handler that has returned keeps its context, because no retry would add its jobs', async () => {
-  const pause = createPause();
-  const { working } = await start(
-    'its timeout',
-    (ctx) => void pause.before(() => ctx.enqueue(next)),
-  );
-  await working;
-  expect(await pause.wake()).toMatchObject({ outcome: 'created' });
-});
-
 test('`ctx.defer` and `onError` still add jobs after a timeout', async () => {
   const pause = createPause();
   hooks.onError = () => jobs.enqueue(next);
@@ -279,15 +144,16 @@ test('a handler that ignores its signal still commits during its grace', async (
 test('a commit that was sent is not cancelled', async () => {
   const pause = createPause();
   const slow = faultyPool(pool, { before: () => pause.before(() => undefined) });
-  const attempt = await start('its timeout', () =>
-    jobs.transaction(slow, (tx) => tx.query(INSERT)),
-  );
+  const attempt = await start('its timeout', (ctx) => ctx.finish(slow, (tx) => tx.query(INSERT)));
   await pause.reached;
   const ending = attempt.end();
-  await expect.poll(() => stored(attempt.id)).toMatchObject({ state: 'retrying' });
+  await expect.poll(() => app.log.events).toContain('write_rejected');
   await pause.wake();
   await ending;
-  await expect.poll(() => notes(pool)).toEqual(['row']);
+  expect([await stored(attempt.id), await notes(pool)]).toMatchObject([
+    { state: 'succeeded' },
+    ['row'],
+  ]);
 });
 
 test('a rollback that waits behind a statement gets through', { tags: 'slow' }, async () => {
@@ -301,55 +167,118 @@ test('a rollback that waits behind a statement gets through', { tags: 'slow' }, 
   await expect.poll(countOpen).toBe(0);
 });
 
-describe('a client that a handler created', () => {
-  /** Its timer inherits the handler's async context, and adds a job for each message. */
-  function createClient() {
-    const waiting: ((added: unknown) => void)[] = [];
+test('a client that a hanging handler created goes on adding jobs', async () => {
+  const [pause, waiting] = [createPause(), [] as ((added: unknown) => void)[]];
+  const attempt = await start('its timeout', () => {
+    // The timer inherits the handler's async context.
     const timer = setInterval(() => {
       for (const done of waiting.splice(0)) jobs.enqueue(next).then(done, done);
     }, 1);
     onTestFinished(() => clearInterval(timer));
-    return () => new Promise((done) => waiting.push(done));
-  }
+    return pause.before(() => undefined);
+  });
+  await pause.reached;
+  await attempt.end();
+  expect(await new Promise((done) => waiting.push(done))).toMatchObject({ outcome: 'created' });
+});
 
-  test('is rejected for a limited time if the handler hangs, and not at all once it ends', async () => {
-    const pause = createPause();
-    let receive!: ReturnType<typeof createClient>;
-    const attempt = await start('its timeout', () => {
-      receive = createClient();
-      return pause.before(() => undefined);
-    });
-    await pause.reached;
-    await attempt.end();
-    // However late a slow handler wakes up, its first call is rejected.
-    attempt.time.skip(3_600_000);
-    expect(await receive()).toBeInstanceOf(JobStopped);
-    expect(await receive()).toBeInstanceOf(JobStopped);
-    // The grace counts from the first rejection, so only now is the handler taken for hung.
-    attempt.time.skip(HANDLER_GRACE_MS);
-    expect(await receive()).toMatchObject({ outcome: 'created' });
+describe('a handler that has called `finish`', () => {
+  const count = (event: string) => app.log.events.filter((one) => one === event).length;
 
-    const second = createPause();
-    const again = await start('its timeout', () => {
-      receive = createClient();
-      return second.before(() => undefined);
+  test.each(['waits', 'throws'])(
+    'and has not awaited it gets the outcome of a callback that %s',
+    async (how) => {
+      const pause = createPause();
+      const { id, working } = await start('its timeout', (ctx) => {
+        void ctx.finish(pool, async (tx) => {
+          await pause.before(() => tx.query(INSERT));
+          if (how === 'throws') throw new Error('no stock');
+        });
+      });
+      await pause.reached;
+      expect(await stored(id)).toMatchObject({ state: 'running' });
+      await pause.wake();
+      expect([(await working).body, await notes(pool)]).toMatchObject(
+        how === 'throws' ? [{ outcome: 'retrying' }, []] : [{ outcome: 'succeeded' }, ['row']],
+      );
+    },
+  );
+
+  test.each([
+    ['fails if nobody has looked at it', false, 'retrying'],
+    ['succeeds if it has caught that error', true, 'succeeded'],
+  ])('which then failed, %s', async (_, isCaught, outcome) => {
+    const { working } = await start('its timeout', async (ctx) => {
+      const finishing = ctx.finish(pool, () => Promise.reject(new Error('no stock')));
+      // This waits without the handler's code ever calling the promise's own `then`.
+      await Promise.prototype.then.call(finishing, undefined, () => undefined);
+      if (isCaught) await finishing.catch(() => undefined);
     });
-    await second.reached;
-    await again.end();
-    await second.wake();
-    expect(await receive()).toMatchObject({ outcome: 'created' });
+    expect((await working).body).toMatchObject({ outcome });
   });
 
-  test('is never rejected on Deno, where requests inherit that context too', async () => {
-    vi.stubGlobal('Deno', {});
-    onTestFinished(() => void Reflect.deleteProperty(globalThis, 'Deno'));
+  test('and has not awaited it times out if the callback hangs', async () => {
     const pause = createPause();
-    const attempt = await start('its timeout', (ctx) =>
-      pause.before(() => Promise.allSettled([jobs.enqueue(next), ctx.enqueue(next)])),
-    );
+    const attempt = await start('its timeout', (ctx) => {
+      void ctx.finish(pool, () => pause.before(() => undefined));
+    });
     await pause.reached;
-    await attempt.end();
-    expect(await pause.wake()).toMatchObject([{ status: 'fulfilled' }, { status: 'rejected' }]);
+    expect(await attempt.end()).toMatchObject({ outcome: 'retrying' });
+    await expect.poll(countOpen).toBe(0);
+  });
+
+  test("keeps running if a heartbeat finds no lease before the commit's response arrives", async () => {
+    const pause = createPause();
+    const slow = faultyPool(pool, { after: () => pause.before(() => undefined) });
+    const attempt = await start('a lost lease', async (ctx) => {
+      await ctx.finish(slow, (tx) => tx.query(INSERT));
+      ctx.signal.throwIfAborted();
+    });
+    await pause.reached;
+    await attempt.beat();
+    await pause.wake();
+    expect((await attempt.working).body).toMatchObject({ outcome: 'succeeded' });
+    expect([count('handler_stopped'), count('failed_after_finish')]).toEqual([0, 0]);
+  });
+
+  test.each(['its timeout', 'a shutdown'] as const)('gives up its slot at %s', async (ending) => {
+    const pause = createPause();
+    const attempt = await start('a lost lease', async (ctx) => {
+      await ctx.finish(pool, (tx) => tx.query(INSERT));
+      await pause.before(() => ctx.signal.reason);
+    });
+    await pause.reached;
+    await attempt.beat();
+    if (ending === 'a shutdown') attempt.shutDown();
+    else attempt.time.skip(100_000);
+    await expect.poll(() => count('handler_stopped')).toBe(1);
+    attempt.time.skip(ABORT_GRACE_MS);
+    expect((await attempt.working).body).toMatchObject({ outcome: 'succeeded' });
+    const why = ending === 'a shutdown' ? 'shutdown' : 'run_deadline_exceeded';
+    expect([await pause.wake(), count('job_lease_lost')]).toMatchObject([{ why }, 0]);
+  });
+
+  test.each(
+    Object.entries<(ctx: JobContext) => unknown>({
+      throws: () => Promise.reject(new Error('no stock')),
+      'calls a step': (ctx) => ctx.step('late', () => 1),
+    }),
+  )('and then %s has succeeded, with a warning', async (_, goOn) => {
+    const { working } = await start('its timeout', async (ctx) => {
+      await ctx.finish(pool, (tx) => tx.query(INSERT));
+      await goOn(ctx);
+    });
+    expect((await working).body).toMatchObject({ outcome: 'succeeded' });
+    expect([count('failed_after_finish'), count('job_lease_lost')]).toEqual([1, 0]);
+  });
+
+  test('in a workflow can still add jobs, with a name or without', async () => {
+    const { working } = await start('its timeout', async (ctx) => {
+      await ctx.step('first', () => 1);
+      await ctx.finish(pool, (tx) => tx.query(INSERT));
+      await Promise.all([ctx.enqueue('named', next), ctx.enqueue(next), jobs.enqueue(next)]);
+    });
+    expect([(await working).body, await countAdded()]).toMatchObject([{ outcome: 'succeeded' }, 3]);
   });
 });
 
@@ -461,7 +390,7 @@ describe('with a worker of the app', () => {
   });
 
   test(
-    'middleware adds a job after a timeout, but cannot store a job that it held up',
+    'middleware adds a job after a timeout, and stores a job that it held up',
     { tags: 'slow' },
     async () => {
       const pause = createPause();
@@ -481,8 +410,8 @@ describe('with a worker of the app', () => {
         [middleware],
       );
       await expect.poll(countAdded).toBe(1);
-      expect(await pause.wake()).toBeInstanceOf(JobStopped);
-      expect(await countAdded()).toBe(1);
+      await pause.wake();
+      expect(await countAdded()).toBe(2);
     },
   );
 
@@ -503,18 +432,72 @@ describe('with a worker of the app', () => {
     await pause.wake();
     expect(await countAdded()).toBe(2);
   });
-});
 
-test('the test kit rejects the write of a step that timed out, too', async () => {
-  const pause = createPause();
-  const job = defineJob({
-    type: 'poll',
-    run: (_, ctx) =>
-      ctx.step('poll', () => pause.before(() => ctx.enqueue(next)), {
-        timeout: '1 ms',
-        maxAttempts: 1,
-      }),
+  test("a cancel of a batch's first job doesn't stop what the batch adds for the others", async () => {
+    const pause = createPause();
+    const { own, ids } = await startWorker(
+      {
+        batchSize: 3,
+        runBatch: (_, ctx) =>
+          pause.before(() => Promise.all([ctx.enqueue(next), ctx.publish(polled, 1)])),
+      },
+      [],
+      3,
+    );
+    await pause.reached;
+    await own.cancel(ids[0] as string);
+    expect(await pause.wake()).toMatchObject([{ outcome: 'created' }, {}]);
   });
-  await runOnce(job, undefined).catch(() => undefined);
-  expect(await pause.wake()).toBeInstanceOf(JobStopped);
+
+  test.each(
+    Object.entries<(job: BatchJob<unknown>) => Promise<unknown>>({
+      enqueue: ({ context }) => context.enqueue(next),
+      finish: ({ context }) => context.finish(pool, (tx) => tx.query(INSERT)),
+    }),
+  )("if a cancelled job's %s ends its batch, the others keep their attempts", async (_, write) => {
+    const gates = createGates();
+    const { own, ids } = await startWorker(
+      {
+        batchSize: 3,
+        maxAttempts: 1,
+        runBatch: async (all) => {
+          gates.open('started');
+          await gates.wait('cancelled');
+          for (const job of all) await write(job);
+        },
+      },
+      [],
+      3,
+    );
+    await gates.wait('started');
+    await own.cancel(ids[0] as string);
+    gates.open('cancelled');
+    await expect
+      .poll(() => Promise.all(ids.map(async (id) => (await stored(id))?.state)))
+      .toEqual(['cancelled', 'succeeded', 'succeeded']);
+  });
+
+  test(
+    'a handler that has lost its lease ends at its first step, so that its retry starts',
+    { tags: 'slow' },
+    async () => {
+      const gates = createGates();
+      const ran: number[] = [];
+      const { own, logger, ids } = await startWorker({
+        lease: '5 s',
+        run: async ({ attempt }, ctx) => {
+          gates.open('started');
+          await gates.wait('lost');
+          await ctx.step('first', () => ran.push(attempt));
+        },
+      });
+      await gates.wait('started');
+      await advanceClock(pool, '1 min');
+      await expect.poll(() => logger.events).toContain('job_lease_lost');
+      gates.open('lost');
+      await own.wake();
+      await expect.poll(() => stored(ids[0] as string)).toMatchObject({ state: 'succeeded' });
+      expect(ran).toEqual([2]);
+    },
+  );
 });

@@ -1,10 +1,11 @@
 /** An app whose handlers the test writes, and the ways in which a worker gives such a handler up. */
-import { beforeEach, expect } from 'vitest';
+import { beforeEach, expect, vi } from 'vitest';
 
 import { defineEvent, defineJob, unchecked } from '../../../../functions/package/index.ts';
 import type { BatchContext, BatchJob, JobContext } from '../../../../functions/package/index.ts';
 import { ABORT_GRACE_MS } from '../../../../shared/lib/limits.ts';
 import type { Sql } from '../../../../shared/lib/ports.ts';
+import { Attempt } from '../../../../shared/worker/attempt.ts';
 import { useApp } from '../../../support/app.ts';
 import { breaksInvariant } from '../../../support/audit.ts';
 import { SkippingClock } from '../../../support/skipping-clock.ts';
@@ -62,13 +63,16 @@ export async function useEndings() {
     const time = new SkippingClock();
     const { sql: real } = app.deps();
     const isSilent = ending === 'heartbeats without a response';
+    let beats = 0;
     const sql: Sql = {
       ...real,
-      query: (text, ...rest) =>
-        isSilent && text.includes('.heartbeat')
-          ? new Promise(() => undefined)
-          : real.query(text, ...rest),
+      query: (text, ...rest) => {
+        if (!text.includes('.heartbeat')) return real.query(text, ...rest);
+        if (isSilent) return new Promise(() => undefined);
+        return real.query<never>(text, ...rest).finally(() => (beats += 1));
+      },
     };
+    const attempts = vi.spyOn(Attempt.prototype, 'run');
     const stops = () => app.log.events.filter((event) => event === 'handler_stopped').length;
     const stopsBefore = stops();
     const working = base.work(job.queue, {
@@ -93,7 +97,15 @@ export async function useEndings() {
       time.skip(ABORT_GRACE_MS);
       return (await working).body;
     };
-    return { id, time, working, stop, end };
+    /** Moves the clock to the next heartbeat, and waits for its response. */
+    const beat = async (): Promise<void> => {
+      const before = beats;
+      time.skip(10_000);
+      await expect.poll(() => beats).toBeGreaterThan(before);
+    };
+    /** Does what a stopping worker does when its grace period is almost over. */
+    const shutDown = (): void => (attempts.mock.contexts.at(-1) as Attempt).interrupt();
+    return { id, time, working, stop, end, beat, shutDown };
   }
 
   return {
