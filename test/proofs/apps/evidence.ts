@@ -1,8 +1,8 @@
 /** What is known of a run: the notes that the app has taken, and what the database says. The rules read only this. */
 import type pg from 'pg';
 
-import { getJob, LETTER, OLD_PREFIX } from './plan.ts';
-import type { Plan, PlannedJob, Use } from './plan.ts';
+import { getJob, LETTER, OLD_PREFIX, POLL } from './plan.ts';
+import type { Plan, PlannedJob, Use, Way } from './plan.ts';
 
 export interface Evidence {
   readonly plan: Plan;
@@ -45,11 +45,13 @@ export type Fact =
   | { kind: 'misread'; id: string }
   /** `spent`: a step begins, which was called at `since`. `occupied`: a job or a step has run since then. */
   | { kind: 'spent' | 'occupied'; id: string; uses: readonly Use[]; since: number }
-  /** Code has begun to outlive its timeout, has found its transaction still open, or has tried its late writes. */
-  | { kind: 'outliving' | 'locked' | 'outlived'; id: string }
+  /** Code has begun to outlive its attempt or step, or has found its transaction still open. */
+  | { kind: 'outliving' | 'locked'; id: string }
+  /** That code has tried to add its letter. */
+  | { kind: 'outlived'; id: string; way: Way; error: string | undefined }
   /** A fan-out has added its last letter. */
   | { kind: 'fanned'; id: string }
-  /** A letter has called the provider with this idempotency key. */
+  /** A job has called the provider with this idempotency key. */
   | { kind: 'requested'; id: string; key: string }
   /** A callback breaks its own connection. */
   | { kind: 'cut' }
@@ -77,7 +79,7 @@ export interface StoredJob {
   /** The unfinished jobs with its dedup key. */
   readonly rivals: readonly string[];
   readonly type: string;
-  /** For a letter, its recipient. */
+  /** For a letter, its recipient. For a poll, its number. */
   readonly name: string;
   readonly parentId: string | null;
   /** The job that has added it. */
@@ -87,7 +89,7 @@ export interface StoredJob {
   readonly events: readonly JobEvent[];
   /** The names of its open waits. */
   readonly waits: readonly string[];
-  /** Undefined for a letter, and for the job of a hook. */
+  /** Undefined for a letter, a poll, and the job of a hook. */
   readonly planned: PlannedJob | undefined;
 }
 
@@ -116,7 +118,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
   const { rows } = await pool.query<Omit<StoredJob, 'planned'>>({
     name: 'jobs',
     text: `
-      select j.id, j.queue, j.type, coalesce(j.payload ->> 'name', j.payload ->> 'to') as name,
+      select j.id, j.queue, j.type, coalesce(j.payload ->> 'name', j.payload ->> 'to', j.payload ->> 'poll') as name,
         j.origin ->> 'parent_id' as "parentId", j.added_by as "addedBy",
         j.ordering_key as "orderingKey", j.dedup_key as "dedupKey", j.max_attempts as "maxAttempts",
         array(select s.job_id from leasehold.job_state s where s.dedup_key = j.dedup_key order by 1) as rivals,
@@ -132,7 +134,10 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     ...row,
     queue: row.queue.replace(OLD_PREFIX, ''),
     isInOldQueue: row.queue.startsWith(OLD_PREFIX),
-    planned: row.type === LETTER || row.type.includes('.on') ? undefined : getJob(plan, row.name),
+    planned:
+      [LETTER, POLL].includes(row.type) || row.type.includes('.on')
+        ? undefined
+        : getJob(plan, row.name),
   }));
 }
 
@@ -172,6 +177,11 @@ export function getNotes<Kind extends Fact['kind']>(
   kind: Kind,
 ): (Note & { kind: Kind })[] {
   return notes.filter((note): note is Note & { kind: Kind } => note.kind === kind);
+}
+
+/** Whether some code has yet to add its late letter. */
+export function hasLateCode(notes: readonly Note[]): boolean {
+  return getNotes(notes, 'outlived').length < getNotes(notes, 'outliving').length;
 }
 
 export function getEvents({ events }: StoredJob, ...types: string[]): JobEvent[] {

@@ -75,7 +75,7 @@ async function runApps(lab: Lab, stage: Stage): Promise<string[]> {
           jobs: jobs.length,
           kills: getNotes(notes, 'killed').length,
           'imports that were cut': getNotes(notes, 'cut').length,
-          'handlers and steps that outlived a timeout': getNotes(notes, 'outlived').length,
+          'letters from code that outlived its attempt or step': getNotes(notes, 'outlived').length,
           'fan-outs': getNotes(notes, 'fanned').length,
           'lost responses': getNotes(notes, 'lost').length,
           'calls of the cron after a stall': getNotes(notes, 'cron').length,

@@ -30,11 +30,19 @@ export const FAULTS: readonly Fault[] = [
   },
   {
     rule: 1,
-    name: 'an added job gets a new idempotency key in each run',
+    name: 'a job that fails forgets its named calls',
+    says: 'successors',
+    features: ['poller'],
+    on: ['before insert', 'job_events'],
+    body: `delete from leasehold.steps where job_id = new.job_id and new.type = 'failed'`,
+  },
+  {
+    rule: 1,
+    name: 'a job loses its unique key',
     says: 'letters from',
     features: ['fanOuts'],
     on: ['before insert', 'jobs'],
-    body: `new.origin := nullif(new.origin - 'idempotency_key', '{}')`,
+    body: 'new.unique_key := null',
   },
   {
     rule: 2,
@@ -182,7 +190,7 @@ export const FAULTS: readonly Fault[] = [
   {
     rule: 11,
     name: 'jobs with equal payloads share an idempotency key',
-    says: 'letters from',
+    says: 'under one key',
     features: ['fanOuts'],
     on: ['before insert', 'jobs'],
     body: `new.origin := jsonb_build_object('idempotency_key', md5(new.payload::text)::uuid)`,

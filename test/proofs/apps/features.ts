@@ -267,11 +267,25 @@ const FEATURES = {
       else insert(job, random, { do: 'outlive', isStep, overrun });
     },
   },
-  // The jobs that `runBatch` adds get a new key in each run.
+  // A function is frozen when its invocation ends.
+  lingeringCode: {
+    share: 0.15,
+    functionShare: 0,
+    job: (job, random) => insertStep(job, random, { do: 'linger', way: random.pick(WAYS) }),
+  },
   fanOuts: {
     share: 0.15,
-    job: (job, random) =>
-      insertStep(job, random, { do: 'fanOut', isStep: random.chance(0.3), way: random.pick(WAYS) }),
+    job: (job, random) => {
+      const way = random.pick(
+        random.chance(0.5) ? WAYS : (['finish', 'named', 'uniqueKey'] as const),
+      );
+      if (way === 'finish') [job.finish, job.finishFansOut] = [job.finish ?? [], true];
+      else insertStep(job, random, { do: 'fanOut', isStep: random.chance(0.3), way });
+    },
+  },
+  poller: {
+    share: 0.15,
+    app: (plan, random) => (plan.poller = random.pick(['finish', 'named'] as const)),
   },
   parallelWaits: {
     job: (job, random) => {
@@ -650,8 +664,8 @@ function putFanOutIntoStep(job: PlannedJob): void {
   const usesSteps = (action: Action): boolean =>
     'isStep' in action
       ? action.isStep
-      : !['work', 'log', 'stream', 'fail', 'snooze'].includes(action.do);
-  if (fanOut) fanOut.isStep = job.script.some(usesSteps);
+      : !['work', 'log', 'stream', 'fail', 'snooze', 'linger'].includes(action.do);
+  if (fanOut) fanOut.isStep = fanOut.way !== 'named' && job.script.some(usesSteps);
 }
 
 /** Two rounds of two producers, each with one or two jobs that only work. */

@@ -14,6 +14,7 @@ import { startDatabaseProxy } from '../../hosts/support/database-proxy.ts';
 import { startInstance } from '../../hosts/support/instance.ts';
 import type { Instance } from '../../hosts/support/instance.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
+import { hasLateCode } from './evidence.ts';
 import type { Fact, Note } from './evidence.ts';
 import { CRON_SECRET } from './plan.ts';
 import type { Plan } from './plan.ts';
@@ -164,6 +165,8 @@ export async function openFunctionHost(root: string, databaseUrl: string): Promi
           do await sleep(20);
           while (open > 0);
           clearTimeout(timer);
+          // Frozen code would wake up with the next app, and add its letter there.
+          if (hasLateCode(notes)) await Promise.all(instances.map(kill));
           notes = [];
         },
       };

@@ -63,6 +63,8 @@ export interface Plan {
   watches?: boolean;
   /** The first round is added before any worker has started. Functions always begin like that. */
   isCold?: boolean;
+  /** If it is set, the app has a job that repeats itself, and that adds its successor in this way. */
+  poller?: 'finish' | 'named';
   /** If there are any, an earlier version adds the first round. Its worker runs until the disturbance `retire`, if the plan has one. */
   readonly changes: Change[];
 }
@@ -110,6 +112,8 @@ export interface PlannedJob {
   imports?: Import;
   /** The first callback of `finish` outlives the job's timeout. */
   finishOverrun?: Overrun;
+  /** The callback of `finish` adds letters, and fails halfway the first time. */
+  finishFansOut?: boolean;
   resultBytes?: number;
   signalBytes?: number;
   /** Its transient errors are `RetryAfter`, with this text of a header. */
@@ -145,6 +149,8 @@ export const WAYS = [
   'own table',
 ] as const;
 export type Way = (typeof WAYS)[number];
+/** The guide's ways to add each letter once, although the handler is retried. */
+export type Cure = 'finish' | 'named' | 'uniqueKey';
 
 export type Action = Deed & {
   /** It begins together with the action before it. */
@@ -187,8 +193,10 @@ type Deed =
   | { readonly do: 'transaction'; readonly writes: Write[]; overrun?: Overrun }
   /** Its first run outlives a timeout. */
   | { readonly do: 'outlive'; readonly isStep: boolean; readonly overrun: Overrun }
+  /** Its first run leaves a promise behind, which adds a letter after the attempt has ended in whatever way. */
+  | { readonly do: 'linger'; readonly way: Way }
   /** Its first run fails after half of its letters. */
-  | { readonly do: 'fanOut'; isStep: boolean; readonly way: Way }
+  | { readonly do: 'fanOut'; isStep: boolean; readonly way: Way | Exclude<Cure, 'finish'> }
   | { readonly do: 'add'; readonly job: string; readonly as: 'job' | 'list' | 'event' }
   | { readonly do: 'sleep'; readonly time: Duration }
   | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
@@ -246,8 +254,11 @@ export const STEP_TIMEOUT_MS = 1000;
 export const LETTER = 'letter';
 /** Ann gets two letters on purpose. Each half begins with her, so a handler that resumes makes the same first call. */
 export const RECIPIENTS = ['ann', 'bob', 'ann', 'eve'];
-/** The row and the recipient of code that we have given up. */
+/** The row of code that we have given up. The recipient of late code is this word and its job's id. */
 export const LATE = 'late';
+/** The type of the jobs of `poller`. They aren't among the jobs of a plan either. */
+export const POLL = 'poll';
+export const POLLS = 3;
 const FAIR_PLACES = 10;
 
 /** How many jobs of one key may run at once. */
@@ -271,6 +282,10 @@ export function findAction<Kind extends Action['do']>(
 export function getOverruns({ script, finishOverrun }: PlannedJob): Overrun[] {
   const overruns = script.map((action) => ('overrun' in action ? action.overrun : undefined));
   return [...overruns, finishOverrun].filter((overrun) => overrun !== undefined);
+}
+
+export function getFanOut(job: PlannedJob): Way | Cure | undefined {
+  return job.finishFansOut ? 'finish' : findAction(job, 'fanOut')?.way;
 }
 
 export function getSignalPayload({ signalBytes }: PlannedJob): string | undefined {

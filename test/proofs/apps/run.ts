@@ -16,7 +16,15 @@ import type pg from 'pg';
 import { createOpener } from '../../../shared/database/adapters.ts';
 import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
 import type { App, Scope } from './app.ts';
-import { getEvents, getNotes, getState, isLimitWait, readEvidence, readJobs } from './evidence.ts';
+import {
+  getEvents,
+  getNotes,
+  getState,
+  hasLateCode,
+  isLimitWait,
+  readEvidence,
+  readJobs,
+} from './evidence.ts';
 import type { Evidence, Note, StoredJob } from './evidence.ts';
 import type { Deployment, FunctionHost } from './functions.ts';
 import {
@@ -94,13 +102,17 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
     const watched = produced.then(() => watchJobs(run, watching.signal));
     await Promise.all([
       produced,
+      plan.poller && call(run, 'poller', run.app.startPoller),
       ...plan.disturbances.map(async (disturbance) => {
         await waitForNotes(notes, disturbance.afterNotes);
         await call(run, disturbance.do, () => disturb(run, { ...workers, retire }, disturbance));
       }),
     ]);
-    const jobs = await endAllJobs(run);
-    await waitForOverruns(notes);
+    let jobs = await endAllJobs(run);
+    if (getNotes(notes, 'outliving').length > 0) {
+      await waitForLateCode(notes);
+      jobs = await endAllJobs(run);
+    }
     if (jobs.every((job) => getState(job) !== 'open'))
       await Promise.all([readResults(run, jobs), watched]);
   } finally {
@@ -315,10 +327,10 @@ async function waitForNotes(notes: readonly Note[], count: number): Promise<void
   }
 }
 
-/** Code that we gave up can outlive its job. It never ends if its process was killed or is frozen, so the wait is bounded. */
-async function waitForOverruns(notes: readonly Note[]): Promise<void> {
-  const isOver = () => getNotes(notes, 'outlived').length === getNotes(notes, 'outliving').length;
-  for (let rounds = 0; rounds < OVERRUN_ROUNDS && !isOver(); rounds += 1) await sleep(ROUND_MS);
+/** Late code can add its letter after all jobs have ended. It never ends if its process was killed or is frozen, so the wait is bounded. */
+async function waitForLateCode(notes: readonly Note[]): Promise<void> {
+  for (let rounds = 0; rounds < OVERRUN_ROUNDS && hasLateCode(notes); rounds += 1)
+    await sleep(ROUND_MS);
 }
 
 async function disturb(

@@ -1,9 +1,13 @@
 /** What the business wants from the handlers of `writes.ts`. These checks are parts of the rules in `rules.ts`. */
-import { getEvents, getNotes, getState } from './evidence.ts';
-import type { Evidence, StoredJob } from './evidence.ts';
-import { findAction, IMPORTED_ROWS, LATE, LETTER, RECIPIENTS } from './plan.ts';
+import { getNotes, getState } from './evidence.ts';
+import type { Evidence } from './evidence.ts';
+import { getFanOut, IMPORTED_ROWS, LATE, LETTER, POLL, POLLS, RECIPIENTS } from './plan.ts';
+import type { Cure, Way } from './plan.ts';
 
-const LATE_CODE = /^(?:handler_late|branch_stalled) .*"handler":"threw"/;
+export const CONNECTION_LOST = 'Connection terminated unexpectedly';
+/** A fan-out that is written in any other way may repeat its letters. */
+const ONCE: readonly (Way | Cure)[] = ['finish', 'named', 'uniqueKey', 'own table'];
+const ON_CTX: readonly Way[] = ['ctx.enqueue', 'ctx.publish', 'list'];
 
 /** A transaction commits all of its rows, or none. */
 export function* checkImports({ plan, effects }: Evidence): Iterable<string> {
@@ -16,15 +20,18 @@ export function* checkImports({ plan, effects }: Evidence): Iterable<string> {
   }
 }
 
-/**
- * If a handler hangs outside of its steps while a wait is open, its job is suspended, and `jobs.*` can't tell it from other code.
- * The guide names that limit. Such a job has no adder, and the worker must have reported the late code.
- */
+/** A transaction of `ctx` ends with its attempt. Any other late code still adds its job, unless it uses the `ctx` of a cancelled job. */
 export function* checkLateWrites({ jobs, effects, notes }: Evidence): Iterable<string> {
-  let reported = getNotes(notes, 'logged').filter(({ line }) => LATE_CODE.test(line)).length;
-  for (const { type, name, addedBy } of jobs)
-    if (type === LETTER && name === LATE && (addedBy || (reported -= 1) < 0))
-      yield `${jobs.find(({ id }) => id === addedBy)?.name ?? 'a handler'} has added a job after we gave it up`;
+  for (const { id, way, error, at } of getNotes(notes, 'outlived')) {
+    const job = jobs.find((one) => one.id === id);
+    const isCancelled = job !== undefined && getState(job) === 'cancelled';
+    if (isCancelled && ON_CTX.includes(way) && error?.includes('cancelled')) continue;
+    // The app's own transaction fails with its connection, and its caller gets that error.
+    const isCut = getNotes(notes, 'lost').some((lost) => lost.at <= at);
+    if (way === 'own table' && isCut && error?.includes(CONNECTION_LOST)) continue;
+    if (!jobs.some(({ name }) => name === `${LATE} ${id}`))
+      yield `the late letter of ${job?.name} (${way}) is lost: ${error ?? 'no error'}`;
+  }
   if (effects.includes(LATE)) yield 'a callback has written a row after we gave it up';
 }
 
@@ -33,40 +40,45 @@ export function* checkLateLocks({ jobs, notes }: Evidence): Iterable<string> {
     yield `${jobs.find(({ id }) => id === note.id)?.name} kept its locks for 10 s after we gave it up`;
 }
 
-export function* checkDoubleLetters(evidence: Evidence): Iterable<string> {
-  for (const { got, wanted, text } of countLetters(evidence)) if (got > wanted) yield text;
-}
-
-export function* checkSkippedLetters(evidence: Evidence): Iterable<string> {
-  for (const { got, wanted, isComplete, text } of countLetters(evidence))
-    if (isComplete && got < wanted) yield text;
-}
-
-/** Counts the letters that each recipient has got from each fan-out. The provider acts on the first request with each key. */
-function* countLetters({ jobs, notes }: Evidence) {
-  const requests = Map.groupBy(getNotes(notes, 'requested'), ({ key }) => key);
-  const sent = new Set([...requests.values()].map(([first]) => first?.id));
-  for (const job of jobs) {
-    const action = job.planned && findAction(job.planned, 'fanOut');
-    if (action === undefined) continue;
-    // A handler that runs again after a snooze means to send again, unless a step or its own table remembers the letters.
-    const snoozes = action.isStep || action.way === 'own table' ? [] : getEvents(job, 'snoozed');
-    const getRound = (at = 0): number => snoozes.filter((snooze) => snooze.at < at).length;
-    const letters = jobs.filter(({ type, addedBy }) => type === LETTER && addedBy === job.id);
-    const complete = getNotes(notes, 'fanned').filter(({ id }) => id === job.id);
-    for (let round = 0; round <= snoozes.length; round += 1) {
-      const own = letters.filter(({ events }) => getRound(events[0]?.at) === round);
-      const isComplete = complete.some(({ at }) => getRound(at) === round) && own.every(hasRun);
-      for (const to of new Set(RECIPIENTS)) {
-        const got = own.filter(({ id, name }) => name === to && sent.has(id)).length;
-        const wanted = RECIPIENTS.filter((one) => one === to).length;
-        const text = `${to} has got ${got} letters from ${job.name} instead of ${wanted}`;
-        yield { got, wanted, isComplete, text };
-      }
-    }
+/** The provider acts on the first job that sends a key. Each job is work of its own, so the work of a second one would be lost. */
+export function* checkKeys({ jobs, notes }: Evidence): Iterable<string> {
+  for (const requests of Map.groupBy(getNotes(notes, 'requested'), ({ key }) => key).values()) {
+    const senders = jobs.filter((job) => requests.some(({ id }) => id === job.id));
+    if (senders.length > 1)
+      yield `the provider has got different work under one key: ${senders.map(({ name }) => name).join(', ')}`;
   }
 }
 
-function hasRun(letter: StoredJob): boolean {
-  return getState(letter) === 'succeeded';
+export function* checkRepeats(evidence: Evidence): Iterable<string> {
+  for (const { got, most, text } of countAdded(evidence)) if (got > most) yield text;
+}
+
+export function* checkLosses(evidence: Evidence): Iterable<string> {
+  for (const { got, least, text } of countAdded(evidence)) if (got < least) yield text;
+}
+
+/** Counts the letters that each fan-out has added for each recipient, and the successors of each poll. */
+function* countAdded({ jobs }: Evidence) {
+  for (const job of jobs) {
+    const hasSucceeded = getState(job) === 'succeeded';
+    const added = jobs.filter(({ addedBy }) => addedBy === job.id);
+    if (job.type === POLL && Number(job.name) < POLLS) {
+      const text = `poll ${job.name} has ${added.length} successors`;
+      yield { got: added.length, least: hasSucceeded ? 1 : 0, most: 1, text };
+    }
+    const way = job.planned && getFanOut(job.planned);
+    if (way === undefined) continue;
+    for (const to of new Set(RECIPIENTS)) {
+      const got = added.filter(({ type, name }) => type === LETTER && name === to).length;
+      const meant = RECIPIENTS.filter((one) => one === to).length;
+      const wanted = way === 'finish' && !hasSucceeded ? 0 : meant;
+      const text = `${to} has got ${got} letters from ${job.name} (${way}) instead of ${wanted}`;
+      yield {
+        got,
+        least: hasSucceeded ? wanted : 0,
+        most: ONCE.includes(way) ? wanted : Infinity,
+        text,
+      };
+    }
+  }
 }

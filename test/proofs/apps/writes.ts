@@ -1,6 +1,6 @@
 /**
- * Handlers whose writes are hard to keep whole: imports that lose their connection, code that outlives its timeout, and fan-outs
- * that fail halfway. `write-rules.ts` judges them.
+ * Handlers whose writes are hard to keep whole: imports that lose their connection, code that outlives its attempt, fan-outs that
+ * fail halfway, and a poller that fails after adding its successor. `write-rules.ts` judges them.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { defineEvent, defineJob, unchecked } from 'leasehold';
@@ -9,8 +9,8 @@ import type { NodeJobs } from 'leasehold/node';
 import pg from 'pg';
 
 import type { Scope } from './app.ts';
-import { LATE, LETTER, PLANNED, RECIPIENTS, STEP_TIMEOUT_MS } from './plan.ts';
-import type { Import, Overrun, Way } from './plan.ts';
+import { LATE, LETTER, PLANNED, POLL, POLLS, RECIPIENTS, STEP_TIMEOUT_MS } from './plan.ts';
+import type { Cure, Import, Overrun, Way } from './plan.ts';
 
 /** What one run of a handler writes with. */
 export interface Writer extends Pick<Scope, 'plan' | 'pool' | 'note'> {
@@ -28,7 +28,7 @@ const LOCK_CHECKS = 10_000 / CHECK_MS;
 
 const letterWanted = defineEvent({ type: 'letter.wanted', schema: unchecked<{ to: string }>() });
 
-/** Its payload doesn't say who added it, so that the letters of different jobs look the same. */
+/** Its payload doesn't say who added it, or what about. So two letters can look the same, although each is work of its own. */
 export function defineLetter(queue: string, note: Scope['note']) {
   return defineJob({
     type: LETTER,
@@ -36,6 +36,19 @@ export function defineLetter(queue: string, note: Scope['note']) {
     on: [letterWanted],
     schema: unchecked<{ to: string }>(),
     run: ({ id }, ctx) => note({ kind: 'requested', id, key: ctx.idempotencyKey }),
+  });
+}
+
+/** Each poll adds the next one, and then fails in its first attempt. */
+export function definePoller(queue: string, { plan, pool }: Scope) {
+  const poller = defineJob({ type: POLL, queue, schema: unchecked<{ poll: number }>() });
+  return poller.implement(async ({ payload, attempt }, ctx) => {
+    const next = payload.poll < POLLS ? [poller.job({ poll: payload.poll + 1 })] : [];
+    const failOnce = (): void => {
+      if (attempt === 1) throw new Error(PLANNED);
+    };
+    if (plan.poller === 'named') await ctx.enqueue('next', next).then(failOnce);
+    else await ctx.finish(pool, (tx) => ctx.enqueue(next, { tx }).then(failOnce));
   });
 }
 
@@ -82,12 +95,25 @@ export async function outlive(
   } finally {
     await client.end();
   }
-  await Promise.allSettled([
-    tx?.query(`insert into effects${plan.schema ?? ''} values ($1)`, [LATE]),
-    send(writer, overrun.way, [LATE]),
-  ]);
-  note({ kind: 'outlived', id });
+  await tx
+    ?.query(`insert into effects${plan.schema ?? ''} values ($1)`, [LATE])
+    .catch(() => undefined);
+  await sendLate(writer, overrun.way);
   throw new Error(PLANNED);
+}
+
+/** Starts code that nobody awaits, and that adds a letter after the attempt has ended. */
+export function linger(writer: Writer, way: Way): void {
+  writer.note({ kind: 'outliving', id: writer.id });
+  void new Promise<void>((resolve) => writer.ctx.defer(resolve))
+    .then(() => sleep(CHECK_MS))
+    .then(() => sendLate(writer, way));
+}
+
+async function sendLate(writer: Writer, way: Way): Promise<void> {
+  const { id, note } = writer;
+  const error = await send(writer, { way }, [`${LATE} ${id}`]).then(() => undefined, String);
+  note({ kind: 'outlived', id, way, error });
 }
 
 interface Held {
@@ -120,23 +146,40 @@ async function keepsLocks(client: pg.Client, { pid, xid }: Held): Promise<boolea
   return true;
 }
 
+interface Sending {
+  readonly way: Way | Cure;
+  /** The idempotency key of the calling handler or step, for `uniqueKey`. */
+  readonly key?: string;
+  /** The transaction of `finish`. */
+  readonly tx?: pg.ClientBase;
+}
+
 /** Adds a letter for each of `RECIPIENTS`. With `fails`, it throws after the first half. */
-export async function fanOut(writer: Writer, way: Way, fails: boolean): Promise<void> {
-  const half = RECIPIENTS.length / 2;
-  await send(writer, way, RECIPIENTS.slice(0, half));
+export async function fanOut(writer: Writer, how: Sending, fails: boolean): Promise<void> {
+  const names = how.way === 'named' ? await writer.ctx.step('read', () => RECIPIENTS) : RECIPIENTS;
+  const half = names.length / 2;
+  await send(writer, how, names.slice(0, half));
   if (fails) throw new Error(PLANNED);
-  await send(writer, way, RECIPIENTS.slice(half), half);
+  await send(writer, how, names.slice(half), half);
   writer.note({ kind: 'fanned', id: writer.id });
 }
 
-async function send(writer: Writer, way: Way, names: readonly string[], first = 0): Promise<void> {
-  const { id, ctx, jobs, letter, plan, pool } = writer;
-  if (way === 'list') {
-    const letters = names.map((to) => letter.job({ to }));
-    return void (await ctx.enqueue(letters, { tx: null }));
-  }
+/** @param first the number of the first letter. It names that piece of work */
+async function send(
+  { id, ctx, jobs, letter, plan, pool }: Writer,
+  how: Sending,
+  names: readonly string[],
+  first = 0,
+): Promise<void> {
+  const { way } = how;
+  const letters = names.map((to) => letter.job({ to }));
+  if (way === 'named') return void (await ctx.enqueue(`letters ${first}`, letters));
+  if (way === 'list' || way === 'finish')
+    return void (await ctx.enqueue(letters, { tx: how.tx ?? null }));
   for (const [index, to] of names.entries()) {
-    if (way === 'ctx.enqueue') await ctx.enqueue(letter, { to }, { tx: null });
+    if (way === 'uniqueKey')
+      await ctx.enqueue(letter, { to }, { uniqueKey: `${how.key} ${first + index}`, tx: null });
+    else if (way === 'ctx.enqueue') await ctx.enqueue(letter, { to }, { tx: null });
     else if (way === 'jobs.enqueue') await jobs.enqueue(letter, { to }, { tx: null });
     else if (way === 'ctx.publish') await ctx.publish(letterWanted, { to }, { tx: null });
     else if (way === 'jobs.publish') await jobs.publish(letterWanted, { to }, { tx: null });

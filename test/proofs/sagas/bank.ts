@@ -93,8 +93,12 @@ export class Bank {
   }
 
   land(order: Order, reservedId?: number): number {
-    const known = this.find(order.key);
-    if (known !== undefined) return known;
+    const known = this.ledger.find(({ key }) => key === order.key);
+    if (known !== undefined) {
+      if (describeWork(known) !== describeWork(order))
+        this.#recorder.fault(`different work under one key: #${known.id} ${order.place}`);
+      return known.id;
+    }
     const id = reservedId ?? this.reserveId();
     this.hasSeenPivot ||= order.isPivot;
     this.ledger.push({ ...order, id });
@@ -140,4 +144,8 @@ export class Bank {
   #drawDuration(random: SeededRandom): number {
     return this.hasTies ? random.pick([0, 0, 200, 2000]) : random.between(1, 2000);
   }
+}
+
+function describeWork({ jobId, place, basis }: Order): string {
+  return `${jobId} ${place} ${basis.join()}`;
 }

@@ -168,13 +168,22 @@ export function startHost(
           return publishing.finally(release);
         },
         createPool: (onCommit) => createPool(timer, onCommit),
+        isCancelled: async (jobId) => {
+          const text = `select from leasehold.job_events where job_id = $1 and type = 'cancelled'`;
+          return (await time.freeze(() => pool.query(text, [jobId]))).rowCount !== 0;
+        },
         isOpen: async (xid) => {
           const text = `select where pg_xact_status($1) = 'in progress'`;
           return (await time.freeze(() => pool.query(text, [xid]))).rowCount === 1;
         },
       }),
-      post: (letter, key) => {
-        if (!world.writes.letters.has(key)) world.writes.letters.set(key, letter);
+      post: (work, key, jobId) => {
+        const { senders, letters } = world.writes;
+        // Each job is work of its own, even if its payload equals another's.
+        if ((senders.get(key) ?? jobId) !== jobId)
+          world.fault(`different work under one key: ${work.place}`);
+        if (!senders.has(key) && 'to' in work) letters.push(work);
+        senders.set(key, jobId);
       },
       signal: ({ jobId, place }): Promise<unknown> =>
         web.jobs.sendSignal(jobId, place, bank.reserveId()),

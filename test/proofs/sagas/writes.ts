@@ -2,10 +2,12 @@
  * The parts of a saga whose writes are hard to keep whole, and their judge. Each goes wrong in its first run.
  *
  * - An import uses up its source, and loses its connection halfway. Each transaction must commit all rows, or none.
- * - An overrun ignores its signal and outlives a timeout. Ten seconds later, it must hold no lock, and its writes must go nowhere.
- * - A fan-out fails after half of its letters. Their provider honours idempotency keys, and must send each letter once, and once
- *   more if a person repeats the step.
+ * - An overrun ignores its signal and outlives a timeout. Ten seconds later, its transaction must have ended, and must take no more
+ *   rows. The letter that it then adds must be sent, unless its job was cancelled.
+ * - A fan-out fails after half of its letters, and must lose none. With a named call or a `uniqueKey`, it must send each letter
+ *   once, unless a person repeats the step.
  */
+import { hash } from 'node:crypto';
 import type pg from 'pg';
 
 import type { JobContext } from '../../../functions/package/index.ts';
@@ -31,17 +33,23 @@ const STEP_TIMEOUT_MS = 5000;
 /** The ten seconds that a transaction may take to end, after the second in which a handler may still stop by itself. */
 const OVERRUN_MS = 11_000;
 
+type FanOut = Write & { kind: 'fanOut' };
+
 /** What the parts have done. It outlives the processes. */
 export class WriteLog {
   /** A job's id for each time that a person retried it from a step. */
   readonly repeated: string[] = [];
   /** The same for each retry of a saga that has rolled back. It starts over, so it may send its letters again. */
   readonly restarted: string[] = [];
-  /** What the provider has sent, by idempotency key. */
-  readonly letters = new Map<string, Letter>();
+  /** What the provider has sent. */
+  readonly letters: Letter[] = [];
+  /** The id of the job that has sent each idempotency key. */
+  readonly senders = new Map<string, string>();
   readonly visited = new Set<string>();
+  /** The job's id and the place of each overrun that has added its letter. */
+  readonly late = new Set<string>();
   /** For each fan-out, after how many retries of either kind it has begun, and after how many from a step it has ended. */
-  readonly fanOuts = new Map<string, Record<'begun' | 'done', Set<number>>>();
+  readonly fanOuts = new Map<string, Record<'begun' | 'done', Set<number>> & Pick<FanOut, 'way'>>();
 }
 
 interface Process {
@@ -51,6 +59,7 @@ interface Process {
   readonly createPool: (onCommit: () => void) => pg.Pool;
   /** Stops the time until an event is sent to the database, because the id of its job is hashed on another thread. */
   readonly untilSent: (publishing: Promise<unknown>) => Promise<unknown>;
+  readonly isCancelled: (jobId: string) => Promise<boolean>;
   readonly isOpen: (xid: string) => Promise<boolean>;
 }
 
@@ -89,8 +98,8 @@ function runOverrun(
   scope: WriteScope,
   isFirst: () => boolean,
 ): Promise<unknown> {
-  const { world, timer, isOpen } = process;
-  const { ctx, place } = scope;
+  const { world, timer, isOpen, isCancelled } = process;
+  const { ctx, jobId, place } = scope;
   const hasOwnLimit = part.limit === 'step';
   const options = hasOwnLimit ? { timeout: `${STEP_TIMEOUT_MS} ms` as const } : {};
   const run = async (tx?: pg.ClientBase): Promise<void> => {
@@ -99,10 +108,14 @@ function runOverrun(
     await timer.sleep((hasOwnLimit ? STEP_TIMEOUT_MS : ctx.timeLeftMs()) + OVERRUN_MS);
     world.count(`overruns: ${part.in}`);
     if (xid && (await isOpen(xid))) world.fault(`locks kept after we gave up: ${place}`);
-    await Promise.allSettled([
-      tx && insert(tx, scope, [LATE_LINE]),
-      send(process, part, scope, LATE),
-    ]);
+    if (tx) insert(tx, scope, [LATE_LINE]).catch(() => undefined);
+    try {
+      await send(process, part, scope, LATE);
+      world.writes.late.add(`${jobId} ${place}`);
+    } catch (error) {
+      const isAllowed = String(error).includes('cancelled') && (await isCancelled(jobId));
+      if (!isAllowed) world.fault(`late job refused: ${place}, ${String(error)}`);
+    }
   };
   if (part.in === 'step') return ctx.step(place, () => run(), options);
   return commit(process, part, scope, options, run);
@@ -110,27 +123,47 @@ function runOverrun(
 
 async function runFanOut(
   process: Process,
-  part: Write & { kind: 'fanOut' },
+  part: FanOut,
   scope: WriteScope,
   isFirst: () => boolean,
 ) {
   const { world } = process;
   const { ctx, jobId, place } = scope;
   const { fanOuts, repeated, restarted } = world.writes;
-  const runs = fanOuts.get(`${jobId} ${place}`) ?? { begun: new Set(), done: new Set() };
+  const { way } = part;
+  const runs = fanOuts.get(`${jobId} ${place}`) ?? { way, begun: new Set(), done: new Set() };
   fanOuts.set(`${jobId} ${place}`, runs);
   const count = (ids: readonly string[]): number => ids.filter((id) => id === jobId).length;
-  const repeats = await ctx.step(place, async () => {
-    const before = count(repeated);
-    runs.begun.add(before + count(restarted));
+  const begin = (): number => {
+    runs.begun.add(count(repeated) + count(restarted));
+    return count(repeated);
+  };
+  const failOnce = (): void => {
+    if (!isFirst()) return;
+    world.count(`fan-outs that failed halfway: ${way}`);
+    throw new Error(`A ${PLANNED} failure.`);
+  };
+  const half = RECIPIENTS.length / 2;
+  if (way === 'named') {
+    // A person may also retry from one of the named calls, so each replay counts as a beginning.
+    const before = begin();
+    const letters = RECIPIENTS.map((to) => ({ to, jobId, place }));
+    const read = await ctx.step(place, () => ({ letters, before }));
+    await scope.enqueueNamed(`${place}-first`, read.letters.slice(0, half));
+    await ctx.step(`${place}-between`, failOnce);
+    await scope.enqueueNamed(`${place}-second`, read.letters.slice(half));
+    return void runs.done.add(read.before);
+  }
+  const repeats = await ctx.step(place, async ({ idempotencyKey }) => {
+    const before = begin();
     for (const [index, to] of RECIPIENTS.entries()) {
-      if (index === RECIPIENTS.length / 2 && isFirst()) {
-        world.count('fan-outs that failed halfway');
-        throw new Error(`A ${PLANNED} failure.`);
-      }
-      await send(process, part, scope, to);
+      if (index === half) failOnce();
+      const uniqueKey = hash('sha256', `${idempotencyKey} ${index}`);
+      if (way === 'uniqueKey') await scope.enqueue({ to, jobId, place }, { uniqueKey });
+      else await send(process, part, scope, to);
     }
-    return before;
+    // A step that a person repeats keeps its key, so its letters are duplicates.
+    return way === 'uniqueKey' ? 0 : before;
   });
   runs.done.add(repeats);
 }
@@ -175,16 +208,18 @@ export async function judgeWrites(pool: pg.Pool, log: WriteLog): Promise<string[
     if (lines.includes(LATE_LINE)) faults.push(`row written after we gave up: ${place}`);
     else if (imported !== LINES) faults.push(`${imported} of ${LINES} rows imported: ${place}`);
   }
-  const letters = [...log.letters.values()];
-  for (const { to, place } of letters)
-    if (to === LATE) faults.push(`job added after we gave up: ${place}`);
-  for (const [name, { begun, done }] of log.fanOuts) {
-    const own = letters.filter(({ jobId, place }) => `${jobId} ${place}` === name);
+  const getLetters = (name: string): Letter[] =>
+    log.letters.filter(({ jobId, place }) => `${jobId} ${place}` === name);
+  for (const name of log.late)
+    if (getLetters(name).length === 0) faults.push(`late letter lost: ${name.split(' ')[1]}`);
+  for (const [name, { way, begun, done }] of log.fanOuts) {
+    const own = getLetters(name);
+    const mayRepeat = way === 'enqueue' || way === 'publish';
     for (const to of new Set(RECIPIENTS)) {
       const got = own.filter((letter) => letter.to === to).length;
       const wanted = RECIPIENTS.filter((one) => one === to).length;
       const text = `${to} got ${got} from ${name.split(' ')[1]}`;
-      if (got > wanted * begun.size) faults.push(`letter sent twice: ${text}`);
+      if (got > wanted * begun.size && !mayRepeat) faults.push(`letter sent twice: ${text}`);
       if (got < wanted * done.size) faults.push(`letter skipped: ${text}`);
     }
   }
