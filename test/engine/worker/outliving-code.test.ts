@@ -93,7 +93,8 @@ const ENDINGS: Record<string, Ending> = {
     state: 'retrying',
   },
   'a lost connection': {
-    inside: (late, tx) => tx && disconnect(tx).finally(() => isPostgresJs(tx) && late),
+    inside: (late, tx) =>
+      isPostgresJs(tx) ? disconnect(tx).catch(() => late) : tx && disconnect(tx),
     after: (ctx) => ctx.finish(pool, disconnect),
     state: 'retrying',
   },
@@ -189,14 +190,14 @@ describe.each(CASES)('after %s, code that %s started', (ending, place) => {
     test(`adds its jobs ${when}, but runs no step or transaction of ctx`, options, async () => {
       const { id, goOn, working } = await endAttempt(ending, place, delayMs);
       expect(await stored(id)).toMatchObject({ state: ENDINGS[ending]?.state });
-      let [steps, ended] = [0, {} as Calls];
+      let [steps, hasFired, ended] = [0, false, {} as Calls];
       const refused = await goOn(async (held) => {
         if (isOver) ended = { ...(held.tx ? WITH_TX : {}), ...FINISH };
         // A repeat of a `finish` that has committed is rolled back, and counts as done.
         if (ending === 'finish')
           await held.ctx.finish(pool, insert).then(() => delete ended['ctx.finish']);
         const names = await findRefused({ ...adds, ...ended }, held);
-        if (ending === 'finish') expect(held.ctx.signal.aborted).toBe(false);
+        if (ending === 'finish') hasFired = held.ctx.signal.aborted;
         else if (isOver) callSteps(held, () => (steps += 1));
         await jobs.queues.pause('next');
         return names;
@@ -205,7 +206,8 @@ describe.each(CASES)('after %s, code that %s started', (ending, place) => {
       await working;
       await expect.poll(countOpen).toBe(0);
       expect([await countAdded(), await notes(pool), steps]).toEqual([added, [], 0]);
-      if (ending === 'finish') expect(app.log.events.join()).not.toMatch(/lost|stopped|failed/);
+      const alarms = app.log.events.filter((event) => /lost|stopped|failed/.test(event));
+      expect([hasFired, ending === 'finish' ? alarms : []]).toEqual([false, []]);
     });
   }
 
@@ -219,6 +221,20 @@ describe.each(CASES)('after %s, code that %s started', (ending, place) => {
     await expect.poll(countOpen).toBe(0);
     expect(await notes(pool)).toEqual([]);
   });
+});
+
+test("while its workflow goes on, a branch of a step that has thrown isn't taken for a call that replays would repeat", async () => {
+  const hasThrown = Promise.withResolvers<void>();
+  const { working } = await start('a lost lease', async (ctx) => {
+    let late: Promise<unknown> | undefined;
+    const fanOut = () => {
+      late = hasThrown.promise.then(() => Promise.all([ctx.enqueue(next), jobs.enqueue(next)]));
+      throw new Error('no stock');
+    };
+    await ctx.step('fan out', fanOut, { maxAttempts: 1 }).catch(() => hasThrown.resolve());
+    await ctx.step('after', async () => void (await late));
+  });
+  expect([(await working).body, await countAdded()]).toMatchObject([{ outcome: 'succeeded' }, 2]);
 });
 
 describe('the test kit answers the same', () => {
