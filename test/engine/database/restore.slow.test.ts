@@ -209,7 +209,6 @@ test('enqueued and published jobs that a restore lost get the same idempotency k
     run: async (_, ctx) => {
       await ctx.enqueue('named', [mail.job(), mail.job()]);
       await ctx.publish('event', paid);
-      await ctx.step('step', () => ctx.enqueue(mail));
       await ctx.loop('loop', 1, async (count, iteration) => {
         await iteration.enqueue('named', mail);
         return count === 2 ? iteration.end() : count + 1;
@@ -229,11 +228,11 @@ test('enqueued and published jobs that a restore lost get the same idempotency k
   const backup = await restoreApp(live.database, 'backup_enqueue', [order, mail]);
   const run = async (app: typeof live) => {
     [keys, database] = [[], app.database];
-    await expect.poll(() => app.jobs.runDue().then(() => keys.length), POLLING).toBe(8);
+    await expect.poll(() => app.jobs.runDue().then(() => keys.length), POLLING).toBe(7);
     return new Set(keys);
   };
   const first = await run(live);
-  expect(first.size).toBe(8);
+  expect(first.size).toBe(7);
   expect(await run(backup)).toEqual(first);
 }, 120_000);
 

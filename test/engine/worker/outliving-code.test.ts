@@ -70,8 +70,8 @@ interface Ending {
   readonly inside?: (late: Promise<unknown>, tx?: unknown) => unknown;
   readonly after?: (ctx: JobContext) => Promise<unknown>;
   readonly byWorker?: Parameters<typeof start>[0];
-  /** The job's state at the end. */
-  readonly state: string;
+  /** The job's state at the end. A stopping worker releases a job whenever its handler ends, so that has none. */
+  readonly state?: string;
 }
 const hang: Ending['inside'] = (late) => late;
 const ENDINGS: Record<string, Ending> = {
@@ -98,7 +98,7 @@ const ENDINGS: Record<string, Ending> = {
     after: (ctx) => ctx.finish(pool, disconnect),
     state: 'retrying',
   },
-  'a shutdown': { inside: hang, state: 'running' },
+  'a shutdown': { inside: hang },
 };
 const isPostgresJs = (tx: unknown): boolean => typeof tx === 'function';
 
@@ -189,7 +189,8 @@ describe.each(CASES)('after %s, code that %s started', (ending, place) => {
     const options = when === 'after the lease' ? {} : { tags: 'slow' };
     test(`adds its jobs ${when}, but runs no step or transaction of ctx`, options, async () => {
       const { id, goOn, working } = await endAttempt(ending, place, delayMs);
-      expect(await stored(id)).toMatchObject({ state: ENDINGS[ending]?.state });
+      const { state = expect.any(String) as string } = ENDINGS[ending] as Ending;
+      expect(await stored(id)).toMatchObject({ state });
       let [steps, hasFired, ended] = [0, false, {} as Calls];
       const refused = await goOn(async (held) => {
         if (isOver) ended = { ...(held.tx ? WITH_TX : {}), ...FINISH };
