@@ -643,17 +643,19 @@ export function createPlan(seed: number, features: readonly FeatureName[]): Plan
     }
   }
   for (const job of plan.jobs) {
-    putSlowCodeIntoStep(job);
+    putSlowCodeIntoStep(job, plan);
     putFanOutIntoStep(job);
   }
   return plan;
 }
 
 /** During a wait, such as the loser of `Promise.race`, code outside of steps may take only as long as `suspendGrace`. */
-function putSlowCodeIntoStep({ script }: PlannedJob): void {
+function putSlowCodeIntoStep({ script }: PlannedJob, { maxDuration }: Plan): void {
   let isDuringWait = false;
   for (const action of script) {
     if (action.do === 'copy' && action.stalls && isDuringWait) action.isStep = true;
+    // A long-running process notices when slower code goes on, and resumes its job. A frozen function can't.
+    if (action.do === 'outlive' && maxDuration !== undefined && isDuringWait) action.isStep = true;
     isDuringWait ||= action.do === 'lookup' || ['race', 'any'].includes(action.race?.with ?? '');
   }
 }

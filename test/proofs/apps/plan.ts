@@ -192,7 +192,7 @@ type Deed =
   | { readonly do: 'lookup'; readonly ms: number }
   | { readonly do: 'transaction'; readonly writes: Write[]; overrun?: Overrun }
   /** Its first run outlives a timeout. */
-  | { readonly do: 'outlive'; readonly isStep: boolean; readonly overrun: Overrun }
+  | { readonly do: 'outlive'; isStep: boolean; readonly overrun: Overrun }
   /** Its first run leaves a promise behind, which adds a letter after the attempt has ended in whatever way. */
   | { readonly do: 'linger'; readonly way: Way }
   /** Its first run fails after half of its letters. */
