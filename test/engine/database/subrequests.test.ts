@@ -59,6 +59,19 @@ test.each([5000, 30_000, 300_000])(
   },
 );
 
+test.each([-60_000, 100])(
+  "a handler's own call outlasts an outage of four seconds, even if its lease has %i ms left",
+  async (leftMs) => {
+    const { sql, time } = fakeDriver(async () =>
+      time.now() < startedAt + 4000 ? sqlErrorAnswer('57P03') : rowsAnswer(),
+    );
+    const startedAt = time.now();
+    const ports = { clock: time, timer: time.timer, log: new RecordingLog() };
+    const ofHandler = outlastOutages(ports, () => startedAt + leftMs, sql);
+    await expect(time.runUntil(ofHandler.query('select 1', []))).resolves.toBeDefined();
+  },
+);
+
 test('a lock conflict is no outage, and is retried at once', async () => {
   const { sql, time } = fakeDriver(async ({ number }) =>
     number < 4 ? sqlErrorAnswer('40P01') : rowsAnswer(),

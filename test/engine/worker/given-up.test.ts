@@ -182,6 +182,26 @@ test('a client that a hanging handler created goes on adding jobs', async () => 
   expect(await new Promise((done) => waiting.push(done))).toMatchObject({ outcome: 'created' });
 });
 
+test.each([
+  ['commits', 'succeeded', ['row']],
+  ['throws', 'retrying', []],
+])(
+  'a handler that returns while its `ctx.transaction` is open waits until that %s',
+  async (how, outcome, rows) => {
+    const pause = createPause();
+    const { working } = await start('its timeout', async (ctx) => {
+      void ctx.transaction('save', pool, async (tx) => {
+        await pause.before(() => tx.query(INSERT));
+        if (how === 'throws') throw new Error('no stock');
+      });
+      await pause.reached;
+    });
+    await expect.poll(() => app.log.events).toContain('step_not_awaited');
+    await pause.wake();
+    expect([(await working).body, await notes(pool)]).toMatchObject([{ outcome }, rows]);
+  },
+);
+
 describe('a handler that has called `finish`', () => {
   const count = (event: string) => app.log.events.filter((one) => one === event).length;
 
