@@ -138,6 +138,18 @@ export function distinctNames(...names: readonly string[]): string {
   return [...new Set(names)].join(' · ');
 }
 
+const MAX_TITLE_CHARS = 120;
+
+/**
+ * Returns a task's title: its payload's `title` or else its `subject`, if that is a string that isn't blank. A board's lists get
+ * their titles from `leasehold.payload_title`, which follows the same rule.
+ */
+export function getTaskTitle(payload: unknown): string | undefined {
+  const { title, subject } = Object(payload) as Record<string, unknown>;
+  const text = [title, subject].find((one) => typeof one === 'string' && one.trim() !== '');
+  return (text as string | undefined)?.trim().slice(0, MAX_TITLE_CHARS).toWellFormed();
+}
+
 /** Formats a person's answer, truncated to fit in one row. */
 export function answerText(answer: unknown): string {
   const text = typeof answer === 'string' ? answer : JSON.stringify(answer ?? null);
