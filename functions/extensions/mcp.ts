@@ -2,6 +2,7 @@ import * as z from 'zod';
 
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
+import { AGENT_LEASE_SECONDS } from '../../shared/lib/limits.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
 import type { Extension } from '../app/extension.ts';
 import { readJson } from '../http/body.ts';
@@ -30,8 +31,10 @@ const messages: Route = {
         cause,
       });
     });
+    const send = (request: Request) =>
+      context.get('callApp')(request, { leaseAtLeast: AGENT_LEASE_SECONDS });
     return await handleMessage(context.req.raw, message, {
-      callApi: createApiCaller(context.get('callApp'), context.req.raw, requestId),
+      callApi: createApiCaller(send, context.req.raw, requestId),
       caller: { queues: context.get('queues'), scopes: context.get('scopes') },
       requestId,
       log: deps.log,

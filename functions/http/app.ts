@@ -89,7 +89,7 @@ function buildApp(routes: readonly Route[]): HonoBase<AppEnv> {
     context.set('requestId', getRequestId(req.header('x-request-id'), deps.ids));
     context.set('startedAt', startedAt);
     context.set('bodyLimit', OPEN_BODY);
-    context.set('callApp', async (request) => await app.fetch(request, deps));
+    context.set('callApp', async (request, more) => await app.fetch(request, { ...deps, ...more }));
     await next();
     // Set headers directly, because `context.header` copies the response for each header and turns its body into a stream.
     const { headers } = context.res;

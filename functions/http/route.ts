@@ -12,7 +12,8 @@ import type { Mount } from './mount.ts';
  * The HTTP app's dependencies for one invocation. They include the dispatcher's dependencies, because API calls wake workers and
  * run jobs.
  */
-export interface HttpDeps extends DispatchDeps, Pick<CallContext, 'keepPlan' | 'waits'> {
+export interface HttpDeps
+  extends DispatchDeps, Pick<CallContext, 'keepPlan' | 'waits' | 'leaseAtLeast'> {
   /** The live feed, which is notified of committed changes and streams the event log to viewers. */
   readonly feed: LiveFeed;
   /** The data source for `GET /metrics`. */
@@ -93,7 +94,7 @@ interface RequestVariables extends Caller {
   /** The cached request body, if it has already been read. */
   bodyBytes: Uint8Array | undefined;
   /** Sends an internal request on the caller's behalf. It passes through all middleware, just like an external request. */
-  callApp: (request: Request) => Promise<Response>;
+  callApp: (request: Request, more?: Pick<HttpDeps, 'leaseAtLeast'>) => Promise<Response>;
 }
 
 /**

@@ -165,9 +165,22 @@ function toolDocument({ name, title, description, hints, input, output }: Tool) 
     title,
     description,
     annotations: { title, ...hints },
-    inputSchema: objectSchema(input),
+    inputSchema: withTypes(objectSchema(input)),
     ...(output === undefined ? {} : { outputSchema: objectSchema(output) }),
   };
+}
+
+const ANY_JSON = [
+  ...['object', 'string', 'number', 'boolean', 'null'].map((type) => ({ type })),
+  { type: 'array', items: {} },
+];
+
+/** Names the types of each argument that takes any JSON, because some clients send an argument without a type as text. */
+function withTypes<Schema extends JsonObject>(schema: Schema): Schema {
+  for (const field of Object.values(schema['properties'] ?? {}) as object[])
+    if (!['type', 'anyOf', 'oneOf', '$ref'].some((key) => key in field))
+      Object.assign(field, { anyOf: ANY_JSON });
+  return schema;
 }
 
 /**

@@ -30,7 +30,7 @@ import {
   withJob,
 } from './tool.ts';
 import type { Tool } from './tool.ts';
-import { oneJob, WORKER_TOOLS } from './worker-tools.ts';
+import { oneJob, READ_HISTORY, WORKER_TOOLS } from './worker-tools.ts';
 
 const { id: _id, nonce: _nonce, slot_at: _slotAt, ...fields } = JOB_API.enqueueJob.body.shape;
 
@@ -353,7 +353,7 @@ const claimAsPerson = tool({
     'Claims a job that needs a person: the longest waiting one, or the one with this `job_id`. Until you end it, no one ' +
     'else can act on it. Returns `{job, claim_id}`. If no job is free, `job` is null. `get_job` says why it is waiting. ' +
     'A job of the type `leasehold.question` has the question and its choices in `job.payload`: pass the answer to ' +
-    `\`complete\` as \`result\`. End other jobs with \`complete\`, \`send_back\`, \`cancel\` or \`release\`. ${FOR_A_PERSON}`,
+    `\`complete\` as \`result\`. End other jobs with \`complete\`, \`send_back\`, \`cancel\` or \`release\`. ${READ_HISTORY} ${FOR_A_PERSON}`,
   scope: 'human',
   hints: CHANGES,
   input: z.strictObject({

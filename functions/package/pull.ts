@@ -18,7 +18,7 @@ export {
 export type { LeaseName, Sent } from '../../shared/client/leases.ts';
 export { work } from '../../shared/client/work.ts';
 export type { PullContext, PullHandler, WorkOptions } from '../../shared/client/work.ts';
-export type { LeasedJob } from '../../shared/api/claims.ts';
+export type { ClaimHistory, LeasedJob } from '../../shared/api/claims.ts';
 export type { LogChanges } from '../../shared/history/schemas.ts';
 export type { Overview } from '../../shared/queues/schemas.ts';
 export type { ReportResult } from '../../shared/worker/report.ts';

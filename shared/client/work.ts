@@ -39,8 +39,14 @@ const MAX_CONCURRENCY = 100;
  */
 export type PullContext = Omit<AttemptContext, 'lease' | 'fetch'>;
 
-/** Runs one job. The return value is stored as the job's result. Throwing an error ends the attempt, as in any handler. */
-export type PullHandler = (job: HandlerJob<unknown>, context: PullContext) => unknown;
+/**
+ * Runs one job. The return value is stored as the job's result. Throwing an error ends the attempt, as in any handler. `job.history`
+ * says what happened to the job before this claim.
+ */
+export type PullHandler = (
+  job: HandlerJob<unknown> & Pick<LeasedJob, 'history'>,
+  context: PullContext,
+) => unknown;
 
 export interface WorkOptions {
   /** Abort this signal to shut down gracefully. The worker stops claiming jobs and waits for the running ones. */
@@ -108,7 +114,7 @@ export async function work(
   const definition: JobDefinition = {
     type: 'leasehold.pull',
     ...defined({ lease, progressEvery, timeout }),
-    run,
+    run: (job, context) => run(job as Parameters<PullHandler>[0], context),
   };
   const jobs = {
     find: () => definition,

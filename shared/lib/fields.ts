@@ -387,6 +387,7 @@ export const LEASED_JOB: JsonObject = {
   max_attempts: 15,
   manual_retries: 0,
   note: null,
+  history: { status: 'complete', entries: [] },
   recovered: false,
   idempotency_key: JOB_ID,
   fencing_token: '7',

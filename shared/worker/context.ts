@@ -115,5 +115,6 @@ export function toHandlerJob<Payload>(job: ClaimedJob, payload: Payload): Handle
     createdAt: job.created_at,
     ...(slot && { scheduledAt: new Date(slot) }),
     ...(event && { event }),
+    ...(job.history && { history: job.history }),
   };
 }

@@ -9,6 +9,7 @@
 --                      for the queue
 -- What it can take:
 --   p_lease_at_most    caps the lease at the caller's remaining run time, 1 to 3600 seconds
+--   p_lease_at_least   without p_lease_seconds, the lease lasts this long if the queue's is shorter
 --   p_recovered        whether the caller accepts jobs whose lease has expired before: "none", "any" (default) or "not_last",
 --                      which leaves out jobs on their last attempt. See leasehold.may_take
 --   p_prefetch         true if the worker is claiming jobs before it has slots for them. The claim then stops before the first
@@ -41,7 +42,8 @@ create or replace function leasehold.claim_as_app(
   p_recovered text default null,
   p_prefetch boolean default false,
   p_slots jsonb default null,
-  p_declared text default null
+  p_declared text default null,
+  p_lease_at_least int default null
 )
 returns setof leasehold.claimed_job
 language plpgsql
@@ -91,8 +93,8 @@ begin
     select * into q from leasehold.queues x where x.name = p_queue;
   end if;
 
-  v_locked := leasehold.lock_due_jobs(q, p_owner, least(coalesce(p_lease_seconds, q.lease_seconds), p_lease_at_most), p_limit,
-    p_seconds_per_job, p_recovered);
+  v_locked := leasehold.lock_due_jobs(q, p_owner,
+    least(coalesce(p_lease_seconds, greatest(q.lease_seconds, p_lease_at_least)), p_lease_at_most), p_limit, p_seconds_per_job, p_recovered);
   if v_locked.ctids is not null then
     if p_prefetch then
       v_last_chance := leasehold.first_last_chance(q, v_locked.ctids, v_locked.lease_seconds);

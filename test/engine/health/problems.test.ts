@@ -41,7 +41,7 @@ const failForHours = (lease: Lease) =>
   callRow(db.sql, 'fail', { ...lease, error, class: 'transient', retry_after_ms: 36_000_000 });
 const cancelDead = ({ job_id }: Lease) =>
   callSql(db.sql, 'cancel_dead', { job_ids: [job_id], reason: 'r', actor: 'ana' });
-const configure = (settings: Record<string, number>) =>
+const configure = (settings: Record<string, number | string>) =>
   callValue(db.sql, 'configure_queue', { queue, settings, actor: 'ana' });
 
 async function sentences(): Promise<string[]> {
@@ -549,4 +549,38 @@ test('dead jobs with the same error form one group for each type', async () => {
     'errors.length',
     2,
   );
+});
+
+describe('in a pull queue', () => {
+  const WAITS = Object.entries({
+    'waits to be taken': () => add(),
+    'was asked about': async () =>
+      callRow(db.sql, 'escalate', { ...(await start()), question: 'Which?' }),
+    'a crashed agent has left': () => start(),
+  });
+
+  test.each(WAITS)('a task that %s is only a problem once it misses the sla', async (_, wait) => {
+    await configure({ delivery: 'pull', sla_seconds: 7200 });
+    await wait();
+    await pass('1 h');
+    expect(await kinds()).toEqual([]);
+    await waitForProblem();
+    expect((await read()).problems).toMatchObject([
+      { kind: 'late', cause: 'sla', severity: 'critical' },
+    ]);
+  });
+
+  test('without an sla, a waiting task needs a worker', async () => {
+    await configure({ delivery: 'pull' });
+    await add();
+    await pass('3 min');
+    expect(await kinds()).toEqual(['no_worker']);
+  });
+});
+
+test('a queue with a handler needs a worker, even if it has an sla', async () => {
+  await configure({ sla_seconds: 7200 });
+  await add();
+  await pass('3 min');
+  expect(await kinds()).toEqual(['no_worker']);
 });
