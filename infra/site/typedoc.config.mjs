@@ -35,6 +35,7 @@ const DOCUMENTED_ELSEWHERE = [
   'Contract',
   'leasedJob',
   'logChanges',
+  'claimHistory',
   'overview',
   'PROBLEMS',
   'ResponseBody',
