@@ -62,7 +62,7 @@ export function createFeedHub(
     ...ports,
     ...options,
     read: (from) => readChanges(sql, from),
-    overview: async () => (await callValue(sql, 'overview', {})) as JsonObject,
+    overview: async () => (await callValue(sql, 'overview', { boards: true })) as JsonObject,
   });
 }
 
@@ -109,7 +109,10 @@ export function createSingleBatchFeed({ sql, schema }: { sql: Sql; schema: Schem
         await sendBatch(sql, viewer, true);
       }
       if (request.cursor !== undefined && viewer.at !== request.cursor) {
-        viewer.sendOverview((await callValue(sql, 'overview', {})) as JsonObject, new Map());
+        viewer.sendOverview(
+          (await callValue(sql, 'overview', { boards: true })) as JsonObject,
+          new Map(),
+        );
       }
       viewer.handOver(FEED_PACE_MS);
       return viewer.stream;

@@ -173,8 +173,8 @@ export const jobSummary = named(
   z.object({
     ...summaryFields,
     /**
-     * The first 120 characters of the payload's JSON, with id and name fields moved to the front. Null if the payload is larger
-     * than about 2 kB. Only returned with `include=payload_preview`.
+     * The first 120 characters of the payload's JSON, with title, id and name fields moved to the front. Null if the payload is
+     * larger than about 2 kB. Only returned with `include=payload_preview`.
      */
     payload_preview: z.string().nullable().optional(),
   }),

@@ -156,6 +156,35 @@ export type QueueDocument = z.infer<typeof queueDocument>;
 export type SwitchedQueue = z.infer<typeof switchedQueue>;
 export type BlockedKeys = z.infer<typeof blockedKeyPage>;
 
+const boardTask = z.object({
+  id: uuidText,
+  type: z.string(),
+  state: openEnum(JOB_STATES),
+  /** The first 120 characters of the payload's `title` or `subject`. */
+  title: z.string().nullable(),
+  /** As in a list of jobs, but null if the task has a title. */
+  payload_preview: z.string().nullable(),
+  /** When the task got its state, or when it will be due. Null if it waits without a time limit. */
+  at: instantText.nullable(),
+  /** Who holds the task, or who completed it. */
+  by: z.string().nullable(),
+  /** The start of its holder's progress, or of the error or question that stopped it. */
+  text: z.string().nullable(),
+  /** Only waiting tasks have these two fields. A parked task waits for an earlier task with the same key. */
+  priority: z.string().optional(),
+  is_parked: z.boolean().optional(),
+});
+
+/** The first tasks of a pull queue. See `migrations/routines/stats/boards.sql`. */
+const board = z.object({
+  waiting: z.array(boardTask),
+  in_progress: z.array(boardTask),
+  needs_person: z.array(boardTask),
+  done: z.array(boardTask),
+  /** The tasks that succeeded in the last 7 days. */
+  done_count: cappedCount,
+});
+
 const queueOverview = z.object({
   name: z.string(),
   /** Null if the queue has jobs but no row in `leasehold.queues`. */
@@ -191,6 +220,8 @@ const queueOverview = z.object({
   oldest_expired_at: instantText.nullable(),
   oldest_dead_at: instantText.nullable(),
   oldest_escalated_at: instantText.nullable(),
+  /** Only pull queues have a board. */
+  board: board.optional(),
 });
 
 const problem = cappedCount.extend({
@@ -239,4 +270,6 @@ export const overview = named(
 );
 
 export type Overview = z.infer<typeof overview>;
+export type Board = z.infer<typeof board>;
+export type BoardTask = z.infer<typeof boardTask>;
 export type QueueOverview = z.infer<typeof queueOverview>;

@@ -1,6 +1,7 @@
 /** Hooks that views use to load their data and keep it up to date. */
 import { signal } from '@preact/signals';
-import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
+import { createContext } from 'preact';
+import { useContext, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import type { CallName } from '../../../shared/api/calls.ts';
 import type { ApiInput, ApiResult } from '../../../shared/client/connection.ts';
@@ -128,6 +129,9 @@ function createResource<T>(source: { readonly current: Source<T> }) {
 
 const RELOAD_GAP_MS = 5000;
 
+/** Whether events reload the views inside. Each viewer pays for its own reloads, so a page that a team keeps open turns them off. */
+export const FollowsEvents = createContext(true);
+
 /** Loads data with an API call, and reloads it after any event for which `matters` returns true. */
 export function useLive<Name extends CallName>(
   name: Name,
@@ -148,6 +152,7 @@ export function useReloads(
   matters: (event: LogEvent) => boolean,
 ): void {
   const state = useRef({ stale: false, at: 0 }).current;
+  const follows = useContext(FollowsEvents);
   const refresh = (): void => {
     if (!state.stale || document.hidden || isBusy() || nowMs() - state.at < RELOAD_GAP_MS) return;
     state.stale = false;
@@ -155,7 +160,7 @@ export function useReloads(
     reload();
   };
   useChanges(({ events }) => {
-    state.stale ||= events.some(matters);
+    state.stale ||= follows && events.some(matters);
     refresh();
   });
   useTicks(refresh);

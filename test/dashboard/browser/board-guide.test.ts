@@ -70,7 +70,7 @@ withBrowser('the guide to the task board', () => {
       await follow('Add a task');
       await openBoard();
       await follow('An agent claims it');
-      await region('Running now').getByText('agent-7').waitFor();
+      await region('In progress').getByText('agent-7').waitFor();
       await follow('It fails three times');
 
       await page.getByRole('link', { name: 'Needs a person' }).first().click();
@@ -96,8 +96,8 @@ withBrowser('the guide to the task board', () => {
       await page
         .getByLabel('Result, or why it failed')
         .fill('Sent the right tea. No refund needed.');
-      await region('Running now').getByText('developer (you)').waitFor();
-      await page.getByText('2 running, 0 queued').waitFor();
+      await region('In progress').getByText('developer (you)').waitFor();
+      await page.getByRole('heading', { name: 'In progress 2' }).waitFor();
       expect(await faultsOf(page, 'board-taken')).toEqual([]);
 
       const command = getSample('Follow the event stream', 'sh').trim();

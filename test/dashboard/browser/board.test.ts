@@ -149,8 +149,8 @@ withBrowser('the task board', () => {
     await field(page).fill('The scan is blank');
     await button(page, 'Fail').click();
     await button(page, TAKE).click();
-    expect(await region(page, 'Failed attempts').innerText()).toMatch(
-      /Attempt 1 by anna\s+The scan is blank$/,
+    expect(await region(page, 'What happened before').innerText()).toMatch(
+      /anna gave it back.*\s+Half done\s+anna could not finish it.*\s+The scan is blank$/,
     );
     await field(page).fill('{"ok": true}');
     await button(page, 'Complete').click();
@@ -271,7 +271,7 @@ withBrowser('the task board', () => {
 
   test('the holder learns that the job was cancelled', async () => {
     const { id, page } = await begin();
-    await region(page, 'Running now').getByText('anna (you)').waitFor();
+    await region(page, 'In progress').getByText('anna (you)').waitFor();
     await agent.call('POST', '/v1/jobs/cancel', { job: id });
     await page.getByText('Someone cancelled this job').waitFor();
     await button(page, 'Release').click();
@@ -293,9 +293,9 @@ withBrowser('the task board', () => {
       detail: expect.stringContaining('work') as string,
     });
     const held = await agent.claim(queue);
-    await region(page, 'Running now').getByText('agent-1').waitFor();
+    await region(page, 'In progress').getByText('agent-1').waitFor();
     await held.complete();
-    await region(page, 'Running now').waitFor({ state: 'detached' });
+    await region(page, 'Done').getByText('agent-1').waitFor();
   });
 
   test('a task that failed three times is not shown as success, and a phone shows who failed and on what', async () => {

@@ -51,7 +51,7 @@ withBrowser('the charts and settings of queues', () => {
     await page.getByRole('button', { name: '1 h' }).click();
     await chartSays('Last hour', 'In total: 3 done');
     expect(await page.getByRole('slider').getAttribute('aria-valuemax')).toBe('60');
-    await page.getByRole('link', { name: 'email.welcome' }).click();
+    await page.getByRole('link', { name: 'email.welcome', exact: true }).click();
     await chartSays('Last hour', 'In total: 2 done');
   });
 
@@ -70,12 +70,22 @@ withBrowser('the charts and settings of queues', () => {
     await page.mouse.move(0, 0);
   });
 
-  test('a finished job and a pause appear without a reload', async () => {
+  test('a finished job and a pause appear without a reload, but below a board only after Refresh', async () => {
     await page.goto('/dashboard/queues/images');
     await chartSays('Last hour', 'In total: 1 done');
     await run('images', 'image.resize');
+    await page.getByRole('heading', { name: 'Done 2' }).waitFor();
+    await chartSays('Last hour', 'In total: 1 done');
+    await page.getByRole('button', { name: 'Refresh' }).click();
     await chartSays('Last hour', 'In total: 2 done');
+
+    await agent.call('POST', '/v1/jobs', { queue: 'images', type: 'image.resize', payload: {} });
+    const held = await agent.claim('images');
+    await agent.call('PUT', '/v1/queues/images', { delivery: 'handler' });
+    await page.getByRole('button', { name: 'Refresh' }).waitFor({ state: 'detached' });
+    await held.complete();
     await agent.call('POST', '/v1/queues/images/pause');
+    await chartSays('Last hour', 'In total: 3 done');
     expect(await page.locator('.pause-mark').innerText()).toBe('images paused');
   });
 

@@ -1,12 +1,20 @@
-import { useRef, useState } from 'preact/hooks';
+import { useMemo, useRef, useState } from 'preact/hooks';
 
 import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup, Stats } from '../../../../../shared/api/stats.ts';
-import { call, clock, go, may, overview, session } from '../../dashboard-state.ts';
+import {
+  call,
+  clock,
+  generation,
+  go,
+  may,
+  overview,
+  reloadAll,
+  session,
+} from '../../dashboard-state.ts';
 import { getProblems, getSuccessRate } from '../../health.ts';
-import { getEvents, useLive, useReloads, useResource } from '../../hooks.ts';
-import { compare, withChanges, type JobList, type ListKind } from '../../job-list.ts';
+import { FollowsEvents, getEvents, useLive, useResource } from '../../hooks.ts';
 import {
   Charts,
   getTitle,
@@ -19,6 +27,7 @@ import { getRange, type Range } from '../../parts/filters.tsx';
 import {
   counted,
   millis,
+  minuteText,
   percent,
   plural,
   secondsSince,
@@ -45,6 +54,7 @@ import {
   ProblemLink,
   whyWaiting,
 } from './status.tsx';
+import { TaskLists } from './task-lists.tsx';
 import { Changes, Steps } from './trends.tsx';
 
 const SHOWN_GROUPS = 3;
@@ -54,9 +64,7 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
   const matters = getEvents(['configured', 'paused', 'resumed', 'deleted'], name);
   const loaded = useLive('getQueue', { queue: name }, matters);
   const { value: queue, error, reload } = loaded;
-  const range = getRange(query['range'], overview.value?.queues);
-  const errors = useErrors({ range: '24h', queue: name });
-  const groups = errors.value?.groups ?? [];
+  const isPull = queue?.delivery === 'pull';
   const isMissing = isRejected(error, 404);
   const current = health ?? queue;
   return (
@@ -69,9 +77,12 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
         )}
         {current && <PauseButton queue={current} class={current.paused ? 'primary' : ''} />}
         {may('enqueue') && (
-          <Link to={pathTo('new-job', { queue: name })} class="button not-phone">
+          <Link
+            to={pathTo('new-job', { queue: name })}
+            class={isPull ? 'button' : 'button not-phone'}
+          >
             <Icon name="plus" />
-            New job
+            {isPull ? 'Add a task' : 'New job'}
           </Link>
         )}
       </Head>
@@ -81,29 +92,78 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
         </Empty>
       )}
       {!isMissing && <LoadStatus of={loaded} />}
+      {queue && !isMissing && isPull && (
+        <>
+          {health && needsSummary(health) && <Summary queue={health} groups={[]} />}
+          <Board queue={queue} />
+          {health?.board && <TaskLists queue={health} board={health.board} />}
+          <AsOf />
+        </>
+      )}
       {queue && !isMissing && (
-        <div class="split">
-          <div>
-            {health && <Summary queue={health} groups={groups} />}
-            <Board queue={queue} />
-            {queue.delivery === 'pull' && <Running queue={queue} />}
-            <Failure error={errors.error} retry={errors.reload} />
-            {groups.length > 0 && <Errors queue={name} groups={groups} />}
-            <TypeCharts queue={name} range={range} fit={!query['range']} type={query['type']} />
-            <Steps queue={name} range={range} type={query['type']} />
-            <Changes queue={name} type={query['type']} />
-            {queue.delivery !== 'pull' && <Running queue={queue} />}
-          </div>
-          <div class="now beside">
-            <div>
-              {health && <Waiting queue={health} />}
-              {health?.parked.count ? <Blocked queue={name} /> : null}
-            </div>
-            <Settings queue={queue} onSaved={reload} />
-          </div>
-        </div>
+        <FollowsEvents.Provider value={!isPull}>
+          <Details queue={queue} health={health} query={query} onSaved={reload} />
+        </FollowsEvents.Provider>
       )}
     </>
+  );
+}
+
+/** Whether there is more to say about a pull queue than its board shows. It is normal that its tasks wait for someone. */
+function needsSummary(queue: QueueOverview): boolean {
+  return (
+    queue.paused !== null ||
+    getProblems(overview.value, queue.name).length > 0 ||
+    (queue.wait_reason?.cause !== 'worker' && whyWaiting(queue, clock.value) !== '')
+  );
+}
+
+/** Says when the charts below a board were loaded, because they don't follow events. */
+function AsOf() {
+  const at = useMemo(() => clock.peek(), [generation.value]);
+  return (
+    <div class="band-head as-of">
+      <span class="quiet">Charts and errors as of {minuteText(at)}</span>
+      <Button class="link" onClick={reloadAll}>
+        Refresh
+      </Button>
+    </div>
+  );
+}
+
+/** A queue's errors, charts and settings. They are the whole page of a queue that has no board. */
+function Details(props: {
+  readonly queue: QueueDocument;
+  readonly health: QueueOverview | undefined;
+  readonly query: Filters;
+  readonly onSaved: () => void;
+}) {
+  const { queue, health, query } = props;
+  const { name } = queue;
+  const isPull = queue.delivery === 'pull';
+  const range = getRange(query['range'], overview.value?.queues);
+  const errors = useErrors({ range: '24h', queue: name });
+  const groups = errors.value?.groups ?? [];
+  return (
+    <div class="split">
+      <div>
+        {!isPull && health && <Summary queue={health} groups={groups} />}
+        {!isPull && <Board queue={queue} />}
+        <Failure error={errors.error} retry={errors.reload} />
+        {groups.length > 0 && <Errors queue={name} groups={groups} />}
+        <TypeCharts queue={name} range={range} fit={!query['range']} type={query['type']} />
+        <Steps queue={name} range={range} type={query['type']} />
+        <Changes queue={name} type={query['type']} />
+        {(!isPull || (overview.value && !health)) && <Running queue={queue} />}
+      </div>
+      <div class="now beside">
+        <div>
+          {health && <Waiting queue={health} />}
+          {health?.parked.count ? <Blocked queue={name} /> : null}
+        </div>
+        <Settings queue={queue} onSaved={props.onSaved} />
+      </div>
+    </div>
   );
 }
 
@@ -310,30 +370,17 @@ function Blocked({ queue }: { readonly queue: string }) {
   );
 }
 
-/**
- * Lists a queue's newest running jobs, with their holders, progress and leases. People share a pull queue's work, so its list is
- * longer, and follows each change at once.
- */
+/** Lists a queue's newest running jobs, with their holders, progress and leases. */
 function Running({ queue }: { readonly queue: QueueDocument }) {
   const now = clock.value;
   const filter = { queue: queue.name, state: 'running' } as const;
-  const isPull = queue.delivery === 'pull';
-  const limit = isPull ? 20 : 8;
-  const kind: ListKind = {
-    holds: (job) => job.queue === queue.name && job.state === 'running',
-    order: (left, right) => compare(right.id, left.id),
-  };
-  const loaded = useResource<JobList>([filter, limit], {
-    async load(signal) {
-      const page = await call('listJobs', { ...filter, limit }, { signal });
-      return { rows: page.jobs, next: page.next_cursor };
-    },
-    update: (list, { jobs }) => (isPull ? withChanges(kind, list, jobs) : list),
-  });
-  useReloads(loaded, (event) => event.queue === queue.name && event.type !== 'created');
-  const { value, error, reload } = loaded;
+  const { value, error, reload } = useLive(
+    'listJobs',
+    { ...filter, limit: 8 },
+    (event) => event.queue === queue.name && event.type !== 'created',
+  );
   if (error !== undefined) return <Failure error={error} retry={reload} />;
-  if (!value?.rows.length) return null;
+  if (!value?.jobs.length) return null;
   return (
     <section class="section running-now" aria-labelledby="running-title">
       <div class="section-head">
@@ -343,7 +390,7 @@ function Running({ queue }: { readonly queue: QueueDocument }) {
         </Link>
       </div>
       <ul class="list">
-        {value.rows.slice(0, limit).map(({ id, type, lease }) => {
+        {value.jobs.map(({ id, type, lease }) => {
           const left = lease ? -secondsSince(lease.expires_at, now) : 0;
           return (
             <li key={id}>

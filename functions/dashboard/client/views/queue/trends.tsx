@@ -1,11 +1,11 @@
 /** Statistics for each job type: how its metrics have changed, and how its steps are performing. */
-import { useMemo, useState } from 'preact/hooks';
+import { useContext, useMemo, useState } from 'preact/hooks';
 
 import type { Comparison } from '../../../../../shared/api/stats.ts';
 import { getSeverity, type Change } from '../../../../../shared/stats/changes.ts';
 import { nowMs } from '../../browser-ports.ts';
 import { getSuccessRate } from '../../health.ts';
-import { getEvents, useLive, useTicks } from '../../hooks.ts';
+import { FollowsEvents, getEvents, useLive, useTicks } from '../../hooks.ts';
 import { OTHER, OUTCOMES, useEscalatedFailures } from '../../parts/charts.tsx';
 import { Choice, RANGE_WORDS, type Range } from '../../parts/filters.tsx';
 import { distinctNames, millis, percent, plural, wholeNumber } from '../../parts/format.ts';
@@ -52,9 +52,11 @@ export function Changes({ queue, type }: Scope) {
     types.some(({ before }) => before.added_per_hour > 0 || before.success_rate !== null),
   );
   const loadedAt = useMemo(nowMs, [value, error]);
+  const follows = useContext(FollowsEvents);
   // Poll once a minute, because there is no event when a producer stops adding jobs. Polling stops 5 minutes after the last job,
   // so that an idle database can sleep.
   useTicks(() => {
+    if (!follows) return;
     const recent = value?.comparisons?.find(({ period }) => period === '5m')?.types ?? [];
     if (
       nowMs() - loadedAt > 60_000 &&
