@@ -1,38 +1,54 @@
-/** The scripted agent of `npm start`. It answers the demo shop's customers over the HTTP API, as a real agent would. */
+/** The scripted agents of `npm start`. They answer the demo shop's customers over the HTTP API, as real agents would. */
 import { setTimeout as pause } from 'node:timers/promises';
 
 import type { Client } from '../../shared/client/client.ts';
-import { claim, complete } from '../../shared/client/leases.ts';
+import { claim, complete, fail } from '../../shared/client/leases.ts';
 
 /** The shop declares this pull queue in docs/examples/tea-shop/worker.ts. */
 export const SUPPORT_QUEUE = 'support';
 
 /** Long enough for a visitor to see who holds a task. */
-const THINKING_MS = 8000;
-const ANSWERS: Readonly<Record<string, string>> = {
-  'How hot should the water be for sencha?': 'About 70 °C.',
-  'Does rooibos contain caffeine?': 'No, none at all.',
-  'What gives Earl Grey its taste?': 'Oil of bergamot.',
-  'Can I brew oolong twice?': 'Yes, and even more often.',
-};
-const FOR_THE_VISITOR = 'Which tea do you like best?';
+const THINKING_MS = 6000;
+const REFUND = { title: 'Refund a broken teapot', text: 'My teapot arrived in pieces.' };
+const REFUNDED = 'I already refunded the card, but could not send the confirmation.';
+const QUESTIONS = [
+  { title: 'Water for sencha', text: 'How hot should it be?', answer: 'About 70 °C.' },
+  { title: 'Caffeine in rooibos', text: 'Does it contain any?', answer: 'No, none at all.' },
+  { title: 'Brewing oolong twice', text: 'Can I do that?', answer: 'Yes, and even more often.' },
+];
+const FOR_THE_VISITOR = { title: 'Recommend a tea', text: 'Which tea do you like best?' };
 
-/** Adds the customers' questions, unless the visitor's task from an earlier start is still waiting. */
+/** Adds the customers' tasks, unless the visitor's task from an earlier start is still waiting. */
 export async function addTasks(client: Client): Promise<void> {
   if ((await countWaiting(client)) > 0) return;
+  // A retry joins the back of its priority, so at normal priority the refund would end up behind the visitor's task.
+  await client.enqueue('support.answer', REFUND, { queue: SUPPORT_QUEUE, priority: 'high' });
   // One by one, so that the visitor's task is the last in the queue.
-  for (const question of [...Object.keys(ANSWERS), FOR_THE_VISITOR])
-    await client.enqueue('support.answer', { question }, { queue: SUPPORT_QUEUE });
+  for (const { title, text } of [...QUESTIONS, FOR_THE_VISITOR])
+    await client.enqueue('support.answer', { title, text }, { queue: SUPPORT_QUEUE });
 }
 
-/** Answers questions until only one is waiting. It never claims again, so that task stays, however late the visitor comes. */
-export async function runAgent(client: Client, signal: AbortSignal): Promise<void> {
-  while ((await countWaiting(client)) > 1) {
-    const task = await claim(client, SUPPORT_QUEUE, { signal });
+/**
+ * Works until only one task is waiting. The first agent fails halfway through the refund, and the second takes over. Neither
+ * claims again, so the last task stays, however late the visitor comes.
+ */
+export async function runAgents(first: Client, second: Client, signal: AbortSignal): Promise<void> {
+  let agent = first;
+  while ((await countWaiting(agent)) > 1) {
+    const task = await claim(agent, SUPPORT_QUEUE, { signal });
     if (task === undefined) return;
     await pause(THINKING_MS, undefined, { signal });
-    const { question } = task.payload as { readonly question: string };
-    await complete(client, task, { result: ANSWERS[question] ?? "I don't know." }, { signal });
+    const { title } = task.payload as { readonly title?: string };
+    const refunded = task.history.entries.find(({ text }) => text === REFUNDED);
+    if (title === REFUND.title && refunded === undefined) {
+      await fail(agent, task, { error: { message: REFUNDED }, retry_after_seconds: 0 }, { signal });
+      agent = second;
+    } else {
+      const result = refunded
+        ? `${refunded.by} had already refunded the card, so I only sent the confirmation.`
+        : (QUESTIONS.find((question) => question.title === title)?.answer ?? "I don't know.");
+      await complete(agent, task, { result }, { signal });
+    }
   }
 }
 

@@ -13,7 +13,7 @@ import { createClient } from '../../shared/client/client.ts';
 import { parseConnectionString } from '../../shared/database/neon.ts';
 import { isLoopback } from '../../shared/lib/http.ts';
 import { SCOPES } from '../../shared/lib/names.ts';
-import { addTasks, runAgent, SUPPORT_QUEUE } from './demo-agent.ts';
+import { addTasks, runAgents, SUPPORT_QUEUE } from './demo-agent.ts';
 import { runWithDatabase, SIGNALS } from './dev.ts';
 import type { Launch, Local } from './dev.ts';
 import { commandLine, freePort } from './processes.ts';
@@ -215,25 +215,23 @@ async function openShop(url: string, token: string): Promise<string> {
   return id;
 }
 
-/** Fills the demo's task board, and lets the agent work under its own name. The shop keeps running if that fails. */
+/** Fills the demo's task board, and lets each agent work under its own name. The shop keeps running if that fails. */
 async function openSupport(
   url: string,
   token: string,
   authSecret: string,
   signal: AbortSignal,
 ): Promise<void> {
-  const agent = {
-    subject: 'tea-agent',
-    scopes: ['work', 'read'],
-    queues: [SUPPORT_QUEUE],
-    days: 1,
+  const connect = async (subject: string) => {
+    const agent = { subject, scopes: ['work', 'read'], queues: [SUPPORT_QUEUE], days: 1 };
+    return createClient({ url, token: await localToken(authSecret, agent) });
   };
   try {
     await addTasks(createClient({ url, token }));
-    await runAgent(createClient({ url, token: await localToken(authSecret, agent) }), signal);
+    await runAgents(await connect('refund-agent'), await connect('tea-agent'), signal);
   } catch (error) {
     if (!isStopping && !signal.aborted)
-      console.error(`· the demo's agent has stopped: ${String(error)}`);
+      console.error(`· the demo's agents have stopped: ${String(error)}`);
   }
 }
 

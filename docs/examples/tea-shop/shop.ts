@@ -148,11 +148,11 @@ const exportSales = defineJob({
   },
 });
 
-/** A task without a `run`: an agent or a person takes it. `npm start` adds five, and its agent leaves the last one for you. */
+/** A task without a `run`: an agent or a person takes it. `npm start` adds five, and its agents leave the last one for you. */
 const answerCustomer = defineJob({
   type: 'support.answer',
   queue: 'support',
-  schema: z.object({ question: z.string() }),
+  schema: z.object({ title: z.string(), text: z.string().optional() }),
 });
 
 /** Orders for the next minute, one every 4 seconds, and a large one that waits for its packers. */

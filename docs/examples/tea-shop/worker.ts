@@ -20,8 +20,8 @@ const jobs = leasehold({
   limits: SHOP_LIMITS,
   queues: {
     stock: { backoff: { initial: '2 s', max: '1 min' } },
-    // The task board. The timeout is how long a person or an agent may hold a task.
-    support: { delivery: 'pull', timeout: '1 h' },
+    // The task board. The timeout is how long a person or an agent may hold a task, and the sla how long one may wait.
+    support: { delivery: 'pull', timeout: '1 h', sla: '24 h' },
   },
   use: [apiDocs, mcp, metrics, toLoyalty],
 });

@@ -139,7 +139,7 @@ describe('npm start', { timeout: LONG_MS }, () => {
   });
 });
 
-/** Orders tea, finds the order's event at its consumer, and takes the task that the agent has left. */
+/** Orders tea, finds the order's event at its consumer, and takes the task that the agents have left. */
 async function followReadme({ call, listTypes, origin }: Awaited<ReturnType<typeof signIn>>) {
   json(readCurl('README.md', origin));
   // The printed command has ordered for "you" too.
@@ -149,12 +149,15 @@ async function followReadme({ call, listTypes, origin }: Awaited<ReturnType<type
 
   await expect.poll(() => listTypes('succeeded&queue=support'), POLLING).toHaveLength(4);
   type Listed = { jobs: [{ id: string; fencing_token: string }] };
-  const [answered] = (await call<Listed>('/v1/jobs?state=succeeded&queue=support')).jobs;
-  expect(await call(`/v1/jobs/${answered.id}`)).toMatchObject({ finished_by: 'tea-agent' });
+  const refund = (await call<Listed>('/v1/jobs?state=succeeded&queue=support')).jobs.at(-1);
+  expect(await call(`/v1/jobs/${refund?.id}`)).toMatchObject({
+    finished_by: 'tea-agent',
+    result: 'refund-agent had already refunded the card, so I only sent the confirmation.',
+  });
   const [task] = (await call<Listed>('/v1/queues/support/claims', {})).jobs;
   expect(task).toMatchObject({
     fencing_token: '1',
-    payload: { question: 'Which tea do you like best?' },
+    payload: { title: 'Recommend a tea' },
   });
   await call(`/v1/leases/${task.id}/complete`, { fencing_token: task.fencing_token });
   expect(await listTypes('succeeded&queue=support')).toHaveLength(5);
