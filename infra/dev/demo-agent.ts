@@ -41,7 +41,7 @@ export async function runAgents(first: Client, second: Client, signal: AbortSign
     const { title } = task.payload as { readonly title?: string };
     const refunded = task.history.entries.find(({ text }) => text === REFUNDED);
     if (title === REFUND.title && refunded === undefined) {
-      await fail(agent, task, { error: { message: REFUNDED }, retry_after_seconds: 0 }, { signal });
+      await fail(agent, task, { error: { message: REFUNDED } }, { signal });
       agent = second;
     } else {
       const result = refunded

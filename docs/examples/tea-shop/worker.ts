@@ -21,7 +21,8 @@ const jobs = leasehold({
   queues: {
     stock: { backoff: { initial: '2 s', max: '1 min' } },
     // The task board. The timeout is how long a person or an agent may hold a task, and the sla how long one may wait.
-    support: { delivery: 'pull', timeout: '1 h', sla: '24 h' },
+    // Without a backoff, the next agent can take a failed task at once.
+    support: { delivery: 'pull', timeout: '1 h', sla: '24 h', backoff: { initial: '0 s' } },
   },
   use: [apiDocs, mcp, metrics, toLoyalty],
 });
