@@ -15,7 +15,7 @@ import { isDevToken, signSession, verifyToken, type VerifiedToken } from '../htt
 import { dashboardPage } from './page.ts';
 
 const TOKEN_COMMAND =
-  'npx leasehold token \\\n  --actor your-name --all-queues \\\n  --scope read,operate,enqueue,human,signal';
+  'npx leasehold token \\\n  --actor your-name --all-queues \\\n  --scope read,operate,enqueue,work,human,signal';
 const PATH = '/dashboard/sign-in';
 const FORM_TYPE = /^application\/x-www-form-urlencoded(?:;|$)/i;
 

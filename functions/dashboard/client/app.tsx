@@ -16,6 +16,7 @@ import { OutboxView } from './views/outbox.tsx';
 import { LimitsView } from './views/limits.tsx';
 import { OverviewView } from './views/overview.tsx';
 import { Palette } from './views/palette.tsx';
+import { TakenReminders } from './views/queue/board.tsx';
 import { QueueView } from './views/queue/queue.tsx';
 import { SchedulesView } from './views/schedules/schedules.tsx';
 import { WorkersView } from './views/workers.tsx';
@@ -55,6 +56,7 @@ function Sheet() {
   }, [where]);
   return (
     <main class="sheet" id="main">
+      <TakenReminders />
       <View key={where} place={here} />
     </main>
   );

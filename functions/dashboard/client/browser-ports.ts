@@ -41,6 +41,20 @@ export function stored(name: string): Signal<string> {
   return text;
 }
 
+/** Text that all tabs of this browser share. Empty text removes the entry. If storage is blocked or full, nothing is kept. */
+export const browserStorage = {
+  read: (name: string) => ifAllowed(() => localStorage.getItem(`leasehold_${name}`)) ?? '',
+  write: (name: string, text: string) =>
+    ifAllowed(() =>
+      text
+        ? localStorage.setItem(`leasehold_${name}`, text)
+        : localStorage.removeItem(`leasehold_${name}`),
+    ),
+  /** Calls the listener when another tab changes the entry. */
+  watch: (name: string, listener: () => void) =>
+    addEventListener('storage', ({ key }) => key === `leasehold_${name}` && listener()),
+};
+
 /** Text that lasts as long as this tab, even across reloads. If storage is blocked or full, nothing is kept. */
 export const tabStorage = {
   read: (name: string) => ifAllowed(() => sessionStorage.getItem(`leasehold_${name}`)),

@@ -15,7 +15,15 @@ import { changeMemory } from './job-list.ts';
 import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
 import { describe, type ApiCaller } from './problem.ts';
 import { placeOf, type Place } from './router.ts';
-import { findMount, goToSignIn, readSession, toHref, type Session } from './session.ts';
+import {
+  findMount,
+  followSession,
+  goToSignIn,
+  readSession,
+  requireSameUser,
+  toHref,
+  type Session,
+} from './session.ts';
 
 export interface FreshChange {
   /** The new events, deduplicated because the stream may send an event twice. */
@@ -80,6 +88,8 @@ let hasSent = false;
 const client = connect({
   url: apiUrl,
   async fetch(request) {
+    // Someone else may have signed in since this page loaded, and must not be recorded as the author of what it sends.
+    if (request.method !== 'GET') await requireSameUser(mount, session);
     const response = await fetch(request).finally(() => (hasSent ||= request.method !== 'GET'));
     if (response.status === 401) goToSignIn(mount);
     return response;
@@ -101,6 +111,7 @@ export async function startDashboard(): Promise<void> {
     currentPlace.value = readPlace();
   });
   session = await readSession(mount);
+  followSession(mount, session);
   // Include the session in the channel name, because a tab with a different session may have access to different queues.
   const channel = new BroadcastChannel(JSON.stringify([mount.api, session.actor, session.queues]));
   const stream = new SharedStream(client, {

@@ -21,6 +21,7 @@ import { Button, Link } from './parts/parts.tsx';
 import { Face } from './parts/state.tsx';
 import { PAGE_NAMES, pathTo, type Page } from './router.ts';
 import { signOut, toAppHref } from './session.ts';
+import { releaseAll } from './views/queue/taken-jobs.ts';
 
 /** The number of page links that fit in the bottom bar on a phone. The rest go in the "More" menu. */
 const PHONE_PAGES = 4;
@@ -192,7 +193,7 @@ function SignOut() {
   if (session.expires_at === null) return null;
   const failed = (): void => notify('Could not sign out. Try again.', true);
   return (
-    <Button class="link" onClick={() => void signOut(mount).catch(failed)}>
+    <Button class="link" onClick={() => void signOut(mount, releaseAll).catch(failed)}>
       Sign out
     </Button>
   );

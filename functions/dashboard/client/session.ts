@@ -1,5 +1,5 @@
 import type { Mount } from '../../http/mount.ts';
-import { tabStorage } from './browser-ports.ts';
+import { browserStorage, newUuid, tabStorage } from './browser-ports.ts';
 
 /** The session returned by `GET /dashboard/session`. */
 export interface Session {
@@ -16,6 +16,9 @@ export interface Session {
   /** The app's `schema` option, which is used in SQL snippets. */
   readonly schema?: string;
 }
+
+/** `left` means that the user's data is gone from this tab, and that another page is loading. */
+let tab: 'open' | 'signing_out' | 'left' = 'open';
 
 /**
  * Fetches the current session. If the user isn't signed in, it redirects to the sign-in page and never resolves.
@@ -45,17 +48,85 @@ export async function readSession(mount: Mount): Promise<Session> {
 
 /** Redirects to the sign-in page, which sends the user back to the current URL afterward. */
 export function goToSignIn({ dashboard }: Mount): void {
+  // Leaving now would interrupt the sign-out before it has cleared the tabs.
+  if (tab === 'signing_out') return;
   const here = `.${location.pathname.slice(dashboard.length) || '/'}${location.search}`;
   location.assign(`${dashboard}/sign-in?next=${encodeURIComponent(here)}`);
 }
 
-/** Ends the session and redirects to the sign-in page. Throws if the request fails. */
-export async function signOut({ dashboard }: Mount): Promise<void> {
-  const { ok } = await fetch(`${dashboard}/sign-out`, { method: 'POST' });
-  if (!ok) throw new Error('Could not end the session.');
-  // A taken job's payload must not stay behind for the next person at this browser.
+// All tabs share the cookie, but each has its own `sessionStorage`. So they tell each other through two entries in `localStorage`:
+// who signed in last, and a random id of the last sign-out. Unlike a message, these also reach a tab that was frozen or closed.
+const getActorName = ({ api }: Mount): string => JSON.stringify(['actor', api]);
+const getSignOutName = ({ api }: Mount): string => JSON.stringify(['sign_out', api]);
+
+/** Keeps this tab from outliving its session: it follows when the user signs out, or someone else signs in, in any tab. */
+export function followSession(mount: Mount, session: Session): void {
+  const name = getSignOutName(mount);
+  const last = browserStorage.read(name);
+  if (last && last !== tabStorage.read(name)) {
+    tabStorage.clear();
+    tabStorage.write(name, last);
+  }
+  const check = (): void => {
+    if (tab !== 'open') return;
+    if ([last, ''].includes(browserStorage.read(name)))
+      return void requireSameUser(mount, session).catch(() => undefined);
+    leave();
+    goToSignIn(mount);
+  };
+  browserStorage.write(getActorName(mount), session.actor);
+  for (const entry of [name, getActorName(mount)]) browserStorage.watch(entry, check);
+  // An app that signs its users in by itself changes the cookie without telling us.
+  addEventListener('focus', check);
+  addEventListener('pageshow', ({ persisted }) => {
+    if (persisted && tab === 'left') location.reload();
+    else if (persisted) check();
+  });
+}
+
+/**
+ * Resolves if the cookie still belongs to the user whom this tab shows. Otherwise it reloads the tab without that user's data, and
+ * never resolves.
+ *
+ * @throws if the session can't be read
+ */
+export async function requireSameUser(mount: Mount, { actor }: Session): Promise<void> {
+  if ((await readSession(mount)).actor === actor) return;
+  leave();
+  location.reload();
+  await new Promise(() => undefined);
+}
+
+/**
+ * Ends the session in all tabs, and redirects to the sign-in page. Throws if the request fails.
+ *
+ * @param release gives back the user's jobs, which is only possible while the session lasts
+ */
+export async function signOut(mount: Mount, release: () => Promise<unknown>): Promise<void> {
+  if (tab !== 'open') return;
+  tab = 'signing_out';
+  await release();
+  // Tell the other tabs first. Without the cookie, a 401 could send them away before they have cleared their storage.
+  const before = browserStorage.read(getSignOutName(mount));
+  browserStorage.write(getSignOutName(mount), newUuid());
+  const response = await fetch(`${mount.dashboard}/sign-out`, { method: 'POST' }).catch(() => null);
+  if (!response?.ok) {
+    browserStorage.write(getSignOutName(mount), before);
+    tab = 'open';
+    throw new Error('Could not end the session.');
+  }
+  browserStorage.write(getActorName(mount), '');
+  leave();
+  location.assign(`${mount.dashboard}/sign-in`);
+}
+
+/** Removes the user's data from this tab, because a taken job's payload must not stay behind for the next person. */
+function leave(): void {
+  tab = 'left';
+  document.getElementById('dashboard')?.remove();
   tabStorage.clear();
-  location.assign(`${dashboard}/sign-in`);
+  // A response that arrives while the next page loads may store a job again.
+  addEventListener('pagehide', tabStorage.clear);
 }
 
 // The dashboard and API paths as the browser sees them. Behind a proxy, they can differ from the paths that the app serves.

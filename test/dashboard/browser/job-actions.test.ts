@@ -25,6 +25,7 @@ withBrowser('actions on one job', () => {
     const [old] = await addJobs(agent, 'hand', 1);
     await openLive(page, '/jobs?queue=hand');
     await page.getByRole('link', { name: 'New job' }).click();
+    await press(page, 'Edit as JSON');
     await page.getByLabel('Job type').fill('email.send');
     await page.getByLabel('Payload', { exact: true }).fill('{"order": 9007199254740993}');
     await press(page, 'Add job');

@@ -156,6 +156,7 @@ withBrowser('a dashboard that is not alone', () => {
 
   test('a job can be added by hand, although the browser makes no UUIDs over plain http', async () => {
     await page.goto('/ops/new-job?queue=shared');
+    await page.getByRole('button', { name: 'Edit as JSON' }).click();
     await page.getByLabel('Job type').fill('by.hand');
     await page.getByRole('button', { name: 'Add job' }).click();
     await page.getByText('Job added.').waitFor();

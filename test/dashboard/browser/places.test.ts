@@ -137,11 +137,12 @@ withBrowser('the dashboard where people put it', () => {
     expect(await page.getByRole('navigation').count()).toBe(0);
   });
 
-  test('a huge value is cut, and its download is whole', async () => {
+  test('a huge value is folded, and its download is whole', async () => {
     const payload = { text: 'x'.repeat(100_000), list: Array.from({ length: 5000 }, (_, n) => n) };
     const page = await signInAt(`${app.url}/leasehold/jobs/${await add('huge', payload)}`);
-    await page.getByText('100,000 characters in total').waitFor();
-    expect((await page.locator('body').innerText()).length).toBeLessThan(10_000);
+    await page.getByRole('button', { name: 'Show all 100,000 characters' }).waitFor();
+    const besideText = (await page.locator('body').innerText()).replace('x'.repeat(20_000), '');
+    expect(besideText.length).toBeLessThan(8000);
     const download = page.waitForEvent('download');
     await page.getByRole('button', { name: 'Download all (124 kB)' }).click();
     expect(JSON.parse(await readFile(await (await download).path(), 'utf8'))).toEqual(payload);

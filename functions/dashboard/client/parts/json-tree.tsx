@@ -5,13 +5,13 @@ import { useMemo, useState } from 'preact/hooks';
 import { readError } from '../../../../shared/jobs/read-error.ts';
 import { stored } from '../browser-ports.ts';
 import { pathTo } from '../router.ts';
-import { jsonText, plural } from './format.ts';
+import { jsonText, plural, wholeNumber } from './format.ts';
 import { Button, CopyButton, Link } from './parts.tsx';
 
 const ENTRIES_AT_ONCE = 100;
 const MAX_OPEN_ENTRIES = 8;
-/** Strings and keys longer than this are truncated. */
-const MAX_TEXT_CHARS = 2000;
+/** The rest of a longer string waits behind a button, so that a file in a payload doesn't bury the page. */
+const CHARS_AT_ONCE = 20_000;
 /** Values of at least this size get a download button. */
 const LARGE_BYTES = 2000;
 /** Matches strings that look like an email address or an id, such as `cus_4711`. */
@@ -112,7 +112,7 @@ function Entries({ value, searchable, top = false }: Props & { readonly top?: bo
 function Entry({ name, top, ...props }: Props & { readonly name: string; readonly top: boolean }) {
   const size = toEntries(props.value).length;
   const [open, setOpen] = useState(top && size <= MAX_OPEN_ENTRIES);
-  const key = <span class="quiet">{cut(name)}</span>;
+  const key = <span class="quiet">{name}</span>;
   if (size === 0) {
     return (
       <li class="leaf">
@@ -136,15 +136,20 @@ function Leaf({ value, searchable }: Props) {
   if (typeof value !== 'string') return <span class="value">{jsonText(value)}</span>;
   if (searchable && SEARCHABLE.test(value))
     return <Link to={pathTo('jobs', { search: value })}>"{value}"</Link>;
-  return <span class="text">"{cut(value)}"</span>;
+  return <Text text={value} />;
 }
 
-function cut(text: string) {
-  if (text.length <= MAX_TEXT_CHARS) return text;
+function Text({ text }: { readonly text: string }) {
+  const [isWhole, setWhole] = useState(false);
+  if (text.length <= CHARS_AT_ONCE) return <span class="text">"{text}"</span>;
   return (
     <>
-      {text.slice(0, MAX_TEXT_CHARS)}
-      <span class="quiet">… ({text.length.toLocaleString('en')} characters in total)</span>
+      <span class="text">
+        "{isWhole ? text : `${text.slice(0, CHARS_AT_ONCE).toWellFormed()}…`}"
+      </span>{' '}
+      <Button class="link" onClick={() => setWhole(!isWhole)}>
+        {isWhole ? 'Show less' : `Show all ${wholeNumber(text.length)} characters`}
+      </Button>
     </>
   );
 }

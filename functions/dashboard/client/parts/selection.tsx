@@ -23,6 +23,16 @@ export function Check({
   );
 }
 
+/** Lets the keyboard jump from a ticked box to the selection's bar, past the rows between them. It is only visible while focused. */
+export function SkipToBar() {
+  const focusBar = (): void => document.querySelector<HTMLElement>('.bulk button')?.focus();
+  return (
+    <button type="button" class="skip" onClick={focusBar}>
+      Go to the actions
+    </button>
+  );
+}
+
 /** The floating bar that says what is selected. Its children are the buttons for the actions. */
 export function SelectionBar(props: {
   readonly label: string;

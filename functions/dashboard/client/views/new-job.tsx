@@ -1,4 +1,4 @@
-import { useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import { orOn, type ApiInput } from '../../../../shared/client/connection.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
@@ -21,23 +21,110 @@ import {
 import { jsonText, shortId } from '../parts/format.ts';
 import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../parts/job-fields.tsx';
 import { Answer, Head } from '../parts/page.tsx';
-import { CopyButton, Empty, Link, LoadStatus } from '../parts/parts.tsx';
+import { Button, CopyButton, Empty, Link, Loading, LoadStatus } from '../parts/parts.tsx';
 import { Problem } from '../problem.ts';
-import { jobPath, pathTo, type Filters } from '../router.ts';
+import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { curlCommand } from './first-run.tsx';
 
 export function NewJobView({ query }: { readonly query: Filters }) {
   const { from, queue } = query;
-  const form = from ? <CopyOf key={from} id={from} /> : <JobForm queue={queue} />;
+  if (queue && !from && may('enqueue')) return <InQueue key={queue} queue={queue} />;
+  const form = from ? <CopyOf key={from} id={from} /> : <JobForm />;
   return (
     <>
-      <Head title="New job" crumb={{ name: 'Jobs', to: pathTo('jobs') }} />
+      <Head {...JOB_HEAD} />
       {may('enqueue') ? (
         form
       ) : (
         <Empty title="You do not have permission to add jobs">You need the “enqueue” scope.</Empty>
       )}
     </>
+  );
+}
+
+const JOB_HEAD = { title: 'New job', crumb: { name: 'Jobs', to: pathTo('jobs') } };
+
+/** People read a pull queue's tasks, so its form asks for a title and a text, until the user switches to JSON. */
+function InQueue({ queue }: { readonly queue: string }) {
+  const { value, error } = useLoaded('getQueue', { queue });
+  const [draft, setDraft] = useState<object>();
+  const isPull = value?.delivery === 'pull';
+  // The switch removes the button that had the focus.
+  useLayoutEffect(() => draft && document.getElementById('job-payload')?.focus(), [draft]);
+  return (
+    <>
+      <Head
+        {...(isPull
+          ? { title: 'Add a task', crumb: { name: queue, to: queuePath(queue) } }
+          : JOB_HEAD)}
+      />
+      {(value ?? error) === undefined ? (
+        <Loading />
+      ) : isPull && !draft ? (
+        <TaskForm queue={queue} switchToJson={setDraft} />
+      ) : (
+        <JobForm initial={{ queue, ...draft }} />
+      )}
+    </>
+  );
+}
+
+const TASK_FIELDS: Fields = {
+  title: { label: 'Title', required: true },
+  text: { label: 'Text', hint: 'What should be done? People and agents will read this.' },
+  type: {
+    label: 'Job type',
+    required: true,
+    hint: 'Agents may use it to tell kinds of tasks apart.',
+  },
+};
+
+function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: object) => void }) {
+  const { queue } = props;
+  // The queue's agents already know the type of its latest task.
+  const latest = useLoaded('listJobs', { queue, limit: 1 });
+  const add = useAddJob(queuePath(queue));
+  const toJob = ({ type, title, text }: Readonly<Record<string, unknown>>) => ({
+    queue,
+    type,
+    payload: { title: title ?? '', text: text ?? '' },
+  });
+  const { field, text, values, problem, submit } = useForm(TASK_FIELDS, {
+    prefix: 'task-',
+    initial: { type: latest.value?.jobs[0]?.type ?? 'task' },
+    send: (task) => add(toJob(task) as ApiInput<'enqueueJob'>),
+  });
+  if ((latest.value ?? latest.error) === undefined) return <Loading />;
+  return (
+    <form noValidate onSubmit={submit}>
+      <Answer>
+        <strong>Describe the task.</strong> It waits until a person or an agent takes it.
+      </Answer>
+      <div class="write">
+        <Field {...field('title', { spellcheck: true, required: true })} />
+        <Field {...field('text', { spellcheck: true })} rows={8} />
+        <details class="fold">
+          <summary>
+            More options <span class="quiet">type: {text('type')}</span>
+          </summary>
+          <div class="pair">
+            <Field {...field('type')} />
+          </div>
+        </details>
+        {problem && <ProblemLine>{problem}</ProblemLine>}
+        <div class="send">
+          <button type="submit" class="button primary">
+            Add task
+          </button>
+          <Link class="button plain" to={queuePath(queue)}>
+            Cancel
+          </Link>
+          <Button class="plain end" onClick={() => props.switchToJson(toJob(values))}>
+            Edit as JSON
+          </Button>
+        </div>
+      </div>
+    </form>
   );
 }
 
@@ -51,8 +138,8 @@ const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true
 /** Trace headers aren't copied, because the new job isn't part of the original job's trace. */
 const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate']);
 
-function JobForm(props: { readonly source?: Job; readonly queue?: string | undefined }) {
-  const { source, queue } = props;
+function JobForm(props: { readonly source?: Job; readonly initial?: object }) {
+  const { source, initial } = props;
   const queues = overview.value?.queues;
   const [when, setWhen] = useState('0');
   const add = useAddJob();
@@ -64,7 +151,7 @@ function JobForm(props: { readonly source?: Job; readonly queue?: string | undef
     }) as ApiInput<'enqueueJob'>;
   const form = useForm(when === 'at' ? { ...JOB_FIELDS, ...RUN_AT } : JOB_FIELDS, {
     prefix: 'job-',
-    initial: source ? toCopy(source) : { queue, payload: {} },
+    initial: source ? toCopy(source) : { payload: {}, ...initial },
     send: (values) => add(toRequest(values)),
   });
   const { field, problem, submit } = form;
@@ -145,8 +232,10 @@ function toCopy(source: Job): Readonly<Record<string, unknown>> {
 /**
  * Returns a function that enqueues the form's job. Every submission uses the same job id, so that a double click or a retry after
  * a lost response can't create a duplicate.
+ *
+ * @param next the page to open afterward. Default: the new job's
  */
-function useAddJob() {
+function useAddJob(next?: string) {
   const id = useRef<string | null>(null);
   return async (request: ApiInput<'enqueueJob'>): Promise<void> => {
     const ours = (id.current ??= createIds({ now: () => clock.peek() }).uuidv7());
@@ -162,7 +251,7 @@ function useAddJob() {
         `Not added: job ${shortId(added.id)} has the same dedup key or unique key. Change the key under “More options”.`,
       );
     notify('Job added.');
-    go(jobPath(added.id), 'replace');
+    go(next ?? jobPath(added.id), 'replace');
   };
 }
 

@@ -10,7 +10,7 @@ import { counted, plural, span, wholeNumber } from '../parts/format.ts';
 import { JsonSection } from '../parts/json-tree.tsx';
 import { Answer, Head, Terms } from '../parts/page.tsx';
 import { Ago, Button, errorText, Failure, Loading, Moment } from '../parts/parts.tsx';
-import { Check, MAX_SELECTED, SelectionBar } from '../parts/selection.tsx';
+import { Check, MAX_SELECTED, SelectionBar, SkipToBar } from '../parts/selection.tsx';
 import { State, type Look } from '../parts/state.tsx';
 import { inParts } from './job/actions.ts';
 
@@ -168,6 +168,7 @@ function Quarantine(props: {
             onClick={() => setSelected(new Set(hasAllRows ? [] : events.map(({ id }) => id)))}
           />
         )}
+        {selected.size > 0 && <SkipToBar />}
         <h2 id="quarantined">Quarantined</h2>
         <span class="quiet">
           {hasMore && `The oldest ${events.length}. `}Not sent again until you decide
@@ -248,6 +249,7 @@ function Quarantined(props: {
         ) : (
           <State look="dead">{''}</State>
         )}
+        {props.isSelected && <SkipToBar />}
         <div class="group-what">
           <h3>
             <button

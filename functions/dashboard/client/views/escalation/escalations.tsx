@@ -1,6 +1,8 @@
 import { useEffect, useMemo, useState } from 'preact/hooks';
 
+import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
 import { askAssign, askCancel, stepsAfterRetry } from '../../actions.ts';
 import { call, go, may, notify, notifyError, session } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, type Loaded } from '../../hooks.ts';
@@ -12,6 +14,7 @@ import { JsonSection } from '../../parts/json-tree.tsx';
 import { Head, Terms } from '../../parts/page.tsx';
 import { Ago, Button, Empty, endedWhy, isQuestion, Link, LoadStatus } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
+import { showsNote, TaskHistory, type HistoryEntry } from '../../parts/task-history.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { StepNeeds } from '../job/timeline.tsx';
 import { getOutcomeQuestion, OutcomeButtons, SagaOf } from '../job/undos.tsx';
@@ -138,15 +141,19 @@ function Question({ job }: { readonly job: JobSummary }) {
   const isStep = escalated?.reason === 'question';
   const id = (isStep && job.parent_id) || job.id;
   const loaded = useLoaded('getJob', { id });
-  const source = loaded.value;
+  // A claim has the job's history, but people read this page before they claim the job.
+  const history = useLoaded('getJobHistory', { id: job.id, limit: MAX_PAGE_SIZE });
+  const source = (history.value ?? history.error) === undefined ? undefined : loaded.value;
   useChanges(({ events }) => {
-    if (events.some(({ job_id }) => job_id === job.id)) loaded.reload();
+    if (events.some(({ job_id }) => job_id === job.id))
+      for (const one of [loaded, history]) one.reload();
   });
   if (escalated === null) return null;
   const worker = isStep ? job.created_by : lastWorker(source);
   const details = isStep ? undefined : source;
   const outcomeQuestion = details && getOutcomeQuestion(details);
   const unknown = details?.steps.filter(({ state }) => state === 'uncertain' && !outcomeQuestion);
+  const notes = toNotes(history.value?.events ?? []);
   const asker = source?.type ?? shortId(id);
   return (
     <>
@@ -164,13 +171,23 @@ function Question({ job }: { readonly job: JobSummary }) {
             </span>
           </p>
           <h2 id="question-title">{outcomeQuestion ?? endedWhy(escalated)}</h2>
-          {escalated.note && <p>Note: {escalated.note}</p>}
+          {escalated.note && !showsNote(notes, escalated.note) && <p>Note: {escalated.note}</p>}
           {details && unknown?.map((step) => <StepNeeds job={details} step={step} />)}
         </header>
         <LoadStatus of={loaded} />
         {source && (
           <div class="grounds">
             {details && <FailedAttempts job={details} />}
+            <TaskHistory
+              title="Earlier questions and notes"
+              jobId={job.id}
+              entries={notes}
+              gap={
+                history.value?.next_after === null
+                  ? undefined
+                  : 'This job may have more notes than this page shows.'
+              }
+            />
             <SagaOf job={source} />
             <JsonSection title="Payload" value={source.payload} personal />
           </div>
@@ -189,6 +206,23 @@ function Question({ job }: { readonly job: JobSummary }) {
       <div class="evidence">{source && <Evidence job={job} source={source} />}</div>
     </>
   );
+}
+
+/** Returns the earlier questions with their answers, and the notes of those who released the job or sent it back. */
+function toNotes(events: readonly LogEvent[]): HistoryEntry[] {
+  const notes: HistoryEntry[] = [];
+  for (const { type, at, actor: by, details } of events) {
+    const { question, note, reason } = Object(details) as Record<string, unknown>;
+    const text = question ?? note ?? reason;
+    if (typeof text !== 'string') continue;
+    const last = notes.at(-1);
+    if (type === 'escalated' && question) notes.push({ type: 'asked', at, by, text });
+    else if (type === 'retried' && last?.type === 'asked' && !last.answer)
+      last.answer = { at, by, text };
+    else if (type === 'retried' || type === 'released') notes.push({ type, at, by, text });
+  }
+  // The open question is the page's heading.
+  return notes.at(-1)?.type === 'asked' && !notes.at(-1)?.answer ? notes.slice(0, -1) : notes;
 }
 
 /**

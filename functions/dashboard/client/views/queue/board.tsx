@@ -1,17 +1,18 @@
 /** The part of a pull queue's page in which a person takes a job and reports on it. `taken-jobs.ts` keeps the lease. */
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
+import { MAX_ERROR_MESSAGE_CHARS, MAX_REASON_CHARS } from '../../../../../shared/lib/limits.ts';
 import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
-import { clock, may } from '../../dashboard-state.ts';
-import { useLoaded } from '../../hooks.ts';
+import { clock, currentPlace, may } from '../../dashboard-state.ts';
 import { Field, ProblemLine, useSubmit } from '../../parts/form.tsx';
-import { secondsSince, shortId, span } from '../../parts/format.ts';
+import { getTaskTitle, secondsSince, shortId, span, wholeNumber } from '../../parts/format.ts';
 import { JsonSection } from '../../parts/json-tree.tsx';
 import { Button, CopyButton, Link } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
+import { showsNote, TaskHistory } from '../../parts/task-history.tsx';
 import { Problem } from '../../problem.ts';
-import { jobPath } from '../../router.ts';
-import { FailedAttempts, jsonOrText, RESULT } from '../escalation/decisions.tsx';
+import { jobPath, queuePath } from '../../router.ts';
+import { jsonOrText, RESULT } from '../escalation/decisions.tsx';
 import {
   dismissJob,
   reportJob,
@@ -66,34 +67,49 @@ function TakeButton({ queue }: { readonly queue: QueueDocument }) {
   );
 }
 
+const GAPS = {
+  complete: undefined,
+  truncated: 'Older entries were left out, so others may have done more than this shows.',
+  missing: 'The history could not be read, so others may already have done part of this job.',
+};
+
 function YourJob({ taken }: { readonly taken: TakenJob }) {
   const { job, state, text } = taken;
-  const details = useLoaded('getJob', { id: job.id }).value;
+  const { status, entries } = job.history;
   const isLost = state === 'lost';
   return (
     <section class="taken" aria-label="Your job">
       <header class="section-head">
         <h2 tabindex={-1}>
-          {isLost ? 'Lease lost' : 'Your job'}: <Link to={jobPath(job.id)}>{job.type}</Link>{' '}
-          <code class="quiet">{shortId(job.id)}</code>
+          {isLost ? 'No longer yours' : 'Your job'}:{' '}
+          <Link to={jobPath(job.id)}>{getName(taken)}</Link>
         </h2>
         {!isLost && <TimeLeft taken={taken} />}
       </header>
       <div>
         <JsonSection title="Payload" value={job.payload} personal />
-        {job.note && <p class="note">Note: {job.note}</p>}
-        {details && <FailedAttempts job={details} />}
+        {job.note && !showsNote(entries, job.note) && <p class="note">Note: {job.note}</p>}
+        <TaskHistory
+          title="What happened before"
+          entries={entries}
+          jobId={job.id}
+          gap={GAPS[status]}
+        />
       </div>
       <div>
         <Warning taken={taken} />
         <Field
           id="taken-text"
           label="Result, or why it failed"
-          hint={isLost ? 'Your text stays here until you dismiss it.' : RESULT.hint}
+          hint={
+            isLost
+              ? 'Your text stays here until you dismiss it.'
+              : `${RESULT.hint} After Fail or Release, the next worker gets it as your note.`
+          }
           rows={4}
           value={text}
           onInput={(next) => saveText(job, next)}
-          input={{ maxlength: RESULT.max, readonly: isLost || taken.report !== undefined }}
+          input={{ readonly: isLost || taken.report !== undefined }}
         />
         {isLost ? (
           // Keep "Dismiss" away from where "Complete" was, because the lease may end just as the user clicks.
@@ -111,6 +127,10 @@ function YourJob({ taken }: { readonly taken: TakenJob }) {
       </div>
     </section>
   );
+}
+
+function getName({ job }: TakenJob): string {
+  return getTaskTitle(job.payload) ?? `${job.type} ${shortId(job.id)}`;
 }
 
 /** Counts down to the queue's timeout, which ends the attempt however often the lease is renewed. */
@@ -156,14 +176,28 @@ function Warning({ taken: { job, state } }: { readonly taken: TakenJob }) {
 }
 
 function Reports({ taken: { job, state, text, report } }: { readonly taken: TakenJob }) {
+  // The server would cut a longer text without saying so.
+  const atMost = (max: number, what: string): string => {
+    if (text.length <= max) return text;
+    throw new Problem(
+      `${what} can have at most ${wholeNumber(max)} characters, and yours has ${wholeNumber(text.length)}. Shorten it, and try again.`,
+    );
+  };
   const reports = {
-    complete: (): Report => ({ name: 'completeLease', body: { result: jsonOrText(text) } }),
+    complete: (): Report => ({
+      name: 'completeLease',
+      body: { result: jsonOrText(atMost(RESULT.max, 'A result')) },
+    }),
     fail(): Report {
       if (text.trim() === '')
         throw new Problem('Say why it failed, so that the next worker knows.');
-      return { name: 'failLease', body: { error: { message: text } } };
+      const message = atMost(MAX_ERROR_MESSAGE_CHARS, 'The reason for a failure');
+      return { name: 'failLease', body: { error: { message } } };
     },
-    release: (): Report => ({ name: 'releaseLease', body: {} }),
+    release(): Report {
+      const reason = atMost(MAX_REASON_CHARS, 'The note for a release').trim() || undefined;
+      return { name: 'releaseLease', body: { reason } };
+    },
   };
   const { problem, run } = useSubmit(async (verb: keyof typeof reports = 'complete') => {
     await reportJob(job, report ?? reports[verb]());
@@ -189,9 +223,28 @@ function Reports({ taken: { job, state, text, report } }: { readonly taken: Take
         </Button>
       </div>
       <p class="hint">
-        This tab keeps renewing a lease of five minutes. If you close it without a release, that
-        lease runs out and counts as a failed attempt.
+        Keep this tab open, or press Release to give the job back. If you just close the tab, the
+        job goes back within five minutes, and that counts as a failed attempt.
       </p>
     </>
+  );
+}
+
+/** Says on all other pages which jobs this tab holds or has lost, and leads back to them. */
+export function TakenReminders() {
+  const here = currentPlace.value;
+  const away = takenJobs.value.filter(({ job }) => here.page !== 'queue' || here.id !== job.queue);
+  if (away.length === 0) return null;
+  return (
+    <section class="reminders" aria-label="Jobs that you took" aria-live="polite">
+      {away.map((taken) => (
+        <p key={taken.job.id} class={taken.state === 'held' ? 'note' : 'note watch'}>
+          <b>{taken.state === 'held' ? 'You are working on a job.' : WARNINGS[taken.state][0]}</b>
+          <Link to={queuePath(taken.job.queue)} class="clip">
+            Back to “{getName(taken)}”
+          </Link>
+        </p>
+      ))}
+    </section>
   );
 }

@@ -5,16 +5,22 @@
  * The leases and the user's text are kept in `sessionStorage`, so they survive a reload and end with the tab. We can't find them
  * again by their owner, as we do for escalated jobs, because a script may be working under the same name. A page can't tell a
  * reload from a closing tab, so it never releases a job by itself. The lease of a closed tab simply expires.
+ *
+ * Signing out releases the jobs of all tabs. A hidden tab may be frozen, so `localStorage` lists each lease's id and fencing token.
  */
 import { signal } from '@preact/signals';
 
 import type { LeasedJob } from '../../../../../shared/api/claims.ts';
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
-import { everySecond, newUuid, nowMs, tabStorage } from '../../browser-ports.ts';
+import { waitAtMost } from '../../../../../shared/lib/async.ts';
+import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
+import { webTimer } from '../../../../../shared/lib/web-ports.ts';
+import { browserStorage, everySecond, newUuid, nowMs, tabStorage } from '../../browser-ports.ts';
 import {
   call,
   clock,
   loadOverview,
+  may,
   mount,
   notify,
   onChange,
@@ -30,6 +36,10 @@ const TAB_LEASE_SECONDS = 5 * 60;
 const RENEW_MS = 30_000;
 /** How often to ask the server about a lease that should have ended by our clock. */
 const OVERDUE_MS = 3000;
+/** How long signing out waits for its releases. */
+const RELEASE_WAIT_MS = 3000;
+/** A closed tab never removes its lease from the list, so we keep only the latest ones. */
+const MAX_LISTED_LEASES = 50;
 
 export interface TakenJob {
   readonly job: LeasedJob;
@@ -41,7 +51,7 @@ export interface TakenJob {
    * - `lost`: the server said that the lease has ended. Only the user can dismiss such a job, because it still has their text.
    */
   readonly state: 'held' | 'unreachable' | 'unconfirmed' | 'cancelling' | 'lost';
-  /** The result or the reason for a failure, as far as the user has typed it. */
+  /** The result, or the reason for a failure or a release, as far as the user has typed it. */
   readonly text: string;
   /**
    * The report that was sent, until the server answers it. We repeat exactly this one, because the server would take a changed
@@ -63,7 +73,11 @@ const reporting = new Set<LeasedJob>();
 /** Restores this tab's jobs, and renews their leases on every page of the dashboard. Call it once the session has loaded. */
 export function keepTakenJobs(): void {
   const name = JSON.stringify(['taken', mount.api, session.actor]);
-  takenJobs.value = JSON.parse(tabStorage.read(name) ?? '[]') as TakenJob[];
+  const kept = JSON.parse(tabStorage.read(name) ?? '[]') as TakenJob[];
+  // An earlier release of the dashboard stored its jobs without a history.
+  for (const { job } of kept)
+    (job as Partial<LeasedJob>).history ??= { status: 'missing', entries: [] };
+  takenJobs.value = kept;
   takenJobs.subscribe((all) => tabStorage.write(name, JSON.stringify(all)));
   let renewedAt = 0;
   const renewAll = (): void => {
@@ -114,6 +128,7 @@ export async function takeNextJob(queue: string): Promise<boolean> {
   if (job === undefined) return false;
   const others = takenJobs.peek().filter((taken) => taken.job.queue !== queue);
   takenJobs.value = [...others, { job, state: 'held', text: '' }];
+  listLeases([...readLeases(), { id: job.id, fencing_token: job.fencing_token }]);
   loadOverview();
   return true;
 }
@@ -161,6 +176,56 @@ export function saveText(job: LeasedJob, text: string): void {
 
 export function dismissJob(job: LeasedJob): void {
   takenJobs.value = takenJobs.peek().filter((taken) => taken.job !== job);
+  listLeases(readLeases().filter((lease) => !isSameLease(lease, job)));
+}
+
+/**
+ * Gives back the jobs that the user holds in any tab, and the escalated jobs that they have taken. It never rejects and waits only
+ * briefly, because a lease that we can't release just expires.
+ */
+export async function releaseAll(): Promise<void> {
+  const own = takenJobs.peek();
+  const others = readLeases().filter((lease) => !own.some(({ job }) => isSameLease(lease, job)));
+  listLeases([]);
+  // The user never chose to publish their draft, so it isn't the reason.
+  const signedOut: Report = { name: 'releaseLease', body: { reason: 'Signed out.' } };
+  const end = ({ id, fencing_token }: Lease, { name, body }: Report = signedOut) =>
+    call(name, { ...body, id, fencing_token });
+  await waitAtMost(webTimer, RELEASE_WAIT_MS, () =>
+    Promise.allSettled([
+      ...own.map(({ job, report }) => end(job, report)),
+      ...others.map((lease) => end(lease)),
+      releaseEscalated(),
+    ]),
+  );
+}
+
+async function releaseEscalated(): Promise<void> {
+  if (!may('human')) return;
+  const { jobs } = await call('listEscalations', { limit: MAX_PAGE_SIZE });
+  await Promise.allSettled(
+    jobs.map(async ({ id, lease }) => {
+      if (lease?.owner === session.actor)
+        await call('releaseLease', { id, fencing_token: lease.fencing_token });
+    }),
+  );
+}
+
+type Lease = Pick<LeasedJob, 'id' | 'fencing_token'>;
+
+const getLeasesName = (): string => JSON.stringify(['leases', mount.api, session.actor]);
+
+function readLeases(): Lease[] {
+  return JSON.parse(browserStorage.read(getLeasesName()) || '[]') as Lease[];
+}
+
+function listLeases(leases: readonly Lease[]): void {
+  const latest = leases.slice(-MAX_LISTED_LEASES);
+  browserStorage.write(getLeasesName(), latest.length > 0 ? JSON.stringify(latest) : '');
+}
+
+function isSameLease(left: Lease, right: Lease): boolean {
+  return left.id === right.id && left.fencing_token === right.fencing_token;
 }
 
 /** A lost job never changes, so a slow answer to an earlier heartbeat can't bring it back. */
