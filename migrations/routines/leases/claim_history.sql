@@ -20,6 +20,7 @@ declare
   v_most_bytes int;
 begin
   perform leasehold.check_range('job_ids', jsonb_array_length(p_job_ids), 1, 100);
+  perform leasehold.require_open_job(i::uuid) from jsonb_array_elements_text(p_job_ids) i;
   v_most_bytes := least(65536, 2097152 / jsonb_array_length(p_job_ids));
   return query
   select i.id::uuid, (

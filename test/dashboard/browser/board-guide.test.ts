@@ -71,11 +71,12 @@ withBrowser('the guide to the task board', () => {
       await openBoard();
       await follow('An agent claims it');
       await region('In progress').getByText('agent-7').waitFor();
+      await follow('The next agent reads the history');
       await follow('It fails three times');
 
       await page.getByRole('link', { name: 'Needs a person' }).first().click();
       expect(await region('Failed attempts').innerText()).toMatch(
-        /1 by agent-7\s+The photo.*2 by agent-7\s+The carrier.*3 by agent-7\s+The order/s,
+        /1 by agent-7\s+I refunded.*2 by agent-7\s+Card 2.*3 by agent-7\s+The bank/s,
       );
       expect(await faultsOf(page, 'board-escalated')).toEqual([]);
       await press('I did it myself…');
@@ -83,7 +84,7 @@ withBrowser('the guide to the task board', () => {
       await press('Complete the job');
       await page.getByText('No job needs a person').waitFor();
 
-      await follow('Read the history');
+      await follow('Read the event log');
       await page.goto('/dashboard/jobs');
       await page.getByRole('link', { name: 'refund.review' }).click();
       await region('Timeline').getByText('developer', { exact: true }).waitFor();

@@ -20,7 +20,7 @@ import { withQueue } from '../../../support/sql/with-queue.ts';
 const GRANTS: Record<string, string> = {
   producer: `add_as_step announce_commit app_id append_event enqueue enqueue_batch new_job_id publish_keyed_events spawn`,
   signaler: `announce_commit signal signal_by_key`,
-  worker: `append_output append_output_batch check_cancelled claim claim_as_app complete complete_batch decline end_race escalate fail
+  worker: `append_output append_output_batch check_cancelled claim claim_as_app claim_history complete complete_batch decline end_race escalate fail
     has_due heartbeat heartbeat_batch is_unlocked keep_errors load_children load_concurrent_output load_steps lock_uncancelled next_iteration
     pause quarantine_broken record_stall release report_batch resume save_step save_steps snooze wait`,
   consumer: `accept_event aggregate_events events_since park_event parked_event`,
@@ -31,7 +31,7 @@ const GRANTS: Record<string, string> = {
     list_queues list_schedules list_step_stats list_workers log_changes log_end matching_dead_jobs metrics
     next_wake outbox_metrics outbox_next_due overview problems quarantined_jobs queue_document read_logs
     read_backlog read_stats retention_backlog schema_version stats_gap suggest_name watch_job`,
-  operator: `announce_commit answer cancel cancel_at_commit cancel_dead cancel_matching claim_as_person complete_as_person
+  operator: `announce_commit answer cancel cancel_at_commit cancel_dead cancel_matching claim_as_person claim_history complete_as_person
     configure_queue continue_cancel delete_queue delete_schedule edit_job has_deferred_work heartbeat lock_job_key note_dead_job
     put_schedule release replay_events rerun resolve_step retry run_retries send_back set_limit set_queue_paused
     set_schedule_paused skip_events`,
@@ -97,6 +97,7 @@ const ROWS: Record<string, Row> = {
 
   claim: { gives: 'job_id' },
   claim_as_app: { gives: 'job_id' },
+  claim_history: { args: (job) => ({ job_ids: [job.job_id] }), gives: 'entries' },
   has_due: { gives: 'true', internal: 'works' },
   check_cancelled: { gives: 'false', internal: 'works' },
   is_unlocked: {
