@@ -64,7 +64,7 @@ withBrowser('the guide to the task board', () => {
       const region = (name: string) => page.getByRole('region', { name });
       const openBoard = async () => {
         await page.goto('/dashboard');
-        await page.getByRole('link', { name: 'Take a job from refunds' }).click();
+        await page.getByRole('link', { name: 'Take a task from refunds' }).click();
       };
       await follow('Create the board');
       await follow('Add a task');
@@ -92,7 +92,7 @@ withBrowser('the guide to the task board', () => {
 
       await follow('Take a task yourself');
       await openBoard();
-      await press('Take the next job');
+      await press('Take the next task');
       await region('Payload').getByText('1044').waitFor();
       await page
         .getByLabel('Result, or why it failed')

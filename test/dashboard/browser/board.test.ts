@@ -13,8 +13,8 @@ import { createServiceHarness, signOut, type ServiceHarness } from './support/da
 import type { TokenOf } from './support/shop.ts';
 import { faultsOf } from './support/windows.ts';
 
-const TAKE = 'Take the next job';
-const LOST = 'You no longer hold this job.';
+const TAKE = 'Take the next task';
+const LOST = 'You no longer hold this task.';
 
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
 const region = (page: Page, name: string) => page.getByRole('region', { name });
@@ -136,7 +136,7 @@ withBrowser('the task board', () => {
         expect(await read(id)).toMatchObject({ state: 'succeeded', result: name });
       }
       await button(anna, TAKE).click();
-      await anna.getByText('No job is ready to take').waitFor();
+      await anna.getByText('No task is ready to take').waitFor();
     },
   );
 
@@ -273,7 +273,7 @@ withBrowser('the task board', () => {
     const { id, page } = await begin();
     await region(page, 'In progress').getByText('anna (you)').waitFor();
     await agent.call('POST', '/v1/jobs/cancel', { job: id });
-    await page.getByText('Someone cancelled this job').waitFor();
+    await page.getByText('Someone cancelled this task').waitFor();
     await button(page, 'Release').click();
     await button(page, TAKE).waitFor();
     expect((await read(id)).state).toBe('cancelled');

@@ -17,7 +17,7 @@ import {
 import { quarantine } from './support/outbox.ts';
 import { faultsOf } from './support/windows.ts';
 
-const TAKE = 'Take the next job';
+const TAKE = 'Take the next task';
 const HOSTILE = '<img src=x onerror=alert(1)>';
 const SCOPES = ['read', 'work', 'human', 'enqueue', 'operate'] as const;
 
@@ -100,7 +100,7 @@ withBrowser('a person’s task', () => {
     await button(page, 'Release').click();
     await button(page, TAKE).click();
 
-    await page.getByRole('heading', { name: `Your job: Teapot ${HOSTILE}` }).waitFor();
+    await page.getByRole('heading', { name: `Your task: Teapot ${HOSTILE}` }).waitFor();
     const readNotes = async (title: string) =>
       (await region(page, title).innerText()).replaceAll(/ · .*/g, '').split(/\n+/).slice(1);
     const notes = [
@@ -239,14 +239,14 @@ withBrowser('a person’s task', () => {
   test('other pages say that you hold a task or have lost it, and lead back to it', async () => {
     const page = await open();
     const id = await begin(page);
-    const reminder = region(page, 'Jobs that you took');
+    const reminder = region(page, 'Tasks that you took');
     expect(await reminder.count()).toBe(0);
     await page.getByRole('link', { name: 'Schedules' }).first().click();
-    await reminder.getByText('You are working on a job.').waitFor();
+    await reminder.getByText('You are working on a task.').waitFor();
     expect(await faultsOf(page)).toEqual([]);
     const maria = await createAgent(dashboard, 'maria');
     await maria.call('POST', `/v1/leases/${id}/release`, { fencing_token: '1' });
-    await reminder.getByText('You no longer hold this job.').waitFor();
+    await reminder.getByText('You no longer hold this task.').waitFor();
     expect(await faultsOf(page)).toEqual([]);
     await reminder.getByRole('link', { name: 'Back to “Broken teapot”' }).press('Enter');
     expect(await field(page).inputValue()).toBe('Half done');

@@ -200,7 +200,7 @@ function JobsToTake({ queues, also }: Pick<Overview, 'queues'> & { readonly also
       {names.map((name, at) => (
         <span key={name}>
           {at > 0 && (at < names.length - 1 ? ', ' : ' or ')}
-          <Link to={queuePath(name)} label={`Take a job from ${name}`}>
+          <Link to={queuePath(name)} label={`Take a task from ${name}`}>
             {name}
           </Link>
         </span>

@@ -45,20 +45,20 @@ function TakeButton({ queue }: { readonly queue: QueueDocument }) {
   const { problem, run } = useSubmit(async () => {
     if (await takeNextJob(queue.name)) return;
     throw new Problem(
-      queue.paused ? 'This queue is paused.' : 'No job is ready to take right now.',
+      queue.paused ? 'This queue is paused.' : 'No task is ready to take right now.',
     );
   });
   if (!may('work'))
     return (
       <p class="quiet">
-        To take a job from this queue, you need the <code>work</code> scope.
+        To take a task from this queue, you need the <code>work</code> scope.
       </p>
     );
   return (
     <>
       <div class="send">
         <Button class="primary" onClick={run}>
-          Take the next job
+          Take the next task
         </Button>
         <span class="quiet">It is yours for up to {span(queue.timeout_seconds)}.</span>
       </div>
@@ -70,7 +70,7 @@ function TakeButton({ queue }: { readonly queue: QueueDocument }) {
 const GAPS = {
   complete: undefined,
   truncated: 'Older entries were left out, so others may have done more than this shows.',
-  missing: 'The history could not be read, so others may already have done part of this job.',
+  missing: 'The history could not be read, so others may already have done part of this task.',
 };
 
 function YourJob({ taken }: { readonly taken: TakenJob }) {
@@ -78,10 +78,10 @@ function YourJob({ taken }: { readonly taken: TakenJob }) {
   const { status, entries } = job.history;
   const isLost = state === 'lost';
   return (
-    <section class="taken" aria-label="Your job">
+    <section class="taken" aria-label="Your task">
       <header class="section-head">
         <h2 tabindex={-1}>
-          {isLost ? 'No longer yours' : 'Your job'}:{' '}
+          {isLost ? 'No longer yours' : 'Your task'}:{' '}
           <Link to={jobPath(job.id)}>{getName(taken)}</Link>
         </h2>
         {!isLost && <TimeLeft taken={taken} />}
@@ -147,16 +147,16 @@ function TimeLeft({ taken: { job } }: { readonly taken: TakenJob }) {
 const WARNINGS = {
   unreachable: [
     'Your lease could not be renewed.',
-    'This tab keeps trying. Unless it gets through soon, the job goes back to the queue.',
+    'This tab keeps trying. Unless it gets through soon, the task goes back to the queue.',
   ],
   unconfirmed: [
     'Your report is not confirmed yet.',
     'This tab keeps sending it, so leave it open.',
   ],
-  cancelling: ['Someone cancelled this job.', 'Stop working on it, and release it.'],
+  cancelling: ['Someone cancelled this task.', 'Stop working on it, and release it.'],
   lost: [
-    'You no longer hold this job.',
-    'Your lease has ended, so the job may be done, or someone else may have it.',
+    'You no longer hold this task.',
+    'Your lease has ended, so the task may be done, or someone else may have it.',
   ],
 };
 
@@ -223,8 +223,8 @@ function Reports({ taken: { job, state, text, report } }: { readonly taken: Take
         </Button>
       </div>
       <p class="hint">
-        Keep this tab open, or press Release to give the job back. If you just close the tab, the
-        job goes back within five minutes, and that counts as a failed attempt.
+        Keep this tab open, or press Release to give the task back. If you just close the tab, the
+        task goes back within five minutes, and that counts as a failed attempt.
       </p>
     </>
   );
@@ -236,10 +236,10 @@ export function TakenReminders() {
   const away = takenJobs.value.filter(({ job }) => here.page !== 'queue' || here.id !== job.queue);
   if (away.length === 0) return null;
   return (
-    <section class="reminders" aria-label="Jobs that you took" aria-live="polite">
+    <section class="reminders" aria-label="Tasks that you took" aria-live="polite">
       {away.map((taken) => (
         <p key={taken.job.id} class={taken.state === 'held' ? 'note' : 'note watch'}>
-          <b>{taken.state === 'held' ? 'You are working on a job.' : WARNINGS[taken.state][0]}</b>
+          <b>{taken.state === 'held' ? 'You are working on a task.' : WARNINGS[taken.state][0]}</b>
           <Link to={queuePath(taken.job.queue)} class="clip">
             Back to “{getName(taken)}”
           </Link>
