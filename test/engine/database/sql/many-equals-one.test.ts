@@ -46,7 +46,7 @@ const EXEMPT: Record<string, string> = {
   'The result is about the list as a whole: its best match, its quantiles, or a search for all of its words.':
     'nearest_name quantiles matching_messages',
   'Its caller takes no list of items, and passes on what it found or a constant.':
-    'erase_tagged note_successes sample_backlog',
+    'erase_tagged note_completions note_successes sample_backlog',
   'It only takes locks, which the tables do not show.': 'try_lock_leased',
 };
 

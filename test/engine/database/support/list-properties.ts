@@ -661,6 +661,22 @@ const READING = {
     order: distinct,
     total: sorted,
   }),
+  claim_history: property({
+    list: (scene) =>
+      listOf(
+        scene.lease.map(({ job_id }) => job_id),
+        6,
+      ),
+    many: sendAs('claim_history', 'job_ids'),
+  }),
+  read_boards: property({
+    list: someQueues,
+    many: (db, names) =>
+      db.query('select * from jsonb_each(leasehold.read_boards($1, clock_timestamp()))', [
+        JSON.stringify(names.map((name) => ({ name, delivery: 'pull' }))),
+      ]),
+    total: sorted,
+  }),
   cancel_effects: property({
     list: (scene) => listOf(scene.sagaId, 5),
     many: async (db, job_ids) =>
