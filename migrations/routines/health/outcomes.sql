@@ -446,8 +446,15 @@ as $$
     cross join lateral (select x.* from leasehold.job_state x where x.job_id = r.job_id offset 0) y
   ) s
   cross join lateral (
-    select x.job_id, x.run_at from leasehold.job_state x
-    where x.queue = s.queue and x.ordering_key = s.ordering_key and x.lane + 0 = leasehold.lane('parked') and x.after_job_id is null
+    select x.job_id, x.run_at
+    from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
+    cross join lateral (
+      select y.job_id, y.run_at from leasehold.job_state y
+      where y.queue = s.queue and y.ordering_key = s.ordering_key and y.lane + 0 = leasehold.lane('parked') and y.after_job_id is null
+        and y.home_lane = l.lane
+      order by y.run_at
+      limit 1
+    ) x
     order by x.run_at
     limit 1
   ) w

@@ -87,7 +87,7 @@ declare
   v_duplicate_id uuid;
   v_after_job_id uuid;
   v_debounce_until timestamptz;
-  v_is_overdue boolean;
+  v_keeps_place boolean;
   v_tickets leasehold.tickets[];
   v_stored leasehold.enqueued_job;
   -- The live job that currently holds the dedup key, if any.
@@ -159,7 +159,9 @@ begin
     -- old job has already had an attempt, a new series starts instead. Waiting for a limit doesn't count as an attempt.
     if n.debounce_key is not null and (r.fencing_token = 0 or r.attempt = 0 and (r.waits_for = leasehold.limit_wait() or v_tickets is not null)) then
       v_debounce_until := (select j.debounce_until from leasehold.jobs j where j.id = r.job_id);
-      v_is_overdue := v_debounce_until <= p_now and r.run_at <= p_now;
+      v_keeps_place := v_debounce_until <= p_now;
+    elsif n.debounce_key is null then
+      v_keeps_place := coalesce(n.run_at, p_now + n.delay_ms * interval '1 millisecond', p_now) <= p_now;
     end if;
   end if;
   if v_after_job_id is not null then
@@ -176,7 +178,7 @@ begin
   if v_tickets is not null and v_stored.run_at <= clock_timestamp() then
     perform leasehold.inherit_ticket(n.id, t) from unnest(v_tickets) t;
   end if;
-  if v_is_overdue then
+  if v_keeps_place and r.run_at <= p_now then
     perform leasehold.take_position(n.id, r, p_actor);
   end if;
   return v_stored;
@@ -350,8 +352,9 @@ begin
 end
 $$;
 
--- leasehold.take_position: gives a debounced job the queue position of r, the job that it replaced, once max_wait_seconds has
--- passed. Otherwise each replacement would go to the back of a busy queue, and under steady input the job would never start.
+-- leasehold.take_position: gives a job that is due at once the queue position of r, the due job that it replaced. A debounced job
+-- gets it once max_wait_seconds has passed. Otherwise each replacement would go to the back of a busy queue, and under steady input
+-- the job would never start.
 -- Backdating a job could normally hide it from claims or break its key's order. It is safe here, because the job takes r's exact
 -- place in the same commit that removes r. Internal.
 create or replace function leasehold.take_position(p_job_id uuid, r leasehold.job_state, p_actor text) returns void

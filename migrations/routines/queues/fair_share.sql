@@ -5,7 +5,8 @@
 -- claims, so the claim query doesn't need to know about slots. Even if 100,000 of a tenant's jobs become due together, at most
 -- key_concurrency of them are ahead of another tenant's job.
 --
--- Slots go to the jobs that are due first. If a slot is spare, a job can borrow it before it is due, so that we don't need a
+-- Among a tenant's due jobs, priorities take turns as in a claim (leases/priorities.sql), and then the job that was due first gets
+-- the slot. A job that has a slot and is due keeps it. If a slot is spare, a job can borrow it before it is due, so that we don't need a
 -- timer to assign it later. The job gives the slot back as soon as another job can start earlier. So a job that is delayed,
 -- sleeping, backing off or waiting never blocks other jobs.
 --
@@ -32,17 +33,21 @@ declare
   v_lanes int[];
   v_run_ats timestamptz[];
   v_has_borrower boolean;
+  v_now timestamptz;
+  v_head_start interval;
 begin
   placed := 0;
   busy_keys := '{}';
   -- In each round, a tenant either fills its free slots, or takes one slot back for its next job.
   loop
+    v_now := clock_timestamp();
+    v_head_start := leasehold.head_start(leasehold.drawn_turn(random()));
     select array_agg(k.nth), array_agg(case when k.free > 0 then n.job else b.job end),
       array_agg(case when k.free > 0 then (n.job).home_lane else leasehold.lane('parked') end),
       array_agg(case when k.free > 0 then n.start_at else b.run_at end), count(b.run_at) > 0
     into v_tenants, v_jobs, v_lanes, v_run_ats, v_has_borrower
     from unnest(p_keys, p_free) with ordinality k (key, free, nth)
-    cross join lateral leasehold.next_parked(p_queue, k.key, v_locked, greatest(k.free, 1)) n
+    cross join lateral leasehold.next_parked(p_queue, k.key, v_locked, greatest(k.free, 1), v_now, v_head_start) n
     left join lateral (select x.* from leasehold.last_borrower(p_queue, k.key, n.start_at, v_locked) x where n.is_first offset 0) b on true
     where (k.nth = any (v_tenants)) is not false and cardinality(array_positions(busy_keys, k.key)) < v_max_locked
       and (k.free > 0 or b.run_at is not null);
@@ -68,18 +73,25 @@ $$;
 -- leasehold.next_parked: returns the p_limit jobs that are next in line for a tenant's concurrency slots, and their start times. It
 -- ignores the jobs in p_skipped. An overdue job gets the current time as its start time, which puts it behind other tenants' due
 -- jobs. Those times are a microsecond apart, so that the jobs keep their order. The planner inlines it. Internal.
-create or replace function leasehold.next_parked(p_queue text, p_key text, p_skipped uuid[], p_limit int)
+create or replace function leasehold.next_parked(
+  p_queue text, p_key text, p_skipped uuid[], p_limit int, p_now timestamptz, p_head_start interval
+)
 returns table (job leasehold.job_state, start_at timestamptz, is_first boolean)
 language sql
 stable
 as $$
   select n.job, greatest(n.run_at, first_value(n.read_at) over () + (row_number() over () - 1) * interval '1 microsecond'), row_number() over () = 1
   from (
-    select s as job, s.run_at, clock_timestamp() as read_at
-    from leasehold.job_state s
-    where s.queue = p_queue and s.ordering_key = p_key and s.lane + 0 = leasehold.lane('parked') and s.after_job_id is null
-      and s.job_id <> all (p_skipped)
-    order by s.run_at
+    select s.job, s.run_at, clock_timestamp() as read_at
+    from unnest(leasehold.lanes('urgent', 'high', 'normal', 'low')) l (lane)
+    cross join lateral (
+      select x as job, x.run_at from leasehold.job_state x
+      where x.queue = p_queue and x.ordering_key = p_key and x.lane + 0 = leasehold.lane('parked') and x.after_job_id is null
+        and x.home_lane = l.lane and x.job_id <> all (p_skipped)
+      order by x.run_at
+      limit p_limit
+    ) s
+    order by greatest(s.run_at, p_now), s.run_at + l.lane * p_head_start
     limit p_limit
   ) n
 $$;

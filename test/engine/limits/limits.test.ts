@@ -61,7 +61,7 @@ test('two types and a step share a rate, and an outage makes no herd', async () 
   expect(await select('select leasehold.next_wake()')).toEqual([null]);
 });
 
-test('an urgent job and a new tenant go before a backlog, until that has aged', async () => {
+test('an urgent job and a new tenant go before a backlog, even once that has aged', async () => {
   const mail = job('mail', () => api, note, FAIR);
   const { jobs, pass } = createApp([mail], ALL);
   await jobs.enqueue(names('a', 50).map((name) => mail.job(name)));
@@ -71,7 +71,7 @@ test('an urgent job and a new tenant go before a backlog, until that has aged', 
   await pass('11 min');
   await jobs.enqueue(mail, 'a?', { priority: 'urgent' });
   await pass('1 min');
-  expect(ran).toEqual(['a0', 'a!', 'b0', 'a1', 'b1', 'a2', 'a3']);
+  expect(ran).toEqual(['a0', 'a!', 'b0', 'a1', 'b1', 'a2', 'a?']);
 });
 
 for (const kind of ['paused', 'without a worker']) {

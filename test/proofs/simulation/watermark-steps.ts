@@ -6,6 +6,8 @@ export interface StepJob {
   /** Number of the ordering key; 0 for none. */
   readonly key: number;
   readonly dedup: boolean;
+  /** With `dedup`, the job replaces the one that has the key, and may take its old due time. */
+  readonly replaces?: boolean;
 }
 
 /** A report on a lease, an edit of a job, or a decision on a dead one; `pick` chooses which. */
@@ -51,6 +53,7 @@ const job: fc.Arbitrary<StepJob> = fc.record({
   delayMs: fc.constantFrom(0, 0, 0, 50, 2_000),
   key: fc.constantFrom(0, 0, 0, 1, 2),
   dedup: fc.constantFrom(false, false, false, true),
+  replaces: fc.boolean(),
 });
 const jobs = fc.array(job, { minLength: 1, maxLength: 2 });
 

@@ -176,7 +176,7 @@ export class WatermarkWorld {
 
   #batch(jobs: readonly StepJob[]): string {
     return JSON.stringify(
-      jobs.map(({ priority, delayMs, key, dedup }) => {
+      jobs.map(({ priority, delayMs, key, dedup, replaces }) => {
         const id = uuidv7();
         this.#jobs.push(id);
         return {
@@ -187,7 +187,7 @@ export class WatermarkWorld {
           priority,
           delay_ms: delayMs,
           ...(key > 0 && { ordering_key: `key ${key}` }),
-          ...(dedup && { dedup_key: 'one' }),
+          ...(dedup && { dedup_key: 'one', on_duplicate: replaces ? 'replace' : 'return' }),
         };
       }),
     );

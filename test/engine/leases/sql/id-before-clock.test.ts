@@ -202,6 +202,8 @@ test('no function sets a due time from before its transaction id', async () => {
     const write = await prepare();
     await pool.query('delete from test_clock.writes');
     await write();
+    // A replacement also takes its predecessor's position, which is exempt.
+    await pool.query(`delete from test_clock.writes where stack like '%take_position%'`);
     // Null would mean that the call has written nothing.
     expect
       .soft(await scene.value('select bool_and(keeps_rule) from test_clock.writes'), name)

@@ -3,7 +3,7 @@ import { afterAll, beforeEach, expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
 import { createSimulatedDatabase, openTenants } from './tenants.ts';
-import type { Tenants } from './tenants.ts';
+import type { Held, Tenants } from './tenants.ts';
 
 const MINUTE = 60_000;
 
@@ -45,19 +45,22 @@ test('a tenant alone gets no more workers than it has places', async () => {
   expect(await tenants.claim(10, 'idle')).toEqual([]);
 });
 
-test('a higher priority skips the turns, for five minutes per level', async () => {
+test('a higher priority skips the turns, and leaves one in five to a job that has aged', async () => {
   await tenants.add('a', 100, { priority: 'high' });
   await tenants.add('b', 1);
   await tenants.pass(5 * MINUTE - 1000);
   expect(await run(6)).toBe('aaaaaa');
   await tenants.pass(1000);
-  expect(await run(4)).toBe('aaba');
+  expect(await run(30)).toMatch(/^a+ba+$/);
 });
 
-test('a higher priority does not pass the backlog of its own tenant', async () => {
-  await tenants.add('a', 2);
+test('a higher priority passes the backlog of its own tenant, but not the jobs that have a place', async () => {
+  await tenants.add('a', 100);
   await tenants.add('a', 1, { priority: 'urgent' });
-  expect(await tenants.claim(3)).toMatchObject([{ priority: 'normal' }, { priority: 'normal' }]);
+  const [first, second] = await tenants.claim(3);
+  expect([first, second]).toMatchObject([{ priority: 'normal' }, { priority: 'normal' }]);
+  await callRow(tenants.sql, 'complete', first as Held);
+  expect(await tenants.claim(3)).toMatchObject([{ priority: 'urgent' }]);
 });
 
 test('all older jobs without a key go first', async () => {

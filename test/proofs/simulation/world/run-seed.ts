@@ -17,7 +17,7 @@ import { reapEagerly, relay, tick } from './passes.ts';
 import { decide } from './person.ts';
 import { produce, STEP_TYPES } from './producer.ts';
 import { Session } from './session.ts';
-import { readClock } from './simulated-clock.ts';
+import { moveCall, readClock } from './simulated-clock.ts';
 import { Stage } from './stage.ts';
 import { wake } from './waker.ts';
 import { serve } from './worker.ts';
@@ -91,6 +91,7 @@ export async function runSeed(
     await configure(control, world);
     if (world.hasOnDead) await declareOnDead(control);
     world.now = await readClock(control);
+    if (world.hasOldBacklog) await addOldBacklog(control, world);
     const subscriptions = [
       new Subscription('ledger', 'any'),
       new Subscription('latest', 'apply-newer-only'),
@@ -133,6 +134,26 @@ async function configure(control: Control, { weather }: World): Promise<void> {
       { ...COMMON, ...QUEUES[queue], ...escalation(weather.escalateAfter.get(queue)) },
     ]);
   }
+}
+
+async function addOldBacklog(control: Control, world: World): Promise<void> {
+  const jobs = world.weather.queues.flatMap((queue) =>
+    Array.from({ length: 8 }, (_, at) => ({
+      id: world.uuid(world.random),
+      queue,
+      type: 'plain',
+      payload: {},
+      priority: world.random.pick(['normal', 'low']),
+      // The producers replace these jobs.
+      ...(at < world.weather.keys && { dedup_key: `plain ${at}` }),
+    })),
+  );
+  await control.query(`select from leasehold.enqueue_batch($1, 'campaign')`, [
+    JSON.stringify(jobs),
+  ]);
+  for (const { id } of jobs) world.accept(id);
+  await control.query(`select ${moveCall(20 * 60_000)}`);
+  world.now = await readClock(control);
 }
 
 /** Every type but `in_transaction` gets an `onDead`. */

@@ -167,6 +167,8 @@ export class World {
   readonly hasOnDead: boolean;
   /** Whether reapers race for expired leases: in every tenth seed. In the others, claims find most of them. */
   readonly hasReapers: boolean;
+  /** Whether each queue begins with a backlog that is twenty minutes old, so that aging matters: in every twentieth seed. */
+  readonly hasOldBacklog: boolean;
   /** Jobs that the producers still have to add, all together. */
   jobsToAdd: number;
   /** The clock of the database, in milliseconds since 1970. */
@@ -206,6 +208,7 @@ export class World {
     this.weather = weatherOf(this.random, new SeededRandom(~seed), seed % STEPS_EVERY === 0);
     this.hasOnDead = seed % 7 === 0;
     this.hasReapers = seed % 10 === 9;
+    this.hasOldBacklog = seed % 20 === 10;
     this.jobsToAdd = this.weather.hasSteps ? JOBS_WITH_STEPS : JOBS;
   }
 
