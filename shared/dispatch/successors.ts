@@ -18,7 +18,6 @@ import { hasWatchdog, unblockElsewhere, wakeHere } from './wake-ups.ts';
 
 /** The details of a finished attempt that are needed to wake any jobs that were waiting for it. */
 interface Ended {
-  readonly job: ClaimedJob;
   /** False if the attempt has only freed its slot. */
   readonly hasSuccessors: boolean;
   readonly mayPoke: boolean;
@@ -56,7 +55,7 @@ export function createSuccessorWaker(
     isLimited ||= platform.role !== 'server' && job.is_limited === true;
     const { outcome, runAt } = end;
     const isSuccess = outcome === 'succeeded';
-    const hasSuccessors = makesOthersDue(job, end);
+    const hasSuccessors = end.mayUnblock === true || makesOthersDue(job, end);
     const mayHaveParent = end.wakesParent ?? ['dead', 'cancelled'].includes(outcome);
     // Decide whether to allow a poke, which starts the next job's worker without going through the dispatcher. A poke is always
     // allowed if a parent job could be waiting. It is also allowed after a success, except in two cases:
@@ -64,9 +63,11 @@ export function createSuccessorWaker(
     // - Other jobs are waiting for a free slot, so the dispatcher must choose among them.
     const mayPoke = mayHaveParent || (isSuccess && platform.role !== 'server' && !isLimited);
     // If other jobs can now start and a poke isn't allowed, wake the dispatcher. There is no need to call `wake_successors`,
-    // which would only tell us to do the same. The exception is a host that elects a leader: there the query may find that a
-    // dispatcher is already polling.
-    const dispatch = hasSuccessors && !mayPoke && isExact;
+    // which would only tell us to do the same. There are two exceptions, in which the query may save the wake-up:
+    // - The host elects a leader, which may be polling already.
+    // - A function's job has only freed a key. Usually no job is waiting for it, and a wake-up costs more than the job did.
+    const isExpected = platform.role === 'server' ? hasSuccessors : makesOthersDue(job, end);
+    const dispatch = isExpected && !mayPoke && isExact;
     // A wait usually ends long before its timeout, as in a `ctx.call`. So if a watchdog fires first, leave that time to its poll.
     // We don't rely on a watchdog that may fire late, or that the timer of an in-process worker may have discarded.
     const mayLeave = outcome === 'suspended' && isExact && platform.role !== 'server';
@@ -81,22 +82,22 @@ export function createSuccessorWaker(
     if (dispatch || !(hasSuccessors || mayFreeSlot)) return;
     // Any outcome other than success may indicate a problem, so have the dispatcher poll and run its health check right away.
     const needsPoll = hasSuccessors && !isSuccess;
-    if (ended.push({ job, hasSuccessors, mayPoke, needsPoll }) === 1) platform.waitUntil(wake());
+    if (ended.push({ hasSuccessors, mayPoke, needsPoll }) === 1) platform.waitUntil(wake());
   };
 }
 
 /**
  * Returns true if other jobs may be able to start now that this job has ended: the next job with its ordering key, its parent, or
- * its `onDead` or `onCancel` job. If the job has passed its slot on, its key's next job has been taken care of.
+ * its `onDead` or `onCancel` job. The report of a success covers the key itself, in `moreDue` and `mayUnblock`.
  */
 function makesOthersDue(job: ClaimedJob, end: ReportResult): boolean {
-  const { moreDue, outcome, nextQueue, wakesParent } = end;
+  const { moreDue, outcome, wakesParent } = end;
   return (
     moreDue === true ||
     wakesParent === true ||
     outcome === 'cancelled' ||
     outcome === 'dead' ||
-    (job.ordering_key !== null && nextQueue === undefined) ||
+    (job.ordering_key !== null && outcome !== 'succeeded') ||
     job.origin?.parent_id !== undefined
   );
 }
@@ -120,7 +121,6 @@ async function findSuccessors(
   const row = await callRow(sql, 'wake_successors', {
     served,
     slots: ended.some(({ mayPoke }) => mayPoke) ? maxConcurrency : 0,
-    keyed_queues: ended.flatMap(({ job }) => (job.ordering_key === null ? [] : [job.queue])),
     needs_poll: ended.some(({ needsPoll }) => needsPoll),
   });
   return { queues: row.queues as string[], dispatch: row.needs_dispatcher === true };

@@ -1,5 +1,6 @@
 /** Counts what hosts bill. Each load gets a deployment of its own. They take turns at the processor, and wait together. */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { price } from '../../infra/generate/reference/costs.ts';
 import { migrate } from '../../infra/migrate.ts';
 import type { Order } from '../hosts/acceptance/app/shop.ts';
 import { cloudflare } from '../hosts/support/cloudflare/host.ts';
@@ -28,6 +29,8 @@ interface Load extends Pick<Wait, 'name' | 'settings'> {
   readonly isBurst?: boolean;
   /** Needs the processor, so it runs while no other such load does. */
   readonly isHeavy?: boolean;
+  /** Gives each job an ordering key of its own. */
+  readonly hasKeys?: boolean;
   readonly order?: Partial<Order>;
 }
 
@@ -36,6 +39,7 @@ const LOADS: readonly Load[] = [
   { name: '20-per-second', rate: 20, isHeavy: true },
   { name: 'burst', isBurst: true, isHeavy: true },
   { name: '1-per-second', rate: 1 },
+  { name: 'ordering-keys', rate: 1, hasKeys: true },
   {
     name: 'behind-a-rate',
     isBurst: true,
@@ -59,6 +63,8 @@ const TARGETS = [
   ['cloudflare', 'storageWrites', 'storage writes', 0.3],
   ['vercel', 'messages', 'messages', 1.2],
 ] as const;
+/** The most that a million jobs with ordering keys of their own may cost on Cloudflare. */
+const KEY_DOLLARS = 0.3;
 
 interface Trial {
   readonly host: Host<MeteredDeployment>;
@@ -231,7 +237,11 @@ async function runLoad(
   { deployment, pool }: Resting,
   { host, load, jobs }: Trial,
 ): Promise<number> {
-  const orders = Array.from({ length: jobs }, () => ({ ...JOB, ...load.order }));
+  const orders = Array.from({ length: jobs }, (_, at) => ({
+    ...JOB,
+    ...load.order,
+    ...(load.hasKeys && { options: { orderingKey: `key-${at}` } }),
+  }));
   const requests = load.isBurst ? [orders] : orders.map((order) => [order]);
   const gapMs = 1000 / (load.rate ?? 1);
   await Promise.all(
@@ -286,7 +296,7 @@ function report(results: readonly Measured[], waits: readonly Waited[]): BenchRe
     targets: [
       ...TARGETS.flatMap(([name, counter, words, bound]) =>
         results
-          .filter(({ host, load }) => host === HOSTS[name] && load.rate === 1)
+          .filter(({ host, load }) => host === HOSTS[name] && load.name === '1-per-second')
           .map((one) => ({
             name: `${one.host.name}, 1 job a second, ${one.roundTripMs} ms: ${words} per job`,
             measured: one[counter] / one.jobs,
@@ -294,6 +304,17 @@ function report(results: readonly Measured[], waits: readonly Waited[]): BenchRe
             kind: 'most' as const,
           })),
       ),
+      ...results
+        .filter(({ host, load }) => host === cloudflare && load.hasKeys)
+        .map((one) => ({
+          name: `${one.host.name}, ordering keys, ${one.roundTripMs} ms: $ per million jobs`,
+          measured:
+            (one.objectRequests * price('objectRequest') +
+              one.storageWrites * price('storageWrite')) /
+            one.jobs,
+          bound: KEY_DOLLARS,
+          kind: 'most' as const,
+        })),
       ...waits.flatMap(({ host, load, figure: [name, measured, bound] }) =>
         bound === undefined
           ? []

@@ -27,10 +27,8 @@ language plpgsql
 security definer
 as $$
 begin
-  if p_launch_id is not null then
-    -- The commit comes next, so unblock the key's next job now. Otherwise we wouldn't see that it is due.
-    set constraints leasehold.check_keys_at_commit immediate;
-  end if;
+  -- The commit comes next, so unblock the key's next job now. Otherwise we wouldn't see that it is due.
+  set constraints leasehold.check_keys_at_commit immediate;
   select n.next_queue, n.more_due into next_queue, more_due from leasehold.launch_next(p_served, p_slots, p_launch_id, p_few, p_seed) n;
 exception when others then
   raise warning 'leasehold: cannot pass a slot on: %', sqlerrm;

@@ -136,12 +136,14 @@ describe('S1.16 attempts', () => {
     expect(await wakes()).toEqual([near(0)]);
   });
 
-  test('the end of a job with an ordering key runs the dispatcher for the next job', async () => {
+  test("a key's delayed job sets it itself, so the end of the job before it runs no dispatcher", async () => {
     await addJob(app, MINE, { ordering_key: 'k' });
+    await forget();
     await addJob(app, MINE, { ordering_key: 'k', delay_seconds: 40 });
+    expect(await wakes()).toEqual([near(40)]);
     await forget();
     expect(await work()).toMatchObject({ outcome: 'succeeded', more_due: false });
-    expect(await wakes()).toEqual([near(0), near(LEASE_SECONDS)]);
+    expect(await wakes()).toEqual([near(LEASE_SECONDS)]);
   });
 });
 

@@ -160,16 +160,48 @@ test('an answer pokes the job that has asked', async () => {
   expect(app.launched).toEqual([{ task: 'work', queue: 'parent' }]);
 });
 
-test('a job pokes the next of its key, and the last one wakes the dispatcher', async () => {
+test('a job pokes the next of its key, and the last one wakes nobody', async () => {
   run = () => undefined;
   await add('key', 2);
   // An old job without a key would be a sign of a backlog.
   await advanceClock(pool, '1 min');
-  expect([await poke('parent'), await poke('parent')]).toEqual([['parent'], ['dispatcher']]);
+  expect([await poke('parent'), await poke('parent')]).toEqual([['parent'], []]);
+});
+
+test("a key's next job is left to the dispatcher if it is locked", async () => {
+  run = () => undefined;
+  await add('key', 2);
+  const client = await pool.connect();
+  await client.query(
+    `begin; select from leasehold.job_state where lane = leasehold.lane('parked') for update`,
+  );
+  const woken = await poke('parent');
+  await client.query('rollback');
+  client.release();
+  expect(woken).toEqual(['dispatcher']);
+});
+
+test('a job that has completed itself, as in `finish`, pokes the next of its key', async () => {
+  run = async () =>
+    void (await pool.query(
+      `select leasehold.complete(job_id, owner, fencing_token, p_raise => true)
+     from leasehold.job_state where lane = leasehold.lane('leased')`,
+    ));
+  await add('key', 2);
+  expect([await poke('parent'), await poke('parent')]).toEqual([['parent'], []]);
+});
+
+test("under a limit, the report itself finds the key's next job, and the last job wakes nobody", async () => {
+  run = () => undefined;
+  await add('key', 2);
+  await pool.query('update leasehold.queues set concurrency = 5');
+  expect(await poke('parent')).toEqual(['dispatcher']);
+  expect(statements).not.toContain('wake_successors');
+  expect(await poke('parent')).toEqual([]);
 });
 
 test.each([
-  ['a success', () => undefined],
+  ['a success that leaves a backlog', () => Promise.all([add('a'), add('b')])],
   ['a death', () => Promise.reject(new PermanentError('No.'))],
   ['a sleep', (ctx: JobContext) => ctx.sleep('nap', '1 h')],
 ])('%s wakes the dispatcher only while no leader polls', async (_, handler) => {
