@@ -6,9 +6,9 @@
 -- key_concurrency of them are ahead of another tenant's job.
 --
 -- Among a tenant's due jobs, priorities take turns as in a claim (leases/priorities.sql), and then the job that was due first gets
--- the slot. A job that has a slot and is due keeps it. If a slot is spare, a job can borrow it before it is due, so that we don't need a
--- timer to assign it later. The job gives the slot back as soon as another job can start earlier. So a job that is delayed,
--- sleeping, backing off or waiting never blocks other jobs.
+-- the slot. A job that has a slot and is due keeps it, because a flood of higher priorities would otherwise take it back each time.
+-- If a slot is spare, a job can borrow it before it is due, so that we don't need a timer to assign it later. The job gives the slot
+-- back as soon as another job can start earlier. So a job that is delayed, sleeping, backing off or waiting never blocks other jobs.
 --
 -- Gaining or losing a slot isn't recorded in the history, because it can happen to a sleeping job every time its tenant runs
 -- another job.

@@ -434,6 +434,8 @@ const orderedJob = merged(
   simpleJob,
   fc.record({ queue: pick('ordered', 'fair'), ordering_key: pick(...KEYS, 'D', 'D') }),
 );
+const getFairRank = ({ queue, priority = 'normal' }: { queue: string; priority?: string }) =>
+  queue === 'fair' ? ['urgent', 'high', 'normal', 'low'].indexOf(priority) : 2;
 /** A call after which a key may have room, or a job for its room. */
 const keyChange = (scene: Scene) =>
   fc.oneof(
@@ -457,7 +459,12 @@ const KEYS_AND_LIMITS = {
   // A list of one key runs the same loop as a longer list. So this compares filling many places of a key with filling one at a time.
   'unpark, at one commit against a commit for each job': property({
     runs: 2,
-    list: () => listOf(orderedJob, 14),
+    // A tenant's slot goes to the best job that exists at the commit, and that job keeps it. So single commits can only match the
+    // list if they add the higher priorities first. `old-backlog.test.ts` has the other order.
+    list: () =>
+      listOf(orderedJob, 14).map((jobs) =>
+        jobs.toSorted((a, b) => getFairRank(a) - getFairRank(b)),
+      ),
     many: async (db, jobs) => {
       const added = await db.call('enqueue_batch', { jobs });
       await db.asIfCommitted();
