@@ -177,6 +177,11 @@ export const jobSummary = named(
      * larger than about 2 kB. Only returned with `include=payload_preview`.
      */
     payload_preview: z.string().nullable().optional(),
+    /**
+     * For a job of a pull queue, the first 120 characters of the payload's `title` or `subject`, and otherwise null. Only returned
+     * with `include=payload_preview`.
+     */
+    title: z.string().nullable().optional(),
   }),
 );
 

@@ -171,25 +171,6 @@ begin
 end
 $$;
 
--- leasehold.payload_title: returns the first 120 characters of a payload's "title" or else its "subject", if that is a string that
--- isn't blank. Reading one field fetches the whole payload, so a payload that takes more than 128 KiB has no title. Internal.
-create or replace function leasehold.payload_title(p_payload jsonb) returns text
-language plpgsql
-stable
-as $$
-begin
-  if pg_column_size(p_payload) > 131072 then
-    return null;
-  end if;
-  return (
-    select left(btrim(v #>> '{}', e' \t\r\n'), 120)
-    from unnest(array[p_payload -> 'title', p_payload -> 'subject']) v
-    where jsonb_typeof(v) = 'string' and btrim(v #>> '{}', e' \t\r\n') <> ''
-    limit 1
-  );
-end
-$$;
-
 -- leasehold.note_completions: saves the positions in the log of each pull queue's latest five completions. The caller holds the
 -- cursor of the stats, and hasn't moved it yet. A position says nothing about its job, so an erasure can leave it. Internal.
 --   p_tallies  the result of leasehold.tally_events(p_before, p_limit)

@@ -72,6 +72,17 @@ test('a title is the title or the subject, also of a long ticket, and otherwise 
   ]);
 });
 
+test('the list of jobs has the title of a long ticket, but only in a pull queue', async () => {
+  const listTitles = async () => {
+    const { body } = await app.call('GET', `/v1/jobs?queue=${QUEUE}&include=payload_preview`);
+    return body['jobs'];
+  };
+  await add({ title: 'Broken teapot', text: createNoise(10_000) });
+  expect(await listTitles()).toMatchObject([{ title: 'Broken teapot', payload_preview: null }]);
+  await configure(QUEUE, 'handler');
+  expect(await listTitles()).toMatchObject([{ title: null }]);
+});
+
 test('a queue with a handler has no board', async () => {
   await configure(QUEUE, 'handler');
   expect(await readBoard()).toBeUndefined();

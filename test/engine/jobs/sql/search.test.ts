@@ -34,6 +34,16 @@ test('every word and every filter must match, and no character is a pattern', as
   await expect(pages({ search: 'a b c d e f' })).rejects.toThrow(/5 words/);
 });
 
+test.for(['title', 'subject'])('finds the whole words of a %s, in any case', async (field) => {
+  const title = String.raw`Call Mrs Novak, about her "kettle" (#1027) c++ a\b Müller key_12-34`;
+  const id = await addJob(db.sql, { payload: { [field]: title, text: 'some teapot' } });
+  const hits = String.raw`call NOVAK kettle 1027 #1027 c++ a\b Müller key_12-34`.split(' ');
+  for (const search of [...hits, 'kettle novak', '"mrs novak"'])
+    expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
+  for (const search of String.raw`Nova ovak key_12 34 N.vak .* ( [a- \w+ teapot`.split(' '))
+    expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
+});
+
 test('a very large payload is searched at the top level and by whole paths', async () => {
   const payload = { file: 'x'.repeat(140_000), user: { id: 'deep' }, kind: 'top' };
   const id = await addJob(db.sql, { payload });
