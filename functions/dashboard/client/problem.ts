@@ -32,6 +32,9 @@ export function describe(error: unknown): { readonly what: string; readonly reme
   const { code, message, problems, remedy = 'Try again in a moment.' } = error;
   const isCutOff = code === 'unexpected_response' && error.status === 200;
   if (code === 'no_response' || isCutOff) return { what: 'The server cannot be reached.', remedy };
-  const fields = problems.map((field) => `${field.path} ${field.message}.`.trim());
+  // Some messages list their problems already.
+  const fields = problems
+    .filter((field) => !message.includes(`${field.path}: ${field.message}`))
+    .map((field) => `${field.path} ${field.message}.`.trim());
   return { what: [message, ...fields].join(' '), remedy };
 }

@@ -1,6 +1,6 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
-import { orOn, type ApiInput } from '../../../../shared/client/connection.ts';
+import { LeaseholdApiError, orOn, type ApiInput } from '../../../../shared/client/connection.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { createIds } from '../../../../shared/lib/web-ports.ts';
 import type { QueueOverview } from '../../../../shared/queues/schemas.ts';
@@ -84,15 +84,33 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
   // The queue's agents already know the type of its latest task.
   const latest = useLoaded('listJobs', { queue, limit: 1 });
   const add = useAddJob(queuePath(queue));
-  const toJob = ({ type, title, text }: Readonly<Record<string, unknown>>) => ({
+  // The fields that each type's schema has asked for. Only the server knows the schemas.
+  const lacking = useRef(new Map<unknown, readonly string[]>()).current;
+  const toJob = (
+    { type, title, text }: Readonly<Record<string, unknown>>,
+    blanks: readonly string[] = [],
+  ) => ({
     queue,
     type,
-    payload: { title: title ?? '', text: text ?? '' },
+    payload: {
+      title: title ?? '',
+      text: text ?? '',
+      ...Object.fromEntries(blanks.map((name) => [name, null])),
+    },
   });
   const { field, text, values, problem, submit } = useForm(TASK_FIELDS, {
     prefix: 'task-',
     initial: { type: latest.value?.jobs[0]?.type ?? 'task' },
-    send: (task) => add(toJob(task) as ApiInput<'enqueueJob'>),
+    send: (task) =>
+      add(toJob(task) as ApiInput<'enqueueJob'>).catch((error: unknown) => {
+        const names = getLackingFields(error);
+        if (names.length === 0) throw error;
+        lacking.set(task['type'], names);
+        const list = new Intl.ListFormat('en').format(names.map((name) => `“${name}”`));
+        throw new Problem(
+          `Not added: this kind of task also needs ${list}. Press “Edit as JSON”, and replace each null with a value. What you typed is kept.`,
+        );
+      }),
   });
   if ((latest.value ?? latest.error) === undefined) return <Loading />;
   return (
@@ -119,13 +137,23 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
           <Link class="button plain" to={queuePath(queue)}>
             Cancel
           </Link>
-          <Button class="plain end" onClick={() => props.switchToJson(toJob(values))}>
+          <Button
+            class="plain end"
+            onClick={() => props.switchToJson(toJob(values, lacking.get(values['type'])))}
+          >
             Edit as JSON
           </Button>
         </div>
       </div>
     </form>
   );
+}
+
+/** Returns the payload's fields that the server found fault with, and that the form for tasks doesn't have. */
+function getLackingFields(error: unknown): string[] {
+  const problems = error instanceof LeaseholdApiError ? error.problems : [];
+  const names = problems.flatMap(({ path }) => /^payload\.([^.[]+)$/.exec(path)?.[1] ?? []);
+  return [...new Set(names)].filter((name) => name !== 'title' && name !== 'text');
 }
 
 function CopyOf({ id }: { readonly id: string }) {

@@ -1,0 +1,55 @@
+/** “Add a task” in an app whose tasks have a schema. */
+import { expect, onTestFinished, test } from 'vitest';
+import * as z from 'zod';
+
+import { defineJob } from '../../../functions/package/index.ts';
+import { signToken } from '../../support/app.ts';
+import { launchChromium, withBrowser } from './support/chromium.ts';
+import { newPerson } from './support/dashboard-harness.ts';
+import { useMountedApp } from './support/mounted-app.ts';
+
+const review = defineJob({
+  type: 'refund.review',
+  queue: 'refunds',
+  schema: z.object({ title: z.string(), order: z.number(), message: z.string() }),
+});
+const app = await useMountedApp('/leasehold', { jobs: [review] });
+
+withBrowser('a task with a schema', () => {
+  test('the form names the fields that it lacks, and JSON has them next to the typed text', async () => {
+    await app.leasehold.call('PUT', '/v1/queues/refunds', { body: { delivery: 'pull' } });
+    const payload = { title: 'Teapot', order: 1, message: 'Broken.' };
+    const body = { queue: 'refunds', type: review.type, payload };
+    await app.leasehold.call('POST', '/v1/jobs', { body });
+    const browser = await launchChromium();
+    onTestFinished(() => browser.close());
+    const { page } = await newPerson(browser, { baseURL: app.url });
+    const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
+    const readProblem = () => page.locator('form').getByRole('alert').innerText();
+    await page.goto('/leasehold/queues/refunds');
+    await page.getByLabel('Token').fill(await signToken('read enqueue'));
+    await page.keyboard.press('Enter');
+    await page.getByRole('link', { name: 'Add a task' }).click();
+    await page.getByLabel('Title').fill('Kettle');
+    await page.getByLabel('Text').fill('She phoned.');
+    await press('Add task');
+    expect(await readProblem()).toBe(
+      'Not added: this kind of task also needs “order” and “message”. Press “Edit as JSON”, and replace each null with a value. What you typed is kept.',
+    );
+
+    await page.getByLabel('Title').fill('Cold kettle');
+    await press('Edit as JSON');
+    const json = page.getByLabel('Payload', { exact: true });
+    const draft = { title: 'Cold kettle', text: 'She phoned.', order: null, message: null };
+    expect(JSON.parse(await json.inputValue())).toEqual(draft);
+    await press('Add job');
+    expect((await readProblem()).match(/payload\.\w+/g)).toEqual([
+      'payload.order',
+      'payload.message',
+    ]);
+    await json.fill(JSON.stringify({ ...draft, order: 2, message: 'Call her.' }));
+    await press('Add job');
+    await page.getByRole('region', { name: 'Timeline' }).waitFor();
+    await page.getByText('She phoned.').first().waitFor();
+  });
+});
