@@ -5,6 +5,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
 import { createServiceHarness, type ServiceHarness } from './support/dashboard-harness.ts';
+import type { TokenOf } from './support/shop.ts';
 import { faultsOf } from './support/windows.ts';
 
 const HOSTILE = `<img src=x onerror=alert(1)>${'W'.repeat(200)}`;
@@ -24,6 +25,22 @@ withBrowser("a pull queue's lists", () => {
     agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', sla_seconds: 3600 });
   const add = (queue: string, payload: unknown, options: object = {}) =>
     agent.call('POST', '/v1/jobs', { queue, type: 'review', payload, ...options });
+
+  async function open(queue: string, who: Partial<TokenOf> = {}): Promise<Page> {
+    const { page, close } = await dashboard.person(who, { viewport: { width: 390, height: 844 } });
+    onTestFinished(close);
+    await page.goto(`/dashboard/queues/${queue}`);
+    return page;
+  }
+
+  test('do not call a task new that came back', async () => {
+    await create('returned');
+    await add('returned', { title: 'Teapot' });
+    const { id, fencingToken: fencing_token } = await agent.claim('returned');
+    await agent.call('POST', `/v1/leases/${id}/release`, { fencing_token });
+    const task = list(await open('returned'), 'Waiting').getByRole('listitem');
+    expect(await task.innerText()).toMatch(/^Teapot\s+Waiting for under a minute$/);
+  });
 
   test(
     'show each task by its title, live, as text, by keyboard and at each width',

@@ -127,6 +127,6 @@ function describeTime({ state, at, is_parked }: BoardTask, nowMs: number): strin
   if (state === 'running') return `started ${ago}`;
   if (state === 'dead') return `Failed ${ago}`;
   if (state === 'queued' || state === 'escalated' || seconds >= 0)
-    return seconds < 60 ? 'Just arrived' : `Waiting for ${time}`;
+    return `Waiting for ${seconds < 60 ? 'under a minute' : time}`;
   return `${state === 'retrying' ? 'Next try' : 'Ready'} in ${time}`;
 }
