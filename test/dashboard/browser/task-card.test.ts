@@ -121,6 +121,7 @@ withBrowser('a person’s task', () => {
     ]);
     expect(await page.getByText('Yes, up to 20 euros.').count()).toBe(1);
     expect(await page.locator('main img').count()).toBe(0);
+    expect(await region(page, 'Your task').innerText()).toMatch(/card 1\..*arrived in pieces/s);
     expect(await faultsOf(page)).toEqual([]);
 
     await button(page, 'Release').click();

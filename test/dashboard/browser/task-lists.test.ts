@@ -88,6 +88,23 @@ withBrowser("a pull queue's lists", () => {
     },
   );
 
+  test('on a phone, the first screen leads to the tasks that need a person', async () => {
+    await create('phone');
+    for (let order = 0; order < 7; order++) await add('phone', { title: `Order ${order}` });
+    await agent.claim('phone');
+    const page = await open('phone');
+    const link = page.getByRole('link', { name: '1 task needs a person' });
+    await list(page, 'Waiting').waitFor();
+    expect(await page.getByRole('link', { name: /tasks? needs? a person/ }).count()).toBe(0);
+    await (await agent.claim('phone')).ask('Refund?');
+    expect((await link.boundingBox())?.y).toBeLessThan(400);
+    await link.press('Enter');
+    const question = list(page, 'Needs a person').getByText('Refund?');
+    await expect.poll(async () => (await question.boundingBox())?.y).toBeLessThan(400);
+    await page.keyboard.press('Tab');
+    expect(await list(page, 'Needs a person').locator(':focus').innerText()).toBe('Order 1');
+  });
+
   // The feed reads the database once for all viewers (boards.test.ts), so only a board's own requests could add to that.
   test(
     'S2.7 twenty open boards follow changing tasks without a request of their own',

@@ -87,7 +87,6 @@ function YourJob({ taken }: { readonly taken: TakenJob }) {
         {!isLost && <TimeLeft taken={taken} />}
       </header>
       <div>
-        <JsonSection title="Payload" value={job.payload} personal />
         {job.note && !showsNote(entries, job.note) && <p class="note">Note: {job.note}</p>}
         <TaskHistory
           title="What happened before"
@@ -95,6 +94,7 @@ function YourJob({ taken }: { readonly taken: TakenJob }) {
           jobId={job.id}
           gap={GAPS[status]}
         />
+        <JsonSection title="Payload" value={job.payload} personal />
       </div>
       <div>
         <Warning taken={taken} />

@@ -6,7 +6,7 @@ import type { CappedCount } from '../../../../../shared/lib/fields.ts';
 import type { Board, BoardTask, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { clock, session } from '../../dashboard-state.ts';
 import { total } from '../../health.ts';
-import { counted, secondsSince, sentence, shortId, span } from '../../parts/format.ts';
+import { counted, plural, secondsSince, sentence, shortId, span } from '../../parts/format.ts';
 import { Link } from '../../parts/parts.tsx';
 import { State, type Look } from '../../parts/state.tsx';
 import { jobPath, pathTo } from '../../router.ts';
@@ -19,6 +19,7 @@ export function TaskLists(props: { readonly queue: QueueOverview; readonly board
   const inState = (state: string): string => pathTo('jobs', { queue: queue.name, state });
   return (
     <div class="section task-lists">
+      <StuckLink queue={queue} />
       <TaskList
         title="Waiting"
         look="waiting"
@@ -63,6 +64,17 @@ export function TaskLists(props: { readonly queue: QueueOverview; readonly board
   );
 }
 
+/** Leads to “Needs a person” in a narrow window, where the other lists push it off the first screen. */
+function StuckLink({ queue }: { readonly queue: QueueOverview }) {
+  const { count, capped } = total([queue.escalated, queue.dead]);
+  if (count === 0) return null;
+  return (
+    <a class="note watch" href="#person-tasks">
+      <State look="person">{plural(count, 'task needs', 'tasks need', capped)} a person</State>
+    </a>
+  );
+}
+
 function TaskList(props: {
   readonly title: string;
   readonly look: Look;
@@ -74,7 +86,11 @@ function TaskList(props: {
   const { title, look, tasks } = props;
   const parts = props.parts.filter(([, { count, capped }]) => count > 0 || capped);
   return (
-    <section aria-label={title} class={look === 'person' && parts.length > 0 ? 'urgent' : ''}>
+    <section
+      id={`${look}-tasks`}
+      aria-label={title}
+      class={look === 'person' && parts.length > 0 ? 'urgent' : ''}
+    >
       <h2>
         <State look={look}>{title}</State> <b>{counted(total(parts.map(([, count]) => count)))}</b>
       </h2>
