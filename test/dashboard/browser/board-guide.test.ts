@@ -93,7 +93,7 @@ withBrowser('the guide to the task board', () => {
       await follow('Take a task yourself');
       await openBoard();
       await press('Take the next task');
-      await region('Payload').getByText('1044').waitFor();
+      await region('Details').getByText('1044').waitFor();
       await page
         .getByLabel('Result, or why it failed')
         .fill('Sent the right tea. No refund needed.');

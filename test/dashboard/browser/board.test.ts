@@ -224,7 +224,7 @@ withBrowser('the task board', () => {
     await page.getByText('The server cannot be reached').waitFor();
     await page.reload();
     await button(page, TAKE).click();
-    expect(await region(page, 'Payload').innerText()).toContain('task-0');
+    expect(await region(page, 'Details').innerText()).toContain('task-0');
     expect((await read(second)).state).toBe('queued');
 
     const warning = page.getByText('Your lease could not be renewed');
@@ -333,7 +333,7 @@ interface Task {
 async function takeInBrowser(page: Page): Promise<Task> {
   await button(page, TAKE).click();
   return {
-    shown: await region(page, 'Payload').innerText(),
+    shown: await region(page, 'Details').innerText(),
     async complete(result) {
       await field(page).fill(result);
       await button(page, 'Complete').click();

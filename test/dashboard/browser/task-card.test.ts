@@ -178,8 +178,8 @@ withBrowser('a person’s task', () => {
     const text = `${'Dear shop, '.repeat(500)}\nDo not refund.`;
     const id = await add({ text, log: `${'line\n'.repeat(10_000)}The end.` });
     const page = await open();
-    const readAll = async () => {
-      const payload = region(page, 'Payload');
+    const readAll = async (title: string) => {
+      const payload = region(page, title);
       expect(await payload.innerText()).toContain(text);
       expect(await payload.innerText()).not.toContain('The end.');
       await button(page, 'Show all 50,008 characters').press('Enter');
@@ -187,14 +187,25 @@ withBrowser('a person’s task', () => {
       expect(await isFocused(button(page, 'Show less'))).toBe(true);
     };
     await button(page, TAKE).click();
-    await readAll();
+    await readAll('Details');
     await button(page, 'Release').click();
     await button(page, TAKE).waitFor();
     await (await agent.claim(queue)).ask('Refund?');
     for (const path of [`jobs/${id}`, 'needs-a-person']) {
       await page.goto(`/dashboard/${path}`);
-      await readAll();
+      await readAll('Payload');
     }
+  });
+
+  test('the card hides its details from someone who has hidden payloads', async () => {
+    const id = await add();
+    const page = await open();
+    await page.goto(`/dashboard/jobs/${id}`);
+    await button(page, 'Hide payload').click();
+    await page.goto(`/dashboard/queues/${queue}`);
+    await button(page, TAKE).click();
+    await field(page).waitFor();
+    expect(await region(page, 'Your task').innerText()).toMatch(/Details\s.*Hidden for all jobs/s);
   });
 
   test('on a phone, a person adds a task with a title and a text, or switches to JSON', async () => {

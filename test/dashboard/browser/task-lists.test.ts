@@ -105,6 +105,29 @@ withBrowser("a pull queue's lists", () => {
     expect(await list(page, 'Needs a person').locator(':focus').innerText()).toBe('Order 1');
   });
 
+  test('leave a blank title out of the preview', async () => {
+    await create('blank');
+    await add('blank', { title: ' ', order: 1012 });
+    const link = list(await open('blank'), 'Waiting').locator('li a');
+    expect(await link.innerText()).toBe('order: 1012');
+  });
+
+  test.for(['read', 'operate'] as const)(
+    'the settings tell someone who may %s when a person takes over',
+    async (scope) => {
+      const queue = `escalating-${scope}`;
+      await agent.call('PUT', `/v1/queues/${queue}`, {
+        delivery: 'pull',
+        on_exhausted: 'escalate',
+      });
+      const page = await open(queue, { scopes: ['read', scope] });
+      const row = page.locator('.settings li', {
+        has: page.getByText('Attempts', { exact: true }),
+      });
+      expect(await row.innerText()).toContain('But a person takes over after 3 failed attempts');
+    },
+  );
+
   // The feed reads the database once for all viewers (boards.test.ts), so only a board's own requests could add to that.
   test(
     'S2.7 twenty open boards follow changing tasks without a request of their own',

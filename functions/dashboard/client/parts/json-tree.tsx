@@ -30,14 +30,16 @@ interface Props {
 export function JsonSection(
   props: Props & {
     readonly title: string;
+    /** Shown instead of `title`. Sections with the same `title` are still hidden together. */
+    readonly heading?: string;
     /** The name of the job that the value belongs to. Set it when the value appears on a different job's page. */
     readonly of?: string;
     readonly personal?: boolean;
     readonly children?: ComponentChildren;
   },
 ) {
-  const { value } = props;
-  const title = props.of ? `${props.title} of ${props.of}` : props.title;
+  const { value, heading = props.title } = props;
+  const title = props.of ? `${heading} of ${props.of}` : heading;
   const name = title.toLowerCase();
   const choice = stored(`hide_${props.title.toLowerCase()}`);
   const hidden = choice.value !== '';

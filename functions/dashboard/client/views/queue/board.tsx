@@ -94,7 +94,7 @@ function YourJob({ taken }: { readonly taken: TakenJob }) {
           jobId={job.id}
           gap={GAPS[status]}
         />
-        <JsonSection title="Payload" value={job.payload} personal />
+        <JsonSection title="Payload" heading="Details" value={job.payload} personal />
       </div>
       <div>
         <Warning taken={taken} />

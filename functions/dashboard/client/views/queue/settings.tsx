@@ -177,12 +177,19 @@ function Row(props: {
   const { name, form } = props;
   const text = form.text(name);
   const setting = SETTINGS[name];
-  const { label, hint, options } = setting;
+  const { label, options } = setting;
+  const { on_exhausted, escalate_after, max_attempts } = props.queue;
+  const caveat =
+    name === 'max_attempts' && on_exhausted === 'escalate' && escalate_after < max_attempts
+      ? `But a person takes over after ${plural(escalate_after, 'failed attempt')}`
+      : undefined;
+  const hint = [setting.hint, caveat].filter(Boolean).join('. ');
   if (!may('operate'))
     return (
       <li>
         <span>{label}</span>
         <span>{describeValue(setting, props.queue[name])}</span>
+        {caveat && <small>{caveat}</small>}
       </li>
     );
   const shared = {

@@ -111,10 +111,14 @@ function TaskList(props: {
   );
 }
 
+/** A preview starts with the payload's title and subject, even if they are blank. */
+const BLANK_TITLES = /^\{("(title|subject)": (null|" *")(, )?)+/;
+
 function Task({ task }: { readonly task: BoardTask }) {
   const { id, priority, text } = task;
   const by = task.by === session.actor ? `${task.by} (you)` : task.by;
-  const title = task.title ?? task.payload_preview?.replace(/^\{|\}$|^null$|"/g, '');
+  const title =
+    task.title ?? task.payload_preview?.replace(BLANK_TITLES, '').replace(/^\{|\}$|^null$|"/g, '');
   return (
     <li>
       <Link to={jobPath(id)}>{title || `${task.type} ${shortId(id)}`}</Link>
