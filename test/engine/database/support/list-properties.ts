@@ -434,8 +434,8 @@ const orderedJob = merged(
   simpleJob,
   fc.record({ queue: pick('ordered', 'fair'), ordering_key: pick(...KEYS, 'D', 'D') }),
 );
-const getFairRank = ({ queue, priority = 'normal' }: { queue: string; priority?: string }) =>
-  queue === 'fair' ? ['urgent', 'high', 'normal', 'low'].indexOf(priority) : 2;
+const getFairRank = (job: { queue: string; priority: string | undefined }) =>
+  ['urgent', 'high', undefined, 'low'].indexOf(job.queue === 'fair' ? job.priority : undefined);
 /** A call after which a key may have room, or a job for its room. */
 const keyChange = (scene: Scene) =>
   fc.oneof(
