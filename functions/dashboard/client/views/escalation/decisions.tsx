@@ -41,6 +41,11 @@ export function getQuestion({ escalated }: JobSummary): Question | undefined {
   return escalated?.reason === 'question' ? (escalated.error as unknown as Question) : undefined;
 }
 
+/** Whether the job's worker has asked a question. The answer only reaches a worker if the job is sent back. */
+function hasAsked({ escalated }: JobSummary): boolean {
+  return escalated?.reason === 'asked_for_human';
+}
+
 /** Opens a dialog to confirm `choice` as the answer, or to type an answer if `choice` is omitted. */
 function askAnswer(id: string, question: string, choice?: string): void {
   ask({
@@ -64,6 +69,9 @@ export function askComplete(job: JobSummary): void {
   ask({
     title: `Complete ${nameOfJob(job)}?`,
     effect: 'Use this if you did the work yourself. The job counts as done and does not run again.',
+    warning: hasAsked(job)
+      ? 'This does not answer the question. To give a worker your answer, send the job back instead.'
+      : undefined,
     confirm: 'Complete the job',
     fields: [RESULT],
     async run({ result }) {
@@ -140,9 +148,16 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
   return (
     <>
       {mine ? <Button onClick={() => askCancel(job)}>Cancel</Button> : assign}
-      <HoldButtons job={job} class={mine || question ? '' : 'primary'} />
+      <HoldButtons job={job} class={mine || question || hasAsked(job) ? '' : 'primary'} />
       {question ? (
         <Answers id={job.id} text={question.message} choices={question.choices} />
+      ) : hasAsked(job) ? (
+        <>
+          {mine && <Button onClick={() => askComplete(job)}>Complete</Button>}
+          <Button key="answer" class="primary" onClick={() => askSendBack(job)}>
+            Answer and send back
+          </Button>
+        </>
       ) : mine ? (
         <>
           <Button onClick={() => askSendBack(job)}>Send back</Button>

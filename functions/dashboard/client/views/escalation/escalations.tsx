@@ -45,6 +45,14 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
   const { rows, next } = live.value ?? EMPTY_LIST;
   const { open, lost } = useOpenJob(live, query);
   const [oldest] = rows;
+  useEffect(() => {
+    // In a narrow window the list is one row that scrolls sideways, and it would show another job above the open question.
+    const link = document.querySelector('.asks [aria-current]');
+    link?.parentElement?.scrollBy(
+      link.getBoundingClientRect().left - link.parentElement.getBoundingClientRect().left,
+      0,
+    );
+  }, [open?.id]);
   const pathOf = (job: string): string => pathTo('needs-a-person', { queue, job });
   const takeOldest = (): void => {
     takeJob(me(), queue === undefined ? {} : { queues: [queue] }).then(

@@ -47,6 +47,7 @@ export function TaskLists(props: { readonly queue: QueueOverview; readonly board
         hint="Stuck until someone decides"
         empty="Nothing needs you."
         tasks={board.needs_person}
+        queue={queue.name}
         parts={[
           ['to decide', queue.escalated, pathTo('needs-a-person', { queue: queue.name })],
           ['failed', queue.dead, inState('dead')],
@@ -82,6 +83,8 @@ function TaskList(props: {
   readonly empty: string;
   readonly tasks: readonly BoardTask[];
   readonly parts: readonly Part[];
+  /** Limits the page on which a person decides about a task to this queue. */
+  readonly queue?: string;
 }) {
   const { title, look, tasks } = props;
   const parts = props.parts.filter(([, { count, capped }]) => count > 0 || capped);
@@ -98,7 +101,7 @@ function TaskList(props: {
       {tasks.length > 0 && (
         <ul>
           {tasks.map((task) => (
-            <Task key={task.id} task={task} />
+            <Task key={task.id} task={task} queue={props.queue} />
           ))}
         </ul>
       )}
@@ -114,14 +117,16 @@ function TaskList(props: {
 /** A preview starts with the payload's title and subject, even if they are blank. */
 const BLANK_TITLES = /^\{("(title|subject)": (null|" *")(, )?)+/;
 
-function Task({ task }: { readonly task: BoardTask }) {
+function Task({ task, queue }: { readonly task: BoardTask; readonly queue?: string | undefined }) {
   const { id, priority, text } = task;
   const by = task.by === session.actor ? `${task.by} (you)` : task.by;
   const title =
     task.title ?? task.payload_preview?.replace(BLANK_TITLES, '').replace(/^\{|\}$|^null$|"/g, '');
+  const to =
+    task.state === 'escalated' ? pathTo('needs-a-person', { queue, job: id }) : jobPath(id);
   return (
     <li>
-      <Link to={jobPath(id)}>{title || `${task.type} ${shortId(id)}`}</Link>
+      <Link to={to}>{title || `${task.type} ${shortId(id)}`}</Link>
       <small>
         {by && (
           <>

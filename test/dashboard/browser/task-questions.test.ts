@@ -1,0 +1,77 @@
+/** How a person gets from a task board to an agent's question, and answers it. */
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest';
+
+import { createAgent, type Agent } from './support/agent.ts';
+import { withBrowser } from './support/chromium.ts';
+import { createServiceHarness, type ServiceHarness } from './support/dashboard-harness.ts';
+import { faultsOf } from './support/windows.ts';
+
+const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
+const note = (page: Page) => page.getByLabel('Note for the next worker');
+
+withBrowser('a task’s question', () => {
+  let dashboard: ServiceHarness;
+  let agent: Agent;
+  let queue: string;
+  let queues = 0;
+  beforeAll(async () => {
+    dashboard = await createServiceHarness();
+    agent = await createAgent(dashboard, 'agent-1');
+  });
+  afterAll(() => dashboard.close());
+  beforeEach(async () => {
+    queue = `tasks-${++queues}`;
+    await agent.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull' });
+  });
+
+  async function ask(title: string, question = 'Refund?'): Promise<string> {
+    await agent.call('POST', '/v1/jobs', { queue, type: 'review', payload: { title } });
+    const held = await agent.claim(queue);
+    await held.ask(question);
+    return held.id;
+  }
+
+  async function open(path: string, subject = 'maria'): Promise<Page> {
+    const { page, close } = await dashboard.person({ subject });
+    onTestFinished(close);
+    await page.goto(`/dashboard/${path}`);
+    return page;
+  }
+
+  test('a card leads to the form that answers its question', async () => {
+    for (const title of ['Cup', 'Saucer']) await ask(title);
+    const id = await ask('Teapot', 'Which card?');
+    const page = await open(`queues/${queue}`);
+    await page.setViewportSize({ width: 390, height: 844 });
+    await page.getByRole('link', { name: 'Teapot' }).click();
+    expect(page.url()).toContain(`/needs-a-person?queue=${queue}&job=${id}`);
+    await page.getByRole('heading', { name: 'Which card?' }).waitFor();
+    const selected = page.locator('.asks [aria-current]');
+    await expect.poll(async () => (await selected.boundingBox())?.x).toBeLessThan(195);
+    await note(page).fill('The first.');
+    await button(page, 'Send it back').click();
+    await page.getByRole('heading', { name: 'Refund?' }).waitFor();
+    expect(await agent.claim(queue)).toMatchObject({ id, note: 'The first.' });
+  });
+
+  test('the main action on the job’s page answers, and Complete warns that it does not', async () => {
+    const id = await ask('Teapot');
+    const page = await open(`jobs/${id}`);
+    const primary = page.locator('.head .primary');
+    await button(page, 'Take it').click();
+    await button(page, 'Complete').waitFor();
+    expect(await primary.allInnerTexts()).toEqual(['Answer and send back']);
+    expect(await faultsOf(page)).toEqual([]);
+    await button(page, 'Complete').click();
+    await page.getByRole('dialog').getByText('This does not answer the question').waitFor();
+    await page.keyboard.press('Escape');
+    await button(page, 'Release').click();
+    await button(page, 'Take it').waitFor();
+    await primary.click();
+    await note(page).fill('Yes.');
+    await button(page, 'Send it back').click();
+    await page.getByText('The job is back in its queue.').waitFor();
+    expect(await agent.claim(queue)).toMatchObject({ id, note: 'Yes.' });
+  });
+});
