@@ -74,4 +74,62 @@ withBrowser('a task’s question', () => {
     await page.getByText('The job is back in its queue.').waitFor();
     expect(await agent.claim(queue)).toMatchObject({ id, note: 'Yes.' });
   });
+
+  test.for([
+    { winner: 'ben', others: 0, sends: false },
+    { winner: 'ben', others: 0, sends: true },
+    { winner: 'ben', others: 1, sends: false },
+    { winner: 'maria', others: 1, sends: true },
+  ])(
+    'whoever answers too late is told so, and keeps their text: %o',
+    async ({ winner, others, sends }) => {
+      const id = await ask('Teapot');
+      if (others > 0) await ask('Cup', 'Replace?');
+      const path = `needs-a-person?queue=${queue}&job=${id}`;
+      const [page, first] = [await open(path), await open(path, winner)];
+      await note(page).fill('No.\nAsk for a photo.');
+      await button(first, 'Take it').click();
+      await button(first, 'Release').click();
+      await button(first, 'Take it').waitFor();
+      const gate = Promise.withResolvers<void>();
+      await page.route('**/claims', (route) => gate.promise.then(() => route.continue()));
+      if (sends) await button(page, 'Send it back').click();
+      await note(first).fill('Yes.');
+      await button(first, 'Send it back').click();
+      await page.locator(`.asks a[href$="${id}"]`).waitFor({ state: 'detached' });
+      gate.resolve();
+
+      const draft = page.getByRole('alert').getByLabel('Your answer was not sent');
+      expect(await draft.inputValue({ timeout: 8000 })).toBe('No.\nAsk for a photo.');
+      await first
+        .getByText(others > 0 ? 'Replace?' : 'No job needs a person')
+        .first()
+        .waitFor();
+      expect(await first.getByText('not sent').count()).toBe(0);
+      expect(await faultsOf(page)).toEqual([]);
+
+      // The text outlasts the agent's next question about the same task.
+      const held = await agent.claim(queue);
+      expect(held.note).toBe('Yes.');
+      await held.ask('How much?');
+      await page.locator('.asks').getByText('How much?').waitFor();
+      expect(await draft.inputValue()).toBe('No.\nAsk for a photo.');
+      await page.getByRole('link', { name: 'Open the next one' }).click();
+      expect(await note(page).inputValue()).toBe('');
+    },
+  );
+
+  test('an answer whose response was lost is not called unsent', async () => {
+    await ask('Teapot');
+    const page = await open(`needs-a-person?queue=${queue}`);
+    await page.route('**/send-back', async (route) => {
+      const headers = { ...(await route.request().allHeaders()), origin: dashboard.worker.url };
+      await route.fetch({ headers });
+      await route.abort();
+    });
+    await note(page).fill('Yes.');
+    await button(page, 'Send it back').click();
+    const draft = page.getByLabel('Your answer may not have been sent');
+    expect(await draft.inputValue({ timeout: 8000 })).toBe('Yes.');
+  });
 });

@@ -1,4 +1,4 @@
-import { useEffect, useMemo, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks';
 
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
@@ -15,6 +15,7 @@ import { Head, Terms } from '../../parts/page.tsx';
 import { Ago, Button, Empty, endedWhy, isQuestion, Link, LoadStatus } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { showsNote, TaskHistory, type HistoryEntry } from '../../parts/task-history.tsx';
+import { isRejected, Problem } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { StepNeeds } from '../job/timeline.tsx';
 import { getOutcomeQuestion, OutcomeButtons, SagaOf } from '../job/undos.tsx';
@@ -30,6 +31,16 @@ import {
 } from './decisions.tsx';
 import { report, takeJob } from './lease-calls.ts';
 
+/** What the user has typed as the answer to a job's question, and has not sent. */
+interface Draft {
+  readonly job: JobSummary;
+  readonly text: string;
+  /** Sending it failed in a way that doesn't tell us whether it arrived. */
+  readonly mayBeSent?: boolean;
+}
+
+type KeepDraft = (draft: Draft) => void;
+
 /** The "Needs a person" page, which lists escalated jobs and shows the selected job's details. */
 export function EscalationsView({ query }: { readonly query: Filters }) {
   const { queue } = query;
@@ -43,7 +54,16 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
     update: (list, { jobs }) => withChanges(kind, list, jobs),
   });
   const { rows, next } = live.value ?? EMPTY_LIST;
-  const { open, lost } = useOpenJob(live, query);
+  const found = useOpenJob(live, query);
+  const [draft, setDraft] = useState<Draft>();
+  const unsent =
+    draft?.text && !rows.some((job) => isSameQuestion(job, draft.job)) ? draft : undefined;
+  const open = unsent ? undefined : found.open;
+  const lost = unsent?.job.id ?? found.lost;
+  // A draft stays on the page until the user moves on.
+  useLayoutEffect(() => {
+    if (draft?.job.id !== open?.id) setDraft(undefined);
+  }, [query]);
   const [oldest] = rows;
   useEffect(() => {
     // In a narrow window the list is one row that scrolls sideways, and it would show another job above the open question.
@@ -67,7 +87,8 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
         {may('human') && oldest && <Button onClick={takeOldest}>Take the oldest</Button>}
       </Head>
       <LoadStatus of={live} />
-      {live.value && !oldest && (
+      {unsent && !oldest && <Lost id={unsent.job.id} draft={unsent} />}
+      {live.value && !oldest && !unsent && (
         <Empty title="No job needs a person">
           A job appears here when its worker has a question, or when it fails and its queue is set
           to escalate failures.
@@ -96,18 +117,56 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
               </Button>
             )}
           </nav>
-          {open && <Question key={open.id} job={open} />}
-          {lost && (
-            <div role="alert">
-              <Empty title="This job is no longer waiting for an answer">
-                <Link to={jobPath(lost)}>See what happened</Link> ·{' '}
-                <Link to={pathOf(oldest.id)}>Open the next one</Link>
-              </Empty>
-            </div>
-          )}
+          {open && <Question key={open.id} job={open} keep={setDraft} />}
+          {lost && <Lost id={lost} draft={unsent} next={pathOf(oldest.id)} />}
         </div>
       )}
     </>
+  );
+}
+
+/** Compares the time too, because a job that was sent back can return with another question. */
+function isSameQuestion(left: JobSummary, right: JobSummary): boolean {
+  return left.id === right.id && left.escalated?.since === right.escalated?.since;
+}
+
+/** Says that the open question is settled, and shows what the user had typed. `next` is the path of the next question. */
+function Lost(props: {
+  readonly id: string;
+  readonly draft: Draft | undefined;
+  readonly next?: string;
+}) {
+  const { id, draft, next } = props;
+  return (
+    <div role="alert" class="question">
+      <Empty
+        title={
+          draft ? 'This question is no longer open' : 'This job is no longer waiting for an answer'
+        }
+      >
+        <Link to={jobPath(id)}>See what happened</Link>
+        {next && (
+          <>
+            {' '}
+            · <Link to={next}>Open the next one</Link>
+          </>
+        )}
+      </Empty>
+      {draft && (
+        <form class="unsent">
+          <Field
+            id="unsent"
+            label={
+              draft.mayBeSent ? 'Your answer may not have been sent' : 'Your answer was not sent'
+            }
+            rows={4}
+            value={draft.text}
+            onInput={() => undefined}
+            input={{ readonly: true }}
+          />
+        </form>
+      )}
+    </div>
   );
 }
 
@@ -143,7 +202,7 @@ function useOpenJob(live: Loaded<JobList>, query: Filters) {
 }
 
 /** Shows an escalated job's question or error, the answer form, and the context needed to make a decision. */
-function Question({ job }: { readonly job: JobSummary }) {
+function Question({ job, keep }: { readonly job: JobSummary; readonly keep: KeepDraft }) {
   const { escalated } = job;
   // A step's question is stored as a separate job, so load the context from the parent job that asked it.
   const isStep = escalated?.reason === 'question';
@@ -208,7 +267,9 @@ function Question({ job }: { readonly job: JobSummary }) {
           </form>
         ) : (
           // Wait for the payload, which would otherwise push the buttons away just as the user clicks.
-          (source || loaded.error !== undefined) && <AnswerForm job={{ ...details, ...job }} />
+          (source || loaded.error !== undefined) && (
+            <AnswerForm job={{ ...details, ...job }} keep={keep} />
+          )
         )}
       </article>
       <div class="evidence">{source && <Evidence job={job} source={source} />}</div>
@@ -261,12 +322,19 @@ function Evidence({ job, source }: { readonly job: JobSummary; readonly source: 
 }
 
 /** A form to answer a question or send a job back with a note. Submitting it claims the job, unless someone else already has. */
-function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
+function AnswerForm(props: { readonly job: JobSummary & Partial<Job>; readonly keep: KeepDraft }) {
+  const { job, keep } = props;
   const { retry } = job;
   const [text, setText] = useState('');
+  const type = (typed: string): void => {
+    setText(typed);
+    keep({ job, text: typed });
+  };
   const question = getQuestion(job);
   const choices = question?.choices;
   const { problem, submit } = useSubmit(async () => {
+    // Drop the draft first, because the stream may remove the job before our own request returns.
+    keep({ job, text: '' });
     // The user may have claimed this job earlier, but that lease could have expired. Passing no lease makes `report` claim the
     // job again before it submits the answer.
     const free = { id: job.id, lease: null };
@@ -274,8 +342,13 @@ function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
     // server would reject the retry, or failed steps would just rethrow their stored errors.
     if (retry?.refused || retry?.kept_errors.length)
       return askSendBack({ ...job, ...free }, { typed: text });
-    if (question) await report(me(), free, 'complete', { result: text });
-    else await report(me(), free, 'sendBack', { note: text });
+    try {
+      if (question) await report(me(), free, 'complete', { result: text });
+      else await report(me(), free, 'sendBack', { note: text });
+    } catch (error) {
+      keep({ job, text, mayBeSent: !(error instanceof Problem || isRejected(error, 409)) });
+      throw error;
+    }
     notify(question ? 'Answer sent. The job continues.' : 'The job is back in its queue.');
     document.querySelector('h1')?.focus();
   });
@@ -293,7 +366,7 @@ function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
                 name="answer"
                 required
                 checked={choice === text}
-                onChange={() => setText(choice)}
+                onChange={() => type(choice)}
               />
               <b>{choice}</b>
             </label>
@@ -311,7 +384,7 @@ function AnswerForm({ job }: { readonly job: JobSummary & Partial<Job> }) {
           }
           rows={4}
           value={text}
-          onInput={setText}
+          onInput={type}
           input={{ required: true, maxlength: 4000 }}
         />
       )}
