@@ -2,16 +2,29 @@
 import type { ActionResponse } from '../../../shared/api/actions.ts';
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
-import { ask, call, may, session, type AskedAction } from './dashboard-state.ts';
-import { plural, shortId, stepTitle } from './parts/format.ts';
+import { stored } from './browser-ports.ts';
+import { ask, call, may, overview, session, type AskedAction } from './dashboard-state.ts';
+import { getTaskTitle, plural, shortId, stepTitle } from './parts/format.ts';
 import { Problem } from './problem.ts';
 
 export const REASON = { name: 'reason', label: 'Reason', required: true, lines: 2, max: 1000 };
 
-export type NamedJob = Pick<JobSummary, 'id' | 'type'>;
+export type NamedJob = Pick<JobSummary, 'id' | 'type'> &
+  Partial<Pick<JobSummary, 'queue' | 'title'> & Pick<Job, 'payload'>>;
 
 export function nameOfJob(job: NamedJob): string {
-  return `${job.type} ${shortId(job.id)}`;
+  const title = titleOfJob(job);
+  return title ? `“${title}”` : `${job.type} ${shortId(job.id)}`;
+}
+
+/** Returns the title of a pull queue's job. It is a part of the payload, so there is none while the user hides payloads. */
+export function titleOfJob({ queue, title, payload }: NamedJob): string | undefined {
+  if (stored('hide_payload').value !== '') return undefined;
+  return title ?? (isPullQueue(queue) ? getTaskTitle(payload) : undefined);
+}
+
+export function isPullQueue(queue: string | undefined): boolean {
+  return overview.value?.queues.find(({ name }) => name === queue)?.delivery === 'pull';
 }
 
 export function askCancel(job: JobSummary & Partial<Job>): void {

@@ -132,4 +132,59 @@ withBrowser('a task’s question', () => {
     const draft = page.getByLabel('Your answer may not have been sent');
     expect(await draft.inputValue({ timeout: 8000 })).toBe('Yes.');
   });
+
+  test('a task has its title on its page, in dialogs and in lists, unless payloads are hidden', async () => {
+    const title = `<img src=x onerror=alert(1)> ${'W'.repeat(80)}`;
+    const id = await ask(title);
+    const page = await open(`jobs/${id}`);
+    await button(page, 'Take it').click();
+    await button(page, 'Complete').click();
+    expect(await page.locator('h1').textContent()).toBe(title);
+    await page.getByRole('dialog', { name: `Complete “${title}”?` }).waitFor();
+    expect(await faultsOf(page)).toEqual([]);
+    await page.keyboard.press('Escape');
+    expect(await faultsOf(page)).toEqual([]);
+
+    await page.goto(`/dashboard/jobs?queue=${queue}`);
+    const row = page.getByRole('rowheader').getByText(title, { exact: true });
+    await row.waitFor();
+    const other = await page.context().newPage();
+    await other.goto(`/dashboard/jobs/${id}`);
+    await button(other, 'Release').click();
+    await page.getByRole('row').getByText('Refund?').waitFor();
+    expect(await row.count()).toBe(1);
+
+    await page.goto(`/dashboard/needs-a-person?queue=${queue}`);
+    await page.locator('.asks').getByText(title).waitFor();
+    await page.getByRole('article').getByRole('link', { name: title }).waitFor();
+    await ask('Cup');
+    await page.locator('.asks').getByText('Cup').waitFor();
+    expect(await page.locator('main img').count()).toBe(0);
+    expect(await faultsOf(page)).toEqual([]);
+
+    await page
+      .getByRole('region', { name: 'Payload' })
+      .getByRole('button', { name: 'Hide' })
+      .click();
+    await expect.poll(() => page.locator('main').innerText()).not.toMatch(/WWW|Cup/);
+    for (const path of [`jobs/${id}`, `jobs?queue=${queue}`]) {
+      await page.goto(`/dashboard/${path}`);
+      await page.locator('main').getByText('review', { exact: true }).first().waitFor();
+      expect(await page.locator('main').innerText()).not.toMatch(/WWW|Cup/);
+    }
+  });
+
+  test('a job of a handler’s queue is still named by its type', async () => {
+    await agent.call('PUT', '/v1/queues/pushed', { delivery: 'handler' });
+    const job = { queue: 'pushed', type: 'email.send', payload: { subject: 'Hello' } };
+    await agent.call('POST', '/v1/jobs', { ...job, delay_seconds: 3600 });
+    const page = await open('queues/pushed');
+    // Start where the page has to load the queue's settings, so that it knows how the queue delivers.
+    await page.locator('.answer').waitFor();
+    await page.getByRole('link', { name: 'Jobs' }).first().click();
+    await page.getByRole('grid').getByRole('link', { name: 'email.send' }).click();
+    await button(page, 'Cancel').click();
+    await page.getByRole('dialog', { name: /^Cancel email\.send/ }).waitFor();
+    expect(await page.locator('h1').textContent()).toBe('email.send');
+  });
 });

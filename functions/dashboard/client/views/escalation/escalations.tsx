@@ -3,7 +3,7 @@ import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
-import { askAssign, askCancel, stepsAfterRetry } from '../../actions.ts';
+import { askAssign, askCancel, isPullQueue, stepsAfterRetry, titleOfJob } from '../../actions.ts';
 import { call, go, may, notify, notifyError, session } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, type Loaded } from '../../hooks.ts';
 import { EMPTY_LIST, waitingJobs, withChanges, withPage, type JobList } from '../../job-list.ts';
@@ -16,6 +16,7 @@ import { Ago, Button, Empty, endedWhy, isQuestion, Link, LoadStatus } from '../.
 import { Face } from '../../parts/state.tsx';
 import { showsNote, TaskHistory, type HistoryEntry } from '../../parts/task-history.tsx';
 import { isRejected, Problem } from '../../problem.ts';
+import { readJobs } from '../../read-jobs.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { StepNeeds } from '../job/timeline.tsx';
 import { getOutcomeQuestion, OutcomeButtons, SagaOf } from '../job/undos.tsx';
@@ -64,6 +65,7 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
   useLayoutEffect(() => {
     if (draft?.job.id !== open?.id) setDraft(undefined);
   }, [query]);
+  const titles = useTitles(rows, queue);
   const [oldest] = rows;
   useEffect(() => {
     // In a narrow window the list is one row that scrolls sideways, and it would show another job above the open question.
@@ -106,7 +108,10 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
                 <span>
                   {job.escalated?.reason === 'question'
                     ? job.queue
-                    : distinctNames(job.type, job.queue)}
+                    : distinctNames(
+                        titleOfJob({ ...job, title: titles.get(job.id) }) ?? job.type,
+                        job.queue,
+                      )}
                 </span>
                 <HolderLine job={job} />
               </Link>
@@ -123,6 +128,30 @@ export function EscalationsView({ query }: { readonly query: Filters }) {
       )}
     </>
   );
+}
+
+/** Titles come newest first, so with more escalated jobs than this, the oldest are listed by their type. */
+const MAX_TITLES = 1000;
+
+/** Loads the titles of the tasks among `rows`, by job id. Neither the list of escalations nor the stream includes them. */
+function useTitles(rows: readonly JobSummary[], queue: string | undefined) {
+  const titles = useMemo(() => new Map<string, JobSummary['title']>(), []);
+  const tasks = rows.filter((job) => isPullQueue(job.queue)).map(({ id }) => id);
+  useResource(tasks, {
+    async load(signal) {
+      if (tasks.every((id) => titles.has(id))) return;
+      const query = {
+        queue,
+        state: 'escalated',
+        include: 'payload_preview',
+        limit: MAX_PAGE_SIZE,
+      } as const;
+      const { jobs } = await readJobs(call, query, { signal, wanted: MAX_TITLES });
+      for (const id of tasks) if (!titles.has(id)) titles.set(id, null);
+      for (const { id, title } of jobs) titles.set(id, title);
+    },
+  });
+  return titles;
 }
 
 /** Compares the time too, because a job that was sent back can return with another question. */
@@ -221,14 +250,14 @@ function Question({ job, keep }: { readonly job: JobSummary; readonly keep: Keep
   const outcomeQuestion = details && getOutcomeQuestion(details);
   const unknown = details?.steps.filter(({ state }) => state === 'uncertain' && !outcomeQuestion);
   const notes = toNotes(history.value?.events ?? []);
-  const asker = source?.type ?? shortId(id);
+  const asker = source ? (titleOfJob(source) ?? source.type) : shortId(id);
   return (
     <>
       <article class="question" aria-labelledby="question-title">
         <HolderBar job={job} />
         <header>
           <p class="asker">
-            <Face name={asker} agent />
+            <Face name={source?.type ?? asker} agent />
             <b>
               <Link to={jobPath(id)}>{asker}</Link>
             </b>{' '}

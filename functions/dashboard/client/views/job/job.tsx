@@ -6,7 +6,7 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { describeAttempts, describeStop, isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
-import { askAssign, askCancel, canRetry, warnOfCancel } from '../../actions.ts';
+import { askAssign, askCancel, canRetry, titleOfJob, warnOfCancel } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import {
@@ -56,7 +56,10 @@ export function JobView({ id }: { readonly id: string }) {
   const isUnknown = isRejected(loaded.error, 404, 400);
   return (
     <div class="job">
-      <Head crumb={{ name: 'Jobs', to: pathTo('jobs') }} title={job?.type ?? 'Job'}>
+      <Head
+        crumb={{ name: 'Jobs', to: pathTo('jobs') }}
+        title={job ? (titleOfJob(job) ?? job.type) : 'Job'}
+      >
         <CopyButton
           class="plain square copy-link"
           label="Copy link"
@@ -105,6 +108,7 @@ function Facts({ job }: { readonly job: Job }) {
         <Icon name="copy" />
       </CopyButton>
     ),
+    Type: titleOfJob(job) && job.type,
     Queue: <Link to={queuePath(queue)}>{queue}</Link>,
     Created: (
       <>

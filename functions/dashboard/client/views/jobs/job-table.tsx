@@ -191,7 +191,8 @@ function JobCells({ job }: { readonly job: JobSummary }) {
   const setback = setbackText(job, now);
   const text = setback ?? latest(job, now, isShared ? queue?.wait_reason : null);
   const preview =
-    stored('hide_payload').value === '' && job.payload_preview?.replace(/^\{|\}$|^null$|"/g, '');
+    stored('hide_payload').value === '' &&
+    (job.title ?? job.payload_preview?.replace(/^\{|\}$|^null$|"/g, ''));
   return (
     <>
       <td class="j-state">

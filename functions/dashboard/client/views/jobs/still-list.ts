@@ -99,8 +99,8 @@ function createStillList(filter: Filters) {
     const changed = new Map(jobs.map((job) => [job.id, job]));
     const rows = was.rows.map((row) => {
       const job = changed.get(row.id);
-      // Keep the existing payload preview, because the stream doesn't include payloads.
-      return job ? { payload_preview: row.payload_preview, ...job } : row;
+      // Keep the existing payload preview and title, because the stream doesn't include payloads.
+      return job ? { payload_preview: row.payload_preview, title: row.title, ...job } : row;
     });
     for (const { id } of rows) changed.delete(id);
     const fresh = new Set(was.fresh);
