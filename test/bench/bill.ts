@@ -128,16 +128,21 @@ export const bill: Bench<{
         takeTurn,
       }));
       const isChosen = ({ name }: Load) => parameters.loads.includes(name);
-      const trials = LOADS.filter(isChosen).flatMap((load) => {
-        const jobs = load.rate !== undefined || load.isBurst ? parameters.jobs : 1;
-        return grounds.flatMap((ground) =>
-          parameters.roundTripMs.map((roundTripMs) =>
-            measure(ground, { host: ground.host, load, roundTripMs, jobs }),
-          ),
-        );
-      });
-      await Promise.allSettled(trials); // Each stops its deployment, also if another one fails.
-      const measured = await Promise.all(trials);
+      const measured: Measured[] = [];
+      // Loads with keys run afterwards. On two cores, more deployments at once delay the jobs so much that the counts double.
+      for (const hasKeys of [undefined, true]) {
+        const loads = LOADS.filter((load) => isChosen(load) && load.hasKeys === hasKeys);
+        const trials = loads.flatMap((load) => {
+          const jobs = load.rate !== undefined || load.isBurst ? parameters.jobs : 1;
+          return grounds.flatMap((ground) =>
+            parameters.roundTripMs.map((roundTripMs) =>
+              measure(ground, { host: ground.host, load, roundTripMs, jobs }),
+            ),
+          );
+        });
+        await Promise.allSettled(trials); // Each stops its deployment, also if another one fails.
+        measured.push(...(await Promise.all(trials)));
+      }
       const roundTripMs = Math.max(...parameters.roundTripMs);
       const waits = WAITS.filter(isChosen).flatMap((wait) =>
         wait.hosts.map(async (name) => {
