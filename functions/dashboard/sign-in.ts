@@ -157,7 +157,7 @@ function formPage(
             config.authSecret === undefined
               ? ''
               : html`<p>Run this in your project:</p>
-                  <pre class="code">${TOKEN_COMMAND}</pre>`
+                  <pre class="code wrapped">${TOKEN_COMMAND}</pre>`
           }
           <p class="quiet">
             A colleague who runs this dashboard can give you one. It needs the scope
