@@ -216,11 +216,17 @@ withBrowser('a person’s task', () => {
       await page.getByLabel('Title').fill(title);
       await page.getByLabel('Text').fill('Say "sorry".\nThen refund.');
     };
+    // The page takes an id's time from a clock that only ticks now and then, so two quick tasks can be listed in either order.
+    const seen = new Set<string>();
     const readLatest = async () => {
       const { jobs } = (await agent.call('GET', `/v1/jobs?queue=${queue}`)) as {
         jobs: JobSummary[];
       };
-      return await read(jobs[0]?.id ?? '');
+      const added = jobs.map(({ id }) => id).filter((id) => !seen.has(id));
+      expect(added).toHaveLength(1);
+      const [id = ''] = added;
+      seen.add(id);
+      return await read(id);
     };
     const text = 'Say "sorry".\nThen refund.';
     await addTask('');
