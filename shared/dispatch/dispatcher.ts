@@ -328,7 +328,6 @@ async function lead(
   const { sql, clock, timer, platform } = deps;
   const lease = { served: getServed(deps), holder: deps.ids.uuidv7() };
   const elect = (seconds: number) => callValue(sql, 'elect_leader', { ...lease, seconds });
-  const lastPassAt = platform.deadline() - 2 * REPORT_MARGIN_MS;
   let renewedAt = -Infinity;
   let nextAt: number;
   let work: Work;
@@ -344,7 +343,7 @@ async function lead(
     work = await findWork(deps);
     nextAt = await startWork(deps, work, signal);
   } while (
-    nextAt <= Math.min(clock.now() + leaderWaitMs, lastPassAt) &&
+    nextAt <= Math.min(clock.now() + leaderWaitMs, platform.deadline() - 2 * REPORT_MARGIN_MS) &&
     (await pause(timer, Math.min(nextAt - clock.now(), LEADER_PAUSE_MS), signal))
   );
   await elect(0);

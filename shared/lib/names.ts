@@ -78,3 +78,13 @@ export function effectiveScopes(granted: readonly string[]): ReadonlySet<string>
 
 /** The job type and queue name for the jobs that call `onAlert`. */
 export const ALERT_TYPE = 'leasehold.alert';
+
+/** The headers of the cron route (`functions/platforms/serverless/function-host.ts`). */
+export const CRON_HEADERS = {
+  /** In a request: the sender's project and environment. */
+  series: 'leasehold-series',
+  /** In a response: the id of the receiver's deployment, or empty if its host has none. */
+  deployment: 'leasehold-deployment',
+  /** In a 401, for `leasehold doctor`: where the deployment calls itself. Missing if it lacks the URL or the secret. */
+  url: 'leasehold-url',
+} as const;

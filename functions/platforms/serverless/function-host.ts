@@ -10,8 +10,10 @@
  * 3. Do the work in the current invocation, as long as half of its time remains. This only happens during a request, because a
  *    script or build runs undeployed code and may exit at any time. Otherwise the work waits for the next wake-up.
  *
- * A queue message returns to the deployment that sent it, so an old deployment could keep waking itself forever. To prevent that,
- * a deployment forwards each wake-up message as an HTTP request, which reaches the newest deployment.
+ * A queue message returns to the deployment that sent it, so a replaced deployment could keep starting its own workers forever. A
+ * request reaches the *current* deployment instead, and the response says which one that is. So **a deployment starts work through
+ * the queue only for `CURRENT_MS` after a request has shown that it is current.** After that, its next message travels as a
+ * request. Wake-ups always end as a request, so that the current deployment sets the next timer.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
@@ -27,12 +29,13 @@ import {
   REPORT_MARGIN_MS,
   WAKE_TIMEOUT_MS,
 } from '../../../shared/lib/limits.ts';
-import { isUuid } from '../../../shared/lib/names.ts';
+import { CRON_HEADERS, isUuid } from '../../../shared/lib/names.ts';
 import type { Logger, LogFields } from '../../../shared/lib/ports.ts';
 import { webClock } from '../../../shared/lib/web-ports.ts';
 import { runAll } from '../../app/apps.ts';
 import type { Apps } from '../../app/apps.ts';
 import type { MessageQueue, QueueMessage } from '../../app/extension.ts';
+import type { Deployment } from './hosts.ts';
 
 /**
  * The interface that the shared cron and queue routes use to hand a message to one app. The routes have already authenticated the
@@ -43,7 +46,7 @@ export interface Receiver {
   /** Starts processing a message that arrived by HTTP, and returns the response status. */
   accept(message: Message): Promise<number>;
   /** Processes a message from the queue, and resolves when the work has finished. */
-  deliver(message: Message): Promise<void>;
+  deliver(message: Message, currentUntil: number): Promise<void>;
 }
 
 interface FunctionSettings {
@@ -66,6 +69,7 @@ interface FunctionSettings {
   readonly secret: string | undefined;
   /** Extra headers needed to reach the cron route. */
   readonly headers: Readonly<Record<string, string>>;
+  readonly deployment: Deployment | undefined;
   readonly queue: MessageQueue | undefined;
   /** True if the message queue should wake an idle app for the periodic safety sweep. */
   readonly sweeps: boolean;
@@ -73,6 +77,13 @@ interface FunctionSettings {
 
 type Message = Task | { readonly task: 'wake' } | { readonly task: 'tick' };
 const WAKE = { task: 'wake' } as const;
+
+/** How long a deployment relies on being current. This bounds how long old code starts jobs after a deploy. */
+const CURRENT_MS = 15_000;
+/** Vercel's response to about the fourth request in a chain. A queue message begins a new chain. */
+const LOOP_DETECTED = 508;
+const NO_HAND_OVER =
+  'This deployment cannot reach the current one. So once it is replaced, it keeps running jobs and schedules with its old code, until you delete it. Run "npx leasehold doctor", and check CRON_SECRET and the option "url".';
 
 /**
  * If a cron is the only timer, one dispatcher stays running for work that is due within this time. This is long enough to cover a
@@ -107,6 +118,8 @@ interface Invocation {
   readonly isOurs: boolean;
   readonly isRequest: boolean;
   hasFailedToSend?: boolean;
+  /** True once another deployment has accepted one of this invocation's messages. */
+  isReplaced?: boolean;
   /**
    * The number of tasks in progress. Undefined before the first task, and 0 once the invocation is over. We never reuse an
    * invocation whose count is 0. This matters with Deno's `node:http`, where a new request can inherit a finished request's async
@@ -116,12 +129,15 @@ interface Invocation {
 }
 
 export function createFunctionHost(settings: FunctionSettings) {
-  const { name, getApps, deps, log, secret } = settings;
+  const { name, getApps, deps, log, secret, deployment } = settings;
   const queue = settings.queue && secret ? withSignatures(settings.queue, secret, name) : undefined;
   const invocations = new AsyncLocalStorage<Invocation>();
   const warned = new Set<string>();
   let nextSweep: number | undefined;
+  let currentUntil = 0;
 
+  const isCurrent = (): boolean => webClock.now() < currentUntil;
+  const stayUntil = (time: number): void => void (currentUntil = Math.max(currentUntil, time));
   const warnOnce = (event: string, fields: LogFields): void => {
     if (!warned.has(event)) log.warn(event, fields);
     warned.add(event);
@@ -148,40 +164,63 @@ export function createFunctionHost(settings: FunctionSettings) {
     return invocation;
   };
 
-  /** Posts a message to the newest deployment's cron route. Returns true if it was accepted. */
-  const post = async (message: Message): Promise<boolean> => {
+  /** Posts a message to the current deployment's cron route. Returns true if it was accepted. */
+  const post = async (invocation: Invocation, message: Message): Promise<boolean> => {
     const url = settings.getUrl();
-    if (url === false) return false;
-    if (!url || !secret) {
+    if (!url || !secret) return onUnreachable({ url });
+    const sentAt = webClock.now();
+    const series = deployment?.series && { [CRON_HEADERS.series]: deployment.series };
+    return await fetch(url, {
+      method: 'POST',
+      body: JSON.stringify({ ...message, app: name }),
+      headers: { ...settings.headers, ...series, authorization: `Bearer ${secret}` },
+      redirect: 'manual',
+      signal: AbortSignal.timeout(WAKE_TIMEOUT_MS),
+    }).then(
+      ({ status, headers, body }) => {
+        void body?.cancel();
+        if (status === LOOP_DETECTED && queue) return false;
+        if (status !== 202) return onUnreachable({ url, status });
+        const isOther = deployment && headers.get(CRON_HEADERS.deployment) !== deployment.id;
+        if (isOther) invocation.isReplaced = true;
+        else stayUntil(sentAt + CURRENT_MS);
+        return true;
+      },
+      (error: unknown) => onUnreachable({ url, ...errorFields(error) }),
+    );
+  };
+
+  /** Logs why a message can't be posted. This deployment then keeps the work, because it can't tell whether another would do it. */
+  const onUnreachable = (failure: LogFields & { url: string | false | undefined }): false => {
+    stayUntil(webClock.now() + CURRENT_MS);
+    if (queue) log.error('hand_over_failed', { ...failure, advice: NO_HAND_OVER });
+    else if (failure.url && secret) warnOnce('self_call_failed', failure);
+    else if (failure.url !== false)
       warnOnce('cannot_call_itself', {
         advice: `The function cannot call itself to start a worker. Set ${secret ? 'the option "url"' : 'CRON_SECRET'}. On your own server, call jobs.start() instead.`,
       });
-      return false;
-    }
-    const failure = await fetch(url, {
-      method: 'POST',
-      body: JSON.stringify({ ...message, app: name }),
-      headers: { ...settings.headers, authorization: `Bearer ${secret}` },
-      redirect: 'manual',
-      signal: AbortSignal.timeout(WAKE_TIMEOUT_MS),
-    }).then(({ status, body }) => {
-      void body?.cancel();
-      return status === 202 ? undefined : { status };
-    }, errorFields);
-    if (failure) warnOnce('self_call_failed', { url, ...failure });
-    return !failure;
+    return false;
   };
 
-  /** Sends messages through the queue, falling back to HTTP. Returns the messages that may not have been sent. */
-  const send = async (messages: readonly Message[]): Promise<readonly Message[]> => {
+  /** Sends messages as requests or through the queue, each being the other's fallback. Returns those that may not have been sent. */
+  const send = async (invocation: Invocation, all: readonly Message[]): Promise<Message[]> => {
+    const postWhere = async (messages: readonly Message[], may: (one: Message) => boolean) => {
+      const isSent = await Promise.all(
+        messages.map(async (one) => may(one) && (await post(invocation, one))),
+      );
+      return messages.filter((_, at) => isSent[at] !== true);
+    };
+    if (queue === undefined) return await postWhere(all, () => true);
+    // A wake-up goes through the queue first, so that its dispatcher begins a new chain of requests.
+    const left = await postWhere(all, ({ task }) => task !== 'wake' && !isCurrent());
+    if (left.length === 0) return left;
     try {
-      await queue?.send(messages.map((payload) => ({ payload })));
-      if (queue !== undefined) return [];
+      await queue.send(left.map((message) => ({ payload: { ...message, currentUntil } })));
+      return [];
     } catch (error) {
       log.warn('worker_start_failed', errorFields(error));
+      return await postWhere(left, () => true);
     }
-    const isSent = await Promise.all(messages.map(post));
-    return messages.filter((_, at) => isSent[at] !== true);
   };
 
   /** Runs a message's task in the given invocation. Never rejects. */
@@ -203,8 +242,9 @@ export function createFunctionHost(settings: FunctionSettings) {
     const { task } = message;
     if (task === 'relay' || task === 'maintenance') return await runTask(current, { task });
     // Give the dispatcher only the first half of the invocation's time. If it can't start workers in new invocations, the workers
-    // run in this invocation, and need the second half.
-    const deadline = (): number => invocation.halfway + 2 * REPORT_MARGIN_MS;
+    // run in this invocation, and need the second half. If it has been replaced, it makes way for the new code's dispatcher.
+    const deadline = (): number =>
+      invocation.isReplaced ? 0 : invocation.halfway + 2 * REPORT_MARGIN_MS;
     const shortened = { ...current, platform: { ...platform, deadline } };
     try {
       const { tick, wake } = await import('../../../shared/dispatch/dispatcher.ts');
@@ -226,7 +266,9 @@ export function createFunctionHost(settings: FunctionSettings) {
       isRequest && inRequest(() => keepAlive(track(invocation, task)));
     /** @param neededAt when the work for these messages is due to start */
     const start = async (messages: readonly Message[], neededAt = 0): Promise<void> => {
-      const left = invocation.hasFailedToSend ? messages : await inRequest(() => send(messages));
+      const left = invocation.hasFailedToSend
+        ? messages
+        : await inRequest(() => send(invocation, messages));
       if (left.length === 0) return;
       invocation.hasFailedToSend = true;
       if (!isRequest) {
@@ -279,6 +321,7 @@ export function createFunctionHost(settings: FunctionSettings) {
     name,
     accept: async (message) => {
       const invocation = open(true);
+      stayUntil(webClock.now() + CURRENT_MS);
       await invocations.run(invocation, deps); // Fails the request if the settings are invalid.
       // Some hosts limit the lifetime of the whole process, so even a new request may have too little time left. If so, drop the
       // message. The next wake-up will find the work again.
@@ -289,9 +332,11 @@ export function createFunctionHost(settings: FunctionSettings) {
         if (message.task !== 'tick') respond(202);
       });
     },
-    deliver: async (message) => {
+    deliver: async (message, until) => {
       const invocation = open(true);
-      if (message.task !== 'wake' || !(await post(message)))
+      stayUntil(until);
+      const isOurs = message.task !== 'wake' && isCurrent();
+      if (isOurs || !(await post(invocation, message)))
         await track(invocation, run(invocation, message));
     },
   };
@@ -307,26 +352,38 @@ export function createFunctionHost(settings: FunctionSettings) {
     receiver,
     isInRequest: () => invocations.getStore()?.isRequest === true || settings.isInRequest(),
     /**
-     * Serves cron requests and the app's self-calls. Responds with 202 if accepted, 401 if the secret is wrong, or 503 if a cron
-     * tick fails to poll the database.
+     * Serves cron requests and the app's self-calls. Responds with 202 if accepted, 401 if the secret is wrong, 421 if the sender
+     * belongs to another project or environment, or 503 if a cron tick fails to poll the database.
      */
     serveCron: async (request: Request): Promise<Response> => {
-      const authorization = request.headers.get('authorization') ?? '';
-      if (!secret || !isSameSecret(authorization, `Bearer ${secret}`)) {
+      const headers = { [CRON_HEADERS.deployment]: deployment?.id ?? '' };
+      const series = request.headers.get(CRON_HEADERS.series);
+      const isSameSeries = !!series && isSameSecret(series, deployment?.series ?? '');
+      const hasSecret = isSameSecret(
+        request.headers.get('authorization') ?? '',
+        `Bearer ${secret}`,
+      );
+      if (!secret || !(hasSecret || isSameSeries)) {
         const text = 'CRON_SECRET is not set, or differs from the one in the request.';
-        return new Response(text, { status: 401 });
+        const url = deployment && secret && settings.getUrl();
+        const target = url && { [CRON_HEADERS.url]: new URL(url).href };
+        return new Response(text, { status: 401, headers: { ...headers, ...target } });
       }
-      const body: unknown = await request.json().catch(() => undefined);
-      const { apps, message } = route(body, { task: 'tick' });
+      // If we accepted, the sender would rely on us for jobs and timers that may be in another database.
+      if (series && !isSameSeries) return new Response(null, { status: 421, headers });
+      // A deployment from before a change of CRON_SECRET must be able to hand over too. It may only make us look for due work.
+      const body: unknown = hasSecret && (await request.json().catch(() => undefined));
+      const { apps, message } = route(body, hasSecret ? { task: 'tick' } : WAKE);
       const statuses = await runAll(apps, (app) => app.accept(message));
-      return new Response(null, { status: Math.max(...statuses) });
+      return new Response(null, { status: Math.max(...statuses), headers });
     },
     /** Handles a delivery from the message queue. Responds with 404 if the queue or the secret isn't configured. */
     serveQueue: async (request: Request): Promise<Response> => {
       if (queue === undefined) return new Response('Not found', { status: 404 });
       return await queue.receive(request, async (payload) => {
         const { apps, message } = route(payload, WAKE);
-        await runAll(apps, (app) => app.deliver(message));
+        const { currentUntil: until = 0 } = payload as { currentUntil?: number };
+        await runAll(apps, (app) => app.deliver(message, until));
       });
     },
   };

@@ -19,8 +19,16 @@ export interface KnownHost {
   getUrl(): string | undefined;
   /** Extra headers needed to reach the URL from `getUrl`. */
   readonly headers?: Readonly<Record<string, string>>;
+  /** Set on hosts that keep running a deployment after a newer one has replaced it. */
+  readonly deployment?: Deployment;
   getEnvironment(): string | undefined;
   readonly databaseUrl?: string | undefined;
+}
+
+export interface Deployment {
+  readonly id: string;
+  /** Names the project and its environment. It is the same for all deployments that replace each other, and isn't public. */
+  readonly series: string | undefined;
 }
 
 interface Globals {
@@ -50,10 +58,11 @@ function vercel(env: NodeJS.ProcessEnv): KnownHost | undefined {
   // Check `VERCEL_REGION` because, unlike most of Vercel's variables, `vercel env pull` doesn't copy it to a developer's machine.
   if (!env['VERCEL_REGION'] || env['NODE_ENV'] === 'development') return undefined;
   const getContext = () => host[Symbol.for('@vercel/request-context')]?.get?.();
-  const domain =
-    env['VERCEL_ENV'] === 'production'
-      ? env['VERCEL_PROJECT_PRODUCTION_URL']
-      : env['VERCEL_BRANCH_URL'] || env['VERCEL_URL'];
+  const isProduction = env['VERCEL_ENV'] === 'production';
+  const domain = isProduction
+    ? env['VERCEL_PROJECT_PRODUCTION_URL']
+    : env['VERCEL_BRANCH_URL'] || env['VERCEL_URL'];
+  const project = env['VERCEL_PROJECT_ID'];
   const bypass = env['VERCEL_AUTOMATION_BYPASS_SECRET'];
   return {
     name: 'vercel',
@@ -63,6 +72,10 @@ function vercel(env: NodeJS.ProcessEnv): KnownHost | undefined {
     getDeadline: () => Date.parse(getContext()?.deadline ?? ''),
     getUrl: () => domain && `https://${domain}`,
     headers: bypass ? { 'x-vercel-protection-bypass': bypass } : {},
+    deployment: {
+      id: env['VERCEL_DEPLOYMENT_ID'] ?? '',
+      series: project && `${project} ${isProduction ? 'production' : domain}`,
+    },
     getEnvironment: () => env['VERCEL_ENV'],
   };
 }

@@ -40,8 +40,8 @@ export interface ServerlessOptions<
   readonly maxDuration?: number;
   /**
    * The URL that the app uses to call itself, including any base path, such as `https://www.example.com`. Leasehold sends
-   * `CRON_SECRET` to this URL. Pass `false` to run jobs in the invocation that adds or finds them. Default: the current
-   * environment's URL on Vercel, Netlify and Supabase.
+   * `CRON_SECRET` to this URL. Pass `false` to run jobs in the invocation that adds or finds them. On Vercel, a replaced
+   * deployment hands its work over at this URL. Default: the current environment's URL on Vercel, Netlify and Supabase.
    */
   readonly url?: string | false | undefined;
 }
@@ -139,6 +139,7 @@ export function createServerlessJobs<const List extends readonly Job[]>(
     },
     secret: env['CRON_SECRET'] || getDevToken(env),
     headers: host?.headers ?? {},
+    deployment: host?.deployment,
     queue:
       host?.name === 'vercel'
         ? options.use?.find((part) => part.messageQueue)?.messageQueue

@@ -3,6 +3,7 @@ import type { Routines } from '../../../shared/database/routines.ts';
 import { SERVICE_API } from '../../../shared/api/dispatch.ts';
 import { decodeJwt } from '../../../shared/lib/jwt.ts';
 import { SIGNATURE_TOLERANCE_SECONDS } from '../../../shared/lib/limits.ts';
+import { CRON_HEADERS } from '../../../shared/lib/names.ts';
 import { overview } from '../../../shared/queues/schemas.ts';
 import { describeProblem, PROBLEM_ADVICE } from '../../../shared/health/problems.ts';
 import type { Problems } from '../../../shared/health/problems.ts';
@@ -16,6 +17,7 @@ const HEALTH = 'service.reachable';
 const TOKEN = 'service.token';
 const READY = 'service.ready';
 const CLOCK = 'service.clock';
+const CRON = 'service.cron';
 
 const TIMEOUT_MS = 15_000;
 /** Warn if the token expires sooner than this. */
@@ -34,6 +36,7 @@ export async function checkService(
     const seen = health === undefined ? 'did not respond' : `responded with ${health.status}`;
     return [
       fail(HEALTH, `${url} ${seen}`, 'Check LEASEHOLD_URL, and that your app is deployed there.'),
+      ...(health ? await cronFindings(url) : []),
     ];
   }
   const tookMs = now() - began;
@@ -45,7 +48,39 @@ export async function checkService(
       : tokenFinding(bearer, now()),
     dateFinding(health, began + tookMs / 2, tookMs),
     ...(await readyFindings(url, bearer, now)),
+    ...(await cronFindings(url)),
   ];
+}
+
+/**
+ * Checks that a deployment on Vercel can reach its cron route, because it hands its work over to its successor there. The requests
+ * carry no secret, so they start nothing. Returns no finding for an app on another host.
+ */
+async function cronFindings(url: string): Promise<Finding[]> {
+  const harm =
+    'On Vercel, a replaced deployment then cannot hand over, and keeps running its old code until you delete it';
+  const open = 'Let requests to this route pass your middleware, redirects and protection.';
+  const first = await tryFetch(`${url}/cron`, {}, 'POST');
+  const deployment = first?.headers.get(CRON_HEADERS.deployment);
+  if (first === undefined || deployment === '') return [];
+  if (!deployment) {
+    const isOurs = first.headers.get('content-type')?.includes('problem+json');
+    if (isOurs || first.status < 300 || first.status > 403) return [];
+    return [warn(CRON, `something in front of ${url}/cron sends ${first.status}. ${harm}`, open)];
+  }
+  const target = first.headers.get(CRON_HEADERS.url);
+  if (target === null) {
+    const todo = 'Set CRON_SECRET, and the option "url" if your app passes it. Then deploy again.';
+    return [warn(CRON, `the app has no secret or no URL to call itself. ${harm}`, todo)];
+  }
+  const second = await tryFetch(target, {}, 'POST');
+  const calls = `the app calls itself at ${target}`;
+  const todo = `Set the option "url" to the address that serves this app without a redirect. ${open}`;
+  if (second === undefined) return [warn(CRON, `${calls}, which this machine cannot reach`, todo)];
+  const reached = second.headers.get(CRON_HEADERS.deployment);
+  if (reached === deployment) return [ok(CRON, calls)];
+  const seen = reached === null ? `responds with ${second.status}` : 'is another deployment';
+  return [warn(CRON, `${calls}, which ${seen}. ${harm}`, todo)];
 }
 
 function tokenFinding(token: string, nowMs: number): Finding {
@@ -141,9 +176,9 @@ function parseProblem(body: unknown): { readonly detail: string; readonly code: 
   };
 }
 
-function tryFetch(url: string, headers: Record<string, string>): Promise<Response | undefined> {
+function tryFetch(url: string, headers: Record<string, string>, method = 'GET') {
   const signal = AbortSignal.timeout(TIMEOUT_MS);
-  return fetch(url, { headers, redirect: 'manual', signal }).catch(() => undefined);
+  return fetch(url, { method, headers, redirect: 'manual', signal }).catch(() => undefined);
 }
 
 const MAX_JOBS = 20;

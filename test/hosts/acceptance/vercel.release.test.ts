@@ -1,13 +1,16 @@
 import { QueueClient } from '@vercel/queue';
 import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { Finding } from '../../../infra/cli/doctor/finding.ts';
+import { checkService } from '../../../infra/cli/doctor/service.ts';
 import type { App } from '../package/support/app.ts';
 import { breaksInvariant } from '../../support/audit.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { acceptanceSuite, expectNoTenants, many, SLOTS } from './suite.ts';
 import { POLLING } from '../support/deploy.ts';
+import { addJobs } from '../support/host.ts';
 import { vercelHost } from '../support/vercel/host.ts';
-import { OIDC_TOKEN } from '../support/vercel/vercel.ts';
+import { OIDC_TOKEN, type Vercel } from '../support/vercel/vercel.ts';
 
 const PRERENDERED = {
   'app/built/layout.js': `export default ({ children }) => <html><body>{children}</body></html>;`,
@@ -86,6 +89,171 @@ describe('with Queues', { timeout: 60_000 }, () => {
     expect(vercel.output()).not.toContain('wake_failed');
     const days = vercel.queues.delayed().map(({ delaySeconds }) => delaySeconds / 86_400);
     expect(days.filter((count) => count > 4.9)).toHaveLength(1);
+  });
+});
+
+describe('after a deploy', { timeout: 150_000 }, () => {
+  const OLD = { options: { version: 'old' }, maxConcurrency: 6 };
+  const NEW = { SHOP_SETTINGS: JSON.stringify({ ...OLD, options: { version: 'new' } }) };
+  const CHANGED = { ...NEW, CRON_SECRET: 'a-new-secret-for-the-suite' };
+  let deploys = 0;
+
+  /** Each test gets a project of its own, because it leaves other deployments behind. */
+  const start = (deploy = withQueues, options = {}) =>
+    deploy.deploy({
+      ...OLD,
+      options: { ...OLD.options, ...options },
+      variables: { TEST: String((deploys += 1)) },
+    });
+  type Shop = Awaited<ReturnType<typeof start>>;
+  const untilIdle = ({ host }: Shop) => expect.poll(() => host.vercel.isIdle(), POLLING).toBe(true);
+  const getVersions = (shop: Shop) =>
+    shop.select(
+      `select substring(owner from 'old|new') from leasehold.attempts order by started_at`,
+    );
+
+  /** Leaves the current deployment with nothing but a timer. Returns a function that lets the timer fire. */
+  async function addTimer(shop: Shop): Promise<() => Promise<void>> {
+    await shop.add({ type: 'email.send', name: 'later', ms: 0, options: { delay: '10 min' } });
+    await untilIdle(shop);
+    return async () => {
+      const { queues } = shop.host.vercel;
+      await shop.select(`select test_clock.advance('10 min')`);
+      for (const message of queues.delayed()) await queues.deliver(message);
+      await shop.finish();
+      await untilIdle(shop);
+    };
+  }
+  const getTimerOwners = ({ host }: Shop) => [
+    ...new Set(host.vercel.queues.delayed().map(({ deployment }) => deployment)),
+  ];
+
+  /** Returns what `doctor` says about the cron route. It finds Vercel's domains in the emulators. */
+  async function checkRoute({ host }: Shop): Promise<Finding | undefined> {
+    const fetchDirectly = fetch;
+    const spy = vi
+      .spyOn(globalThis, 'fetch')
+      .mockImplementation((url, init) =>
+        fetchDirectly((url as string).replace('https://app.vercel.app', host.url), init),
+      );
+    const connection = { url: `${host.url}/leasehold`, token: undefined, isLocal: false };
+    const findings = await checkService(connection, Date.now).finally(() => spy.mockRestore());
+    return findings.find(({ check }) => check === 'service.cron');
+  }
+
+  test.for([
+    ['Queues', withQueues, NEW],
+    ['Queues and a changed secret', withQueues, CHANGED],
+    ['a cron and a changed secret', withCron, CHANGED],
+  ] as const)('with %s, old code starts no job of a backlog after 30 s', async ([, form, env]) => {
+    const shop = await start(form);
+    // The dispatcher starts the first kind. Each job of the other kinds starts its successor itself.
+    const work = { ms: 1000, options: { maxAttempts: 1 } };
+    await shop.add(
+      { type: 'list.import', name: 'chain', count: 34, ...work },
+      ...many(35, { type: 'email.send', name: 'keyed', ...work, options: { orderingKey: 'one' } }),
+      ...many(100, { type: 'image.resize', name: 'plain', ...work }),
+    );
+    await shop.observer.started('chain', 2);
+    shop.host.vercel.deploy(env);
+    const deployedAt = new Date();
+    // Vercel calls the cron once a minute.
+    const cron = form === withCron && setInterval(() => void shop.host.vercel.cron(), 60_000);
+    const left = 'select count(*)::int from leasehold.job_state';
+    await expect
+      .poll(() => shop.select(left), { timeout: 130_000 })
+      .toEqual([0])
+      .finally(() => clearInterval(cron || undefined));
+
+    const late = `select distinct substring(owner from 'old|new') from leasehold.attempts
+      where started_at > $1::timestamptz + interval '30 s'`;
+    expect(await shop.select(late, deployedAt)).toEqual(['new']);
+    expect(shop.observer.runs()).toHaveLength(35 + 35 + 100);
+    expect(shop.host.output()).not.toContain('hand_over_failed');
+  });
+
+  test('a job that an old browser tab adds through the old deployment runs with the new code', async () => {
+    const shop = await start();
+    await untilIdle(shop);
+    shop.host.vercel.deploy(NEW);
+    // The old deployment forgets that it was current, as it does after a few seconds.
+    await shop.host.vercel.crash();
+    const order = { type: 'email.send', name: 'mail', ms: 0 } as const;
+    await addJobs(shop.host, [order], { 'x-deployment-id': 'dpl-1' });
+    await shop.finish();
+    expect(await getVersions(shop)).toEqual(['new']);
+  });
+
+  test.for([
+    ['the same', NEW, false],
+    ['a changed', CHANGED, false],
+    ['a changed', CHANGED, true],
+  ] as const)(
+    'with %s secret, the timer moves to the new deployment, and back after a rollback (%#)',
+    async ([, env, hasRequest]) => {
+      const shop = await start();
+      const { vercel } = shop.host;
+      const fire = await addTimer(shop);
+      vercel.deploy(env);
+      if (hasRequest) await shop.host.fireCron();
+      await fire();
+      expect(getTimerOwners(shop)).toEqual(['dpl-2']);
+
+      const fireAgain = await addTimer(shop);
+      vercel.rollBack('dpl-1');
+      await fireAgain();
+      expect(await getVersions(shop)).toEqual(['new', 'old']);
+      expect(getTimerOwners(shop)).toEqual(['dpl-1']);
+      expect(vercel.output()).not.toContain('hand_over_failed');
+      expect(await checkRoute(shop)).toMatchObject({ status: 'ok' });
+    },
+  );
+
+  const removeSecret = (vercel: Vercel) => vercel.deploy({ ...NEW, CRON_SECRET: '' });
+  const redirect = (vercel: Vercel) => vercel.deploy(NEW) && vercel.redirect('/leasehold/cron');
+  test.for([
+    ['the secret is removed', removeSecret, false, 401],
+    ['the secret is removed, and the app gets a request', removeSecret, true, 401],
+    ['middleware redirects the cron route', redirect, false, 307],
+  ] as const)(
+    'if %s, the old deployment keeps its timer, and the log and doctor say so',
+    async ([, deploy, hasRequest, status]) => {
+      const shop = await start();
+      const fire = await addTimer(shop);
+      deploy(shop.host.vercel);
+      if (hasRequest) await shop.host.fireCron();
+      await fire();
+      expect(await getVersions(shop)).toEqual(['old']);
+      expect(getTimerOwners(shop)).toEqual(['dpl-1']);
+      expect(shop.host.output()).toMatch(new RegExp(`hand_over_failed.*${status}.*old code`));
+      const finding = await checkRoute(shop);
+      expect(finding?.status).toBe('warn');
+      expect(finding?.found).toContain('keeps running its old code');
+    },
+  );
+
+  test('an app whose url names another project with the same secret keeps its jobs and timers', async () => {
+    const other = await withCron.deploy({ variables: { VERCEL_DEPLOYMENT_ID: 'dpl-other' } });
+    const shop = await start(withQueues, { url: other.host.url });
+    await (
+      await addTimer(shop)
+    )();
+    await shop.add({ type: 'email.send', name: 'now', ms: 0 });
+    await shop.finish();
+    expect(shop.host.output()).toMatch(/hand_over_failed.*421/);
+    expect((await checkRoute(shop))?.found).toContain('which is another deployment');
+  });
+
+  test('a stranger who lacks the secret starts nothing, whichever project it names', async () => {
+    const shop = await start();
+    await untilIdle(shop);
+    const before = shop.proxy.statements.length;
+    for (const series of ['', 'undefined production', 'prj_guess production']) {
+      const init = { method: 'POST', headers: { 'leasehold-series': series } };
+      expect((await fetch(`${shop.host.url}/leasehold/cron`, init)).status).toBe(401);
+    }
+    await untilIdle(shop);
+    expect(shop.proxy.statements).toHaveLength(before);
   });
 });
 

@@ -7,6 +7,9 @@
  *   report the fourth or fifth.
  * - The URL of a single deployment is protected. Only the production domain is open.
  * - A route with a trigger in `vercel.json` has no URL. A message goes to the deployment that sent it, also if that is an old one.
+ *   Sources: https://vercel.com/docs/queues/concepts, and `deploymentId` in the README of `@vercel/queue`, which pins each message.
+ * - A deployment keeps the variables that it was made with, also after a rollback (https://vercel.com/docs/instant-rollback).
+ * - A request with the header `x-deployment-id` goes to that deployment (https://vercel.com/docs/skew-protection).
  */
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
@@ -42,6 +45,10 @@ export interface Vercel {
   cron(): Promise<number[]>;
   /** Deploys the build again with more variables, and gives it the production domain. Returns the deployment's id. */
   deploy(env?: Variables): string;
+  /** Gives the production domain to an earlier deployment. */
+  rollBack(id: string): void;
+  /** From now on, requests to this path are redirected, as by middleware that wants a sign-in. */
+  redirect(path: string): void;
   /** Kills all instances. The next request starts a new one. */
   crash(): Promise<void>;
   close(): Promise<void>;
@@ -83,6 +90,9 @@ export async function startVercel({
   const counts = { invocations: 0, open: 0, timeouts: 0, loops: 0 };
   const deployments: Deployment[] = [];
   const pushKey = randomUUID();
+  const project = `prj_${randomUUID()}`;
+  const redirected = new Set<string | undefined>();
+  let production = '';
   let output = '';
   let isClosed = false;
 
@@ -105,9 +115,9 @@ export async function startVercel({
       if (roundTripMs) await sleep(roundTripMs);
       return await queues.serve(request, response);
     }
-    const deployment = deployments.findLast(({ id }) =>
-      [PRODUCTION_HOST, `${id}.vercel.app`].includes(host),
-    );
+    const wanted =
+      host === PRODUCTION_HOST ? (headers['x-deployment-id'] ?? production) : undefined;
+    const deployment = deployments.find(({ id }) => id === wanted || host === `${id}.vercel.app`);
     const reject = (status: number): void => void response.writeHead(status).end();
     if (deployment === undefined || isClosed) return reject(404);
     if (headers['x-push-key'] !== pushKey) {
@@ -115,6 +125,7 @@ export async function startVercel({
       const bypass = deployment.env['VERCEL_AUTOMATION_BYPASS_SECRET'] ?? pushKey;
       if (host !== PRODUCTION_HOST && headers['x-vercel-protection-bypass'] !== bypass)
         return reject(401);
+      if (redirected.has(request.url)) return void response.writeHead(307, { location: '/' }).end();
     }
     const chain = `${String(headers['x-vercel-id'] ?? '')}iad1::`;
     if (chain.split('::').length - 1 > MAX_CHAIN) {
@@ -147,12 +158,13 @@ export async function startVercel({
       VERCEL: '1',
       VERCEL_ENV: 'production',
       VERCEL_REGION: 'iad1',
+      VERCEL_PROJECT_ID: project,
       VERCEL_DEPLOYMENT_ID: id,
       VERCEL_URL: `${id}.vercel.app`,
       VERCEL_PROJECT_PRODUCTION_URL: PRODUCTION_HOST,
     };
     deployments.push({ id, env: { ...system, ...env, ...more } });
-    return id;
+    return (production = id);
   };
   const crash = async (): Promise<void> => {
     await Promise.all(deployments.map(async ({ instance }) => await instance?.kill()));
@@ -165,7 +177,7 @@ export async function startVercel({
     isIdle: () => counts.open === 0 && queues.isIdle(),
     output: () => output,
     cron: async () => {
-      const secret = deployments.at(-1)?.env['CRON_SECRET'];
+      const secret = deployments.find(({ id }) => id === production)?.env['CRON_SECRET'];
       const headers = secret ? { authorization: `Bearer ${secret}` } : {};
       return await Promise.all(
         config.crons.map(async ({ path }) => {
@@ -176,6 +188,8 @@ export async function startVercel({
       );
     },
     deploy,
+    rollBack: (id) => void (production = id),
+    redirect: (path) => void redirected.add(path),
     crash,
     close: async () => {
       isClosed = true;
