@@ -8,6 +8,7 @@ import { callRow, callValue } from '../database/call-sql.ts';
 import { classifyError, SETTINGS_GONE } from '../database/errors.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import { hashCode } from '../lib/hash.ts';
+import { steady } from '../lib/steady-clock.ts';
 import { collectDeclarations } from './collect-declarations.ts';
 import type { App } from './collect-declarations.ts';
 import type { DeclareDeps, Declared, Declarer } from './platform.ts';
@@ -24,6 +25,8 @@ export const GONE_AFTER_SECONDS = 120;
 const FUNCTION_SECONDS = 60 + GONE_AFTER_SECONDS;
 /** Delay between batches when moving jobs to another queue. */
 const NEXT_MOVE_MS = 1000;
+/** How long a relay relies on owning the outbox, and how soon an app that doesn't own it asks again. */
+const OUTBOX_MS = { owned: 60_000, refused: 30_000 };
 
 /**
  * Tells the database which job types have an `onCancel` hook, without storing the app's other declarations. This way, a script
@@ -45,6 +48,23 @@ export function createDeclared(app: App): Declared {
   /** Warnings that this process has already logged. The database may return the same warning repeatedly. */
   const logged = new Set<string>();
 
+  let isOutboxRefused = false;
+  let ownsOutboxUntil = 0;
+
+  const logOnce = ({ log }: DeclareDeps, warnings: unknown): void => {
+    for (const warning of (warnings ?? []) as Warning[]) {
+      const text = JSON.stringify(warning);
+      if (!logged.has(text)) log.warn(...warning);
+      logged.add(text);
+    }
+  };
+  const takeOutbox = async (deps: DeclareDeps): Promise<boolean> => {
+    const { sql, environment } = deps;
+    const warnings = await callValue(sql, 'take_outbox', { app: declarations.app, environment });
+    logOnce(deps, warnings);
+    isOutboxRefused = warnings !== null;
+    return !isOutboxRefused;
+  };
   const hasSettings = (queue: string): boolean => Object.hasOwn(queues, queue);
 
   const report = async (
@@ -52,7 +72,7 @@ export function createDeclared(app: App): Declared {
     { process = '', seconds = FUNCTION_SECONDS, replaces }: Declarer = {},
     if_new = false,
   ) => {
-    const { sql, log, environment, build } = deps;
+    const { sql, environment, build, publisher } = deps;
     // With `check_stored`, the database recreates any declared queues and schedules that are missing. We stop asking for that
     // once the database has accepted our declarations, so that a manually deleted schedule stays deleted until the process
     // restarts.
@@ -64,14 +84,12 @@ export function createDeclared(app: App): Declared {
       replaces,
       if_new,
       check_stored: state !== 'accepted',
+      // Only the environment decides whether the app has a target, so the outbox isn't among its fixed declarations.
+      ...(publisher && { types: { ...types, 'leasehold.outbox': null } }),
     };
     const row = await callRow(sql, 'resolve_declarations', { ...declarations, ...caller });
     state = seconds === null ? 'unreported' : row.is_refused ? 'refused' : 'accepted';
-    for (const warning of (row.warnings ?? []) as Warning[]) {
-      const text = JSON.stringify(warning);
-      if (!logged.has(text)) log.warn(...warning);
-      logged.add(text);
-    }
+    logOnce(deps, row.warnings);
     const hasMoved = await moveJobs(deps, (row.moves ?? []) as Move[]);
     return hasMoved ? { ...row, recheck_ms: NEXT_MOVE_MS } : row;
   };
@@ -94,7 +112,21 @@ export function createDeclared(app: App): Declared {
     forJobs: new Map(
       pickSettings(queues, /^(?:max_(?:attempts|errors|crashes)|retry_for_seconds)$/),
     ),
-    apply: async (deps, declarer) => (await report(deps, declarer)).recheck_ms,
+    isOutboxRefused: () => isOutboxRefused,
+    ownsOutbox: async (deps) => {
+      const now = steady(deps.clock).now();
+      if (now < ownsOutboxUntil && !isOutboxRefused) return true;
+      const isOwned = await takeOutbox(deps);
+      if (isOwned) ownsOutboxUntil = now + OUTBOX_MS.owned;
+      return isOwned;
+    },
+    apply: async (deps, declarer) => {
+      const { recheck_ms: recheckMs } = await report(deps, declarer);
+      // Ask even if there are no events, so that a conflict is reported before the first event goes to the other app's target.
+      if (!deps.publisher || declarer?.seconds === null || (await takeOutbox(deps)))
+        return recheckMs;
+      return Math.min(recheckMs ?? Infinity, OUTBOX_MS.refused);
+    },
     guardClaim: async (deps, { queue, declarer, wake }, claim) => {
       const reportAndClaim = async () => {
         try {

@@ -54,7 +54,7 @@ import { readPoll, runDeferredWork } from './poll.ts';
 import type { Poll } from './poll.ts';
 import { runMaintenance } from './maintenance.ts';
 import { askTimer, getLeaderWaitMs, handOver } from './wake-timer.ts';
-import { unblockElsewhere, wakeHere } from './wake-ups.ts';
+import { hasRelay, unblockElsewhere, wakeHere } from './wake-ups.ts';
 
 /**
  * How often `wake` runs a full `tick`, including maintenance, instead of only starting due work. Each process tracks this
@@ -379,7 +379,7 @@ async function findWork(deps: DispatchDeps): Promise<Work> {
     perQueue: slots.countWanted(deps),
     served,
     environment: deps.environment,
-    withOutbox: deps.publisher !== undefined,
+    withOutbox: hasRelay(deps),
   });
   const readAt = clock.now();
   const deferred = poll.has_deferred_work ? await runDeferredWork(sql) : { failed: [] };

@@ -246,6 +246,8 @@ const problem = cappedCount.extend({
     .optional()
     .meta({ description: 'has a hash of each group of errors among the newest dead jobs' }),
   type: z.string().optional(),
+  owner: z.string().optional().describe('is the app that owns `type`, in a conflict with `app`'),
+  app: z.string().optional(),
   error_code: z.string().optional(),
   error_message: z.string().optional().describe('says why an outbox event was not published'),
   version: z.string().optional(),

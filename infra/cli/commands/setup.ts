@@ -283,7 +283,7 @@ Example
 
   program
     .command('rename-app')
-    .description("transfer an app's job types and schedules to its new name")
+    .description("transfer an app's job types, schedules and outbox to its new name")
     .argument('<old>', 'the app\'s previous "name" option, or "" if it had none')
     .argument('<new>', "the app's new name")
     .option('--yes', 'do not ask for confirmation')

@@ -6,6 +6,9 @@
 -- - Ownership never times out, because the database can't tell an idle function from a deleted one.
 -- - All unnamed apps count as one app.
 -- - Apps report their own names, so ownership prevents accidents but isn't a security boundary.
+--
+-- A schema has one outbox, and a relay sends all of its events to its own target. So the outbox is owned in the same way, as the
+-- type leasehold.outbox, which has no queue. A second app with a target only loses its relay (see leasehold.take_outbox).
 
 -- leasehold.take_types: makes the app the owner of all job types in p_types ({type: queue}), and returns null. If another app
 -- owns any of them, no ownership changes. Instead, it records the conflict for alerting and returns warnings to log. The caller
@@ -14,7 +17,7 @@ create or replace function leasehold.take_types(p_app text, p_types jsonb) retur
 language plpgsql
 as $$
 declare
-  v_types constant text[] := array(select t from jsonb_object_keys(p_types) t where not starts_with(t, 'leasehold.'));
+  v_types constant text[] := array(select t from jsonb_object_keys(p_types) t where not starts_with(t, 'leasehold.') or p_types = '{"leasehold.outbox": null}');
   v_warnings jsonb;
 begin
   with refused as (
@@ -25,8 +28,13 @@ begin
     returning t.type, t.app
   )
   select jsonb_agg(jsonb_build_array('app_conflict', jsonb_build_object('type', r.type, 'owner', r.app, 'advice', format(
-    'Another app owns this job type, so this app runs no jobs. Give each app its own "schema", or remove the handler from one of them. '
-    'If this app has replaced the owner, run: npx leasehold rename-app "%s" "%s"', r.app, p_app
+    '%s If this app has replaced the owner, run: npx leasehold rename-app "%s" "%s"',
+    case r.type
+      when 'leasehold.outbox' then 'Another app owns the outbox, so its target gets all events, including those of this app. '
+        'Give each app its own "schema", or remove the target from one of them.'
+      else 'Another app owns this job type, so this app runs no jobs. Give each app its own "schema", or remove the handler from one of them.'
+    end,
+    r.app, p_app
   ))) order by r.type)
   into v_warnings
   from refused r;
@@ -34,6 +42,26 @@ begin
   return v_warnings;
 end
 $$;
+
+-- leasehold.take_outbox: makes the app the owner of the outbox, unless another app is. Returns null if the app may publish the
+-- outbox's events, and otherwise the warnings to log. p_environment is as for leasehold.claim. Writes nothing for the owner.
+-- Example: select leasehold.take_outbox('shop');
+create or replace function leasehold.take_outbox(p_app text, p_environment text default null) returns jsonb
+language plpgsql
+security definer
+as $$
+declare
+  v_app constant text := coalesce(p_app, '');
+begin
+  perform leasehold.check_environment(p_environment, true) where p_environment is not null;
+  if exists (select from leasehold.job_types t where t.type = 'leasehold.outbox' and t.app = v_app) then
+    return null;
+  end if;
+  perform pg_advisory_xact_lock(leasehold.declarations_lock_id());
+  return leasehold.take_types(v_app, '{"leasehold.outbox": null}');
+end
+$$;
+comment on function leasehold.take_outbox is 'roles: service';
 
 -- leasehold.owned_by_app: lists what leasehold.rename_app would transfer, and when the app last declared it. Returns no row for
 -- an unknown app. Only the database user that runs migrations can call it.
@@ -64,7 +92,8 @@ begin
   perform pg_advisory_xact_lock(leasehold.declarations_lock_id());
   perform leasehold.reject_if(case
     when p_from = p_to then 'to: must differ from the old name'
-    when not exists (select from leasehold.code_versions v where v.app = p_from) then format(
+    when not exists (select from leasehold.code_versions v where v.app = p_from)
+      and not exists (select from leasehold.job_types t where t.app = p_from) then format(
       'from: no app is named "%s"; known apps: %s', p_from,
       (select coalesce(string_agg(distinct '"' || v.app || '"', ', '), 'none') from leasehold.code_versions v)
     )
