@@ -177,8 +177,9 @@ export function createFunctionHost(settings: FunctionSettings) {
       redirect: 'manual',
       signal: AbortSignal.timeout(WAKE_TIMEOUT_MS),
     }).then(
-      ({ status, headers, body }) => {
-        void body?.cancel();
+      async ({ status, headers, body }) => {
+        // Read the body to its end. If we hung up instead, Next.js could keep the receiver's invocation open until its time limit.
+        await body?.pipeTo(new WritableStream()).catch(() => undefined);
         if (status === LOOP_DETECTED && queue) return false;
         if (status !== 202) return onUnreachable({ url, status });
         const isOther = deployment && headers.get(CRON_HEADERS.deployment) !== deployment.id;

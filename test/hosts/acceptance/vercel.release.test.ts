@@ -112,21 +112,27 @@ describe('after a deploy', { timeout: 150_000 }, () => {
       `select substring(owner from 'old|new') from leasehold.attempts order by started_at`,
     );
 
-  /** Leaves the current deployment with nothing but a timer. Returns a function that lets the timer fire. */
-  async function addTimer(shop: Shop): Promise<() => Promise<void>> {
+  /**
+   * Leaves the current deployment with nothing but a timer for a job. Returns a function that lets that timer fire, and checks
+   * that only the given deployment goes on.
+   */
+  async function addTimer(shop: Shop): Promise<(current: string) => Promise<void>> {
+    const { queues } = shop.host.vercel;
     await shop.add({ type: 'email.send', name: 'later', ms: 0, options: { delay: '10 min' } });
     await untilIdle(shop);
-    return async () => {
-      const { queues } = shop.host.vercel;
+    const timers = queues.delayed().filter(({ delaySeconds }) => Math.abs(delaySeconds - 600) < 60);
+    return async (current) => {
+      const before = queues.sent.length;
       await shop.select(`select test_clock.advance('10 min')`);
-      for (const message of queues.delayed()) await queues.deliver(message);
+      for (const message of timers) await queues.deliver(message);
       await shop.finish();
       await untilIdle(shop);
+      expect(queues.delayed().map(({ deployment }) => deployment)).toContain(current);
+      expect(queues.sent.slice(before).filter(({ deployment }) => deployment !== current)).toEqual(
+        [],
+      );
     };
   }
-  const getTimerOwners = ({ host }: Shop) => [
-    ...new Set(host.vercel.queues.delayed().map(({ deployment }) => deployment)),
-  ];
 
   /** Returns what `doctor` says about the cron route. It finds Vercel's domains in the emulators. */
   async function checkRoute({ host }: Shop): Promise<Finding | undefined> {
@@ -196,14 +202,12 @@ describe('after a deploy', { timeout: 150_000 }, () => {
       const fire = await addTimer(shop);
       vercel.deploy(env);
       if (hasRequest) await shop.host.fireCron();
-      await fire();
-      expect(getTimerOwners(shop)).toEqual(['dpl-2']);
+      await fire('dpl-2');
 
       const fireAgain = await addTimer(shop);
       vercel.rollBack('dpl-1');
-      await fireAgain();
+      await fireAgain('dpl-1');
       expect(await getVersions(shop)).toEqual(['new', 'old']);
-      expect(getTimerOwners(shop)).toEqual(['dpl-1']);
       expect(vercel.output()).not.toContain('hand_over_failed');
       expect(await checkRoute(shop)).toMatchObject({ status: 'ok' });
     },
@@ -222,9 +226,8 @@ describe('after a deploy', { timeout: 150_000 }, () => {
       const fire = await addTimer(shop);
       deploy(shop.host.vercel);
       if (hasRequest) await shop.host.fireCron();
-      await fire();
+      await fire('dpl-1');
       expect(await getVersions(shop)).toEqual(['old']);
-      expect(getTimerOwners(shop)).toEqual(['dpl-1']);
       expect(shop.host.output()).toMatch(new RegExp(`hand_over_failed.*${status}.*old code`));
       const finding = await checkRoute(shop);
       expect(finding?.status).toBe('warn');
@@ -235,9 +238,8 @@ describe('after a deploy', { timeout: 150_000 }, () => {
   test('an app whose url names another project with the same secret keeps its jobs and timers', async () => {
     const other = await withCron.deploy({ variables: { VERCEL_DEPLOYMENT_ID: 'dpl-other' } });
     const shop = await start(withQueues, { url: other.host.url });
-    await (
-      await addTimer(shop)
-    )();
+    const fire = await addTimer(shop);
+    await fire('dpl-1');
     await shop.add({ type: 'email.send', name: 'now', ms: 0 });
     await shop.finish();
     expect(shop.host.output()).toMatch(/hand_over_failed.*421/);
