@@ -16,7 +16,9 @@ const LONG = { timeout: 300_000 };
 const DEPLOYED = 'The test stops after the deployment.';
 
 test('each check quotes the docs', () => {
-  const docs = `${readIfPresent('README.md')}${readIfPresent('docs/README.md')}`;
+  const docs = ['README.md', 'docs/README.md', 'docs/run/deploy-cloudflare.md']
+    .map((path) => readIfPresent(path))
+    .join();
   expect(CHECKS.map(({ promise }) => promise).filter((one) => !docs.includes(one))).toEqual([]);
 });
 
@@ -78,6 +80,16 @@ test('a new address must answer several times in a row before the checks begin',
   const { output } = await run({ host: { ...HOSTS.cloudflare, deploy }, short: true });
   expect(output).toContain('/unschedule said 404');
   expect(countPings()).toBe(2 + 3);
+});
+
+test("the front gets the free plan's subrequests on either plan", LONG, async () => {
+  const { account, read, run } = await setUp('cloudflare');
+  expect((await run()).output).toContain(DEPLOYED);
+  expect(read('front.json')).toContain('"limits":{"subrequests":50}');
+  expect(read('worker.json')).not.toContain('limits');
+  account.plan.isFree = true;
+  expect((await run()).output).toContain(DEPLOYED);
+  expect(read('front.json')).not.toContain('limits');
 });
 
 test('Vercel gets a current Next.js, Fluid compute and no login page', LONG, async () => {

@@ -9,7 +9,7 @@ import { toPgUrl } from '../../../shared/database/pg-url.ts';
 import { packedPackage } from '../package/support/packed-package.ts';
 import { SHOP_PACKAGES } from '../support/host.ts';
 import { CHECKS, connect } from './checks.ts';
-import type { Shop } from './checks.ts';
+import type { Check, Shop } from './checks.ts';
 import { dropRun, findRun, requireNoOtherTables, saveRun } from './database.ts';
 import type { Run } from './database.ts';
 import { readSource, toSecondRelease } from './host.ts';
@@ -24,6 +24,8 @@ export interface Options {
   readonly remove?: boolean;
   readonly hyperdrive?: boolean;
   readonly short?: boolean;
+  /** Default: all checks. */
+  readonly checks?: readonly Check[];
   print(text: string): void;
   confirm(): Promise<boolean>;
 }
@@ -91,7 +93,7 @@ async function remove(options: Options, run: Run | undefined): Promise<boolean> 
 }
 
 async function deployAndCheck(options: Options, run: Run, redact: (text: string) => string) {
-  const { host, shell, databaseUrl, print, short = false } = options;
+  const { host, shell, databaseUrl, print, short = false, checks = CHECKS } = options;
   const variant = `${run.host}${run.hyperdrive ? '-hyperdrive' : ''}`;
   const file = join(options.reportFolder, `accept-${variant}.txt`);
   let text = `Leasehold ${readManifest().version} on ${variant}${short ? ' (short)' : ''}, as ${run.name}, ${new Date().toISOString()}\n\n`;
@@ -118,7 +120,8 @@ async function deployAndCheck(options: Options, run: Run, redact: (text: string)
       return await connect(await deploy(toSecondRelease(first)), run, short);
     };
     report(`Running a first job at ${deployment.url} …`);
-    return await runChecks({ ...(await connect(deployment, run, short)), deployAgain }, report);
+    const shop = { ...(await connect(deployment, run, short)), deployAgain };
+    return await runChecks(checks, shop, report);
   } catch (error) {
     // We can only redact the secrets that we know, so a tool's own output stays out of the report.
     const [summary, ...output] = describe(error).split('\n');
@@ -153,15 +156,20 @@ async function install(shell: Shell, { packages }: Host): Promise<void> {
   await shell.exec(['npm', 'install', '--no-package-lock', '--no-audit', '--no-fund']);
 }
 
-async function runChecks(shop: Shop, report: (line: string) => void): Promise<boolean> {
-  const width = Math.max(...CHECKS.map(({ promise }) => promise.length)) + 2;
+async function runChecks(
+  all: readonly Check[],
+  shop: Shop,
+  report: (line: string) => void,
+): Promise<boolean> {
+  const checks = all.filter(({ host = shop.host }) => host === shop.host);
+  const width = Math.max(...checks.map(({ promise }) => promise.length)) + 2;
   const counts = { holds: 0, FAILS: 0, 'not checked': 0 };
   report(`\n${' '.repeat(7)}${'the docs say'.padEnd(width)}we saw`);
-  for (const [at, { promise, run }] of CHECKS.entries()) {
+  for (const [at, { promise, run }] of checks.entries()) {
     const finding = await run(shop).catch((error) => ({ holds: false, seen: describe(error) }));
     const verdict = finding.holds === undefined ? 'not checked' : finding.holds ? 'holds' : 'FAILS';
     counts[verdict] += 1;
-    const position = `${at + 1}/${CHECKS.length}`;
+    const position = `${at + 1}/${checks.length}`;
     report(`${position.padEnd(7)}${promise.padEnd(width)}${verdict}: ${finding.seen}`);
   }
   report(`\n${counts.holds} hold, ${counts.FAILS} fail, ${counts['not checked']} not checked.`);

@@ -19,6 +19,16 @@ interface Env {
   readonly HYPERDRIVE?: { readonly connectionString: string };
 }
 
+/** On Cloudflare, calls the Worker in the way that a job starts the next one of its chain. */
+type CallSelf = (request: Request) => Promise<Response>;
+
+/** The body of `POST /spend`. */
+export interface Spending {
+  readonly url: string;
+  /** How many times each invocation of a chain fetches `url`. */
+  readonly requests: readonly number[];
+}
+
 const note = defineJob({ type: 'note.send', schema: unchecked<{ tag: string }>() });
 /** Only the second release has this type. */
 const survey = defineJob({ type: 'survey.send', run: () => undefined });
@@ -26,7 +36,7 @@ const newJobs = RELEASE.startsWith('second') ? [survey] : [];
 const ADD_ORDER = 'insert into leasehold_accept.orders values ($1)';
 const UNIQUE_VIOLATION = '23505';
 
-/** Each is served as `POST /<name>`. The body is a tag, by which the check finds its jobs. */
+/** Each is served as `POST /<name>`. Except for `spend`, the body is a tag, by which the check finds its jobs. */
 const ROUTES = {
   ping: async () => 'pong',
   enqueue: async (jobs, tag) => (await jobs.enqueue(note, { tag })).id,
@@ -48,10 +58,14 @@ const ROUTES = {
     return (await jobs.schedules.upsert('minutely', note, options)).nextRunAt;
   },
   unschedule: (jobs) => jobs.schedules.delete('minutely'),
-} satisfies Record<string, (jobs: Jobs, tag: string, env: Env) => Promise<unknown>>;
+  spend: (_jobs, body, env, callSelf) => spend(JSON.parse(body) as Spending, env, callSelf),
+} satisfies Record<
+  string,
+  (jobs: Jobs, tag: string, env: Env, callSelf: CallSelf | undefined) => Promise<unknown>
+>;
 export type Route = keyof typeof ROUTES;
 
-export function createShop(env: Env) {
+export function createShop(env: Env, callSelf?: CallSelf) {
   const shop = acceptance.createShop(env);
   return {
     options:
@@ -68,7 +82,9 @@ export function createShop(env: Env) {
       const name = new URL(request.url).pathname.split('/').at(-1) ?? '';
       if (!Object.hasOwn(ROUTES, name)) return await shop.handle(request, jobs);
       try {
-        return Response.json(await ROUTES[name as Route](jobs, await request.text(), env));
+        return Response.json(
+          await ROUTES[name as Route](jobs, await request.text(), env, callSelf),
+        );
       } catch (error) {
         return new Response(String(error), { status: 500 });
       }
@@ -98,5 +114,31 @@ async function addOrder(jobs: Jobs, tag: string, env: Env): Promise<void> {
     throw error;
   } finally {
     await tx.end();
+  }
+}
+
+/** Returns how many of the requests were made before Cloudflare refused one. */
+async function spend(
+  { url, requests: [own = 0, ...rest] }: Spending,
+  env: Env,
+  callSelf: CallSelf | undefined,
+): Promise<number> {
+  let made = 0;
+  try {
+    for (; made < own; made++) await (await fetch(url)).text();
+    if (rest.length === 0 || callSelf === undefined) return made;
+    const response = await callSelf(
+      new Request('https://shop.test/spend', {
+        method: 'POST',
+        headers: { 'x-secret': env.LEASEHOLD_AUTH_SECRET ?? '' },
+        body: JSON.stringify({ url, requests: rest }),
+      }),
+    );
+    if (!response.ok) throw new Error(await response.text());
+    return made + ((await response.json()) as number);
+  } catch (error) {
+    // Cloudflare gives this error neither a code nor a class.
+    if (/too many subrequests/i.test(String(error))) return made;
+    throw error;
   }
 }

@@ -11,8 +11,9 @@ import { localToken } from '../../../infra/dev/secrets.ts';
 import { isPending } from '../../../shared/jobs/states.ts';
 import type { Order } from '../acceptance/app/shop.ts';
 import { addJobs } from '../support/host.ts';
-import type { Route } from './app.ts';
+import type { Route, Spending } from './app.ts';
 import type { Run } from './database.ts';
+import { FREE_SUBREQUESTS } from './host.ts';
 import type { Deployment } from './host.ts';
 
 /** No check waits longer. */
@@ -22,6 +23,8 @@ const POLL_MS = 1000;
 const LATE_MS = 10_000;
 /** On Lambda, a wake-up is rounded up to ten seconds, and Scheduler may then take a minute. The cold start comes on top. */
 const SCHEDULER_LATE_MS = 70_000;
+/** The dispatcher replaces a launch that was lost once it is ten seconds old. So a shorter pause in a chain has another cause. */
+const LOST_LAUNCH_MS = 9000;
 
 export interface Finding {
   /** Undefined: it cannot be checked here. */
@@ -30,8 +33,10 @@ export interface Finding {
 }
 
 export interface Check {
-  /** The words of the README or the index of the docs. A test keeps them the same. */
+  /** The words of the README, the index of the docs or the guide for Cloudflare. A test keeps them the same. */
   readonly promise: string;
+  /** The only host that this promise is about. */
+  readonly host?: string;
   run(shop: Shop): Promise<Finding>;
 }
 
@@ -105,6 +110,8 @@ export const CHECKS: readonly Check[] = [
   { promise: 'Transactional enqueue', run: checkTransaction },
   { promise: 'Bursts scale up', run: checkBurst },
   { promise: 'no queue starves another', run: checkFairness },
+  { promise: 'FIFO keys', run: checkChain },
+  { promise: 'share 50 subrequests', host: 'cloudflare', run: checkSubrequests },
   { promise: 'delayed jobs start', run: checkDelay },
   { promise: 'cron', run: checkCron },
   {
@@ -130,6 +137,19 @@ export const CHECKS: readonly Check[] = [
     },
   },
   { promise: 'Resumable streams', run: checkWatching },
+  {
+    promise: '25 seconds per attempt',
+    host: 'cloudflare',
+    run: async ({ run, isShort }) => {
+      // A single short job starts in the request that added it, so only that request's `waitUntil` keeps it alive.
+      const ms = isShort ? 2000 : 23_000;
+      const { state, runs } = await run({ type: 'email.send', name: 'slow', ms });
+      return {
+        holds: state === 'succeeded' && runs.length === 1,
+        seen: `a job that went on for ${toSeconds(ms)} after its request ${state} in attempt ${runs.length}`,
+      };
+    },
+  },
   {
     promise: 'the longest attempt',
     run: async ({ run, isShort }) => {
@@ -211,6 +231,57 @@ async function checkFairness({ add, waitForEnd, isShort, concurrency }: Shop): P
   return {
     holds: later >= concurrency,
     seen: `a mail overtook ${later} of ${ids.length} jobs in another queue`,
+  };
+}
+
+/**
+ * Only a job that ends within a second passes its slot on, by starting the next invocation itself. This chain is longer than the
+ * 16 calls after which Cloudflare and Lambda suspect a loop. If the host cuts it, the key waits for the dispatcher.
+ */
+async function checkChain({ add, waitForEnd }: Shop): Promise<Finding> {
+  const orders = backlog(30, 20).map((order) => ({ ...order, options: { orderingKey: 'chain' } }));
+  const jobs = [];
+  for (const id of await add(orders)) jobs.push(await waitForEnd(id));
+  const runs = jobs.flatMap((job) => job.runs);
+  const pausesMs = runs.slice(1).map(({ from }, at) => from - (runs[at]?.to ?? NaN));
+  const isInOrder = Math.min(...pausesMs) >= 0;
+  const cuts = pausesMs.filter((ms) => ms >= LOST_LAUNCH_MS).length;
+  const isDoneOnce =
+    jobs.every(({ state }) => state === 'succeeded') && runs.length === jobs.length;
+  return {
+    holds: isDoneOnce && isInOrder && cuts === 0,
+    seen: `${jobs.length} short jobs of one key in ${runs.length} attempts, ${isInOrder ? 'in' : 'out of'} order, at most ${toSeconds(Math.max(...pausesMs))} apart; their chain ${cuts === 0 ? 'was never cut' : `was cut ${cuts} of ${pausesMs.length} times`}`,
+  };
+}
+
+/**
+ * Cloudflare's documents don't say whether a Worker's calls of itself share its subrequests. We assume that they do, and divide
+ * them among the five jobs of a chain. A job that used them up couldn't report what it saw, so the front makes the same calls
+ * without any jobs.
+ */
+async function checkSubrequests({ url, frontUrl, post }: Shop): Promise<Finding> {
+  const spend = async (...requests: number[]) =>
+    Number(await post(frontUrl, 'spend', JSON.stringify({ url, requests } satisfies Spending)));
+  const alone = await spend(FREE_SUBREQUESTS + 10);
+  if (alone > FREE_SUBREQUESTS)
+    return {
+      holds: undefined,
+      seen: `one invocation made ${alone} requests, so the limit isn't in force`,
+    };
+  const made = await spend(20, 20, 20, 20, 20);
+  const seen = `one invocation made ${alone} requests, and a chain of five made ${made} of 100`;
+  // Each of the five calls is a subrequest too.
+  if (made < FREE_SUBREQUESTS - 5)
+    return {
+      holds: false,
+      seen: `${seen}. That is less than we divide among five jobs, so jobs will repeat on the free plan`,
+    };
+  return {
+    holds: true,
+    seen:
+      made <= FREE_SUBREQUESTS
+        ? `${seen}. So a chain shares them, and on the free plan a short job should make at most seven requests`
+        : `${seen}. So a chain doesn't share them, and a job on the free plan may make more than the guide's seven requests. Please tell us, so that we can relax the guide and the emulator`,
   };
 }
 

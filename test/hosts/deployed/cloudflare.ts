@@ -2,12 +2,13 @@
 import { fileURLToPath } from 'node:url';
 
 import type { Run } from './database.ts';
-import { advise, allow, MAX_CONCURRENCY, VARIABLES } from './host.ts';
+import { advise, allow, FREE_SUBREQUESTS, MAX_CONCURRENCY, VARIABLES } from './host.ts';
 import type { Host, Shell } from './host.ts';
 
 export const WRANGLER = fileURLToPath(import.meta.resolve('wrangler'));
 const QUIET = { WRANGLER_SEND_METRICS: 'false', WRANGLER_WRITE_LOGS: 'false' };
 const NO_SUCH_WORKER = /\[code: (?:10007|10090)\]/;
+const NO_LIMITS_ON_FREE_PLAN = /\[code: 100328\]/;
 
 export const cloudflare: Host = {
   packages: [],
@@ -61,10 +62,17 @@ export const cloudflare: Host = {
       triggers: { crons: ['7 0-23 * * *'] },
     });
     const timer = { name: 'LEASEHOLD_TIMER', class_name: 'LeaseholdTimer', script_name: run.name };
-    const frontUrl = await deployWorker('front', {
+    const front = {
       name: `${run.name}-front`,
       durable_objects: { bindings: [timer] },
-    });
+      // A check spends the front's subrequests on the worker's URL. Without this flag, Cloudflare answers those with error 1042.
+      compatibility_flags: ['global_fetch_strictly_public'],
+    };
+    // That check must reach the limit, so a paid account gets the free plan's. A free account has it already, and can't set one.
+    const limited = { ...front, limits: { subrequests: FREE_SUBREQUESTS } };
+    const frontUrl =
+      (await deployWorker('front', limited).catch(allow(NO_LIMITS_ON_FREE_PLAN))) ??
+      (await deployWorker('front', front));
     return { url, frontUrl, concurrency: MAX_CONCURRENCY };
   },
 
@@ -78,13 +86,13 @@ export const cloudflare: Host = {
 };
 
 function getEntry(role: string, { hyperdrive }: Run): string {
-  return `import { env } from 'cloudflare:workers';
+  return `import { env, exports } from 'cloudflare:workers';
 import { leasehold } from 'leasehold/cloudflare';
 ${hyperdrive ? "import { hyperdrive } from 'leasehold/hyperdrive';" : ''}
 import { createShop } from './shop.ts';
 ${role === 'worker' ? "export { LeaseholdTimer } from 'leasehold/cloudflare';" : ''}
 
-const shop = createShop(env);
+const shop = createShop(env, (request) => exports.default({ props: {} }).fetch(request));
 const jobs = leasehold({ ...shop.options, ${hyperdrive ? 'database: (env) => hyperdrive(env.HYPERDRIVE)' : ''} });
 export default jobs.worker({ fetch: (request) => shop.handle(request, jobs) });
 `;

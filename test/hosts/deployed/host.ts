@@ -41,6 +41,8 @@ export interface Shell {
 }
 
 export const MAX_CONCURRENCY = 10;
+/** What Cloudflare's free plan allows per request. */
+export const FREE_SUBREQUESTS = 50;
 const SETTINGS: ShopSettings = { maxConcurrency: MAX_CONCURRENCY, longTimeout: '2 min' };
 export const VARIABLES = {
   SHOP_SETTINGS: JSON.stringify(SETTINGS),

@@ -11,12 +11,14 @@ import { ROOT } from '../../../infra/generate/source-files.ts';
 import { buildWorker } from '../../support/build-worker.ts';
 import { startProgram } from '../../support/program.ts';
 import { deployWorker } from '../support/cloudflare/host.ts';
+import type { Limits } from '../support/cloudflare/limits.ts';
 import { startCloud } from '../support/lambda/cloud.ts';
 import { openFunctionUrl } from '../support/lambda/host.ts';
 import { samBuild } from '../support/lambda/sam-build.ts';
 import { parseTemplate } from '../support/lambda/template.ts';
 import type { Node } from '../support/lambda/template.ts';
 import { startVercel } from '../support/vercel/vercel.ts';
+import { CHECKS } from './checks.ts';
 import { WRANGLER } from './cloudflare.ts';
 import type { Run } from './database.ts';
 import { toSecondRelease } from './host.ts';
@@ -35,18 +37,20 @@ type Start = (trial: Trial, run: Run, onEnd: OnEnd) => Promise<Started>;
 const LONG = { timeout: 1_500_000 };
 
 test.concurrent.for([
-  ["Cloudflare's free plan", 'cloudflare', onWorkerd, '12 hold, 0 fail'],
-  ['wrangler dev with Hyperdrive', 'cloudflare', onWranglerDev, '12 hold, 0 fail'],
-  ['Lambda in a new account', 'lambda', onLambda, '13 hold, 0 fail'],
-  ['Vercel', 'vercel', onVercel, '13 hold, 0 fail'],
+  ["Cloudflare's free plan", 'cloudflare', onWorkerd, '15 hold, 0 fail'],
+  ['wrangler dev with Hyperdrive', 'cloudflare', onWranglerDev, '14 hold, 0 fail'],
+  ['Lambda in a new account', 'lambda', onLambda, '14 hold, 0 fail'],
+  ['Vercel', 'vercel', onVercel, '14 hold, 0 fail'],
 ] as const)('all checks hold on %s', LONG, async ([, name, start, summary], context) => {
   const { expect, onTestFinished } = context;
   const hyperdrive = start === onWranglerDev;
   const trial = await createTrial(name, onTestFinished);
+  trial.account.plan.isFree = start === onWorkerd;
   const host = emulate(HOSTS[name], start, trial, onTestFinished);
   const { isOk, output } = await trial.run({ host, hyperdrive });
   process.stdout.write(isOk ? output : `${output}\n${host.log()}\n`);
   expect(trial.read(`accept-${name}${hyperdrive ? '-hyperdrive' : ''}.txt`)).toContain(summary);
+  if (start === onWorkerd) expect(output).toContain('made 48 of 100. So a chain shares them');
   expect(isOk).toBe(true);
   expect(await trial.run({ remove: true })).toMatchObject({ isOk: true });
   expect(trial.account.things.size).toBe(0);
@@ -74,8 +78,52 @@ test('a run can be repeated on its own tables, and reports what fails', LONG, as
   expect(output).toMatch(/Several deployments +FAILS: jobs from/);
   expect(output).toMatch(/Transactional enqueue +FAILS: .* 2 of 2 jobs/);
   expect(output).toMatch(/Bursts scale up +FAILS: 20 jobs in 20 attempts, 7 at once/);
-  expect(output).toContain('8 hold, 3 fail, 3 not checked.');
+  expect(output).toContain('11 hold, 3 fail, 3 not checked.');
   expect(isOk).toBe(false);
+});
+
+test.concurrent.for<[string, keyof typeof HOSTS, Start, string, RegExp]>([
+  [
+    'Cloudflare refuses the last call of each chain',
+    'cloudflare',
+    (...args) => onWorkerd(...args, { invocations: 5 }),
+    'FIFO keys',
+    /FAILS: 30 short jobs of one key in 30 attempts, in order, .* was cut/,
+  ],
+  [
+    'Lambda drops a chain as a loop, although the template allows it',
+    'lambda',
+    (...args) => onLambda(...args, false),
+    'FIFO keys',
+    /FAILS: 30 short jobs of one key in 30 attempts, in order, .* was cut/,
+  ],
+  [
+    'Cloudflare allows fewer subrequests',
+    'cloudflare',
+    (...args) => onWorkerd(...args, { subrequests: 40 }),
+    'share 50 subrequests',
+    /FAILS: one invocation made 40 requests, and a chain of five made 39 of 100/,
+  ],
+  [
+    'Cloudflare counts the subrequests of each call apart',
+    'cloudflare',
+    (...args) => onWorkerd(...args, { sharesSubrequests: false }),
+    'share 50 subrequests',
+    /holds: .* made 100 of 100. So a chain doesn't share them/,
+  ],
+  [
+    'Cloudflare ends a request soon after its response',
+    'cloudflare',
+    (...args) => onWorkerd(...args, { waitUntilMs: 8000 }),
+    '25 seconds per attempt',
+    /FAILS: .* succeeded in attempt 2/,
+  ],
+])('a check notices if %s', LONG, async ([, name, start, promise, finding], context) => {
+  const { expect, onTestFinished } = context;
+  const trial = await createTrial(name, onTestFinished);
+  const host = emulate(HOSTS[name], start, trial, onTestFinished);
+  const checks = CHECKS.filter((check) => check.promise === promise);
+  expect((await trial.run({ host, checks })).output).toMatch(finding);
 });
 
 /** An emulator without `deployAgain` has no old code that would keep running, so a second deploy stops it and starts another. */
@@ -99,7 +147,12 @@ function emulate(host: Host, start: Start, trial: Trial, onTestEnd: TestContext[
 }
 
 /** Builds both Workers with `wrangler deploy --dry-run`. */
-async function onWorkerd({ folder, account, read, databaseUrl }: Trial, run: Run, onEnd: OnEnd) {
+async function onWorkerd(
+  { folder, account, read, databaseUrl }: Trial,
+  run: Run,
+  onEnd: OnEnd,
+  otherLimits?: Partial<Limits>,
+) {
   const build = (role: string) =>
     buildWorker(join(folder, 'dist'), undefined, join(folder, `${role}.json`));
   const [worker, front] = [await build('worker'), await build('front')];
@@ -115,6 +168,8 @@ async function onWorkerd({ folder, account, read, databaseUrl }: Trial, run: Run
     },
     { databaseUrl, observerUrl: '', variables },
     join(folder, 'storage'),
+    'neon',
+    otherLimits,
   );
   onEnd(() => host.stop());
   const deployAgain = async (): Promise<void> => {
@@ -157,7 +212,7 @@ async function onWranglerDev({ folder, shell, databaseUrl }: Trial, run: Run, on
 }
 
 /** Scheduler is always 59 seconds late here, the most that it promises. */
-async function onLambda({ folder, read }: Trial, _run: Run, onEnd: OnEnd) {
+async function onLambda({ folder, read }: Trial, _run: Run, onEnd: OnEnd, honoursAllow = true) {
   const built = await samBuild(relative(ROOT, join(folder, 'template.json')));
   onEnd(built.remove);
   const cloud = await startCloud({ quota: NEW_ACCOUNT_QUOTA });
@@ -188,7 +243,7 @@ async function onLambda({ folder, read }: Trial, _run: Run, onEnd: OnEnd) {
       folder: built.folder,
       handler: own['Handler'] as string,
       timeoutMs: Number(own['Timeout'] ?? Globals.Function['Timeout']) * 1000,
-      recursiveLoop: own['RecursiveLoop'] === 'Allow' ? 'Allow' : 'Terminate',
+      recursiveLoop: honoursAllow && own['RecursiveLoop'] === 'Allow' ? 'Allow' : 'Terminate',
       concurrency: Infinity,
       env: Object.fromEntries([...toEnv(Globals.Function), ...toEnv(own)]),
       log: (line) => void lines.push(line),

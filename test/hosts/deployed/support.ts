@@ -66,6 +66,7 @@ export async function createTrial(
 function createAccount(read: (file: string) => string) {
   /** By kind and name, such as `worker shop`. Each holds its settings. */
   const things = new Map<string, Record<string, string>>();
+  const plan = { isFree: false };
   const get = (key: string, error = `No ${key}.`) => things.get(key) ?? fail(error);
   const add = (key: string) => (things.has(key) ? fail(`${key} exists.`) : things.set(key, {}));
   const remove = (key: string, error = `No ${key}.`) => things.delete(key) || fail(error);
@@ -81,7 +82,9 @@ function createAccount(read: (file: string) => string) {
   const commands: Record<string, (name: string, more: Parameters<Shell['exec']>[1]) => unknown> = {
     'wrangler whoami': () => ({ accounts: [{ id: 'a1', name: 'Ada' }] }),
     'wrangler deploy --config=(\\S+)': (file) => {
-      const { name } = JSON.parse(read(file)) as { name: string };
+      const { name, limits } = JSON.parse(read(file)) as { name: string; limits?: object };
+      if (limits && plan.isFree)
+        fail('CPU limits are not supported for the Free plan. [code: 100328]');
       things.set(`worker ${name}`, JSON.parse(read('secrets.json')) as Record<string, string>);
       return `Deployed ${name} triggers\n  https://${name}.ada.workers.dev\nCurrent Version ID: 1`;
     },
@@ -153,7 +156,7 @@ function createAccount(read: (file: string) => string) {
     // A test must never reach the account of whoever runs it.
     return /^(?:wrangler|sam|aws|vercel) /.test(line) ? fail(`Unknown: ${line}`) : undefined;
   };
-  return { things, get, answer };
+  return { things, plan, get, answer };
 }
 
 function fail(message: string): never {

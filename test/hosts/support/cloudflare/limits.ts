@@ -18,6 +18,8 @@ export interface Limits {
   readonly invocations: number;
   /** Calls of `fetch`, and of the Worker itself. */
   readonly subrequests: number;
+  /** If false, each invocation has its own subrequests. `npm run accept` finds out which is true on Cloudflare. */
+  readonly sharesSubrequests: boolean;
   /** Calls of durable objects. */
   readonly serviceCalls: number;
   readonly depth: number;
@@ -51,6 +53,8 @@ interface Budget extends Record<Counted | 'connections', number> {
 
 interface Invocation {
   readonly budget: Budget;
+  /** The budget that pays for this invocation's subrequests, if that isn't `budget`. */
+  readonly own?: Budget;
   /** The Worker's own depth, or that of the object. */
   readonly origin: { depth: number };
   readonly waitUntil: (task: Promise<unknown>) => void;
@@ -117,8 +121,8 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
 
   const realFetch = globalThis.fetch;
   globalThis.fetch = async (...request) => {
-    const { budget } = current();
-    spend(budget, 'subrequests');
+    const { budget, own = budget } = current();
+    spend(own, 'subrequests');
     if (budget.connections < limits.connections) budget.connections += 1;
     else {
       // Without a timer, workerd would end a request that only waits for another one.
@@ -137,8 +141,8 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
 
   const self = (version: number, { props }: any) => ({
     fetch: async (...request: unknown[]) => {
-      const { budget } = current();
-      spend(budget, 'subrequests');
+      const { budget, own = budget } = current();
+      spend(own, 'subrequests');
       spend(budget, 'invocations');
       if (losesRelay && props?.leasehold?.task.task === 'relay') {
         losesRelay = false;
@@ -189,6 +193,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
   ): Promise<unknown> => {
     const { call, depth = 0, version = choose((requests += 1)) } = context.props?.emulator ?? {};
     const budget = passed.get(call) ?? createBudget();
+    const own = limits.sharesSubrequests ? budget : createBudget();
     passed.delete(call);
     usage.invocations += 1;
     const { promise: ended, resolve: end } = Promise.withResolvers<void>();
@@ -205,7 +210,7 @@ export function enforce(workers: any, limits: Limits, roundTripMs: number) {
     if (call !== undefined) void budget.cut.promise.then(countDown);
     try {
       return await invocations.run(
-        { budget, origin: { depth }, waitUntil },
+        { budget, own, origin: { depth }, waitUntil },
         handle,
         version,
         limited,
