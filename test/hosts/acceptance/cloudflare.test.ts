@@ -137,6 +137,31 @@ describe('within the limits of the free plan', { timeout: 60_000 }, () => {
   });
 });
 
+describe('heartbeats wait for the same connections as a job', { timeout: 60_000 }, () => {
+  const paid = { options: { plan: 'paid' }, variables: { PLAN: 'paid' } } as const;
+  // Six at a time, 36 requests of a second take as long as five of six seconds.
+  const crawl = { type: 'page.crawl', name: 'page', options: { maxAttempts: 1 } } as const;
+
+  test('so many parallel requests lose a short lease', async () => {
+    const shop = await deploy({ ...paid, lease: '3 s' });
+    await shop.add({ ...crawl, count: 36, ms: 1000 });
+    await expect
+      .poll(() => shop.host.output(), POLLING)
+      .toMatch(/"handler_stopped".*"lease_expired"/);
+  });
+
+  test.for([
+    { cure: 'five requests at once', lease: '3 s', count: 5, ms: 6000 },
+    { cure: 'a lease as long as the timeout', lease: '25 s', count: 36, ms: 1000 },
+  ] as const)('with $cure, the job succeeds', async ({ lease, count, ms }) => {
+    const shop = await deploy({ ...paid, lease });
+    await shop.add({ ...crawl, count, ms });
+    await expect
+      .poll(() => shop.select('select outcome from leasehold.attempts'), POLLING)
+      .toEqual(['succeeded']);
+  });
+});
+
 describe('many short jobs', { timeout: 120_000 }, () => {
   const backlog = (count: number, options = {}) =>
     many(count, { type: 'email.send', name: 'mail', ms: 0, options });
@@ -163,6 +188,14 @@ describe('many short jobs', { timeout: 120_000 }, () => {
       expect(detours.length).toBeLessThan(15);
     },
   );
+
+  test('on the free plan, each job of a chain can make seven requests', async () => {
+    const shop = await deploy({});
+    const options = { orderingKey: 'one' };
+    await shop.add(...many(15, { type: 'page.crawl', name: 'page', ms: 0, count: 7, options }));
+    await expectEachOnce(shop, 15);
+    expect(shop.observer.runs()).toHaveLength(15 * 7);
+  });
 
   test('jobsPerInvocation stays within the subrequests of the free plan', async () => {
     const shop = await deploy({ jobsPerInvocation: 20, maxConcurrency: 10 });

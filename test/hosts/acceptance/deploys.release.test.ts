@@ -76,3 +76,21 @@ test.for([
     await app.finish();
   },
 );
+
+test(
+  'while a gradual deployment keeps the old timer, jobs of a new type wait even without a delay',
+  LONG,
+  async () => {
+    const app = await start();
+    // A job of the new version that passes its slot on would start them too.
+    await app.stopTraffic();
+    await app.finish();
+    await app.host.deploy({ version: SECOND, timer: FIRST });
+    await app.add({ type: 'fresh', name: 'now', ms: 0, count: 20 });
+    // Their request starts five workers. Meanwhile the timer goes on starting the jobs that it knows.
+    await app.expectStart('now@second', 5);
+    await app.add({ type: 'mail.old', name: 'known', ms: 0, delay: '5 s' });
+    await app.expectStart('known');
+    expect(app.observer.runs('now')).toHaveLength(5);
+  },
+);

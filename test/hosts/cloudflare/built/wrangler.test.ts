@@ -8,7 +8,7 @@ import { ROOT } from '../../../../infra/dev/state-folder.ts';
 import { parseConfig } from '../../../../shared/lib/config.ts';
 
 const FILE = `${ROOT}/wrangler.toml`;
-/** The free plan allows 3 MB of compressed code. */
+/** Our own limit, which catches a heavy import. Cloudflare allows far more. */
 const MAX_COMPRESSED_KIB = 565;
 /** The tested part of wrangler.toml, including the defaults of wrangler. */
 interface Settings {
