@@ -13,6 +13,7 @@ declare
   v_since timestamptz;
   v_critical_at timestamptz;
   v_error jsonb;
+  v_quarantined_at constant timestamptz := (select min(h.quarantined_at) from leasehold.outbox_holds h);
 begin
   -- A quarantined event only blocks its own aggregate, so that aggregate's events don't make the problem critical. Nor do they
   -- between a replay, which resets the attempts, and the next attempt.
@@ -57,7 +58,8 @@ begin
   if exists (select from leasehold.outbox_holds h where h.quarantined_at is not null offset 9) then
     v_critical_at := v_since + v_grace;
   end if;
-  return query select 'stuck_relay', null::text, v_since, least(v_since + v_grace, (select min(h.quarantined_at) from leasehold.outbox_holds h)),
-    v_count, jsonb_build_object('critical_at', v_critical_at, 'error_code', v_error ->> 'code', 'error_message', left(v_error ->> 'message', 200));
+  return query select 'stuck_relay', null::text, v_since, least(v_since + v_grace, v_quarantined_at), v_count,
+    jsonb_build_object('critical_at', v_critical_at, 'cause', case when v_quarantined_at is not null then 'quarantine' end,
+      'error_code', v_error ->> 'code', 'error_message', left(v_error ->> 'message', 200));
 end
 $$;
