@@ -55,6 +55,13 @@ describe('leasehold.park_event and leasehold.parked_event', () => {
     expect(await parked()).toBe(0);
   });
 
+  test('a new event with a version that was applied, as a restored sender sends it, is stale', async () => {
+    const event = at(orderEvents(1), 1);
+    const consumer = orderedConsumer(db.pool);
+    await processInOrder(consumer, event);
+    expect(await processInOrder(consumer, { ...event, id: 'new' })).toEqual({ outcome: 'stale' });
+  });
+
   test('S4.5 with any order and any repeats, each version is applied once and in order', async () => {
     const deliveries = fc
       .integer({ min: 1, max: 7 })
