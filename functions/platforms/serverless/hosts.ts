@@ -13,6 +13,8 @@ export interface KnownHost {
   readonly seconds: number;
   /** When the process started. Only set if the time limit applies to the whole process rather than to each request. */
   readonly startedAt?: number;
+  /** The default for `maxConcurrency`. Only set if the jobs in a process share a limit of CPU time. */
+  readonly maxConcurrency?: number;
   /** Returns the current invocation's deadline, on hosts that expose it. */
   getDeadline?(): number;
   /** Returns the URL of this environment's newest deployment. */
@@ -107,6 +109,9 @@ function supabase(env: NodeJS.ProcessEnv): KnownHost | undefined {
   return {
     name: 'supabase',
     seconds: 150,
+    // A worker gets requests until it has used 1 s of CPU time, and is killed at 2 s. So the jobs that it has accepted by then
+    // share one second (https://supabase.com/docs/guides/troubleshooting/edge-function-cpu-limits).
+    maxConcurrency: 10,
     isInRequest: () => true, // This runtime is only ever started by a request.
     startedAt: importedAt,
     waitUntil: (task) => host.EdgeRuntime?.waitUntil?.(task),

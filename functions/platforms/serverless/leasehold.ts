@@ -163,7 +163,9 @@ export function createServerlessJobs<const List extends readonly Job[]>(
   const isFunction = host !== undefined || (options.waitUntil !== undefined && !isDev);
   const instance = `${host?.name ?? 'function'}/${shared.id}`;
   const name = isFunction && { workerName: getWorkerName(instance, options, env) };
-  const { jobs, getDeps } = createNodeJobs<List>(options, {
+  const maxConcurrency = options.maxConcurrency ?? host?.maxConcurrency;
+  const withDefaults = maxConcurrency === undefined ? options : { ...options, maxConcurrency };
+  const { jobs, getDeps } = createNodeJobs<List>(withDefaults, {
     apps,
     options: ['waitUntil', 'maxDuration', 'url'],
     isDev,

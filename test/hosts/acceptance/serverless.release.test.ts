@@ -26,3 +26,22 @@ test(
     expect(new Set(runs.map(({ process }) => process)).size).toBeGreaterThan(1);
   },
 );
+
+test.each([
+  { settings: {}, slots: 10 },
+  { settings: { maxConcurrency: 12 }, slots: 12 },
+])(
+  'on Supabase with $settings, all queues and job types share $slots slots',
+  { timeout: 60_000 },
+  async ({ settings, slots }) => {
+    const shop = await onSupabase.deploy(settings);
+    const types = ['image.resize', 'email.send', 'email.digest', 'video.export'] as const;
+    // Each request starts workers of its own, without the dispatcher.
+    await Promise.all(types.map((type) => shop.add(...many(8, { type, name: type }))));
+    await shop.observer.until(() => shop.observer.running().length >= slots);
+    await shop.host.fireCron();
+    await shop.finish();
+    expect(shop.observer.runs()).toHaveLength(32);
+    expect(shop.observer.peak()).toBe(slots);
+  },
+);

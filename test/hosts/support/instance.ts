@@ -6,6 +6,8 @@ import { Agent, request as forward } from 'node:http';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 
 export interface Instance {
+  /** Resolves with the id of the process, once it listens. */
+  readonly listening: Promise<number | undefined>;
   isAlive(): boolean;
   /** Resolves when the invocation has ended. */
   invoke(
@@ -46,6 +48,7 @@ export function startInstance(
     await exit;
   };
   return {
+    listening: started.promise.then(() => child.pid),
     isAlive: () => isAlive,
     kill,
     invoke: async (request, response, maxDurationMs) => {

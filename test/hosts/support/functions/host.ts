@@ -2,14 +2,15 @@
  * Hosts of plain `fetch` handlers on this machine, for `leasehold/serverless`. Each freezes a process that has no open invocation.
  *
  * - Vercel, Netlify and Neon run Node, and kill it when an invocation runs out of time.
- * - Supabase runs Deno. Its time counts from the start of the process. After half of it, requests go to a new one, as in the
- *   supervisor of its runtime. It cuts `/functions/v1` from each path. Its limit of processor time is not enforced here.
+ * - Supabase runs Deno. Its limits apply to the whole process, as `supervisor.ts` describes. It cuts `/functions/v1` from each
+ *   path.
  */
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';
 import { installShop, shopVariables, type Deployment, type Host } from '../host.ts';
 import { startInstance, type Instance } from '../instance.ts';
+import { supervise, type Supervisor } from './supervisor.ts';
 
 export const DENO = 'deno@2.9.6';
 export const CRON_SECRET = 'only-for-the-acceptance-suite';
@@ -50,7 +51,8 @@ export async function startFunctions(
     ...(isDeno && { execPath: join(folder, 'node_modules/deno/deno'), execArgv: ['run', '-A'] }),
   };
   const instances: Instance[] = [];
-  const counts = { invocations: 0, open: 0, timeouts: 0 };
+  const counts = { invocations: 0, open: 0, timeouts: 0, outOfCpu: 0 };
+  let supervisor: Supervisor | undefined;
   let startedAt = 0;
   let output = '';
   let isClosed = false;
@@ -59,7 +61,7 @@ export async function startFunctions(
     if (isClosed) return void response.writeHead(404).end();
     request.url = request.url?.slice(prefix.length) || '/';
     let instance = instances.at(-1);
-    if (instance?.isAlive() !== true || (isDeno && Date.now() > startedAt + lifeMs / 2)) {
+    if (instance?.isAlive() !== true || supervisor?.isRetired()) {
       startedAt = Date.now();
       instance = startInstance(
         join(import.meta.dirname, 'runtime.ts'),
@@ -67,12 +69,15 @@ export async function startFunctions(
         (text) => (output += text),
       );
       instances.push(instance);
+      if (isDeno) supervisor = supervise(instance, lifeMs, () => (counts.outOfCpu += 1));
     }
     counts.invocations += 1;
     counts.open += 1;
     // The life of a process begins when it has started, which takes longer here than there.
     const leftMs = isDeno ? startedAt + lifeMs + START_MS - Date.now() : lifeMs;
-    void instance.invoke(request, response, leftMs).then((outcome) => {
+    const invocation = instance.invoke(request, response, leftMs);
+    supervisor?.track(invocation);
+    void invocation.then((outcome) => {
       counts.open -= 1;
       if (outcome === 'timeout') counts.timeouts += 1;
     });
@@ -149,8 +154,10 @@ export function functionHost(name: 'netlify' | 'supabase'): Host {
             fireTimer: cron,
             wakeUps: async () => [],
             loseWakeUps: async () => undefined,
-            violations: async () =>
-              counts.timeouts > 0 ? ['A function was killed at the end of its time.'] : [],
+            violations: async () => [
+              ...(counts.timeouts > 0 ? ['A function was killed at the end of its time.'] : []),
+              ...(counts.outOfCpu > 0 ? ['A worker was killed at the end of its CPU time.'] : []),
+            ],
           };
         },
       };
