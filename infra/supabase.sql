@@ -1,6 +1,8 @@
 -- Lets the database wake the function that runs your jobs, both after a job is inserted and from pg_cron when work is due.
 -- Written by: npx leasehold supabase. This script is idempotent and contains no secrets.
--- Store the function's CRON_SECRET in the Vault once:
+-- Every project and branch runs the same migrations, so this script names none of them. Store the function's URL and CRON_SECRET
+-- in the Vault of each:
+--   select vault.create_secret('https://…/functions/v1/…', '{{schema}}_url');
 --   select vault.create_secret('…', 'leasehold_cron_secret');
 -- To undo it: drop schema {{schema}}_supabase cascade; select cron.unschedule('{{schema}}');
 create extension if not exists pg_cron;
@@ -22,13 +24,20 @@ language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
 declare
+  v_url constant text := (select decrypted_secret from vault.decrypted_secrets where name = '{{schema}}_url');
   v_secret constant text := (select decrypted_secret from vault.decrypted_secrets where name = 'leasehold_cron_secret');
 begin
-  if v_secret is null then
-    raise exception 'Leasehold cannot wake its function because leasehold_cron_secret is missing from the Vault.';
+  -- Each request carries the secret, so allow unencrypted HTTP only for the hostnames of a local Supabase. The error doesn't quote
+  -- the value, because someone may have stored the secret under this name.
+  if v_url is null
+    or v_url !~ '^(https://[\w.-]+|http://(127\.0\.0\.1|localhost|host\.docker\.internal|kong))(:\d+)?(/[\w.~-]+)+/?$'
+  then
+    raise exception '{{schema}}_url in the Vault must be the URL of this project''s function, and begin with https://';
+  elsif v_secret is null then
+    raise exception 'leasehold_cron_secret is missing from the Vault. Store the function''s CRON_SECRET under that name.';
   end if;
   perform net.http_post(
-    url := '{{url}}/cron',
+    url := rtrim(v_url, '/') || '/cron',
     body := '{"task": "wake"}'::jsonb,
     headers := jsonb_build_object('Content-Type', 'application/json', 'Authorization', 'Bearer ' || v_secret)
   );
@@ -42,22 +51,24 @@ set search_path = pg_catalog, pg_temp
 as $$ select exists (select from leasehold.maintenance where kind = 'dispatcher' and at > clock_timestamp()) $$;
 
 -- Wakes the function after jobs are inserted, at most once per transaction. This is best effort, so an error must not fail the
--- insert.
+-- insert. Nor may a wait for a lock, which could last until the app's statement_timeout. pg_cron finds the jobs in both cases.
 create or replace function {{schema}}_supabase.after_insert() returns trigger
 language plpgsql
 security definer
 set search_path = pg_catalog, pg_temp
+set lock_timeout = '100ms'
 as $$
 begin
-  if current_setting('leasehold.has_woken', true) is distinct from 'on' and exists (select from added)
-    and not {{schema}}_supabase.is_awake()
-  then
-    perform set_config('leasehold.has_woken', 'on', true);
+  if current_setting('leasehold.has_woken', true) is distinct from 'on' and exists (select from added) then
     begin
+      if {{schema}}_supabase.is_awake() then
+        return null;
+      end if;
       perform {{schema}}_supabase.wake();
     exception when others then
       raise warning 'Leasehold could not wake its function: %', sqlerrm;
     end;
+    perform set_config('leasehold.has_woken', 'on', true);
   end if;
   return null;
 end

@@ -94,14 +94,16 @@ test('dev wakes the app that has that schema, also at another path', async () =>
   expect(woken.signal.reason).toBe('/eu/v1/wake');
 });
 
-test('the SQL for Supabase shares only its secret with other apps, and keeps the address', async () => {
-  const { out } = await run('supabase https://leasehold.example/jobs --schema eu');
+test('the SQL for Supabase shares only its secret with other apps, and names no project', async () => {
+  const { out } = await run('supabase --schema eu');
   expect(new Set(out.match(/(?<!npx )leasehold[\w.]*|\{\{/g))).toEqual(
-    new Set(['leasehold_cron_secret', 'leasehold.example']),
+    new Set(['leasehold_cron_secret']),
   );
+  expect(out).toContain("name = 'eu_url'");
+  expect(out).not.toMatch(/https?:\/\/\w/);
 });
 
-test.each(['migrate', 'migrate --print', 'doctor', 'dashboard', 'adopt x', 'supabase x', 'dev x'])(
+test.each(['migrate', 'migrate --print', 'doctor', 'dashboard', 'adopt x', 'supabase', 'dev x'])(
   '%s rejects an invalid name',
   async (command) => {
     expect((await run(`${command} --schema user`)).err).toContain('is reserved in Postgres');

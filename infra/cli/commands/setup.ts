@@ -210,32 +210,19 @@ Examples
   program
     .command('supabase')
     .description('print the SQL that lets a Supabase database wake your function')
-    .argument('<url>', 'URL of the function')
     .option('--schema <name>', SCHEMA_HELP, schemaName)
     .addHelpText(
       'after',
       `
 The database then calls the function after an insert, and from pg_cron when something is due. Run this SQL after
-"leasehold migrate". It contains no secrets.
+"leasehold migrate". It reads the function's URL and secret from the Vault, so every project and branch can run the same SQL.
 
 Example
-  leasehold supabase https://abc.supabase.co/functions/v1/leasehold > supabase/migrations/20270101000001_wake.sql`,
+  leasehold supabase > supabase/migrations/20270101000001_wake.sql`,
     )
-    .runs(async (cli, url: string, { schema = 'leasehold' }: DatabaseOptions) => {
-      // The URL is inserted into a SQL string literal, so allow only characters that need no escaping.
-      if (!/^https?:\/\/[\w.-]+(?::\d+)?(?:\/[\w.~-]+)+\/?$/.test(url))
-        throw usageError(
-          'Pass the URL of the function, such as https://abc.supabase.co/functions/v1/leasehold.',
-        );
-      // Each request carries the secret, so allow unencrypted HTTP only for the hostnames of a local Supabase.
-      if (/^http:\/\/(?!(?:127\.0\.0\.1|localhost|host\.docker\.internal|kong)[:/])/.test(url))
-        throw usageError(
-          'The URL must begin with https://, because each request carries your CRON_SECRET.',
-        );
+    .runs(async (cli, { schema = 'leasehold' }: DatabaseOptions) => {
       const text = await readFile(join(ROOT, 'infra/supabase.sql'), 'utf8');
-      const sql = inSchema(text, schema)
-        .replaceAll('{{schema}}', schema)
-        .replace('{{url}}', url.replace(/\/$/, ''));
+      const sql = inSchema(text, schema).replaceAll('{{schema}}', schema);
       cli.print({ sql }, () => sql);
     });
 
