@@ -27,6 +27,7 @@ declare global {
     interface Env {
       HYPERDRIVE: { connectionString: string };
       EVENTS_KEY: string;
+      EVENTS_URL: string;
       MAIL_KEY: string;
       ORDERS: { send(body: unknown): Promise<void> };
       WEBHOOK_KEY: string;
