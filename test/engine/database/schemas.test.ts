@@ -7,6 +7,7 @@ import { joinApps } from '../../../functions/app/apps.ts';
 import { processInOrder, processOnce } from '../../../functions/package/inbox.ts';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
+import { publisher } from '../../../functions/package/relay.ts';
 import { clearJobs } from '../../../functions/package/testing.ts';
 import { migrate, migrationSql } from '../../../infra/migrate.ts';
 import { createOpener } from '../../../shared/database/adapters.ts';
@@ -54,6 +55,20 @@ test('each app runs only its own jobs, and its values and its SQL stay as they a
   expect(await eu.result(first)).toBe('leasehold.queues leasehold.jobs');
   expect(await eu.get(second)).toBeUndefined();
   expect(await other.runDue()).toMatchObject({ succeeded: 1 });
+});
+
+test('each schema has an outbox of its own, with one owner', async () => {
+  const sent: string[] = [];
+  const logger = { info: () => undefined, warn: () => undefined, error: () => undefined };
+  for (const [name, schema] of Object.entries({ shop: 'eu', office: 'eu', depot: 'jobs' })) {
+    await pool.query(
+      `select ${schema}.append_event(${schema}.new_job_id(), 'order', '1', 'placed')`,
+    );
+    const use = [publisher(async () => void sent.push(name))];
+    await leasehold({ name, jobs: [], database: pool, schema, use, logger }).runDue();
+  }
+  expect(sent).toEqual(['shop', 'depot']);
+  expect(await select('select type from eu.job_types')).toContain('leasehold.outbox');
 });
 
 test('clearJobs leaves only the tables of the set-up, and one that the app has added', async () => {
@@ -250,7 +265,7 @@ test(
 test('only job types, one setting and our actor keep the word in the installed SQL', async () => {
   const lines = (await migrationSql({ schema: 'eu' })).replaceAll(/-- .*/g, '').split('\n');
   const kept =
-    /npx leasehold|\$leasehold\$|'leasehold: |'leasehold\.(?:alert|question|test|subtransactions|%?)'/g;
+    /npx leasehold|\$leasehold\$|'leasehold: |'leasehold\.(?:alert|question|test|subtransactions|%?)'|['"]leasehold\.outbox['"]/g;
   const left = lines.filter((line) => /\bleasehold\b/.test(line.replaceAll(kept, '')));
   expect(
     left.filter((line) => !line.includes("'leasehold'") || /nsp|namespace|schema/.test(line)),
