@@ -34,6 +34,7 @@ test.for<[string, string]>([
   ['has ended twice', log(4, 'cancelled', 1)],
   ['neither live nor finished', remove(5)],
   ['another lease or token', log(1, 'failed', 1, 'pending')],
+  ['ended while its lease went on', remove(1) + log(1, 'cancelled', 1)],
   ['claimed while its queue was at its limit', run(5)],
   ['claimed while its key was at its limit', run(2)],
   ['unblocked while its key was at its limit', log(2, 'unparked', 0)],

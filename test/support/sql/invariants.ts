@@ -80,6 +80,13 @@ const CHECKS: readonly Check<SqlInvariant>[] = [
        from leasehold.job_state s where s.job_id = l.job_id)`,
   ],
   [
+    // Its holder would still be at work, and its key and permits would already be free.
+    'log_rebuilds_state',
+    'has ended while its lease went on',
+    `select l.job_id from lease_events l where l.next_id is null and l.type = 'claimed'
+       and (select true from leasehold.finished_jobs f where f.job_id = l.job_id)`,
+  ],
+  [
     // An expired lease has ended before its event says so.
     'queue_limit',
     'was claimed while its queue was at its limit',
