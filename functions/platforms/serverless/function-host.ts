@@ -165,7 +165,7 @@ export function createFunctionHost(settings: FunctionSettings) {
   };
 
   /** Posts a message to the current deployment's cron route. Returns true if it was accepted. */
-  const post = async (invocation: Invocation, message: Message): Promise<boolean> => {
+  const post = async (invocation: Invocation, message: Message, beginsChain = false) => {
     const url = settings.getUrl();
     if (!url || !secret) return onUnreachable({ url });
     const sentAt = webClock.now();
@@ -180,7 +180,7 @@ export function createFunctionHost(settings: FunctionSettings) {
       async ({ status, headers, body }) => {
         // Read the body to its end. If we hung up instead, Next.js could keep the receiver's invocation open until its time limit.
         await body?.pipeTo(new WritableStream()).catch(() => undefined);
-        if (status === LOOP_DETECTED && queue) return false;
+        if (status === LOOP_DETECTED && queue && !beginsChain) return false;
         if (status !== 202) return onUnreachable({ url, status });
         const isOther = deployment && headers.get(CRON_HEADERS.deployment) !== deployment.id;
         if (isOther) invocation.isReplaced = true;
@@ -337,7 +337,7 @@ export function createFunctionHost(settings: FunctionSettings) {
       const invocation = open(true);
       stayUntil(until);
       const isOurs = message.task !== 'wake' && isCurrent();
-      if (isOurs || !(await post(invocation, message)))
+      if (isOurs || !(await post(invocation, message, true)))
         await track(invocation, run(invocation, message));
     },
   };

@@ -65,7 +65,7 @@ async function cronFindings(url: string): Promise<Finding[]> {
   if (first === undefined || deployment === '') return [];
   if (!deployment) {
     const isOurs = first.headers.get('content-type')?.includes('problem+json');
-    if (isOurs || first.status < 300 || first.status > 403) return [];
+    if (isOurs || first.status === 404) return [];
     return [warn(CRON, `something in front of ${url}/cron sends ${first.status}. ${harm}`, open)];
   }
   const target = first.headers.get(CRON_HEADERS.url);

@@ -63,6 +63,25 @@ end
 $$;
 comment on function leasehold.take_outbox is 'roles: service';
 
+-- leasehold.has_dropped_target: returns true if the app's code that last had a target for events now runs without it. An app may
+-- be split into several deployments with one name, and the one with the target may only be idle. So we recognise its successor by a
+-- job type that both have, or by neither having any. Internal.
+create or replace function leasehold.has_dropped_target(p_app text) returns boolean
+language sql
+stable
+as $$
+  select exists (
+    select
+    from (
+      select v.types - 'leasehold.outbox' from leasehold.code_versions v
+      where v.app = p_app and v.types ? 'leasehold.outbox'
+      order by v.seen_at desc
+      limit 1
+    ) o (types), leasehold.code_versions n
+    where n.app = p_app and n.processes <> '{}' and (n.types = o.types or n.types ?| array(select jsonb_object_keys(o.types)))
+  )
+$$;
+
 -- leasehold.owned_by_app: lists what leasehold.rename_app would transfer, and when the app last declared it. Returns no row for
 -- an unknown app. Only the database user that runs migrations can call it.
 -- Example: select * from leasehold.owned_by_app('shop');

@@ -5,6 +5,7 @@ import { defineEvent, defineJob, unchecked } from '../../../functions/package/in
 import type { Alert } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { publisher } from '../../../functions/package/relay.ts';
+import { callRow, callValue } from '../../../shared/database/call-sql.ts';
 import { readProblems } from '../../../shared/health/problems.ts';
 import { useApp } from '../../support/app.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
@@ -131,6 +132,38 @@ describe('the outbox moves to another app', () => {
     expect(await getConflicts()).toEqual([]);
   });
 });
+
+test('a function that has dropped its target sets a timer to give the outbox up', async () => {
+  const declare = async (types: object) =>
+    await callRow(sql, 'resolve_declarations', {
+      app: 'shop',
+      schedules: {},
+      queues: {},
+      process: '',
+      seconds: 180,
+      types,
+    });
+  await declare({ mail: 'mail', 'leasehold.outbox': null });
+  await callValue(sql, 'take_outbox', { app: 'shop' });
+  await advanceClock(pool, Number((await declare({ mail: 'mail' })).recheck_ms));
+  await declare({ mail: 'mail' });
+  expect(await callValue(sql, 'take_outbox', { app: 'office' })).toBeNull();
+});
+
+test.each([
+  ['only adds jobs', []],
+  ['runs other jobs', [defineJob({ type: 'fax', run: () => undefined })]],
+])(
+  'a split app keeps the outbox while its relay is idle, and its other half %s',
+  async (_, jobs) => {
+    await deploy('shop').runDue();
+    await advanceClock(pool, '1 h');
+    await leasehold({ ...getOptions('shop', { hasTarget: false }), jobs }).runDue();
+    await append(sql, { aggregateId: '1' });
+    await deploy('office').runDue();
+    expect(sent).toEqual([]);
+  },
+);
 
 test('two deployments of one app both relay, and an app without a target is no conflict', async () => {
   for (const type of ['mail', 'fax']) {
