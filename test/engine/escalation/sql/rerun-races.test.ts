@@ -106,13 +106,26 @@ describe('a rerun that commits before the cancel', () => {
     expect(await claim(10)).toEqual([]);
   });
 
+  test('of its ended parent cannot succeed in a batch of reports', async () => {
+    const { parent, dead } = await startTree();
+    const lease = await scene.inTransaction(async (sql) => {
+      await cancelAtCommit(sql, parent);
+      await rerun(dead);
+      return await scene.claim();
+    });
+    const batch = { owner: lease.owner, reports: [lease], wait: false };
+    expect(await callSql(db.sql, 'complete_batch', batch)).toMatchObject([
+      { outcome: 'cancelled' },
+    ]);
+  });
+
   describe.for([
-    ['of the job itself', cancelAtCommit],
-    ['by an event', publish],
-  ] as const)('%s', ([, cancelJob]) => {
+    ['of the job itself', cancelAtCommit, () => scene.start()],
+    ['by an event', publish, startRoot],
+  ] as const)('%s', ([, cancelJob, start]) => {
     // Each call inside these transactions would hang if it had to wait for the cancel.
     test('does not start, also if it is the second rerun and a person held the job', async () => {
-      const job = await startRoot();
+      const job = await start();
       await escalate(job);
       await scene.inTransaction(async (sql) => {
         await cancelJob(sql, job);
@@ -128,7 +141,7 @@ describe('a rerun that commits before the cancel', () => {
     });
 
     test('is stopped with its children if it has started', async () => {
-      const job = await startRoot();
+      const job = await start();
       const again = await scene.inTransaction(async (sql) => {
         await cancelJob(sql, job);
         await scene.kill(job);
