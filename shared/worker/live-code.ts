@@ -53,20 +53,22 @@ interface HoldInput extends WaitPorts {
  * Keeps renewing a lease until `code` finishes or runs out of time, the job is cancelled, or the lease can't be renewed.
  *
  * @param ends callbacks that the worker calls when it stops. We add a callback to this set, so that a shutdown ends the renewals
+ * @returns the lease as it was last renewed
  */
 export async function holdLease(
   code: LiveCode,
   input: HoldInput,
   ends: Set<() => void>,
-): Promise<void> {
+): Promise<LocalLease> {
   const { clock, job, claimSentAt, store, deadline } = input;
   const runMs = Number(job.run_remaining_ms);
   let end!: () => void;
   const ended = new Promise<void>((resolve) => (end = resolve));
   let beats = 0;
+  const local = new LocalLease(claimSentAt, Number(job.lease_remaining_ms));
   const heartbeats = new Heartbeats({
     ...input,
-    local: new LocalLease(claimSentAt, Number(job.lease_remaining_ms)),
+    local,
     progress: new Progress(clock, undefined),
     count: () => ++beats,
     heartbeat: (evidence, signal) => {
@@ -83,4 +85,5 @@ export async function holdLease(
   await ended;
   ends.delete(end);
   heartbeats.stop();
+  return local;
 }

@@ -20,7 +20,7 @@ import type { JobDefinition } from '../handlers/define-job.ts';
 import type { GuardedFetch } from '../handlers/guarded-fetch.ts';
 import type { QueueJobs } from '../handlers/registry.ts';
 import { Interruption, SHUTTING_DOWN } from '../leases/handler-result.ts';
-import { leaseAtMost } from '../leases/lease.ts';
+import { leaseAtMost, LocalLease } from '../leases/lease.ts';
 import type { ClaimedJob, Store } from '../leases/store.ts';
 import { waitAtMost } from '../lib/async.ts';
 import { afterMicrotask } from '../lib/batcher.ts';
@@ -114,6 +114,8 @@ export class Worker {
   /** The number of outstanding operations that `idle` waits for. */
   #pending = 0;
   #whenIdle: (() => void)[] = [];
+  /** When `stop` times out, in milliseconds on the local clock. */
+  #stopEndsAt = Infinity;
 
   constructor({ clock, timer, log, ids, fetch }: WorkerPorts, options: WorkerOptions) {
     const { deadline = Infinity, maxSteps } = options;
@@ -148,7 +150,8 @@ export class Worker {
    * lease expires.
    */
   async stop(timeoutMs: number): Promise<void> {
-    const { timer, stepBudget } = this.#deps;
+    const { clock, timer, stepBudget } = this.#deps;
+    this.#stopEndsAt = clock.now() + timeoutMs;
     this.#stopping.abort(new Interruption(SHUTTING_DOWN));
     stepBudget.left = 0; // Running jobs pause at their next step.
     this.#release(this.#takeWaiting(), SHUTTING_DOWN.reason);
@@ -250,8 +253,8 @@ export class Worker {
     log.info('job_held_back', { reason: STILL_RAN });
     const held = holdLease(code, { ...this.#deps, log, job, claimSentAt, store }, this.#heldBack);
     this.#track(
-      held.then(async () => {
-        onEnd(job, await this.#sendRelease(job, STILL_RAN));
+      held.then(async (local) => {
+        onEnd(job, await this.#sendRelease(job, local, STILL_RAN));
         this.wake(job.queue);
       }),
     );
@@ -402,12 +405,13 @@ export class Worker {
    * when its lease expires.
    */
   #release(calls: readonly HandlerCall[], reason: string): void {
-    for (const { queue, jobs } of calls) {
+    for (const { queue, jobs, claimSentAt } of calls) {
       this.#ledger.endCall(queue);
       for (const job of jobs) {
         this.#ledger.beginReport(queue);
+        const local = new LocalLease(claimSentAt, Number(job.lease_remaining_ms));
         this.#track(
-          this.#sendRelease(job, reason).then((outcome) => {
+          this.#sendRelease(job, local, reason).then((outcome) => {
             this.#end(queue, job, outcome);
             this.wake(queue.name);
           }),
@@ -416,10 +420,12 @@ export class Worker {
     }
   }
 
-  #sendRelease(lease: ClaimedJob, reason: string): Promise<ReportResult> {
+  /** Like any report, a release is retried, for example while the app's transaction has locked the job. */
+  #sendRelease(lease: ClaimedJob, local: LocalLease, reason: string): Promise<ReportResult> {
     const log = createJobLog(this.#deps.log, lease);
     const input = { log, lease, store: this.#options.store, complete: this.#complete };
-    return report({ ...this.#deps, ...input, getUntil: () => 0 }, { kind: 'released', reason });
+    const getUntil = (): number => Math.min(local.stopAt, this.#deps.deadline, this.#stopEndsAt);
+    return report({ ...this.#deps, ...input, getUntil }, { kind: 'released', reason });
   }
 
   /** Runs after each job is reported. */

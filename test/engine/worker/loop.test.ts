@@ -20,6 +20,7 @@ function setUp(
   queues: Record<string, Partial<JobOptions<string, undefined, undefined>>>,
   budget?: number,
   runHooks?: Middleware[],
+  deadlineMs?: number,
 ) {
   const time = new ManualClock();
   const clock = {
@@ -71,6 +72,7 @@ function setUp(
     {
       concurrency,
       ...(budget !== undefined && { mode: 'invocation', maxCalls: budget }),
+      ...(deadlineMs !== undefined && { deadline: time.now() + deadlineMs }),
       store,
       getQueue: (queue) => registry.getQueue(queue) ?? { find: () => undefined },
       onEnd: () => undefined,
@@ -315,6 +317,45 @@ test(
   },
 );
 
+describe("a release of a job that the app's transaction has locked", () => {
+  /** Locks all jobs for `ms`. Returns when each release was sent, in milliseconds from now. */
+  function lock({ store, time }: ReturnType<typeof setUp>, ms: number): number[] {
+    const [sentAt, lockedAt, send] = [[] as number[], time.now(), store.report.bind(store)];
+    vi.spyOn(store, 'report').mockImplementation(async (name, request) => {
+      sentAt.push(time.now() - lockedAt);
+      return time.now() < lockedAt + ms ? { outcome: 'locked' } : await send(name, request);
+    });
+    return sentAt;
+  }
+
+  test('is repeated until the lock is gone', async () => {
+    const made = setUp(1, { a: { run: () => expect.fail('It began.') } });
+    lock(made, 2000);
+    made.add('a', 1);
+    await made.time.advance(1);
+    await made.time.runUntil(made.worker.stop(5000));
+    expect([made.calls.reports, made.log.events]).toEqual([['release a0'], ['job_released']]);
+  });
+
+  test.for([
+    { end: "stop's timeout", stopMs: 5000, endMs: 5000 },
+    { end: 'the end of the lease', stopMs: 60_000, endMs: 30_000 },
+    { end: "the invocation's deadline", stopMs: 60_000, deadlineMs: 20_000, endMs: 20_000 },
+  ])('is given up just before $end', async ({ stopMs, deadlineMs, endMs }) => {
+    const made = setUp(1, { a: { run: never, timeout: '5 s' } }, deadlineMs && 1, [], deadlineMs);
+    const sentAt = lock(made, Infinity);
+    made.add('a', 1);
+    await made.time.advance(1);
+    await made.time.runUntil(made.worker.stop(stopMs));
+    expect([made.time.sleeping, made.log.events]).toEqual([
+      0,
+      expect.arrayContaining(['job_locked']),
+    ]);
+    expect(sentAt.at(-1)).toBeGreaterThan(endMs * 0.85);
+    expect(sentAt.at(-1)).toBeLessThan(endMs);
+  });
+});
+
 describe('stop', () => {
   test('releases the jobs of a claim that was on its way', async () => {
     const { add, calls, time, worker } = setUp(2, { a: { run: () => expect.fail('It began.') } });
@@ -416,6 +457,13 @@ describe('a job whose handler hangs after a lost lease', () => {
       expect(claim.mock.calls[0]?.[0].recovered).toBe('any');
     },
   );
+
+  test('is released after a lock, although only heartbeats have kept its lease so long', async () => {
+    const { calls, time, store } = await claimAgain();
+    vi.spyOn(store, 'report').mockResolvedValueOnce({ outcome: 'locked' });
+    await time.advance(120_000 + HANDLER_GRACE_MS);
+    expect(calls.reports).toEqual(['release a0']);
+  });
 
   test('is released at a shutdown', async () => {
     const { calls, time, worker } = await claimAgain();
