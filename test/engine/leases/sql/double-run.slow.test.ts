@@ -7,10 +7,12 @@ import { runWork } from '../../../../shared/dispatch/tasks.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
 import { useApp } from '../../../support/app.ts';
+import { resumeClock } from '../../../support/clock.ts';
 import { addJob, tryClaim } from '../../../support/sql/lease-core.ts';
 
-// The worker's timer races against the lease, so both run in real time.
-const app = await useApp({ clock: 'running' });
+// The worker's timer races against the lease, so both run in real time once the handler has started. Until then the database's
+// clock is paused, because a busy machine could otherwise use up the lease during the claim.
+const app = await useApp();
 const { database: db, http } = app;
 
 const LEASE_SECONDS = 3;
@@ -34,6 +36,12 @@ describe('crash test (e): heartbeats are lost while a job runs', () => {
       schema: z.unknown(),
       run: async (_job, context) => {
         order.push('a starts');
+        // From now on, no heartbeat and no report reaches the database. Losing them sooner could keep the handler from starting,
+        // because after a slow claim the worker first confirms its lease with a heartbeat.
+        http.endpoint.faults.next(
+          { kind: 'drop_before' },
+          { match: /leasehold\.(heartbeat|complete|fail)\(/, times: 1000 },
+        );
         started.resolve();
         await new Promise<void>((resolve) => {
           context.signal.addEventListener('abort', () => {
@@ -44,14 +52,11 @@ describe('crash test (e): heartbeats are lost while a job runs', () => {
       },
     });
 
-    // No heartbeat and no report reaches the database.
-    http.endpoint.faults.next(
-      { kind: 'drop_before' },
-      { match: /leasehold\.(heartbeat|complete|fail)\(/, times: 1000 },
-    );
     const deps = app.deps({ handlers: createRegistry([handler]), invocationMs: 60_000 });
     const a = runWork(deps, { queue, owner: 'a' });
-    await started.promise;
+    await Promise.race([started.promise, a]);
+    expect(order).toEqual(['a starts']);
+    await resumeClock(db.pool);
 
     // Worker B asks again and again, and gets the job as soon as the database allows it.
     const { attempt } = await vi.waitUntil(
