@@ -76,7 +76,7 @@ async function readBody({ headers, body }: Request): Promise<unknown> {
   const reader = (body as ReadableStream<Uint8Array> | null)?.getReader();
   const decoder = new TextDecoder();
   let [text, bytes] = ['', 0];
-  await waitAtMost(webTimer, BODY_TIMEOUT_MS, async () => {
+  const read = await waitAtMost(webTimer, BODY_TIMEOUT_MS, async () => {
     while (bytes <= MAX_MESSAGE_BYTES) {
       const piece = (await reader?.read())?.value;
       if (piece === undefined) return;
@@ -88,6 +88,7 @@ async function readBody({ headers, body }: Request): Promise<unknown> {
   reader?.releaseLock();
   if (bytes > MAX_MESSAGE_BYTES)
     throw new Rejection(413, 'A message is limited to 1 MB, which is about 700 KB of attachments.');
+  if (read.kind !== 'value') throw new Rejection(400, 'The message did not arrive in full.');
   const json = parseJsonString(text);
   if (json.ok) return json.value;
   throw new Rejection(

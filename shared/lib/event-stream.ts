@@ -21,6 +21,12 @@ export class EventStreamParser {
   #event = '';
   #data: string[] = [];
   #id: string | undefined;
+  #hasLines = false;
+
+  /** True if an event has begun, but isn't complete. A stream that ends here was cut off. */
+  get isInEvent(): boolean {
+    return this.#hasLines || this.#rest !== '';
+  }
 
   /** @returns the events completed by this chunk */
   push(piece: string): StreamMessage[] {
@@ -29,6 +35,7 @@ export class EventStreamParser {
     const end = text.endsWith('\r') ? text.length - 1 : text.length;
     const lines = text.slice(0, end).split(/\r\n|\n|\r/);
     this.#rest = (lines.pop() ?? '') + text.slice(end);
+    if (lines.length > 0) this.#hasLines = lines.at(-1) !== '';
     if (this.#rest.length > MAX_LINE_CHARS)
       throw new RangeError('A line of the stream is too long.');
     return lines.flatMap((line) => (line === '' ? this.#dispatch() : this.#take(line)));

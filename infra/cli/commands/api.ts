@@ -265,6 +265,14 @@ async function sendRaw(cli: Cli, call: DescribedCall, input: object): Promise<vo
     cli.print({ text }, () => text.split('\n').map(printable).join('\n'));
     return;
   }
+  await printEvents(body, out);
+}
+
+/** Prints each server-sent event as a line of JSON. */
+export async function printEvents(
+  body: ReadableStream<Uint8Array>,
+  out: Terminal['out'],
+): Promise<void> {
   const parser = new EventStreamParser();
   try {
     for await (const chunk of body.pipeThrough(new TextDecoderStream())) {
@@ -276,6 +284,7 @@ async function sendRaw(cli: Cli, call: DescribedCall, input: object): Promise<vo
   } catch (error) {
     failConnection(error);
   }
+  if (parser.isInEvent) failConnection(new Error('The stream ended in the middle of a message.'));
 }
 
 function failConnection(cause: unknown): never {
