@@ -2,7 +2,7 @@
  * Each stream that we parse, cut at every byte. A network may split a stream anywhere, which must not change what we read. It may
  * also end a stream anywhere, and what has arrived by then must not pass for a whole message.
  *
- * NATS, Postgres, Neon and the providers of models are read by their own libraries.
+ * NATS, Postgres and Neon are read by their own libraries. So is a model's response, but we decide whether it was complete.
  */
 import { ChildProcess } from 'node:child_process';
 import { globSync, readFileSync } from 'node:fs';
@@ -16,6 +16,7 @@ import { describe, expect, test, vi } from 'vitest';
 import * as z from 'zod';
 
 import { readPost } from '../../functions/ai/input.ts';
+import { streamAnswer } from '../../functions/ai/provider.ts';
 import { readTurn, UI_STREAM } from '../../functions/ai/turn.ts';
 import { readJson, TOKEN_BODY } from '../../functions/http/body.ts';
 import type { RouteContext } from '../../functions/http/route.ts';
@@ -30,7 +31,7 @@ import { followLog } from '../../shared/client/follow-log.ts';
 import { NO_OUTPUT, watch } from '../../shared/client/watch.ts';
 import type { WatchedJob } from '../../shared/client/watch.ts';
 import { readStart } from '../../shared/lib/http.ts';
-import { webTimer } from '../../shared/lib/web-ports.ts';
+import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
 import { signWebhook } from '../../shared/lib/webhook.ts';
 
 /** What arrives of a stream. It then either closes like a whole one, as behind some proxies, or fails. */
@@ -43,6 +44,7 @@ interface Reader {
   /** The files that it covers. */
   readonly files: readonly string[];
   readonly sample: string;
+  readonly isSlow?: true;
   readonly read: (arrival: Arrival) => Promise<unknown>;
   /** What `read` returns for the whole sample. */
   readonly whole: unknown;
@@ -79,6 +81,14 @@ const UPDATES = [
 ].map((update, at) => `id: ${at + 1}\ndata: ${JSON.stringify(update)}\n\n`);
 const ANSWER = [TEXT, '\r\n'].map((delta) => ({ type: 'text-delta', id: 't', delta }));
 const ANSWER_LINES = ANSWER.map((chunk, at) => `${JSON.stringify([0, 't', at + 1, chunk])}\n`);
+const MODEL_EVENTS = [
+  { type: 'message_start', message: { usage: { input_tokens: 1 } } },
+  { type: 'content_block_start', index: 0, content_block: { type: 'text', text: '' } },
+  { type: 'content_block_delta', index: 0, delta: { type: 'text_delta', text: TEXT } },
+  { type: 'content_block_stop', index: 0 },
+  { type: 'message_delta', delta: { stop_reason: 'end_turn' }, usage: { output_tokens: 1 } },
+  { type: 'message_stop' },
+].map((event) => `data: ${JSON.stringify(event)}\n\n`);
 const MESSAGE = { id: 'm', role: 'user', parts: [{ type: 'text', text: TEXT }] };
 const EVENT = JSON.stringify({ specversion: '1.0', id: 'e', source: '/', type: 't', data: TEXT });
 const KEY = `whsec_${Buffer.alloc(32).toString('base64')}`;
@@ -143,6 +153,28 @@ const READERS: Record<string, Reader> = {
     },
     whole: WATCHED,
     ended: () => WATCHED,
+  },
+  "a model's response": {
+    files: ['functions/ai/provider.ts'],
+    sample: MODEL_EVENTS.join(''),
+    isSlow: true,
+    read: async (arrival) => {
+      const { createAnthropic } = await import('@ai-sdk/anthropic');
+      const fetch = async () => new Response(toStream(arrival));
+      const models = [createAnthropic({ apiKey: 'key', fetch })('claude-sonnet-4-5')];
+      const params = { prompt: [{ role: 'user', content: MESSAGE.parts }] };
+      const request = { ctx: { '~clock': webClock }, models, params, isLimited: true };
+      let text = '';
+      await streamAnswer(
+        request as never,
+        () => undefined,
+        (part) => {
+          if (part.type === 'text-delta') text += part.delta;
+        },
+      );
+      return text;
+    },
+    whole: TEXT,
   },
   "a chat's answer": {
     files: ['functions/ai/turn.ts'],
@@ -262,11 +294,12 @@ test('each file that reads a stream has a case here', () => {
   expect(missing).toEqual([]);
 });
 
-describe.for(Object.entries(READERS))('%s', ([, { sample, read, whole, ended }]) => {
+describe.for(Object.entries(READERS))('%s', ([, { sample, isSlow, read, whole, ended }]) => {
+  const options = isSlow ? { tags: 'slow' } : {};
   const bytes = Buffer.from(sample);
   const tryRead = (arrival: Arrival) => read(arrival).catch(() => REJECTED);
 
-  test('is read the same, wherever it is split', async () => {
+  test('is read the same, wherever it is split', options, async () => {
     expect(await read({ pieces: [bytes], end: 'closes' })).toEqual(whole);
     const single = [...bytes].map((byte) => Buffer.of(byte));
     expect(await tryRead({ pieces: single, end: 'closes' }), 'byte by byte').toEqual(whole);
@@ -276,7 +309,7 @@ describe.for(Object.entries(READERS))('%s', ([, { sample, read, whole, ended }])
     }
   });
 
-  test('yields nothing unfinished, wherever it ends', async () => {
+  test('yields nothing unfinished, wherever it ends', options, async () => {
     skipPauses();
     for (const end of ['closes', 'fails'] as const)
       for (let at = 0; at < bytes.length; at += 1) {
@@ -372,7 +405,7 @@ async function receive(
   createListener: (done: (body: Promise<unknown>) => void) => RequestListener,
 ): Promise<unknown> {
   let body: Promise<unknown> | undefined;
-  const server = createServer(createListener((read) => (body = read.catch(() => REJECTED))));
+  const server = createServer(createListener((read) => void (body = read.catch(() => REJECTED))));
   const socket = new Duplex({ read: () => undefined, write: (_, __, written) => written() });
   server.emit('connection', socket);
   for (const piece of pieces) {

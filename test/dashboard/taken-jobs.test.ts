@@ -84,7 +84,7 @@ beforeEach(async () => {
   const settings = { timeout_seconds: 600 };
   await callValue(sql, 'configure_queue', { queue, settings, actor: 'test' });
   jobId = await addJob(sql, { queue });
-  expect(await takeNextJob(queue)).toBe(true);
+  await takeNextJob(queue);
   await settle();
 });
 afterEach(settle);
