@@ -21,6 +21,7 @@ import type { Experiment } from './experiment.ts';
 import { fairShare } from './fair-share.ts';
 import { fuzz } from './fuzz.ts';
 import { hundredThousand } from './hundred-thousand.ts';
+import { interleavings } from './interleavings/experiment.ts';
 import { mutations } from './mutations.ts';
 import { outboxBroker } from './outbox-broker/experiment.ts';
 import { outbox } from './outbox.ts';
@@ -44,6 +45,7 @@ const EXPERIMENTS: readonly Experiment[] = [
   outbox,
   simulation,
   mutations,
+  interleavings,
   chaos,
   upgrade,
   apps,
@@ -66,6 +68,9 @@ const VALUE_OPTIONS = [
   'features',
   'with',
   'without',
+  'scene',
+  'calls',
+  'routine',
 ];
 /** Options without a value. */
 const FLAGS = ['schemas', 'faults', 'functions', 'limits', 'processes', 'workerd', 'no-shrink'];

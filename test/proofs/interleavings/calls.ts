@@ -1,0 +1,251 @@
+/** The vocabulary of the scenes. Each function returns a `Call`. Jobs have short names, and are in the queue `q` by default. */
+import { randomUUID } from 'node:crypto';
+
+import { toCall, withHooks } from './app.ts';
+import type { App, Call, Child, JobOptions, Lease } from './app.ts';
+
+type Args = Readonly<Record<string, unknown>>;
+
+export const KEY = { ordering_key: 'k' };
+export const DEDUP = { dedup_key: 'd' };
+export const REPLACE = { ...DEDUP, on_duplicate: 'replace' };
+export const BY_OPERATOR = { actor: 'op', reason: 'why' };
+/** An id for calls that must be safe to repeat. */
+export const SAME_ID = '00000000-0000-7000-8000-000000000001';
+
+/** Calls a routine. Pass a function if the arguments depend on the app. */
+export function call(routine: string, args?: Args | ((app: App) => Args)): Call {
+  return (app) => app.call(routine, typeof args === 'function' ? args(app) : args);
+}
+
+/** Like `call`, and answers with all that the routine returned, or with these columns. */
+export function ask(
+  routine: string,
+  args: Args | ((app: App) => Args),
+  ...columns: string[]
+): Call {
+  return async (app) => {
+    const rows = await app.rows(routine, typeof args === 'function' ? args(app) : args);
+    app.wake();
+    return JSON.stringify(rows, columns.length > 0 ? columns : undefined);
+  };
+}
+
+/** Makes several calls, and has no answer. */
+export function inTurn(...calls: Call[]): Call {
+  return async (app) => {
+    for (const one of calls) await one(app);
+  };
+}
+
+export const sql =
+  (text: string): Call =>
+  (app) =>
+    app.query(text);
+export const pass =
+  (seconds: number): Call =>
+  (app) =>
+    app.pass(seconds);
+
+// What the app does, in its own transaction.
+
+export function add(name: string, options?: JobOptions): Call {
+  return (app) =>
+    app.callInTransaction('enqueue_batch', { jobs: [app.toJob(name, options)], actor: 'app' });
+}
+
+export function cancelInTransaction(name: string, more?: Args): Call {
+  return (app) =>
+    app.callInTransaction('cancel_at_commit', { job_id: app.id(name), ...BY_OPERATOR, ...more });
+}
+
+export function signalInTransaction(name: string, payload: number, more?: Args): Call {
+  return (app) =>
+    app.callInTransaction('signal', { job_id: app.id(name), name: 'go', payload, ...more });
+}
+
+export const publish: Call = (app) =>
+  app.callInTransaction('publish_keyed_events', {
+    events: [{ id: app.id('e'), topic: 'paid', payload: '1' }],
+    actor: 'app',
+  });
+
+// What the app or a person does with a statement of its own.
+
+export function onJob(routine: string, name: string, more?: Args): Call {
+  return call(routine, (app) => ({ job_id: app.id(name), ...more }));
+}
+
+/** For the routines that take a list of stopped jobs, such as `retry`. */
+export function onList(routine: string, ...names: string[]): Call {
+  return call(routine, (app) => ({ job_ids: names.map((name) => app.id(name)), ...BY_OPERATOR }));
+}
+
+export const cancel = (name: string, more?: Args) =>
+  onJob('cancel', name, { ...BY_OPERATOR, ...more });
+export const rerun = (name: string) => onJob('rerun', name, BY_OPERATOR);
+export const signal = (name: string, payload: number, more?: Args) =>
+  onJob('signal', name, { name: 'go', payload, autocommit: true, ...more });
+export const configure = (settings: Args) => call('configure_queue', { queue: 'q', settings });
+export const pauseQueue = call('set_queue_paused', { queue: 'q', paused: true, actor: 'op' });
+export const resumeQueue = call('set_queue_paused', { queue: 'q', paused: false, actor: 'op' });
+
+export function reschedule(name: string, seconds = 0, priority: string | null = null): Call {
+  return call('edit_job', (app) => ({
+    job_id: app.id(name),
+    run_at: app.in(seconds),
+    priority,
+    actor: 'op',
+  }));
+}
+
+/** Cancels all jobs of the queue. A locked job leaves more to do, so it tries again when the other call is done. */
+export const cancelAll: Call = async (app) => {
+  const cancelSome = () => app.rows('cancel_matching', { ...BY_OPERATOR, queue: 'q' });
+  for (let tries = 0; (await cancelSome())[0]?.['more'] && tries < 5; tries += 1)
+    await app.giveWay();
+  app.wake();
+};
+
+/** A process of version `build` reports that it is running, and has its type in this queue. */
+export function deploy(build: number, queue: string, settings: Args = {}, more?: Args): Call {
+  const code = { schedules: {}, queues: { [queue]: withHooks(settings) }, types: { t: queue } };
+  const process = { app: 'app', process: `p${build}`, seconds: 180, build };
+  return ask('resolve_declarations', { ...code, ...process, ...more }, 'is_refused');
+}
+
+// What a worker does.
+
+export const claim =
+  (args?: Args): Call =>
+  (app) =>
+    app.claim(args);
+export const work: Call = (app) => app.work();
+
+/** Adds a job and claims it. */
+export function start(name: string, options?: JobOptions): Call {
+  return inTurn(add(name, options), claim({ queue: options?.queue }));
+}
+
+/** Ends an attempt with this routine. */
+export function report(routine: string, name: string, more?: Args): Call {
+  return call(routine, (app) => ({ ...app.forget(app.held(name)), ...more }));
+}
+
+/** Calls a routine under a job's lease, and lets the attempt go on. */
+export function underLease(routine: string, name: string, more?: Args): Call {
+  return call(routine, (app) => ({ ...app.held(name).lease, ...more }));
+}
+
+export const complete = (name: string) => report('complete', name);
+export const fail = (name: string) => report('fail', name, { error: '"no"', class: 'transient' });
+export const die = (name: string) => report('fail', name, { error: '"no"', class: 'permanent' });
+export const snooze = (name: string) => report('snooze', name, { delay_ms: 60_000 });
+export const heartbeat = (name: string) => underLease('heartbeat', name, { step: 1 });
+export const crash =
+  (name: string): Call =>
+  async (app) =>
+    void app.forget(app.held(name));
+
+/** Calls one of the routines that serve several attempts, and repeats the locked requests. `list` is the name of its argument. */
+export function inBatch(
+  routine: string,
+  list: string,
+  names: readonly string[],
+  more?: Args,
+): Call {
+  return async (app) => {
+    const outcomes = new Map<string, unknown>(names.map((name) => [name, 'locked']));
+    for (const isRepeat of [false, true]) {
+      const left = names.filter((name) => outcomes.get(name) === 'locked');
+      if (left.length === 0) break;
+      if (isRepeat) await app.giveWay();
+      const requests = left.map((name) => ({ ...app.held(name).lease, ...more }));
+      const rows = await app.query(
+        `select * from ${toCall(routine, { owner: 'w', [list]: requests })}`,
+      );
+      left.forEach((name, at) => outcomes.set(name, rows[at]?.['outcome']));
+      app.wake();
+    }
+    return [...outcomes.values()].join();
+  };
+}
+
+/** Completes jobs as a busy worker does. */
+export function completeBatch(...names: string[]): Call {
+  return async (app) => {
+    const reports = names.map((name) => app.forget(app.held(name)));
+    await app.call('complete_batch', { owner: 'w', reports, wait: false });
+  };
+}
+
+/** Completes a job, and wakes nobody but the worker that gets its slot. */
+export function passSlot(name: string): Call {
+  return async (app) => {
+    const { memory } = app;
+    const launchId = app.id(`l${name}`);
+    const [row] = await app.query(`
+      with reported as materialized (select * from ${toCall('complete', { ...app.forget(app.held(name)) })})
+      select * from reported,
+        leasehold.pass_slot('["q"]', 100, (select '${launchId}'::uuid from reported having bool_and(outcome = 'succeeded')), 32, 7)`);
+    if (row?.['next_queue']) await app.claim({ launch_id: launchId });
+    const watchdogMs = memory.nowMs + 30_000;
+    memory.timerMs = Math.min(memory.timerMs, row?.['more_due'] ? 0 : watchdogMs);
+  };
+}
+
+/** Makes the n-th call of a running job's handler, counted from 0. */
+export function step(name: string, at = 0): Call {
+  return async (app) => {
+    const job = app.held(name);
+    const next = job.steps?.[at];
+    if (next === undefined) throw new Error(`The job "${name}" has no step ${at}.`);
+    return (await app.step(job, next))['outcome'];
+  };
+}
+
+/** Makes a handler's first calls. */
+export function steps(name: string, count: number): Call {
+  return inTurn(...Array.from({ length: count }, (_, at) => step(name, at)));
+}
+
+/** Options for a job that starts children, and then waits for them. */
+export function parentOf(children: readonly Child[], onDeadChild?: string): JobOptions {
+  const kind = onDeadChild === 'fail' ? 'call' : 'spawn';
+  return {
+    steps: [
+      [kind, 'c', children],
+      ['join', 'c', onDeadChild],
+    ],
+  };
+}
+
+/** A person takes the next job that needs one. */
+export function take(person: string, claimId: string = randomUUID()): Call {
+  return async (app) => {
+    const args = { owner: person, claim_id: claimId, lease_seconds: 100 };
+    const [row] = await app.rows('claim_as_person', args);
+    app.wake();
+    if (row === undefined || app.memory.isRacing) return row ? 'taken' : undefined;
+    const lease = { job_id: row['job_id'], owner: person, fencing_token: row['fencing_token'] };
+    app.memory.held[person] = { lease: lease as Lease };
+    return undefined;
+  };
+}
+
+// What the dispatcher does.
+
+export const poll: Call = (app) => app.poll();
+export const deferred: Call = (app) => app.runDeferredWork();
+export const dispatch: Call = (app) => app.dispatch();
+export const retain = call('retain', { limit: 100, key_hours: 24 });
+
+/** The rest of the deployment does all that it can, without time passing and without the jobs that are running already. */
+export const others: Call = async (app) => {
+  for (let round = 0; round < 2; round += 1) {
+    const running = app.memory.running.splice(0);
+    await app.dispatch();
+    await app.work();
+    app.memory.running.push(...running);
+  }
+};

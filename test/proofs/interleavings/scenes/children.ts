@@ -1,0 +1,152 @@
+/** Parents and their children, and cancels that go down a tree. */
+import {
+  add,
+  call,
+  cancel,
+  cancelAll,
+  cancelInTransaction,
+  claim,
+  complete,
+  completeBatch,
+  DEDUP,
+  deferred,
+  die,
+  fail,
+  inTurn,
+  onList,
+  others,
+  parentOf,
+  REPLACE,
+  rerun,
+  reschedule,
+  start,
+  step,
+} from '../calls.ts';
+import type { Scene, Scenes } from '../scene.ts';
+
+const TWO_CHILDREN = [start('p', parentOf([['a'], ['b']])), step('p'), claim({ limit: 2 })];
+/** The parent `p` waits for `a` and `b`. The job `a` is running, and is about to start a child of its own. */
+const TREE = [
+  start('p', parentOf([['a', parentOf([['g', { delay_ms: 60_000 }]])], ['b']])),
+  step('p'),
+  claim(),
+  step('p', 1),
+];
+
+function withDeadChild(onDeadChild: string): Scene {
+  return {
+    given: [start('p', parentOf([['a']], onDeadChild)), step('p'), claim(), die('a')],
+    calls: {
+      join: step('p', 1),
+      retry: onList('retry', 'a'),
+      rerun: rerun('a'),
+      cancel_dead: onList('cancel_dead', 'a'),
+      cancel: cancel('p'),
+      cancel_tx: cancelInTransaction('p'),
+      deferred,
+    },
+  };
+}
+
+export const CHILD_SCENES: Scenes = {
+  join: {
+    given: TWO_CHILDREN,
+    calls: {
+      join: step('p', 1),
+      end_a: inTurn(complete('a'), deferred),
+      end_b: inTurn(completeBatch('b'), deferred),
+      end_both: completeBatch('a', 'b'),
+      die: die('a'),
+      cancel: cancel('p'),
+      cancel_tx: cancelInTransaction('p'),
+      cancel_a: cancel('a'),
+    },
+  },
+  joined: {
+    given: [...TWO_CHILDREN, step('p', 1), complete('a')],
+    calls: {
+      complete: complete('b'),
+      batch: completeBatch('b'),
+      deferred,
+      successors: call('wake_successors', { served: ['q'], slots: 10 }),
+      die: die('b'),
+      cancel: cancel('p'),
+      replay: inTurn(reschedule('p'), others),
+    },
+  },
+  tree: {
+    given: TREE,
+    calls: {
+      spawn: step('a'),
+      cancel: cancel('p'),
+      cancel_tx: cancelInTransaction('p'),
+      cancel_woken: inTurn(cancelInTransaction('p'), deferred),
+      cancel_all: cancelAll,
+      claim: claim(),
+      die: die('a'),
+      fail: fail('a'),
+    },
+  },
+  tree_cancelled: {
+    given: [...TREE, cancelInTransaction('p')],
+    calls: {
+      spawn: step('a'),
+      deferred,
+      claim: claim(),
+      complete: complete('a'),
+      batch: completeBatch('a'),
+      die: die('a'),
+      cancel: cancel('p'),
+      cancel_a: cancel('a'),
+    },
+  },
+  dead_child_continue: withDeadChild('continue'),
+  dead_child_fail: withDeadChild('fail'),
+  dead_child_wait: withDeadChild('wait'),
+  // The parent has ended without waiting for its child.
+  ended_parent: {
+    given: [
+      start('p', { steps: [['spawn', 'c', [['a']]]] }),
+      step('p'),
+      claim(),
+      complete('p'),
+      die('a'),
+      others,
+    ],
+    calls: {
+      retry: onList('retry', 'a'),
+      rerun: rerun('a'),
+      cancel: cancel('p'),
+      cancel_tx: cancelInTransaction('p'),
+      delete: onList('delete_jobs', 'p'),
+    },
+  },
+  // Two parents get the same running job as their child, by its dedup key.
+  shared_child: {
+    given: [
+      start('x', DEDUP),
+      start('p', parentOf([['c', DEDUP]])),
+      start('o', parentOf([['d', DEDUP]])),
+    ],
+    calls: {
+      spawn: step('p'),
+      spawn_too: step('o'),
+      complete: complete('x'),
+      batch: completeBatch('x'),
+      die: die('x'),
+      replace: add('y', REPLACE),
+      cancel: cancel('x'),
+    },
+  },
+  replaced_child: {
+    given: [start('p', parentOf([['c', DEDUP]])), step('p')],
+    calls: {
+      join: step('p', 1),
+      replace: add('y', REPLACE),
+      replace_woken: inTurn(add('z', REPLACE), others),
+      claim: claim(),
+      cancel: cancel('p'),
+      cancel_c: cancel('c'),
+    },
+  },
+};
