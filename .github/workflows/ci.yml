@@ -97,6 +97,16 @@ jobs:
       - uses: ./.github/actions/install-citus
       - run: bash .ci/run release
 
+  # The release group runs only a few of this proof's scenes.
+  interleavings:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - run: npm run prove -- interleavings
+
   audit:
     runs-on: ubuntu-latest
     timeout-minutes: 10
@@ -112,7 +122,7 @@ jobs:
   # docs/internals/releasing.md says how to release. npm trusts this workflow by its file name, so it needs no token.
   publish:
     if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: [test, package, smoke, shuffled, release, audit]
+    needs: [test, package, smoke, shuffled, release, interleavings, audit]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:

@@ -141,3 +141,19 @@ test('an undo is stuck if it has not started 4 minutes after its own time', asyn
   await claimJob(db.sql, 'refunds');
   expect(await stuck()).toEqual([]);
 });
+
+test("no question about a cancelled saga's pivot stays open if a person answers it meanwhile", async () => {
+  const job = await scene.start();
+  await book(job, 'a');
+  await scene.call('begin_undo', job, 'ticket', 'key', null, 0);
+  await scene.save(job, 'ticket', 'begun');
+  await scene.value(`leasehold.cancel($1, 'maria')`, job.job_id);
+  await scene.kill(job);
+  await scene.overlap(
+    (sql) =>
+      sql.query(`select leasehold.resolve_step($1, 'ticket', true, '1', 'maria')`, [job.job_id]),
+    (sql) => sql.query('select leasehold.wake_parents()', []),
+  );
+  await scene.wakes();
+  expect(await db.select('select job_id from leasehold.job_state')).toEqual([]);
+});
