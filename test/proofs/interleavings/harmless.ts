@@ -154,6 +154,14 @@ export const HARMLESS: readonly Excuse[] = [
     what: /^3 s later/,
   },
   {
+    name: 'a signal in a transaction that has been open for a minute is noticed a minute late',
+    reason:
+      'The dispatcher polls only once a minute for such a transaction, so that one that never ends does not keep it busy.',
+    kind: 'delay',
+    where: /^signal_waiting: signal_\w+ \/ timeout$/,
+    what: /^60 s later/,
+  },
+  {
     name: 'a schedule that fails while it is being edited waits for its retry',
     reason:
       'The edit would have cleared the failure a moment later. The schedule fires a minute later, and misses nothing.',

@@ -10,7 +10,7 @@ import type { Stage } from './stage.ts';
 export interface Outcome {
   /** The states of the jobs with each name, oldest first. A hook is named after its job, as in `a.onDead`. */
   readonly jobs: Readonly<Record<string, readonly string[]>>;
-  /** The versions that receivers and consumers got, in order. A receiver may get one again, which is left out. */
+  /** The versions that receivers and consumers got, in order. */
   readonly received: Readonly<Record<string, readonly number[]>>;
   /** The tables that hold unfinished work. */
   readonly left: readonly string[];
@@ -96,11 +96,8 @@ async function drain(stage: Stage, scene: Scene, memory: Memory): Promise<Draine
   const { jobs, left, orphans, at } = rows[0] as Read;
   faults.push(...orphans.map((table) => `Rows of ${table} have outlived their job.`));
   faults.push(...(await audit(stage)));
-  const received = Object.entries(memory.received)
-    .map(([what, all]) => [what, what.startsWith('sent') ? [...new Set(all)] : all] as const)
-    .toSorted(([one], [other]) => one.localeCompare(other));
   const own = scene.compares && { rows: (await stage.admin.query(scene.compares)).rows };
-  const outcome = { jobs, received: Object.fromEntries(received), left, ...own };
+  const outcome = { jobs, received: memory.received, left, ...own };
   const starts = Object.values(memory.started).map((name, index, all) =>
     all.indexOf(name) === index ? name : `${name}2`,
   );

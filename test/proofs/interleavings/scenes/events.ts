@@ -37,10 +37,11 @@ function acknowledge(outcome: string, more?: { is_late: true }): Call {
   };
 }
 
+const RECEIVED = { consumer: 'c', aggregate_type: 'o', aggregate_id: '1' };
+
 /** Receives a version as `processInOrder` does, with a transaction for each call. */
 function deliver(version: number): Call {
-  const aggregate = { consumer: 'c', aggregate_type: 'o', aggregate_id: '1' };
-  const toEvent = (one: number) => ({ ...aggregate, event_id: `e${one}`, version: one });
+  const toEvent = (one: number) => ({ ...RECEIVED, event_id: `e${one}`, version: one });
   const apply = async (app: App, one: number) => {
     const outcome = await app.call('accept_event', { ...toEvent(one), policy: 'strict' });
     // The order in which the two sides hear of their commits says nothing, so note each version on its own.
@@ -50,9 +51,14 @@ function deliver(version: number): Call {
   return async (app) => {
     while ((await apply(app, version)) === 'gap')
       if (await app.call('park_event', { ...toEvent(version), event: {} })) break;
-    for (let next: Row | undefined; ([next] = await app.rows('parked_event', aggregate)), next;)
+    for (let next: Row | undefined; ([next] = await app.rows('parked_event', RECEIVED)), next;)
       await apply(app, Number(next['version']));
   };
+}
+
+function applyIfNewer(version: number): Call {
+  const event = { ...RECEIVED, event_id: `e${version}`, version };
+  return call('accept_event', { ...event, policy: 'apply-newer-only' });
 }
 
 interface Feeds {
@@ -62,7 +68,11 @@ interface Feeds {
 }
 
 const readFeeds: Call = async (app) => {
-  const { log = null, outbox = null, count = 0 } = (app.memory.notes['feeds'] ?? {}) as Partial<Feeds>;
+  const {
+    log = null,
+    outbox = null,
+    count = 0,
+  } = (app.memory.notes['feeds'] ?? {}) as Partial<Feeds>;
   const [row] = await app.rows('job_events_since', { cursor: log, filter: {}, limit: 200 });
   const page = row?.['job_events_since'] as { next_cursor: string; events: unknown[] };
   const events = await app.rows('events_since', { cursor: outbox, limit: 200 });
@@ -161,6 +171,12 @@ export const EVENT_SCENES: Scenes = {
       third: deliver(3),
       unordered: call('accept_event', { consumer: 'c', event_id: 'x' }),
     },
+  },
+  // The newest state wins, so an older version must not be applied after a newer one.
+  inbox_newer: {
+    given: [applyIfNewer(3)],
+    calls: { fourth: applyIfNewer(4), fifth: applyIfNewer(5) },
+    compares: 'select version from leasehold.inbox_versions',
   },
   feeds: {
     given: [chooseAggregates],

@@ -19,6 +19,7 @@ import {
   REPLACE,
   reschedule,
   resumeQueue,
+  retain,
   start,
   step,
   steps,
@@ -176,6 +177,21 @@ export const LIMIT_SCENES: Scenes = {
   limit_tokens: {
     given: [declare({ l: RATE }), ...TWO_RUNNING],
     calls: { acquire_a: acquire('a'), acquire_b: acquire('b'), add: add('c', LIMITED) },
+  },
+  // Retention removes a key that has been idle, just as a job uses it again.
+  limit_idle: {
+    given: [
+      declare({ l: RATE }),
+      hold('z'),
+      end('z'),
+      pass(3600),
+      retain,
+      pass(3600),
+      ...TWO_RUNNING,
+    ],
+    calls: { acquire: acquire('a'), add: add('c', LIMITED), retain },
+    // If a charge is lost, the other job gets a token too early.
+    compares: `select count(distinct date_trunc('second', at)) from leasehold.job_events where type = 'completed'`,
   },
   limit_rate: {
     given: [declare({ l: RATE }), hold('a'), add('b', LIMITED)],

@@ -65,8 +65,10 @@ export const OPERATION_SCENES: Scenes = {
         actor: 'op',
         must_exist: true,
       }),
+      new_cron: putSchedule({ cron: '0 * * * *', payload: { name: 'hourly' } }),
       quarantine: quarantineSchedule,
     },
+    compares: 'select cron, paused_at is null as is_on from leasehold.schedules',
   },
   // Two apps start at once, and want the same job type or the outbox.
   owners: {

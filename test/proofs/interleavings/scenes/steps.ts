@@ -3,6 +3,7 @@ import type { Call, JobOptions } from '../app.ts';
 import {
   add,
   ask,
+  BY_OPERATOR,
   call,
   cancel,
   cancelAll,
@@ -290,6 +291,16 @@ export const STEP_SCENES: Scenes = {
       add: add('c', KEY),
     },
   },
+  // A cancelled saga has no row left to lock, and its first undo is still to be added.
+  saga_cancelled: {
+    given: [start('a', SAGA), steps('a', 4), cancel('a'), fail('a')],
+    calls: {
+      deferred,
+      successors: call('wake_successors', { served: ['q'], slots: 10 }),
+      skip_undos: cancel('a', { skip_undos: true }),
+      delete: onList('delete_jobs', 'a'),
+    },
+  },
   saga_call: {
     given: [
       start('a', {
@@ -308,6 +319,17 @@ export const STEP_SCENES: Scenes = {
       complete_woken: inTurn(complete('c'), deferred),
       skip_undos: cancel('a', { skip_undos: true }),
     },
+  },
+  // A job has died in a step that must not run twice, and people say whether it has happened.
+  unknown_step: {
+    given: [start('a'), underLease('save_step', 'a', { name: 'p', state: 'begun' }), die('a')],
+    calls: {
+      happened: resolve(true),
+      did_not: resolve(false),
+      retry: inTurn(onList('retry', 'a'), claim()),
+      rerun: onJob('rerun', 'a', BY_OPERATOR),
+    },
+    compares: STEP_RESULTS,
   },
   // Nobody knows whether a step that can't be undone has happened, so a person decides whether the saga rolls back.
   pivot: {
