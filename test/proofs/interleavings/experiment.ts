@@ -10,6 +10,7 @@
  */
 import { availableParallelism } from 'node:os';
 
+import { readRoutines } from '../../../functions/platforms/node/migrations/routines.ts';
 import type { Experiment, Lab } from '../experiment.ts';
 import { inPlaces } from '../runner.ts';
 import { explore } from './explore.ts';
@@ -90,7 +91,15 @@ function readSelection({ options, short }: Lab): Selection & { scenes: readonly 
   const scenes = named ?? (short ? SHORT_SCENES : [...SCENES.keys()]);
   const unknown = scenes.find((name) => !SCENES.has(name));
   if (unknown) throw new Error(`There is no scene "${unknown}": ${[...SCENES.keys()].join(', ')}`);
-  return { scenes, calls, routines };
+  return { scenes, calls, routines: routines?.flatMap(withCallers) };
+}
+
+/** A call may pass through a routine without passing one of its gaps, so its callers count too. */
+function withCallers(routine: string): string[] {
+  const all = readRoutines();
+  if (!all.has(routine)) throw new Error(`There is no routine "${routine}".`);
+  const callers = [...all].filter(([, text]) => text.includes(`leasehold.${routine}(`));
+  return callers.map(([name]) => name);
 }
 
 /** Races the pairs of a scene. Returns the first race with each difference that has no excuse. */

@@ -30,7 +30,7 @@ export const HARMLESS: readonly Excuse[] = [
     kind: 'outcome',
     where:
       /: (cancel_tx|cancel_woken|publish|publish_woken|iterate) \/ (die|die_woken|claim|reap)$/,
-    what: /^(?=.*\b(\w): cancelled)(?=.*\1\.onDead: succeeded)/,
+    what: /\b(\w): cancelled.*\b\1\.onDead: succeeded/,
   },
   {
     name: 'a claim that is frozen after its check starts a job after its expiry',

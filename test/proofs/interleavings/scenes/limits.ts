@@ -180,15 +180,7 @@ export const LIMIT_SCENES: Scenes = {
   },
   // Retention removes a key that has been idle, just as a job uses it again.
   limit_idle: {
-    given: [
-      declare({ l: RATE }),
-      hold('z'),
-      end('z'),
-      pass(3600),
-      retain,
-      pass(3600),
-      ...TWO_RUNNING,
-    ],
+    given: [declare({ l: RATE }), hold('z'), end('z'), pass(3600), ...TWO_RUNNING],
     calls: { acquire: acquire('a'), add: add('c', LIMITED), retain },
     // If a charge is lost, the other job gets a token too early.
     compares: `select count(distinct date_trunc('second', at)) from leasehold.job_events where type = 'completed'`,
