@@ -90,6 +90,13 @@ export const LEASE_SCENES: Scenes = {
     },
     afterwards: [resumeQueue],
   },
+  // A job's time runs out while a claim or an edit of it is still open.
+  expiring: {
+    given: [add('a', { expires_in_seconds: 10 })],
+    meanwhile: [pass(11)],
+    calls: { claim: claim(), reschedule: reschedule('a', 60), deferred },
+    races: (a, b) => a === 'deferred' && b !== 'deferred',
+  },
   running: {
     given: [start('a'), add('b')],
     calls: {
