@@ -96,6 +96,7 @@ export const LEASE_SCENES: Scenes = {
     meanwhile: [pass(11)],
     calls: { claim: claim(), reschedule: reschedule('a', 60), deferred },
     races: (a, b) => a === 'deferred' && b !== 'deferred',
+    compares: 'select outcome from leasehold.attempts order by event_id',
   },
   running: {
     given: [start('a'), add('b')],
