@@ -5,7 +5,6 @@
  * NATS, Postgres and Neon are read by their own libraries. So is a model's response, but we decide whether it was complete.
  */
 import { ChildProcess } from 'node:child_process';
-import { globSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { RequestListener } from 'node:http';
 import { createServer as createTcpServer } from 'node:net';
@@ -26,6 +25,7 @@ import { nodeOutbound } from '../../functions/platforms/node/outbound.ts';
 import { printEvents } from '../../infra/cli/commands/api.ts';
 import { untilReady } from '../../infra/dev/processes.ts';
 import { readPayload } from '../../infra/dev/sql-endpoint/request.ts';
+import { sourceFiles } from '../../infra/generate/source-files.ts';
 import { connect } from '../../shared/client/connection.ts';
 import { followLog } from '../../shared/client/follow-log.ts';
 import { NO_OUTPUT, watch } from '../../shared/client/watch.ts';
@@ -286,11 +286,11 @@ const READS_A_STREAM =
 
 test('each file that reads a stream has a case here', () => {
   const covered = Object.values(READERS).flatMap(({ files }) => files);
-  const missing = globSync('{functions,shared,infra}/**/*.{ts,tsx}', {
-    exclude: ['**/built-files.ts'],
-  })
-    .filter((file) => !covered.includes(file) && !(file in NOT_PARSERS))
-    .filter((file) => READS_A_STREAM.test(readFileSync(file, 'utf8')));
+  const missing = ['functions', 'shared', 'infra']
+    .flatMap((folder) => sourceFiles(folder, ['.ts', '.tsx']))
+    .filter(({ path, text }) => !path.endsWith('built-files.ts') && READS_A_STREAM.test(text))
+    .map(({ path }) => path)
+    .filter((path) => !covered.includes(path) && !(path in NOT_PARSERS));
   expect(missing).toEqual([]);
 });
 
