@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util';
 
 import { LIVE } from './outcome.ts';
 import type { Outcome } from './outcome.ts';
+import { hasStoodStill } from './race.ts';
 import type { Move, Race } from './race.ts';
 import type { Side, Transaction } from './side.ts';
 
@@ -55,9 +56,8 @@ function findFaults(race: Race, orders: readonly Race[]): (Found | undefined)[] 
   const { A, B, outcome, plan } = race;
   // The audit takes a commit for the moment at which a key's next job was chosen. That is wrong if the commit stood still after its
   // choice, and a producer stopped waiting for it. `findOvertaking` still checks the order in such a race.
-  const hasStoodStill = plan.isImpatient && (A.wasPausedInCommit || B.wasPausedInCommit);
   const faults = race.faults.filter(
-    (text) => !hasStoodStill || !text.includes('has passed an earlier job'),
+    (text) => !hasStoodStill(plan, race) || !text.includes('has passed an earlier job'),
   );
   // One of our own errors is a refusal, which the comparison of the answers covers.
   const errors = [A.answer, B.answer].filter((answer) => /^ERROR (?!LH)/.test(answer));

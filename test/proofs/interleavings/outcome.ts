@@ -63,15 +63,16 @@ const NOISE = /\w{8}-\w{4}-(?!7000-8000)\w{4}-\w{4}-\w{12}|\.\d+|"\d{3,}(?:_\w+)
  * Returns a function that drains the stage after a race of this scene. Most races leave a state that an earlier one left, so it
  * remembers their outcomes.
  */
-export function createDrainer(stage: Stage, scene: Scene): (memory: Memory) => Promise<Drained> {
+export function createDrainer(stage: Stage, scene: Scene) {
   const known = new Map<string, Drained>();
-  return async (memory) => {
+  /** @param kind races of different kinds share no outcome, because the audit also reads the order of their commits */
+  return async (memory: Memory, kind: string): Promise<Drained> => {
     const { rows } = await stage.admin.query<{ dump: string }>({
       name: 'dump',
       text: 'select jsonb_object_agg(name, rows)::text as dump from gaps.dump()',
     });
     const inSeconds = { nowMs: memory.nowMs / 1000, timerMs: memory.timerMs / 1000 };
-    const state = `${rows[0]?.dump} ${JSON.stringify({ ...memory, ...inSeconds })}`;
+    const state = `${kind} ${rows[0]?.dump} ${JSON.stringify({ ...memory, ...inSeconds })}`;
     const key = hash('sha1', state.replaceAll(NOISE, '?'));
     if (!known.has(key)) known.set(key, await drain(stage, scene, memory));
     return known.get(key) as Drained;

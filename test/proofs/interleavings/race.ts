@@ -45,7 +45,7 @@ export async function setScene(stage: Stage, scene: Scene): Promise<RunRace> {
     await stage.restore('scene');
     const memory = structuredClone(first);
     const played = await play(stage, scene, memory, calls, plan);
-    return { ...played, plan, ...(await drain(memory)) };
+    return { ...played, plan, ...(await drain(memory, `${hasStoodStill(plan, played)}`)) };
   };
 }
 
@@ -83,6 +83,11 @@ async function play(
   }
   while (A.state !== 'done' || B.state !== 'done') for (const side of [A, B]) await advance(side);
   return { A, B, meanwhileAt };
+}
+
+/** Returns true if one side stood still in its commit for so long that the other may have stopped waiting for it. */
+export function hasStoodStill({ isImpatient }: Plan, { A, B }: Pick<Race, 'A' | 'B'>): boolean {
+  return isImpatient === true && (A.wasPausedInCommit || B.wasPausedInCommit);
 }
 
 function isInTransaction({ state }: Side): boolean {
