@@ -133,7 +133,7 @@ const EXEMPT = {
   'nobody is told of their work, which is done again if a failover loses it': `acknowledge_events add_launches apply_declarations
     begin_maintenance check_writes confirm_captured_events continue_cancel elect_leader expire_jobs fire_schedule free_keys move_jobs pass_slot promote_waiting
     quarantine_broken quarantine_schedule reap record_alerts record_stall refresh_idle_watermarks release_limits
-    resolve_declarations resume retain retain_outbox roll_up_stats wake_parents wake_successors`,
+    resolve_declarations resume retain retain_outbox roll_up_stats take_outbox wake_parents wake_successors`,
 };
 
 /** Commits on this port don't wait, so it leaves the same rows as a commit whose wait was interrupted. */
