@@ -329,11 +329,13 @@ test.for(['a message to a chat', 'a request to the API or to MCP', 'a signed eve
   },
 );
 
-function toStream({ pieces, end }: Arrival): ReadableStream<Uint8Array> {
+function toStream({ pieces, end }: Arrival): ReadableStream<Uint8Array<ArrayBuffer>> {
   const left = [...pieces];
-  const pull = async (stream: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
+  const pull = async (
+    stream: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>,
+  ): Promise<void> => {
     const piece = left.shift();
-    if (piece !== undefined) return stream.enqueue(piece);
+    if (piece !== undefined) return stream.enqueue(new Uint8Array(piece));
     if (end === 'closes') return stream.close();
     // An error discards what a pipe still holds.
     await nextTurn();

@@ -270,7 +270,7 @@ async function sendRaw(cli: Cli, call: DescribedCall, input: object): Promise<vo
 
 /** Prints each server-sent event as a line of JSON. */
 export async function printEvents(
-  body: ReadableStream<Uint8Array>,
+  body: ReadableStream<Uint8Array<ArrayBuffer>>,
   out: Terminal['out'],
 ): Promise<void> {
   const parser = new EventStreamParser();
