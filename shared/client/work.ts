@@ -146,8 +146,9 @@ export async function work(
       longPolls: true,
       liveJobs,
       getQueue: () => jobs,
-      onEnd: (job, outcome) => {
-        const call = () => options.onEnd?.(toHandlerJob(job, readPayload(job)), outcome);
+      onEnd: (job, { outcome, code, runAt, resultProblem }) => {
+        const result = { outcome, ...defined({ code, runAt, resultProblem }) };
+        const call = () => options.onEnd?.(toHandlerJob(job, readPayload(job)), result);
         callUnawaited(call, (error) => fault.abort(error));
       },
       onClaimError: (error) => {

@@ -12,7 +12,7 @@ import { callRow, callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
 import type { ClaimedJob } from '../leases/store.ts';
 import { DEFAULT_MAX_CONCURRENCY } from '../lib/limits.ts';
-import type { ReportResult } from '../worker/report.ts';
+import type { ReportWithHints } from '../worker/report.ts';
 import type { DispatchDeps } from './platform.ts';
 import { hasWatchdog, unblockElsewhere, wakeHere } from './wake-ups.ts';
 
@@ -30,7 +30,7 @@ interface Ended {
  */
 export function createSuccessorWaker(
   deps: DispatchDeps,
-): (job: ClaimedJob, end: ReportResult) => void {
+): (job: ClaimedJob, end: ReportWithHints) => void {
   const { platform } = deps;
   const isExact = platform.wakeTimer.kind === 'exact';
   // Jobs that end while a statement is in flight are batched into the next statement.
@@ -90,7 +90,7 @@ export function createSuccessorWaker(
  * Returns true if other jobs may be able to start now that this job has ended: the next job with its ordering key, its parent, or
  * its `onDead` or `onCancel` job. The report of a success covers the key itself, in `moreDue` and `mayUnblock`.
  */
-function makesOthersDue(job: ClaimedJob, end: ReportResult): boolean {
+function makesOthersDue(job: ClaimedJob, end: ReportWithHints): boolean {
   const { moreDue, outcome, wakesParent } = end;
   return (
     moreDue === true ||

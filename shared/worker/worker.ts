@@ -37,7 +37,7 @@ import type { LedgerOptions, Queue, QueueHints, SentClaim } from './ledger.ts';
 import { holdLease } from './live-code.ts';
 import type { LiveJobs } from './live-code.ts';
 import { createCompleter, report } from './report.ts';
-import type { Completer, ReportResult } from './report.ts';
+import type { Completer, ReportWithHints } from './report.ts';
 
 /** A prefetched job is released if it has waited this long for a slot. */
 const MAX_WAIT_MS = 1000;
@@ -59,7 +59,7 @@ export interface WorkerOptions extends LedgerOptions {
   /** Maximum total number of steps across all of this worker's jobs. Each handler call counts as one too. Default: no limit. */
   readonly maxSteps?: number | undefined;
   /** Called after each claimed job is reported, including jobs that never started. Must not throw. */
-  readonly onEnd: (job: ClaimedJob, outcome: ReportResult) => void;
+  readonly onEnd: (job: ClaimedJob, outcome: ReportWithHints) => void;
   /** Called if a claim fails. The worker doesn't claim from that queue again until the next `wake`. Must not throw. */
   readonly onClaimError: (error: unknown, queue: string) => void;
   /** Schedules a function to run after the callbacks that are already pending, like `setImmediate`. Defaults to a microtask. */
@@ -421,7 +421,7 @@ export class Worker {
   }
 
   /** Like any report, a release is retried, for example while the app's transaction has locked the job. */
-  #sendRelease(lease: ClaimedJob, local: LocalLease, reason: string): Promise<ReportResult> {
+  #sendRelease(lease: ClaimedJob, local: LocalLease, reason: string): Promise<ReportWithHints> {
     const log = createJobLog(this.#deps.log, lease);
     const input = { log, lease, store: this.#options.store, complete: this.#complete };
     const getUntil = (): number => Math.min(local.stopAt, this.#deps.deadline, this.#stopEndsAt);
@@ -429,7 +429,7 @@ export class Worker {
   }
 
   /** Runs after each job is reported. */
-  #end(queue: Queue, job: ClaimedJob, outcome: ReportResult): void {
+  #end(queue: Queue, job: ClaimedJob, outcome: ReportWithHints): void {
     this.#options.onEnd(job, outcome);
     if (this.#ledger.endReport(queue, job)) this.#claimSoon();
   }

@@ -6,7 +6,7 @@ import type { LeaseRow } from '../../shared/api/claims.ts';
 import type { WaitPorts } from '../../shared/lib/ports.ts';
 import { Attempt } from '../../shared/worker/attempt.ts';
 import { createCompleter } from '../../shared/worker/report.ts';
-import type { ReportResult } from '../../shared/worker/report.ts';
+import type { ReportWithHints } from '../../shared/worker/report.ts';
 import type { ClaimedJob as ClaimedRow, StepStore, Store } from '../../shared/leases/store.ts';
 
 type CamelCase<Name> = Name extends `${infer Head}_${infer Rest}`
@@ -81,7 +81,7 @@ export function runAttempt(
   store: Store,
   queue: QueueJobs = { find: () => undefined },
   { job, claimSentAt, invocationEndsAt: deadline }: AttemptTimes,
-): Promise<ReportResult> {
+): Promise<ReportWithHints> {
   const fetch = (): Promise<never> => Promise.reject(new Error('There is no network here.'));
   const stopping = new AbortController().signal;
   const complete = createCompleter(store, ports.timer, (flush) => flush());

@@ -5,7 +5,7 @@ import { defineJob } from '../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../shared/handlers/registry.ts';
 import { defined } from '../../shared/lib/collections.ts';
 import type { Duration } from '../../shared/lib/time.ts';
-import type { ReportResult } from '../../shared/worker/report.ts';
+import type { ReportWithHints } from '../../shared/worker/report.ts';
 import type { StepStore, Store } from '../../shared/leases/store.ts';
 import { ManualClock } from './manual-clock.ts';
 import { RecordingLog } from './recording-log.ts';
@@ -41,7 +41,7 @@ export interface ScriptedRun {
     readonly release: Input<'release'>[];
     readonly pause: object[];
   };
-  start(run: (context: JobContext) => unknown, options?: RunOptions): Promise<ReportResult>;
+  start(run: (context: JobContext) => unknown, options?: RunOptions): Promise<ReportWithHints>;
 }
 
 export interface RunOptions {

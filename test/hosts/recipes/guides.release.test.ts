@@ -71,6 +71,7 @@ test('idempotency: after a crash, only the first sample charges twice', LONG, as
         console.log(knows(idempotencyKey) ? 'repeated' : 'charged');
         appendFileSync('ledger', idempotencyKey);
         if (argument) process.exit();
+        return {};
       },
     };`;
   const end = `await jobs.runDue(); console.log((await jobs.list()).jobs[0].state);`;

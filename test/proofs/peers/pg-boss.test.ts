@@ -283,7 +283,7 @@ testDisruptions(
   {
     system: 'leasehold',
     url: db.pgUrl,
-    options: { lease: '30 s', timeout: '30 s', maxAttempts: 3, backoff: '0 s' },
+    options: { lease: '30 s', maxAttempts: 3, backoff: '0 s' },
     stopMs: 30_000,
   },
   {
