@@ -346,6 +346,22 @@ describe('S3.7 a pull worker', () => {
   });
 });
 
+test('onEnd gets only the public fields of a report', async () => {
+  await network.client.enqueue([1, 2].map(() => ({ queue: 'fields', ...JOB, orderingKey: 'a' })));
+  const stop = new AbortController();
+  const results: object[] = [];
+  const reject = () => Promise.reject(new PermanentError('No.', { code: 'no' }));
+  await work(network.client, 'fields', reject, {
+    signal: stop.signal,
+    wait: '0 s',
+    onEnd: (_job, result) => {
+      results.push(result);
+      stop.abort();
+    },
+  });
+  expect(results).toStrictEqual([{ outcome: 'dead', code: 'no' }]);
+});
+
 test('an async onEnd that rejects stops the worker, and not the process', async () => {
   await network.client.enqueue([{ queue: 'async-end', ...JOB }]);
   const working = work(network.client, 'async-end', () => undefined, {
