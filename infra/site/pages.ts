@@ -77,9 +77,9 @@ export function collectSite() {
     }
   }
 
-  const sidebar = readContents().map(({ title, pages }) => ({
+  const sidebar = readContents().map(({ title, pages }, at) => ({
     text: title,
-    collapsed: title !== 'Start',
+    collapsed: at > 0,
     items: pages.map(({ title: text, path }) => ({ text, link: `/${toSitePath(`docs/${path}`)}` })),
   }));
   files.set('sidebar.json', JSON.stringify([...sidebar, reference.sidebar]));
