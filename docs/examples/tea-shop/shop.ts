@@ -61,30 +61,26 @@ const orderPaid = defineEvent({
   outbox: { aggregateType: 'order', aggregateId: ({ order }) => order },
 });
 
+/** The first job that a visitor opens, so it is a plain workflow. `fulfilWholesale` shows a saga. */
 const fulfilOrder = defineJob({
   type: 'order.fulfil',
   queue: 'orders',
   schema: z.object({ customer: z.string(), tea: z.string(), cents: z.int().positive() }),
   run: async ({ id, payload: { customer, tea, cents } }, ctx) => {
-    await ctx.step('reserve', () => work(200), { undo: releaseStock.job() });
-    const charge = await ctx.step(
-      'charge',
-      async ({ idempotencyKey }) => {
-        await work(300);
-        ctx.log.info('Charged the card', { cents });
-        return { id: idempotencyKey };
-      },
-      { undo: refund.job({ cents }) },
-    );
     if (cents > MAX_UNCHECKED_CENTS) {
       const question = `${customer} wants ${tea} for ${cents / 100} €. Ship it?`;
-      const verdict = await ctx.askPerson('approve', question, { choices: ['ship', 'refund'] });
-      if (verdict?.answer !== 'ship')
-        throw new PermanentError('The order was not approved.', { code: 'not_approved' });
+      const verdict = await ctx.askPerson('approve', question, { choices: ['ship', 'decline'] });
+      if (verdict?.answer !== 'ship') return { shipped: false };
     }
+    await ctx.step('reserve', () => work(200));
+    const charge = await ctx.step('charge', async ({ idempotencyKey }) => {
+      await work(300);
+      ctx.log.info('Charged the card', { cents });
+      return { id: idempotencyKey };
+    });
     await ctx.publish('paid', orderPaid, { order: `${customer}-${id.slice(-8)}`, customer, cents });
     await ctx.sleep('pack', '5 s');
-    await ctx.step('ship', () => ship(customer), { pivot: true, check: 'person' });
+    await ctx.step('ship', () => ship(customer));
     await ctx.spawn('finish', [
       sendMail.job({ to: `${customer}@example.com`, subject: `Your ${tea} is on its way` }),
       syncStock.job({ tea }),
@@ -104,7 +100,7 @@ const packCrate = defineJob({
 });
 
 /**
- * A workflow with children and limits. `npm start` adds one for Robinson, which also has a retry, and is undone because the
+ * A saga with children and limits. `npm start` adds one for Robinson, which also has a retry, and is undone because the
  * carrier rejects it.
  */
 const fulfilWholesale = defineJob({

@@ -106,6 +106,40 @@ withBrowser('the screens of the dashboard', () => {
       expect(await faultsOf(page)).toEqual([]);
     });
 
+    test('board', async () => {
+      const queue = 'support';
+      const [refunds, tea] = [
+        await createAgent(dashboard, 'refund-agent'),
+        await createAgent(dashboard, 'tea-agent'),
+      ];
+      await tea.call('PUT', `/v1/queues/${queue}`, { delivery: 'pull', backoff_initial_ms: 0 });
+      const add = (title: string, text?: string) =>
+        tea.call('POST', '/v1/jobs', { queue, type: 'support.answer', payload: { title, text } });
+      for (const title of ['Water for sencha', 'Caffeine in rooibos', 'Brewing oolong twice']) {
+        await add(title);
+        await (await tea.claim(queue)).complete('Answered.');
+      }
+      await add('Refund 14 kg of matcha');
+      await (await refunds.claim(queue)).ask('This is 980 €. May I refund it?');
+      await add('Refund a broken teapot', 'My teapot arrived in pieces.');
+      const teapot = await refunds.claim(queue);
+      await add('Wrong tea in order 1043');
+      await refunds.claim(queue);
+      await add('Where is order 1051?');
+      await tea.claim(queue);
+      await teapot.fail('mail_failed', 'I refunded the card, but could not send the confirmation.');
+      const page = await open(`/queues/${queue}`);
+      await page.getByRole('button', { name: 'Take the next task' }).click();
+      await page.getByLabel('Result, or why it failed').fill('I sent the confirmation by hand.');
+      for (const title of ['Recommend a tea', 'Change a delivery address', 'Invoice for order 998'])
+        await add(title);
+      await page.getByText('Invoice for order 998').waitFor();
+      expect(await faultsOf(page, 'board')).toEqual([]);
+      await page.getByRole('button', { name: 'Complete', exact: true }).click();
+      await page.getByRole('button', { name: 'Take the next task' }).waitFor();
+      expect(maria.complaints).toEqual([]);
+    });
+
     test('long names stay within their tables', async () => {
       const job = { queue: 'q'.repeat(60), type: 'm'.repeat(90), payload: {} };
       const agent = await createAgent(dashboard, 'shop');
