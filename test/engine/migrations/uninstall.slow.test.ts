@@ -47,8 +47,9 @@ test("the README's figures for the schema are right to within a tenth", async ()
   const found = await select(`select (pg_database_size(current_database()) - ${bytes}) / 1024.0 ^ 2
     union all select count(*) from pg_tables where schemaname = 'leasehold'
     union all select count(*) from pg_proc where pronamespace = 'leasehold'::regnamespace`);
-  for (const [at, figure] of found.entries())
-    expect(Math.abs(Number(figure) / Number(promised[at + 1]) - 1), figure).toBeLessThan(0.1);
+  const isNear = (figure: string, at: number) =>
+    Math.abs(Number(figure) / Number(promised[at + 1]) - 1) < 0.1;
+  expect(found.filter(isNear)).toEqual(found);
 });
 
 test('the statement of the README leaves the database as it was', async () => {
