@@ -216,6 +216,16 @@ describe('a job that replaces a due job', () => {
     expect(await claimAll()).toEqual(['ours', 'later']);
   });
 
+  test('has its own time for retries, also if a worker first declares its queue afterwards', async () => {
+    await addJob(db.sql, REPLACE);
+    await advanceClock(db.pool, '2 h');
+    await addJob(db.sql, REPLACE);
+    const queues = { emails: { retry_for_seconds: 3600 } };
+    await callRow(db.sql, 'apply_declarations', { app: null, schedules: {}, queues });
+    const failed = await callRow(db.sql, 'fail', { ...(await claimJob(db.sql)), error });
+    expect(failed.outcome).toBe('retrying');
+  });
+
   test("doesn't pass an earlier job of its ordering key", async () => {
     await addJob(db.sql, { payload: 'first', ordering_key: 'k' });
     await addJob(db.sql, { ...REPLACE, ordering_key: 'k' });
