@@ -26,13 +26,13 @@ async function install(scripts: readonly string[]) {
   const db = await createTestDatabase();
   onTestFinished(() => db.drop());
   const files = scripts.map(
-    (code, at) => [`${at}.js`, `${IMPORTS}${code}\nawait jobs.runDue(); process.exit();`] as const,
+    (code, at) => [`${at}.ts`, `${IMPORTS}${code}\nawait jobs.runDue(); process.exit();`] as const,
   );
   const app = await installRecipe(Object.fromEntries(files), []);
   /** Returns what the script prints, without our own log. */
   return async (after: Parameters<typeof advanceClock>[1], script: number, argument = '') => {
     await advanceClock(db.pool, after);
-    const output = await app.run('node', [`${script}.js`, argument], { DATABASE_URL: db.pgUrl });
+    const output = await app.run('node', [`${script}.ts`, argument], { DATABASE_URL: db.pgUrl });
     return output.replaceAll(/^\{.*\n/gm, '');
   };
 }
