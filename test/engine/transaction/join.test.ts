@@ -133,9 +133,11 @@ for (const name of Object.keys(DRIVERS)) {
       test('a `tx` that has ended, or the client in its place, adds nothing', async () => {
         const id = uuidv7();
         const ended = await driver.begin(async ({ tx }) => ({ tx }));
-        await expect(jobs.enqueue(mail, unique(), { id, ...ended })).rejects.toThrow(
-          /transaction|released/i,
-        );
+        // Postgres.js 4 rejects it before we can, and Drizzle wraps that error in its own.
+        const adding = jobs.enqueue(mail, unique(), { id, ...ended }).catch((error: Error) => {
+          throw error.message.startsWith('Failed query') ? error.cause : error;
+        });
+        await expect(adding).rejects.toThrow(/transaction|released/i);
         await expect(jobs.enqueue(mail, unique(), { id, tx: driver.db as object })).rejects.toThrow(
           '"tx" is not',
         );

@@ -57,7 +57,7 @@ await server.listen({ host: '127.0.0.1', port: $PORT });`,
   'Hono on Bun': {
     packages: [...TYPESCRIPT, 'bun@1.5.0', '@types/bun@1.4.5', 'hono'],
     manifest: { type: undefined, scripts: { dev: 'bun run --hot src/index.ts' } },
-    compiler: { module: 'preserve' },
+    compiler: { module: 'preserve', types: ['bun'] },
     files: {
       'bun.lock': '{}',
       'src/home.ts':

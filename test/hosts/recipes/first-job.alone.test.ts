@@ -134,7 +134,7 @@ export async function GET() {
     const cache = IS_NEWEST ? '' : '--prefer-offline';
     expect(await start(`pnpm install ${cache} --no-frozen-lockfile`).exit).toBe(0);
     const tsc =
-      'npx tsc --noEmit --strict --skipLibCheck --module preserve --target es2022 --allowImportingTsExtensions';
+      'npx tsc --noEmit --strict --skipLibCheck --module preserve --target es2022 --types node --allowImportingTsExtensions';
     expect(await start(`${tsc} apps/worker/main.ts apps/web/app/result/route.ts`).exit).toBe(0);
 
     const atTop = start(commands[0]);

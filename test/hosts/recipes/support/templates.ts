@@ -374,8 +374,9 @@ export default function Root() { return <html><body><Outlet /><Scripts /></body>
     packages: [
       VITE,
       '@solidjs/start@2.2.2',
-      '@solidjs/router@1.0.3',
-      'solid-js@1.9.21',
+      // The latest of these two need Solid 2, which SolidStart doesn't accept yet.
+      '@solidjs/router@=1.0.3',
+      'solid-js@=1.9.21',
       'nitro@3.0.260610-beta', // it passes requests for scripts only to routes of its own
     ],
     files: {
@@ -412,7 +413,8 @@ export default { plugins: [nitro({ serverDir: 'server' })] };`,
       '@adonisjs/assembler@8.6.0',
       '@poppinss/ts-exec@1.5.2',
       'reflect-metadata@0.2.2',
-      ...TYPESCRIPT,
+      // Its assembler doesn't accept TypeScript 7.
+      ...TYPESCRIPT.map((spec) => spec.replace('typescript@', 'typescript@=')),
     ],
     files: {
       'tsconfig.json': JSON.stringify({
