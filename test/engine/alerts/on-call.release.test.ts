@@ -93,7 +93,7 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
     },
   },
   app_conflict: {
-    words: /Two apps define mail/,
+    words: /The apps "office" and "" both define mail/,
     toldBy: 'both',
     begin: async (app) => {
       await app.pool.query(
