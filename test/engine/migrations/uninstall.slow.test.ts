@@ -41,7 +41,7 @@ async function install() {
   return { run: (text: string) => client.query(text), select, before, bytes };
 }
 
-test("the README's figures for the schema are right to within a tenth", async () => {
+test("the README's figures for the schema are right to within a tenth, and it needs no extension", async () => {
   const { select, bytes } = await install();
   const promised = /about (\d+) MB, with (\d+) tables and (\d+) SQL functions/.exec(readme) ?? [];
   const found = await select(`select (pg_database_size(current_database()) - ${bytes}) / 1024.0 ^ 2
@@ -50,6 +50,7 @@ test("the README's figures for the schema are right to within a tenth", async ()
   const isNear = (figure: string, at: number) =>
     Math.abs(Number(figure) / Number(promised[at + 1]) - 1) < 0.1;
   expect(found.filter(isNear)).toEqual(found);
+  expect(await select('select extname from pg_extension')).toEqual(['plpgsql']);
 });
 
 test('the statement of the README leaves the database as it was', async () => {

@@ -64,13 +64,3 @@ test(
     expect(await run('work.js')).toBe('ship b\n');
   },
 );
-
-test('migrate installs as much as the README says, and no extension', async () => {
-  const { rows } = await db.pool.query<{ tables: string; functions: string; extensions: string }>(
-    `select (select round(count(*)::numeric, -1) from pg_tables where schemaname = 'leasehold') as tables,
-      (select round(count(*)::numeric, -2) from pg_proc where pronamespace = 'leasehold'::regnamespace) as functions,
-      (select count(*) from pg_extension where extname <> 'plpgsql') as extensions`,
-  );
-  expect(readme).toContain(`about ${rows[0]?.tables} tables and ${rows[0]?.functions} functions`);
-  expect(rows[0]?.extensions).toBe('0');
-});
