@@ -167,6 +167,28 @@ test('a rollback that waits behind a statement gets through', { tags: 'slow' }, 
   await expect.poll(countOpen).toBe(0);
 });
 
+test(
+  'the cancel for a waiting rollback cannot hit the next user of its connection',
+  { tags: 'slow' },
+  async () => {
+    // With this delay, the rollback is still under way when the server has taken the cancel.
+    const proxy = await startDatabaseProxy(app.database.pgUrl, 50);
+    const db = new pg.Pool({ connectionString: proxy.url, max: 1 });
+    onTestFinished(() => db.end().finally(() => proxy.close()));
+    const attempt = await start('its timeout', (ctx) =>
+      ctx.finish(db, (tx) =>
+        Promise.all([tx.query('select pg_sleep(600)'), Promise.reject(new Error('no stock'))]),
+      ),
+    );
+    await expect.poll(countSleeping).toBe(1);
+    await attempt.end();
+    await expect.poll(countOpen).toBe(0);
+    await expect.poll(() => db.totalCount).toBe(0);
+    // One connection for the transaction, and one for its only cancel.
+    expect(proxy.connections()).toBe(2);
+  },
+);
+
 test('a client that a hanging handler created goes on adding jobs', async () => {
   const [pause, waiting] = [createPause(), [] as ((added: unknown) => void)[]];
   const attempt = await start('its timeout', () => {
