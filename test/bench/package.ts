@@ -86,9 +86,11 @@ function report(results: readonly LoadResult[]): BenchResult {
     Math.round(median(rounds.map((round) => round[figure])));
   const spreadCell = (figure: Figure) => (rounds: readonly Measured[]) =>
     spreadText(rounds.map((round) => round[figure]));
-  const shareOfFastest = (result: LoadResult, system: SystemName): number =>
-    (100 * medianOf(result, system, 'jobsPerSecond')) /
-    Math.max(...[...result.rounds.keys()].map((name) => medianOf(result, name, 'jobsPerSecond')));
+  const shareOfFastest = (result: LoadResult, system: SystemName): number => {
+    const rate = (name: SystemName) => medianOf(result, name, 'jobsPerSecond');
+    // Divide first, because 100 * x / x can exceed 100 by a rounding error, which stretches the axis to 150.
+    return 100 * (rate(system) / Math.max(...[...result.rounds.keys()].map(rate)));
+  };
   const charted = SYSTEMS_BY_KIND.backlog.filter((system) => backlogs[0]?.rounds.has(system));
   return {
     tables: [
