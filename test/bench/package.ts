@@ -87,7 +87,7 @@ function report(results: readonly LoadResult[]): BenchResult {
   const spreadCell = (figure: Figure) => (rounds: readonly Measured[]) =>
     spreadText(rounds.map((round) => round[figure]));
   const shareOfFastest = (result: LoadResult, system: SystemName): number => {
-    const rate = (name: SystemName) => medianOf(result, name, 'jobsPerSecond');
+    const rate = (name: string) => medianOf(result, name, 'jobsPerSecond');
     // Divide first, because 100 * x / x can exceed 100 by a rounding error, which stretches the axis to 150.
     return 100 * (rate(system) / Math.max(...[...result.rounds.keys()].map(rate)));
   };
