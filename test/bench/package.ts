@@ -89,7 +89,7 @@ function report(results: readonly LoadResult[]): BenchResult {
   const shareOfFastest = (result: LoadResult, system: SystemName): number => {
     const rate = (name: string) => medianOf(result, name, 'jobsPerSecond');
     // Divide first, because 100 * x / x can exceed 100 by a rounding error, which stretches the axis to 150.
-    return 100 * (rate(system) / Math.max(...[...result.rounds.keys()].map(rate)));
+    return 100 * ratio(rate(system), Math.max(...[...result.rounds.keys()].map(rate)));
   };
   const charted = SYSTEMS_BY_KIND.backlog.filter((system) => backlogs[0]?.rounds.has(system));
   return {
