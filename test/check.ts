@@ -7,7 +7,10 @@ import { inParallel } from '../shared/lib/async.ts';
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 const BIN = join('node_modules', '.bin/');
-/** Each folder has its own compiler settings, because it may use different things. */
+/**
+ * Each folder has its own compiler settings, because it may use different things. The tests are
+ * only linted. `test/api/types/assertions.slow.test.ts` compiles those that assert a type.
+ */
 const TYPED_FOLDERS = [
   'shared',
   'functions',
@@ -15,9 +18,6 @@ const TYPED_FOLDERS = [
   'functions/platforms/node',
   'functions/dashboard/client',
   'infra',
-  'test',
-  'test/dashboard/browser',
-  'test/hosts/cloudflare/workers',
   'docs/examples',
   'docs/examples/tea-shop',
 ];

@@ -51,6 +51,28 @@ export async function compile(
   }
 }
 
+/**
+ * Compiles these files of the repository with the settings in `tsconfig`. Returns their errors, but
+ * not the errors of other tests' helpers that they import.
+ */
+export async function compileFiles(tsconfig: string, files: readonly string[]): Promise<string[]> {
+  const folder = mkdtempSync(join(openStateFolder().path, 'types-'));
+  try {
+    const config = {
+      extends: join(ROOT, tsconfig),
+      files: files.map((file) => join(ROOT, file)),
+      include: [],
+    };
+    writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(config));
+    const output = await outputOf(['-p', folder, '--pretty', 'false', '--checkers', '1']);
+    const isOfHelper = (error: string) =>
+      error.startsWith('test/') && !files.some((file) => error.startsWith(file));
+    return output.split(/\n(?! )/).filter((error) => error !== '' && !isOfHelper(error));
+  } finally {
+    rmSync(folder, { recursive: true, force: true });
+  }
+}
+
 function outputOf(args: readonly string[]): Promise<string> {
   return new Promise((resolve) => {
     execFile(join(ROOT, 'node_modules/.bin/tsc'), args, { cwd: ROOT }, (_error, stdout) =>
