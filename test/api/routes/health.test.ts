@@ -30,7 +30,8 @@ describe('the readiness check', () => {
 });
 
 describe('the schema check', () => {
-  const CURRENT = `update leasehold.migrations set version = ${SCHEMA_VERSION}, oldest_code = 1`;
+  const NEWEST = 'where routines_hash is not null';
+  const CURRENT = `update leasehold.migrations set version = ${SCHEMA_VERSION}, oldest_code = 1 ${NEWEST}`;
 
   async function withSchema(
     change: string,
@@ -68,23 +69,29 @@ describe('the schema check', () => {
   });
 
   test('refuses a schema that is too new for this code', async () => {
-    await withSchema('update leasehold.migrations set version = 99, oldest_code = 98', async () => {
-      const { status, code, detail } = await list();
-      expect([status, code]).toEqual([503, 'schema_mismatch']);
-      expect(detail).toContain('deploy the newer code');
-    });
+    await withSchema(
+      `update leasehold.migrations set version = 99, oldest_code = 98 ${NEWEST}`,
+      async () => {
+        const { status, code, detail } = await list();
+        expect([status, code]).toEqual([503, 'schema_mismatch']);
+        expect(detail).toContain('deploy the newer code');
+      },
+    );
   });
 
   test('accepts a newer schema that still supports this code', async () => {
-    await withSchema('update leasehold.migrations set version = 99', async () => {
+    await withSchema(`update leasehold.migrations set version = 99 ${NEWEST}`, async () => {
       expect((await list()).status).toBe(200);
     });
   });
 
   test('asks for a migration when the schema is too old', async () => {
-    await withSchema('update leasehold.migrations set version = 0, oldest_code = 0', async () => {
-      expect((await list()).detail).toContain('npx leasehold migrate');
-    });
+    await withSchema(
+      `update leasehold.migrations set version = 0, oldest_code = 0 ${NEWEST}`,
+      async () => {
+        expect((await list()).detail).toContain('npx leasehold migrate');
+      },
+    );
   });
 
   test('runs once per process, and again only after a failure', async () => {

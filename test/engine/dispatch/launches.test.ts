@@ -363,7 +363,7 @@ describe('a failure stops nothing else, and the dispatcher does not spin', () =>
 
   test('it launches nothing when the schema is too new for its code', async () => {
     await add('a');
-    await pool.query('update leasehold.migrations set version = 99, oldest_code = 99');
+    await pool.query('update leasehold.migrations set oldest_code = 99');
     const failure = await poll({ schema: { verified: false } }).catch((error: unknown) => error);
     expect([failure, app.launched]).toMatchObject([{ code: 'schema_mismatch' }, []]);
   });

@@ -1,0 +1,1 @@
+-- The changes of 1.0.0-rc.5.
