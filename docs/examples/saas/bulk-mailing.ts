@@ -31,7 +31,8 @@ const sendMailing = defineJob({
       'mails',
       rows.map((to) => sendMail.job({ to })),
     );
-    const mails = await ctx.join('mails');
+    // By default, the first dead mail would fail the mailing. We want a report of all rows.
+    const mails = await ctx.join('mails', { onDeadChild: 'continue' });
     const failed = mails.flatMap((mail, index) =>
       mail.state === 'succeeded' ? [] : [{ row: index + 1, why: mail.error?.message }],
     );

@@ -43,7 +43,8 @@ export const fulfilOrder = defineJob({
       'notify',
       people.map((to) => notify.job({ to, orderId })),
     );
-    const mails = await ctx.join('notify');
+    // The order has shipped, so a mail that can't be sent must not fail it.
+    const mails = await ctx.join('notify', { onDeadChild: 'continue' });
     return { shipped: true, notified: mails.filter(({ state }) => state === 'succeeded').length };
   },
 });

@@ -85,7 +85,8 @@ const fulfilOrder = defineJob({
       sendMail.job({ to: `${customer}@example.com`, subject: `Your ${tea} is on its way` }),
       syncStock.job({ tea }),
     ]);
-    await ctx.join('finish');
+    // The order has shipped, so a mail that can't be sent must not fail it.
+    await ctx.join('finish', { onDeadChild: 'continue' });
     return { shipped: true, charge: charge.id };
   },
 });

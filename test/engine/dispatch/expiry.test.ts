@@ -13,7 +13,7 @@ const parent = defineJob({
   type: 'parent',
   run: async (_job, ctx) => {
     await ctx.spawn('children', [code.job()]);
-    return await ctx.join('children');
+    return await ctx.join('children', { onDeadChild: 'continue' });
   },
 });
 const waiter = defineJob({

@@ -45,7 +45,7 @@ const parent = defineJob({
   run: async (_job, ctx) => {
     const options = { tags: ['child'] };
     await ctx.spawn('both', [echo.job(secret, options), fail.job(secret, options)]);
-    await ctx.join('both');
+    await ctx.join('both', { onDeadChild: 'continue' });
     await ctx.call('one', fail, secret, options).catch(() => undefined);
     await ctx.waitFor('go');
   },

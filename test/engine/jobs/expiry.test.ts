@@ -21,7 +21,7 @@ const parent = defineJob({
   type: 'parent',
   run: async (_job, ctx) => {
     await ctx.spawn('children', [pulled.job()]);
-    return await ctx.join('children');
+    return await ctx.join('children', { onDeadChild: 'continue' });
   },
 });
 const { app, jobs, work } = withJobs(

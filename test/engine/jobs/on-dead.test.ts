@@ -150,7 +150,7 @@ describe('onDead gets the job and its error', () => {
       type: 'parent',
       run: async (_, ctx) => {
         await ctx.spawn('all', [child.job(FILE)]);
-        return (await ctx.join('all')).map(({ state }) => state);
+        return (await ctx.join('all', { onDeadChild: 'continue' })).map(({ state }) => state);
       },
     });
     const jobs = leasehold({ ...app, jobs: [parent, child] });

@@ -7,7 +7,7 @@ import { claimJob } from '../../support/sql/lease-core.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 import { useFlowApp, double } from '../../support/flow-app.ts';
 
-const { add, run, runLater, resultOf, work, wakeUps, jobs, sql } = await useFlowApp();
+const { add, run, runLater, resultOf, work, wakeUps, jobs, pool, sql } = await useFlowApp();
 
 /** A job that the test ends by hand. */
 const part = defineJob({ type: 'part', schema: unchecked<number>() });
@@ -57,7 +57,8 @@ test('a child that was dead at the join stays dead for it, also after its retry'
   let ids: string[] = [];
   await add(async (ctx) => {
     ids = await ctx.spawn('parts', parts(2));
-    seen.push((await ctx.join('parts')).map(({ state, error }) => error?.code ?? state));
+    const ended = await ctx.join('parts', { onDeadChild: 'continue' });
+    seen.push(ended.map(({ state, error }) => error?.code ?? state));
     await ctx.sleep('rest', '1 day');
   });
   await run();
@@ -91,7 +92,7 @@ test('child_failed names the child and its error', async () => {
   let ids: string[] = [];
   const id = await add(async (ctx) => {
     ids = await ctx.spawn('all', [double.job(1, { delay: '1 day' }), double.job(-1)]);
-    await ctx.join('all', { onDeadChild: 'fail' });
+    await ctx.join('all');
   });
   await run();
   await work('double');
@@ -101,6 +102,39 @@ test('child_failed names the child and its error', async () => {
     code: 'child_failed',
     message: `Step "all": The child ${ids[1]} is dead: Too small.`,
   });
+});
+
+test('the code after a join runs only once a dead child has been retried', async () => {
+  let [ids, deleted] = [[] as string[], 0];
+  const id = await add(async (ctx) => {
+    ids = await ctx.spawn('parts', parts(4));
+    await ctx.join('parts');
+    await ctx.step('delete the source', () => (deleted += 1));
+  });
+  await run();
+  const first = await claimJob(sql, 'part');
+  await callRow(sql, 'fail', { ...first, error: { code: 'broken' }, class: 'permanent' });
+  await completeParts(() => ({}));
+  expect([await run(), deleted]).toMatchObject([{ outcome: 'dead', code: 'child_failed' }, 0]);
+  expect((await jobs.retry(ids[0] ?? '')).outcome).toBe('retried');
+  expect((await jobs.retry(id)).outcome).toBe('retried');
+  await completeParts(() => ({}));
+  expect([await run(), deleted]).toMatchObject([{ outcome: 'succeeded' }, 1]);
+});
+
+test('a join that was stored without onDeadChild goes on after a dead child', async () => {
+  const id = await add(async (ctx) => {
+    await ctx.spawn('parts', parts(1));
+    return (await ctx.join('parts')).map(({ state }) => state);
+  });
+  await run();
+  // This is how rc.4 stores a join with default options.
+  await pool.query(`update leasehold.steps set options = options - 'on_dead_child'`);
+  const child = await claimJob(sql, 'part');
+  await callRow(sql, 'fail', { ...child, error: { code: 'broken' }, class: 'permanent' });
+  await wakeParents(sql);
+  await run();
+  expect(await resultOf(id)).toEqual(['dead']);
 });
 
 test.each([2, -2])('the end of a duplicate of %i pokes its parent', async (payload) => {
@@ -142,7 +176,7 @@ test(
       dedupKey: (folder) => folder,
       run: async ({ payload }, ctx): Promise<void> => {
         await ctx.spawn('all', [walk.job(payload === 'loop' ? payload : 'other')]);
-        await ctx.join('all', { onDeadChild: 'fail' });
+        await ctx.join('all');
       },
     });
     const childId = expect.any(String) as string;

@@ -16,14 +16,14 @@ const flow = defineJob({
     await ctx.sleep('rest', '1 hour');
     await ctx.spawn('soon', [double.job(1), double.job(-1, { delay: '5 s' })]);
     reached = 'spawned';
-    await ctx.join('soon');
+    await ctx.join('soon', { onDeadChild: 'continue' });
     reached = 'joined';
     await ctx.waitFor('go');
     reached = 'signalled';
     await ctx.askPerson('ask', 'Ship?');
     [lateChild = ''] = await ctx.spawn('late', [double.job(1, { delay: '1 day' })]);
     reached = 'answered';
-    await ctx.join('late');
+    await ctx.join('late', { onDeadChild: 'continue' });
     reached = 'end';
   },
 });

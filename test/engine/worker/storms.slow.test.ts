@@ -138,7 +138,9 @@ test('so do children that die, and their parent hears of each', async () => {
         'all',
         Array.from({ length: JOBS }, () => child.job()),
       );
-      return (await ctx.join('all')).filter(({ state }) => state === 'dead').length;
+      return (await ctx.join('all', { onDeadChild: 'continue' })).filter(
+        ({ state }) => state === 'dead',
+      ).length;
     },
   });
   const { jobs, start } = openApp([child, parent]);
