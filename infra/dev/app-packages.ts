@@ -2,8 +2,8 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { readText } from './app-database.ts';
 import { findWorkspace, readJsonFile } from './state-folder.ts';
+import { readText } from './text-files.ts';
 
 /** The fields of an app's `package.json` that we read. */
 export interface Manifest {

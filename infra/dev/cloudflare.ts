@@ -13,11 +13,12 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { CF_CONFIG, DISPOSABLE, readText, USUAL_NAME } from './app-database.ts';
+import { CF_CONFIG, DISPOSABLE, USUAL_NAME } from './app-database.ts';
 import type { AppDatabase } from './app-database.ts';
 import { findManager, findVersion, isBefore } from './app-packages.ts';
-
-export const WRANGLER_CONFIGS = ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml'];
+import { readText } from './text-files.ts';
+import { readWranglerConfigs } from './wrangler-config.ts';
+import type { WranglerConfig } from './wrangler-config.ts';
 
 /** What miniflare-variables.cjs gets, as JSON. */
 interface Handover {
@@ -117,14 +118,22 @@ export function checkWrangler(folder: string, node = process.versions.node): str
  * the app's page to browsers without calling the Worker, unless `run_worker_first` covers the path.
  */
 export function checkSinglePage(folder: string): string | undefined {
-  const file = [CF_CONFIG, ...WRANGLER_CONFIGS].find((name) => {
-    const text = readText(join(folder, name));
-    return (
-      text.includes('single-page-application') &&
-      !/run_?worker_?first\W*(?:true|[^\]]*(?:\/leasehold|['"]\/\*['"]))/i.test(text)
-    );
-  });
+  const code = readText(join(folder, CF_CONFIG));
+  const file =
+    code.includes(SINGLE_PAGE) && !CF_WORKER_FIRST.test(code)
+      ? CF_CONFIG
+      : readWranglerConfigs(folder).find(({ stages }) => stages.some(hidesDashboard))?.file;
   if (file === undefined) return undefined;
   const key = file === CF_CONFIG ? 'runWorkerFirst' : '"run_worker_first"';
   return `your single-page app hides the dashboard. Add to "assets" in ${file}: ${key}: ["/leasehold", "/leasehold/*"], plus your own API paths`;
+}
+
+const SINGLE_PAGE = 'single-page-application';
+const CF_WORKER_FIRST = /runWorkerFirst\W*(?:true|[^\]]*(?:\/leasehold|['"]\/\*['"]))/;
+
+function hidesDashboard({ assets }: WranglerConfig): boolean {
+  if (assets?.not_found_handling !== SINGLE_PAGE) return false;
+  const first = assets.run_worker_first ?? false;
+  if (typeof first === 'boolean') return !first;
+  return !first.some((path) => path === '/*' || path.includes('/leasehold'));
 }

@@ -13,6 +13,7 @@ import { fileURLToPath } from 'node:url';
 
 import { webTimer } from '../../shared/lib/web-ports.ts';
 import { commandLine, signalTree } from './processes.ts';
+import { readText } from './text-files.ts';
 
 /** The root folder of this repository, or of the installed package. */
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
@@ -43,7 +44,7 @@ export function findWorkspace(app: string): string {
  */
 function listsMember(top: string, app: string): boolean {
   const file = ['pnpm-workspace.yaml', 'package.json'].find((name) => existsSync(join(top, name)));
-  const text = readFileSync(join(top, file ?? ''), 'utf8');
+  const text = readText(join(top, file ?? ''));
   const patterns = /"workspaces"[^\]]*/.exec(text)?.[0] ?? text;
   const [first = ''] = relative(top, app).split(sep);
   return patterns.includes(first) || /[\s"'](?:\.\/)?[\w-]*\*/.test(patterns);
@@ -52,8 +53,7 @@ function listsMember(top: string, app: string): boolean {
 /** True if this folder is the root of a monorepo. */
 export function isWorkspace(folder: string): boolean {
   if (existsSync(join(folder, 'pnpm-workspace.yaml'))) return true;
-  const manifest = join(folder, 'package.json');
-  return existsSync(manifest) && /"workspaces"\s*:\s*[[{]/.test(readFileSync(manifest, 'utf8'));
+  return /"workspaces"\s*:\s*[[{]/.test(readText(join(folder, 'package.json')));
 }
 
 /** The paths used by `npm start` in this repository, or by `leasehold dev` in an app. */
@@ -225,7 +225,7 @@ function write(file: string, holder: Holder, publish: (draft: string, file: stri
 /** Reads and parses a JSON file. Returns `undefined` if the file is missing or invalid. */
 export function readJsonFile<Shape>(file: string): Shape | undefined {
   try {
-    return JSON.parse(readFileSync(file, 'utf8')) as Shape;
+    return JSON.parse(readText(file)) as Shape;
   } catch {
     return undefined;
   }

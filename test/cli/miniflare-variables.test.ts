@@ -177,9 +177,14 @@ test('an old wrangler stops dev, and on Node 20 the remedy starts with Node', as
 test.for([
   ['wrangler.jsonc', '', '"run_worker_first"'],
   ['wrangler.jsonc', '"run_worker_first": ["/leasehold/*"]', undefined],
+  ['wrangler.toml', '# run_worker_first = true', '"run_worker_first"'],
+  ['wrangler.toml', 'run_worker_first = true', undefined],
   ['cloudflare.config.ts', "runWorkerFirst: ['/api/*']", 'runWorkerFirst'],
   ['cloudflare.config.ts', "runWorkerFirst: ['/*']", undefined],
 ] as const)('for a single-page app whose %s has "%s", dev suggests %s', ([file, setting, key]) => {
-  const advice = checkSinglePage(createFolder({ [file]: `"single-page-application", ${setting}` }));
+  const text = file.endsWith('.toml')
+    ? `[assets]\nnot_found_handling = "single-page-application"\n${setting}`
+    : `{ "assets": { "not_found_handling": "single-page-application", ${setting} } }`;
+  const advice = checkSinglePage(createFolder({ [file]: text }));
   expect(advice?.match(/ in (\S+): (\S+):/)?.slice(1)).toEqual(key && [file, key]);
 });

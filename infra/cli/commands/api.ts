@@ -25,7 +25,8 @@ import { didYouMean } from '../../../shared/lib/suggest.ts';
 import type { Cli, CliCommand } from '../cli.ts';
 import { wholeId } from '../cli.ts';
 import { EXIT, usageError } from '../errors.ts';
-import { pastTime, readJsonInput, several, TIME_HELP } from '../options.ts';
+import { readJsonInput } from '../input.ts';
+import { pastTime, several, TIME_HELP } from '../options.ts';
 import { facts, printable, printableJson, table } from '../terminal.ts';
 import type { Terminal } from '../terminal.ts';
 

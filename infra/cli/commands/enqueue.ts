@@ -8,10 +8,10 @@ import { createOptionSchemas } from '../../../shared/jobs/options.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { getTypeWarning } from '../../../shared/lib/suggest.ts';
 import type { Cli, Register } from '../cli.ts';
+import { readJsonInput } from '../input.ts';
 import {
   jsonValue,
   namedValues,
-  readJsonInput,
   seconds,
   secondsWithin,
   several,
