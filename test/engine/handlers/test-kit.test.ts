@@ -13,7 +13,7 @@ import {
 import type { EnqueueOptions, JobContext, Middleware } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { clearJobs, rehearse, runOnce } from '../../../functions/package/testing.ts';
-import { readRelease } from '../../../functions/platforms/node/migrations/sql.ts';
+import { readRelease } from '../../../functions/platforms/node/migrations/release.ts';
 import * as limits from '../../../shared/lib/limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';

@@ -4,7 +4,7 @@ import { afterAll, afterEach, beforeEach, describe, expect, onTestFinished, test
 import type { Query } from '../../../infra/cli/doctor/database.ts';
 import { checkSchema as examine } from '../../../infra/cli/doctor/schema.ts';
 import { migrate, migrationSql } from '../../../infra/migrate.ts';
-import { readRelease } from '../../../functions/platforms/node/migrations/sql.ts';
+import { readRelease } from '../../../functions/platforms/node/migrations/release.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import { checkSchema, SCHEMA_VERSION } from '../../../shared/database/schema.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
@@ -112,18 +112,10 @@ describe.for([
   test.for([
     `update leasehold.migrations set hash = 'other'`,
     'alter table leasehold.migrations drop hash, drop version; create table leasehold.schema_version ()',
-  ])('says how to start again with a development version: %s', async (change) => {
+  ])('refuses tables that match no release, and says how to go on: %s', async (change) => {
     await rows(change);
-    await expect(apply(next)).rejects.toThrow(
-      /development database.*drop schema leasehold cascade/,
-    );
+    await expect(apply(next)).rejects.toThrow(/Nothing was changed.*tables-that-match-no-release/);
   });
-});
-
-test('a database with jobs gets no advice to drop its schema', async () => {
-  await addJob(db.sql);
-  await rows(`update leasehold.migrations set hash = 'other'`);
-  await expect(run(current)).rejects.toThrow(/0001_initial in this code differs.*later release\.$/);
 });
 
 test('roles follow the routines of a release, and a grant by hand follows a new signature', async () => {

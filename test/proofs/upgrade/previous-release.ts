@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
@@ -37,12 +37,12 @@ export function writeArchive(archive: PackedRelease): void {
 /**
  * Unpacks the release inside the checkout, so that its code finds the installed packages.
  *
- * @param checkout takes the place of the previous release until there is an archive
+ * @throws if the checkout has other SQL than the release, but no new migration
  */
 export async function unpackPreviousRelease(checkout: PackedRelease): Promise<PreviousRelease> {
-  const archive = existsSync(ARCHIVE)
-    ? (JSON.parse(brotliDecompressSync(readFileSync(ARCHIVE)).toString()) as PackedRelease)
-    : checkout;
+  const archive = JSON.parse(
+    brotliDecompressSync(readFileSync(ARCHIVE)).toString(),
+  ) as PackedRelease;
   checkVersion(archive, checkout);
   const folder = mkdtempSync(join(openStateFolder().path, 'previous-release-'));
   for (const [file, text] of Object.entries(archive.files)) {
@@ -50,10 +50,7 @@ export async function unpackPreviousRelease(checkout: PackedRelease): Promise<Pr
     writeFileSync(join(folder, file), text);
   }
   return {
-    name:
-      archive === checkout
-        ? 'this checkout (no release is archived yet)'
-        : `release ${archive.version}`,
+    name: `release ${archive.version}`,
     worker: archive.worker,
     library: (await import(pathToFileURL(join(folder, LIBRARY_FILE)).href)) as Library,
     remove: () => rmSync(folder, { recursive: true, force: true }),

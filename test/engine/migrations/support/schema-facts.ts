@@ -1,24 +1,37 @@
 import type pg from 'pg';
+import { inSchema } from '../../../../shared/database/in-schema.ts';
 import { IS_SHIPPED } from '../../../support/sql/state-checks.ts';
 
 /**
  * Returns one line for each function, relation, column, constraint, index, trigger and migration, with rights and comments.
- * It leaves out the constraints and the trigger that only a test's database has.
+ * It leaves out the order of a table's columns, and the constraints and the trigger that only a
+ * test's database has.
  */
-export async function describeSchema(pool: pg.Pool): Promise<string[]> {
-  const { rows } = await pool.query<{ fact: string }>(`
+export async function describeSchema(pool: pg.Pool, schema?: string): Promise<string[]> {
+  const { rows } = await pool.query<{ fact: string }>(
+    inSchema(
+      `
     select concat_ws(' ', oid::regprocedure, md5(pg_get_functiondef(oid)), proacl, obj_description(oid, 'pg_proc')) as fact
       from pg_proc where pronamespace = 'leasehold'::regnamespace
     union all select concat_ws(' ', nspname, nspacl) from pg_namespace where nspname = 'leasehold'
     union all select concat_ws(' ', relname, relkind, relacl, reloptions) from pg_class where relnamespace = 'leasehold'::regnamespace
-    union all select concat_ws(' ', table_name, column_name, udt_name, is_nullable, column_default)
-      from information_schema.columns where table_schema = 'leasehold'
-    union all select concat_ws(' ', conname, pg_get_constraintdef(oid)) from pg_constraint where connamespace = 'leasehold'::regnamespace and ${IS_SHIPPED}
+    union all select concat_ws(' ', c.relname, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, a.attcollation::regcollation,
+        a.attidentity, a.attstorage, a.attoptions, a.attacl, pg_get_expr(d.adbin, d.adrelid),
+        case when c.relkind <> 'r' then row_number() over (partition by c.oid order by a.attnum) end)
+      from pg_class c join pg_attribute a on a.attrelid = c.oid left join pg_attrdef d on (d.adrelid, d.adnum) = (c.oid, a.attnum)
+      where c.relnamespace = 'leasehold'::regnamespace and a.attnum > 0 and not a.attisdropped
+    union all select concat_ws(' ', viewname, definition) from pg_views where schemaname = 'leasehold' and viewname <> 'applied_migrations'
+    union all select concat_ws(' ', sequencename, data_type, increment_by, max_value, cache_size) from pg_sequences where schemaname = 'leasehold'
+    union all select concat_ws(' ', conname, pg_get_constraintdef(oid, true)) from pg_constraint where connamespace = 'leasehold'::regnamespace and ${IS_SHIPPED}
     union all select indexdef from pg_indexes where schemaname = 'leasehold'
     union all select pg_get_triggerdef(oid) from pg_trigger
       where not tgisinternal and tgfoid::regproc::text not like 'test_audit.%'
+        and tgrelid in (select oid from pg_class where relnamespace = 'leasehold'::regnamespace)
     union all select name from leasehold.migrations
-    order by 1`);
+    order by 1`,
+      schema,
+    ),
+  );
   return rows.map(({ fact }) => fact);
 }
 
