@@ -38,7 +38,7 @@ const urlOf = (database, user) =>
   user
     ? `postgres://${user}:secret@${server.host}:${server.port}/${database}`
     : `${server.url}/${database}`;
-const connect = (database, user = undefined) =>
+const connect = (database, user) =>
   new pg.Pool({ connectionString: urlOf(database, user) }).on('error', () => undefined);
 const templateOf = (release) => `stored_${release.replaceAll(/\W/g, '_')}`;
 
@@ -207,7 +207,7 @@ async function expectWholeUpgrade({ pool, select, url }, { schema }, upgrade) {
     const tables = Map.groupBy(columns, ({ relname }) => relname);
     const reads = [...tables].map(([table, own]) =>
       select(
-        `select (${own.map(({ attname }) => `"${attname}"`).join()}, 0)::text as row from ${schema}.${table} order by 1`,
+        `select (${own.map(({ attname }) => pg.escapeIdentifier(attname)).join()}, 0)::text as row from ${schema}.${String(table)} order by 1`,
       ),
     );
     return (await Promise.all(reads)).flat();
@@ -303,15 +303,8 @@ async function finishWork(db, { schema, user }) {
   const ends = {};
   for (const [name, id] of Object.entries(ids)) ends[name] = (await jobs.get(id)).state;
   expect(
-    Object.entries(ends)
-      .filter(([, state]) => state !== 'succeeded')
-      .toSorted(),
-  ).toEqual([
-    ['cancelled', 'cancelled'],
-    ['rental', 'dead'],
-    ['replaced', 'cancelled'],
-    ['trip', 'dead'],
-  ]);
+    Object.fromEntries(Object.entries(ends).filter(([, state]) => state !== 'succeeded')),
+  ).toEqual({ cancelled: 'cancelled', rental: 'dead', replaced: 'cancelled', trip: 'dead' });
   expect(await db.select(`select replaced_by from ${schema}.job_end($1)`, [ids.replaced])).toEqual([
     { replaced_by: ids.replacement },
   ]);
@@ -333,29 +326,12 @@ async function finishWork(db, { schema, user }) {
   expect(await effects(/^sent a/)).toEqual([1, 2, 3, 4].map((version) => `sent a ${version}`));
   expect(await effects(/^sent b/)).toEqual(['sent b 1', 'sent b 2']);
   expect(await effects(/^box/)).toEqual(['box 1', 'box 2', 'box 3']);
-  expect(
-    (await effects(/^(?!ledger [^d]|export write|sent|box|digest|mail monthly)/)).toSorted(),
-  ).toEqual([
-    ...['export read', 'flight', 'hotel', 'insurance', 'ledger died'],
-    ...['mail birthday of 1999', 'mail invoice', 'mail later', 'mail welcome', 'part 1', 'part 2'],
-    ...[
-      'refund looked at',
-      'search a',
-      'search b',
-      'search c',
-      'sync new',
-      'sync old',
-      'sync unwanted',
-    ],
-    ...[
-      'trial begins',
-      'trial opens',
-      'trial since 2020',
-      'undo flight',
-      'undo hotel',
-      'undo insurance',
-    ],
-  ]);
+  const once = `export read, flight, hotel, insurance, ledger died, mail birthday of 1999, mail invoice,
+    mail later, mail welcome, part 1, part 2, refund looked at, search a, search b, search c, sync new,
+    sync old, sync unwanted, trial begins, trial opens, trial since 2020, undo flight, undo hotel,
+    undo insurance`;
+  const others = await effects(/^(?!ledger [^d]|export write|sent|box|digest|mail monthly)/);
+  expect(others.toSorted()).toEqual(once.split(/,\s+/));
   expect(await jobs.limits.get(app.plan.for('acme'))).toMatchObject({ rate: { units: 2 } });
   expect(await effects(/^digest/)).toHaveLength(4);
   expect(await db.select(inSchema(FIND_FAULTS, schema))).toEqual([]);

@@ -85,7 +85,7 @@ async function leaveHalfDone({ schema, pool }) {
   const world = { isBroken: true, interrupt, logger: console };
   const app = createApp(library, { pool, schema, eventsUrl: receiver.url('/'), world });
   const { jobs } = app;
-  const add = async (name, job, payload = undefined, options = {}) => {
+  const add = async (name, job, payload, options = {}) => {
     const { id } = await jobs.enqueue(job, payload, options);
     await admin.query('insert into public.ids values ($1, $2, $3)', [schema, name, id]);
     return id;
