@@ -212,10 +212,12 @@ test.each([
   async (how, outcome, rows) => {
     const pause = createPause();
     const { working } = await start('its timeout', async (ctx) => {
-      void ctx.transaction('save', pool, async (tx) => {
+      const saving = ctx.transaction('save', pool, async (tx) => {
         await pause.before(() => tx.query(INSERT));
         if (how === 'throws') throw new Error('no stock');
       });
+      // As in `forEach(async …)`, something awaits the step, but the handler doesn't.
+      void Promise.allSettled([saving]);
       await pause.reached;
     });
     await expect.poll(() => app.log.events).toContain('step_not_awaited');
