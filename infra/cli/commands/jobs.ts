@@ -122,7 +122,7 @@ Example
     .option('--tag <tag>', 'filter: jobs with this tag')
     .option(
       '--state <states>',
-      'filter: jobs in these states; "dead" cancels dead jobs, and also works with a job id',
+      'filter: jobs in these states; with a job id, "dead" cancels the job only if it is dead',
       addStates,
     )
     .option(
@@ -131,7 +131,7 @@ Example
       wholeNumber(0, MAX_MATCHING_JOBS),
     )
     .option('--dry-run', 'with a filter: only count the matches')
-    .option('--reason <text>', 'reason to record in the log; required for dead jobs')
+    .option('--reason <text>', 'reason to record in the log; required with --state dead')
     .option(
       '--skip-undos',
       'skip undos, leaving the effects of finished steps in place; requires --reason',

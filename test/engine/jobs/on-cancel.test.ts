@@ -114,8 +114,8 @@ test('onCancel does not run for a job that succeeds, dies or is cancelled when d
   });
   const added = await jobs.enqueue([job.job(FILE), job.job({ file: 'broken' })]);
   await jobs.runDue();
-  for (const { id } of added) expect((await jobs.cancel(id)).outcome).toBe('already_ended');
-  expect((await jobs.cancel(added[1].id, { state: 'dead' })).outcome).toBe('cancelled');
+  const { results } = await jobs.cancel(added);
+  expect(results.map(({ outcome }) => outcome)).toEqual(['already_ended', 'cancelled']);
   await jobs.runDue();
   expect(calls).toEqual([]);
 });

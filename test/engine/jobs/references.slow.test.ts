@@ -357,9 +357,8 @@ describe.each<[string, Stage, string, Named, Many]>([
   });
 });
 
-test('a cancel reaches dead jobs only if it names their state, and then no others', async () => {
+test('a filter reaches dead jobs only if it names their state, and then no others', async () => {
   const dead = await add('dead');
-  expect(await jobs.cancel(dead)).toMatchObject({ outcome: 'already_ended', count: 0 });
   for (const filter of [{ type: job }, { from: new Date(0) }])
     expect(await jobs.cancelMany({ where: filter })).toEqual({ count: 0, results: [] });
   const live = await add('new');

@@ -295,7 +295,6 @@ describe('leasehold.cancel_at_commit', () => {
     let children: string[] = [];
     script = async (ctx) => {
       children = await ctx.spawn('children', [child.job()]);
-      throw new PermanentError('No stock.');
     };
     const parent = await add();
     await work('remind');
@@ -303,11 +302,15 @@ describe('leasehold.cancel_at_commit', () => {
     await dispatch();
     expect(await Promise.all(children.map(stateOf))).toEqual(['cancelled']);
     expect(await cancel(parent)).toMatchObject({ outcome: 'already_ended' });
+
+    script = () => Promise.reject(new PermanentError('No stock.'));
+    const dead = await add();
+    await work('remind');
     await advanceAllClocks(pool, '1 s');
     await jobs.transaction(pool, (tx) =>
       jobs.cancelMany({ where: { queue: remind, state: 'dead' } }, { tx }),
     );
-    expect(await stateOf(parent)).toBe('cancelled');
+    expect(await stateOf(dead)).toBe('cancelled');
   });
 
   test.each([0, 20])(

@@ -220,7 +220,7 @@ export class Model {
       this.#end(job, 'cancelled');
       return 'cancelled';
     }
-    return 'already_ended';
+    return this.cancelDead(job) === 'cancelled' ? 'cancelled' : 'already_ended';
   }
 
   retry(job: ModelJob): 'retried' | 'dedup_key_taken' | 'not_dead' {

@@ -76,7 +76,7 @@ test('a job that a person holds has started, and only that person cancels it at 
 test('a cancel in a transaction ends only a plain waiting job at once', async () => {
   const cancel = (job_id: string) => callValue(db.sql, 'cancel_at_commit', { job_id, ...BY_MARIA });
   expect(await cancel(await addJob(db.sql))).toBe('cancelled');
-  expect(await cancel(await addDead(db.sql))).toBe('already_ended');
+  expect(await cancel(await addDead(db.sql))).toBe('cancel_requested');
   expect(await cancel(await addEscalated(db.sql))).toBe('cancel_requested');
   const id = uuidv7();
   await scene.spawn(await scene.start(), [{ id }]);

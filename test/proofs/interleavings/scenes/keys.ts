@@ -231,6 +231,7 @@ export const KEY_SCENES: Scenes = {
       retry: onList('retry', 'a'),
       rerun: rerun('a'),
       cancel_dead: onList('cancel_dead', 'a'),
+      cancel: cancel('a'),
       cancel_tx: cancelInTransaction('a'),
     },
   },
