@@ -64,7 +64,12 @@ export function wrapTools<Tools extends ToolSet>(
       );
       const question = questions.get(toolName)?.(input);
       if (question !== undefined) {
-        const options = { choices: ['yes', 'no'], ...(askTimeout && { timeout: askTimeout }) };
+        // A deploy may have added this question in front of a tool call that has already finished.
+        const options = {
+          choices: ['yes', 'no'],
+          inserted: true,
+          ...(askTimeout && { timeout: askTimeout }),
+        };
         const verdict = await agent.ctx.askPerson(`allow ${name}`, question, options);
         // Report the denial as an error, because an error bypasses the tool's `toModelOutput` and works with any result type.
         if (verdict?.answer !== 'yes')

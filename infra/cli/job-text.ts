@@ -9,6 +9,7 @@ import {
   describeLine,
   describeSetback,
   describeStandstill,
+  describeMissingCode,
   describeWait,
   NO_WORKER_ADVICE,
   UNDONE_BY,
@@ -164,8 +165,9 @@ function progressText(
 
 function whyNotStarting(job: Job, nowMs: number): string | undefined {
   if (job.wait_reason === null) return undefined;
-  const advice = job.wait_reason.cause === 'no_worker' ? ` ${NO_WORKER_ADVICE}.` : '';
-  return `${describeWait(job.wait_reason, nowMs, job)}.${advice}`;
+  const advice =
+    job.wait_reason.cause === 'no_worker' ? NO_WORKER_ADVICE : describeMissingCode(job);
+  return `${describeWait(job.wait_reason, nowMs, job)}.${advice ? ` ${advice}.` : ''}`;
 }
 
 /**

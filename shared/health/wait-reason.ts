@@ -37,6 +37,8 @@ export function describeWait(
       return `Waiting for the undos of an earlier job with the key ${job?.ordering_key}`;
     case 'no_handler':
       return `No worker had a handler for ${job ? `this ${job.type} job` : 'the next job'}`;
+    case 'other_code':
+      return `${job ? 'Waiting' : 'The next job is waiting'} for other code`;
     case 'backlog':
       return job ? 'Waiting for a worker' : 'Workers are picking up its jobs';
     case 'busy':
@@ -47,6 +49,14 @@ export function describeWait(
     default:
       return 'Waiting for a worker';
   }
+}
+
+/** Returns why a job is waiting for other code, with no trailing period, if it is. */
+export function describeMissingCode({ wait_reason, attempts }: Job): string | undefined {
+  if (wait_reason?.cause !== 'other_code') return undefined;
+  // The job's `last_error` has only the start of the message.
+  const error = attempts.at(-1)?.error as { message?: string } | null | undefined;
+  return error?.message?.replace(/\.$/, '');
 }
 
 /** Describes a job's place in line and any pauses that are holding it up, as sentences with no trailing periods. */

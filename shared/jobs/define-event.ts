@@ -9,6 +9,7 @@
  */
 import type { TxOption } from '../database/adapters.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
+import type { ChangeOptions } from './change-options.ts';
 import type { Enqueued } from './enqueue.ts';
 
 export interface EventOptions<Type extends string, Input, Output> {
@@ -98,7 +99,9 @@ export type Publish = <Event extends EventDefinition | readonly EventRequest[]>(
 export type PublishAsStep = <Event extends EventDefinition | readonly EventRequest[]>(
   name: string,
   event: Event,
-  ...args: [Event] extends [EventDefinition] ? DataArgs<EventInput<Event>> : []
+  ...args: [Event] extends [EventDefinition]
+    ? DataArgs<EventInput<Event>, PublishOptions & ChangeOptions>
+    : [options?: ChangeOptions]
 ) => Promise<Event extends readonly unknown[] ? Published[] : Published>;
 
 /** The result of publishing an event. */

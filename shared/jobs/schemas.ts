@@ -48,6 +48,7 @@ export const WAIT_CAUSES = [
   'ordering_key',
   'rollback',
   'no_handler',
+  'other_code',
   'backlog',
   'busy',
   'worker',

@@ -19,6 +19,8 @@ type OnDue = (dueMs: number) => void;
 
 export class WaitPoller {
   state: Situation['poll'] = 'scheduled';
+  /** True if the last poll left out the waits that were held back. */
+  isPartial = false;
   /** Cancels the timer for the next poll. */
   cancel: (() => void) | undefined;
   readonly #input: LateCodeInput;
@@ -37,12 +39,18 @@ export class WaitPoller {
   /**
    * Asks the database which waits have ended, and schedules the next poll. If `suspend` is true and all waits are still open, the
    * job is suspended.
+   *
+   * @param calls the calls to ask for, if the others are held back
    */
-  async poll({ suspend, isReplaying }: Record<'suspend' | 'isReplaying', boolean>): Promise<void> {
+  async poll(
+    { suspend, isReplaying }: Record<'suspend' | 'isReplaying', boolean>,
+    calls = this.#calls,
+  ): Promise<void> {
     const { timer, stepBudget } = this.#input;
     this.state = 'scheduled';
+    this.isPartial = calls !== this.#calls;
     this.cancel?.();
-    const waits = [...this.#calls.byState.waiting].map(
+    const waits = [...calls.byState.waiting].map(
       ({ name, task }): Wait => task.wait ?? { name, kind: 'step' },
     );
     const { over, dueMs } = await this.#journal.wait(waits, suspend, isReplaying);

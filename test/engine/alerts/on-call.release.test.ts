@@ -92,6 +92,25 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
       return () => app.deploy([mail, invite]);
     },
   },
+  waiting_for_code: {
+    words: /1 job is waiting for other code.*"bill".*"invoice"/,
+    alertWords: /1 job is waiting for other code, the oldest \(order\) for [^"]*$/,
+    toldBy: 'both',
+    begin: async (app) => {
+      const deploy = (version: string, name: string) => {
+        const order = defineJob({
+          type: 'order',
+          run: (_, ctx) => ctx.step(name, run).then(() => ctx.waitFor('paid')),
+        });
+        return app.deploy([order], { version }).then((jobs) => ({ jobs, order }));
+      };
+      const { jobs, order } = await deploy('1', 'invoice');
+      const { id } = await jobs.enqueue(order);
+      await jobs.runDue();
+      await (await deploy('2', 'bill')).jobs.sendSignal(id, 'paid');
+      return () => deploy('1', 'invoice');
+    },
+  },
   app_conflict: {
     words: /The apps "office" and "" both define mail/,
     toldBy: 'both',

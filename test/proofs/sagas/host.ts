@@ -47,6 +47,9 @@ export interface World extends Witness, Recorder {
   readonly writes: WriteLog;
   /** The time limit of an attempt, if it isn't the default. */
   readonly timeout: Duration | undefined;
+  /** The `version` of the processes that start now. */
+  version: number;
+  readonly onWaitForCode: () => void;
 }
 
 const ROOM = 1000;
@@ -115,9 +118,16 @@ export function startHost(
     const timer = time.createTimer(() => isAlive);
     const job = { ...(isSteady && { backoff: '20 s' as const }), ...(timeout && { timeout }) };
     const app = defineApp(world, createServices(timer), { room: ROOM, job });
-    const log = (event: string, fields?: object): void => world.log(`${event} ${toText(fields)}`);
+    const log = (event: string, fields?: { code?: unknown }): void => {
+      world.log(`${event} ${toText(fields)}`);
+      if (fields?.code === 'step_not_reached') world.onWaitForCode();
+    };
     const core = createCore(
-      { ...app.options, logger: { info: () => undefined, warn: log, error: log } },
+      {
+        ...app.options,
+        version: `${world.version}`,
+        logger: { info: () => undefined, warn: log, error: log },
+      },
       {
         getInvocation: async () => ({ runtime: { ...runtime, createDeps: () => deps }, platform }),
         options: [],

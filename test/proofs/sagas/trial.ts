@@ -91,6 +91,8 @@ export class Trial {
       writes: new WriteLog(),
       // Each overrun sends heartbeats until its job's time limit.
       timeout: getFamily(seed) === 'writes' ? '2 min' : undefined,
+      version: 1,
+      onWaitForCode: () => this.#rollBackSoon(),
     };
     this.#world.bank.hasTies = twin === undefined;
     this.#retriesLeft = random.between(0, 3);
@@ -191,9 +193,28 @@ export class Trial {
     this.#hasDeployed = true;
     const kind = random.pick(['bug', 'early return', 'rename', 'added step'] as const);
     const held = world.bank.ledger.filter(({ id, refund }) => world.receipts.has(id) && !refund);
-    world.deploy = kind === 'rename' ? { kind, place: random.pick(held)?.place ?? '' } : { kind };
+    world.deploy =
+      kind === 'rename'
+        ? { kind, place: random.pick(held)?.place ?? '', isMarked: this.#seed % 2 === 0 }
+        : { kind };
+    world.version += 1;
     world.count(`deploy: ${kind}`);
     if (random.chance(0.5)) this.#host.kill();
+  }
+
+  /** Only a rename without its mark may make a saga wait for code. */
+  #rollBackSoon(): void {
+    const world = this.#world;
+    const { deploy } = world;
+    if (deploy?.kind === 'rename' ? deploy.isMarked : deploy || !this.#hasDeployed)
+      return world.fault('waits for code in vain');
+    world.count('stops for other code');
+    this.#time.timer.after(8000, () => {
+      if (deploy === undefined || world.deploy !== deploy) return;
+      world.deploy = undefined;
+      world.version += 1;
+      this.#host.kill();
+    });
   }
 
   async #interfere(mishap: 'cancel' | 'retry'): Promise<void> {

@@ -38,6 +38,7 @@ interface JobState {
   readonly due_ms: number;
   readonly is_leased: boolean;
   readonly had_outage: boolean;
+  readonly waits_for_code: boolean;
   /** Only of a dead job. */
   readonly error: { readonly code: string; readonly message: string } | null;
   readonly steps: readonly StepRow[];
@@ -64,6 +65,8 @@ export class Trial {
   readonly #time: VirtualTime;
   readonly #random: () => number;
   readonly #program: Program;
+  /** If true, each process is a new build of the same code, so that every replay is guarded. */
+  readonly #deploys: boolean;
   /** The waits for which the world has been asked, and those for which it has committed its part. */
   readonly #requested = new Set<string>();
   readonly #served = new Set<string>();
@@ -89,6 +92,7 @@ export class Trial {
     this.#time = new VirtualTime(pool);
     this.#random = seededRandom(seed);
     this.#program = drawProgram(this.#draw);
+    this.#deploys = seed % 2 === 1;
     this.witness.log(describeProgram(this.#program));
   }
 
@@ -122,7 +126,8 @@ export class Trial {
       } else if (state.due_ms > 0) {
         // A handler that has failed of the outage needs none of its calls until the job's backoff is over.
         const backsOff = state.had_outage && this.#trace.thrown?.message === OUTAGE;
-        if (!state.is_leased && !backsOff) this.#checkRest(state.steps);
+        if (state.waits_for_code && !state.is_leased) this.#checkStop(state.due_ms);
+        else if (!state.is_leased && !backsOff) this.#checkRest(state.steps);
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
           // Round up, because even a paused clock creeps.
@@ -139,6 +144,7 @@ export class Trial {
       text: `select date_part('epoch', s.run_at - clock_timestamp()) * 1000 as due_ms,
           s.lane = leasehold.lane('leased') as is_leased,
           exists (select from leasehold.attempts where job_id = $1 and error_code = 'outage') as had_outage,
+          leasehold.declined_with($1) is not null as waits_for_code,
           case when s.stop_reason is not null then s.error end as error,
           array(
             select json_build_object('name', name, 'state', state, 'is_over', position is not null,
@@ -177,6 +183,13 @@ export class Trial {
   #hasLostItself(name: string): boolean {
     const { losers, branches } = this.witness;
     return losers.has(branches.get(name)?.at(-1) ?? '');
+  }
+
+  /** The code never changes, so only slow reads may trip the guard, and the job must go on by itself. */
+  #checkStop(dueMs: number): void {
+    this.witness.count('stops for other code');
+    if (!this.#deploys || sumReadMs(this.#program) === 0 || dueMs > 60_000)
+      this.witness.fault('stopped: the job waits for other code');
   }
 
   /** A job may only rest while all that its handler needs is a wait or a backoff that is not over. */
@@ -301,7 +314,11 @@ export class Trial {
       run: (_job, ctx) => runProgram(this.#program, scene, trace, ctx),
     });
     const core = createCore(
-      { jobs: [job, child], logger: NODE_PORTS.log },
+      {
+        jobs: [job, child],
+        logger: NODE_PORTS.log,
+        version: this.#deploys ? `${witness.counts['attempts']}` : '0',
+      },
       { getInvocation: async () => ({ runtime, platform }), options: [], mount: undefined },
     );
     const runtime: Runtime = core.createRuntime({ env: {}, sql: this.#createSql(timer, mayCrash) });

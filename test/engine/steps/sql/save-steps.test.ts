@@ -127,6 +127,7 @@ test('the short way stores no invalid step', async () => {
 /** Each reading moves a paused clock by a microsecond. So this gives times in tenths of a second from now. */
 function roundTimes(document: object, now: number): unknown {
   return JSON.parse(JSON.stringify(document), (key, value: unknown) => {
+    if (key === 'reached_ms') return Math.round(Number(value) / 100);
     if (typeof value !== 'string') return value;
     if (key === 'lease_remaining_ms') return String(Math.round(Number(value) / 100));
     return /^[\d-]{10}T/.test(value) ? String(Math.round((Date.parse(value) - now) / 100)) : value;

@@ -41,7 +41,8 @@ export const STEPS: Readonly<Record<string, Step>> = {
   escalated: { from: ['pending'], to: 'escalated' },
   // A job that was cancelled while it ran ends as cancelled, even if its attempt succeeded or asked a person.
   cancelled: { from: ['pending', 'succeeded', 'escalated'], to: 'cancelled' },
-  retried: { from: ['dead', 'escalated'], to: 'pending' },
+  // A pending job can be retried anyway if it waits for code.
+  retried: { from: ['dead', 'escalated', 'pending'], to: 'pending' },
   cancelled_dead: { from: ['dead'], to: 'cancelled' },
   noted: { from: ['dead', 'escalated', 'held'] },
   stalled: { from: ['pending'] },

@@ -66,6 +66,20 @@ export async function askRetry(job: Job, fromStep?: string): Promise<void> {
   ask(withSteps(job, fromStep, createAction, children));
 }
 
+/** The dialog for a job that waits because its handler doesn't reach a finished step. */
+export function goOnAction(job: Job): AskedAction {
+  return {
+    ...resolveAction('retry', [job], { anyway: true }),
+    title: `Retry ${nameOfJob(job)} anyway?`,
+    effect:
+      'The job runs its new steps, and leaves out the finished steps that its code no longer reaches.',
+    warning:
+      'If a step was only renamed, it runs again. For example, a customer could be charged twice.',
+    confirm: 'Retry anyway',
+    danger: true,
+  };
+}
+
 export function resolveAction(
   decision: Decision,
   jobs: readonly NamedJob[],

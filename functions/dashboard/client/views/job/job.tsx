@@ -1,7 +1,11 @@
 import type { ComponentChildren } from 'preact';
 import { useRef } from 'preact/hooks';
 
-import { describeLine, NO_WORKER_ADVICE } from '../../../../../shared/health/wait-reason.ts';
+import {
+  describeLine,
+  describeMissingCode,
+  NO_WORKER_ADVICE,
+} from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { describeAttempts, describeStop, isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
@@ -39,6 +43,7 @@ import { EscalationActions } from '../escalation/decisions.tsx';
 import {
   askResolveChildren,
   askRetry,
+  goOnAction,
   priorityAction,
   rescheduleAction,
   resolveAction,
@@ -364,6 +369,7 @@ function toSentences(job: Job, now: number): Sentence[] {
       isDebouncing(job) && 'Debounced: a newer job with the same key would replace it',
       job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
       job.wait_reason?.cause === 'no_handler' && error,
+      describeMissingCode(job),
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
       ...describeLine(job, now),
     ];
@@ -479,6 +485,11 @@ function JobActions({ job }: { readonly job: Job }) {
           Run now
         </Button>
       )}
+      {state &&
+        job.wait_reason?.cause === 'other_code' &&
+        job.last_error?.code === 'step_not_reached' && (
+          <Button onClick={() => ask(goOnAction(job))}>Retry anyway</Button>
+        )}
       {state && canRetry(job) && (
         <Button
           class={isStopped && !job.dead?.settled && !getOutcomeQuestion(job) ? 'primary' : ''}

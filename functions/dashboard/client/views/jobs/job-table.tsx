@@ -187,7 +187,9 @@ function JobCells({ job }: { readonly job: JobSummary }) {
   const age = span(secondsSince(job.created_at, now)).split(' ', 2).join(' ');
   // A due job has no wait reason of its own, so use its queue's reason.
   const queue = overview.value?.queues.find(({ name }) => name === job.queue);
-  const isShared = job.waiting_for === null && queue?.wait_reason?.cause !== 'no_handler';
+  const isShared =
+    job.waiting_for === null &&
+    !['no_handler', 'other_code'].includes(queue?.wait_reason?.cause ?? '');
   const setback = setbackText(job, now);
   const text = setback ?? latest(job, now, isShared ? queue?.wait_reason : null);
   const preview =
