@@ -177,11 +177,6 @@ describe('what goes to the back of a busy queue', () => {
         await callStep(campaign.sql, await start(campaign, HIGH), 'spawn', 'parts', [child]);
         return child.id;
       },
-      'a debounced job without maxWait, at each change': async ({ add, turn }) => {
-        const debounced = { debounce_key: 'k', debounce_seconds: 1 };
-        await add(debounced).then(() => turn());
-        return await add(debounced);
-      },
       'a replacement with a delay': async ({ add, turn }) => {
         await add(REPLACE).then(() => turn());
         return await add({ ...REPLACE, delay_ms: 1000 });
@@ -192,6 +187,15 @@ describe('what goes to the back of a busy queue', () => {
       expect(await aheadOf(campaign, await makeDue(campaign))).toBe(PASS);
     }),
   );
+
+  test('but not a debounced job that is due, at the next change', () =>
+    beside('a plain queue', async (campaign) => {
+      const debounced = { debounce_key: 'k', debounce_seconds: 1 };
+      const first = await campaign.add(debounced);
+      await campaign.turn();
+      await campaign.add(debounced);
+      expect(await aheadOf(campaign, first)).toBeLessThan(PASS);
+    }));
 });
 
 describe('a job that replaces a due job', () => {

@@ -37,6 +37,7 @@ import type { Scenes } from '../scene.ts';
 const WAITS: JobOptions = { ...KEY, steps: [['signal', 's', 600_000]] };
 const HAS_STEP: JobOptions = { ...DEDUP, steps: [['step', 'x']] };
 const DEBOUNCE = { ...KEY, debounce_key: 'd', debounce_seconds: 5, max_wait_seconds: 6 };
+const LONG_DEBOUNCE = { debounce_key: 'd', debounce_seconds: 5 };
 const UNIQUE = { unique_key: 'u' };
 const EIGHT_DAYS = 8 * 86_400;
 
@@ -243,6 +244,15 @@ export const KEY_SCENES: Scenes = {
       complete: complete('z'),
       go_on: inTurn(complete('z'), claim()),
       add: add('y', KEY),
+    },
+  },
+  debounce_due: {
+    given: [add('a', LONG_DEBOUNCE), pass(7)],
+    calls: {
+      again: add('b', LONG_DEBOUNCE),
+      again_too: add('c', LONG_DEBOUNCE),
+      claim: claim(),
+      cancel: cancel('a'),
     },
   },
   unique: {
