@@ -30,12 +30,21 @@ describe('invalid cron expressions are refused when the schedule is created', ()
     ['10-5 * * * *', 'minute'],
     ['1,,2 * * * *', 'minute'],
     ['-1 * * * *', 'minute'],
-    ['? * * * *', 'minute'],
     ['* * * * +1', 'day of week'],
     ['* 5/5 * * *', 'hour'],
     ['* * * * SUNDAY', 'day of week'],
   ])('%s has an invalid %s', (expression, field) => {
     expect(cronProblem(expression)).toMatch(new RegExp(`^has an invalid ${field}: it accepts `));
+  });
+
+  test.each([
+    'cron(0 9 ? * 2-6 *)',
+    '0 9 ? * 2-6 *',
+    '0 9 ? * 2-6',
+    '0 0 9 * * ?',
+    'cron(0 9 * * 2)',
+  ])('%s is refused, and the answer says to write weekdays as names', (expression) => {
+    expect(cronProblem(expression)).toMatch(/weekdays as names.*"0 9 \* \* MON-FRI"/);
   });
 
   test('six fields are refused, and the answer says why', () => {
