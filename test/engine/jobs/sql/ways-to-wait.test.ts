@@ -36,7 +36,7 @@ const TABLE = [
   ['the check of a step',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
   ['a step with an undo',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
   ['a handler',              'scheduled time no_handler',         'new',   'expired', 'starts', 'timer',  'no_worker unknown_type', 'late no_worker unknown_type'],
-  ['other code',             'scheduled time other_code',         'begun', 'stays',   'starts', 'timer',  'no_worker waiting_for_code', 'late no_worker waiting_for_code'],
+  ['other code',             'scheduled time other_code',         'begun', 'stays',   'starts', 'timer',  'waiting_for_code', 'late waiting_for_code'],
   ['a pause',                'queued pause pause',                'new',   'expired', 'waits',  'commit', '-',    'late'],
   ['a slot of its queue',    'queued - concurrency_limit',        'new',   'expired', 'waits',  'commit', '-',    'late'],
   ['the rate of its queue',  'queued - rate_limit',               'new',   'expired', 'waits',  'timer',  '-',    'late'],
@@ -80,7 +80,14 @@ const WAYS: Record<(typeof TABLE)[number][0], Way> = {
   'other code': async (job) => {
     const lease = await start(job);
     await callRow(sql, 'save_step', { ...lease, name: 'invoice', state: 'done' });
-    await callRow(sql, 'decline', { ...lease, error: { code: 'step_not_reached', message: 'M.' } });
+    const error = { code: 'step_not_reached', message: 'M.' };
+    await callRow(sql, 'decline', { ...lease, error });
+    // The third stop begins the hourly tries.
+    for (let stops = 1; stops < 3; stops += 1) {
+      await advanceClock(pool, '6 s');
+      await callRow(sql, 'decline', { ...(await scene.claim()), error });
+    }
+    await advanceClock(pool, 3_600_000 - WAIT_MS);
   },
   'a pause': async (job) => {
     await add(job);
