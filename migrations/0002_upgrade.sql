@@ -1,5 +1,20 @@
 -- The changes of 1.0.0-rc.5.
 
+-- Copies of a database.
+
+-- The value of leasehold.database_instance in the database on which the app works. A copy inherits
+-- it, and can so be told from the original. See routines/lib/check_environment.sql.
+alter table leasehold.installation add original text;
+-- used_on has the database's name and the server's start time. Another name shows a copy. Another
+-- time doesn't, because the server may have restarted or slept.
+-- Delete after rc.5: the column used_on, which a call of rc.4 may write while this migration runs.
+update leasehold.installation
+set original = case
+  when starts_with(used_on, current_database() || ' ') then concat_ws(' ',
+    (select oid from pg_database where datname = current_database()), tableoid, nullif(current_setting('neon.timeline_id', true), ''))
+  else used_on
+end;
+
 -- Steps after a deploy. See shared/steps/branch-guard.ts.
 
 -- The build of the app that last claimed the job, or null if the claim named none.

@@ -6,6 +6,7 @@ import type { Duration } from '../lib/time.ts';
 import { nextPassAt, wake } from './dispatcher.ts';
 import { setWakeTimer } from './wake-timer.ts';
 import { createLoop } from './loop.ts';
+import { logProblems } from './maintenance.ts';
 import type { DispatchDeps, DispatchState } from './platform.ts';
 
 export interface RunDueOptions {
@@ -52,7 +53,11 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   const counts = { succeeded: 0, failed: 0, other: 0 };
   let nextAt = Infinity;
   let quietPolls = 0;
-  const dispatcher: DispatchState = { ...outer.dispatcher, tick: { state: 'due' } };
+  const dispatcher: DispatchState = {
+    ...outer.dispatcher,
+    tick: { state: 'due' },
+    isCatchingUp: true,
+  };
   const loop = createLoop(
     { ...outer, dispatcher },
     {
@@ -86,6 +91,7 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
   }
   await loop.stop(0); // Don't wait for handlers that ignored their abort signal.
   if (errors.length > 0) throw errors[0];
+  await logProblems(outer);
   if (nextAt === Infinity) return { ...counts, nextRunAt: undefined };
   await setWakeTimer(outer, nextAt);
   return { ...counts, nextRunAt: new Date(nextAt) };

@@ -184,7 +184,7 @@ export const PROBLEMS = {
   },
   environment_mismatch: {
     status: 503,
-    title: 'The database belongs to another environment',
+    title: 'The database belongs to another environment, or is a copy',
     remedy: 'If it is a copy, run "npx leasehold adopt" (with --schema if the app has one).',
   },
 };

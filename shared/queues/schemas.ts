@@ -248,6 +248,7 @@ const problem = cappedCount.extend({
   type: z.string().optional(),
   owner: z.string().optional().describe('is the app that owns `type`, in a conflict with `app`'),
   app: z.string().optional(),
+  environment: z.string().optional().describe('is that of the database that was copied'),
   error_code: z.string().optional(),
   error_message: z.string().optional().describe('says why an outbox event was not published'),
   version: z.string().optional(),

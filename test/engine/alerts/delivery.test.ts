@@ -340,3 +340,11 @@ test('an alert has the facts of each queue, and stores no step or code', async (
     /call|bad_/,
   );
 });
+
+test('an alert arrives although the host starts no worker', async () => {
+  const { jobs, fireAll, platform } = createSleeper(false);
+  Object.assign(platform, { launch: () => Promise.reject(new Error('Access denied.')) });
+  await jobs.enqueue(plain);
+  for (let round = 0; round < 20 && told.length === 0; round += 1) await fireAll();
+  expect(told).toEqual(['firing no_worker']);
+});

@@ -41,6 +41,17 @@ const charge = defineJob({
 });
 
 const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
+  not_adopted: {
+    words: /This database is a copy or a restore/,
+    toldBy: 'both',
+    begin: async (app) => {
+      await app.deploy([mail]);
+      await app.pool.query(
+        `update leasehold.installation set environment = 'test', original = 'another'`,
+      );
+      return () => app.pool.query(`select leasehold.adopt('test', false)`);
+    },
+  },
   failing: {
     words: /sync has been failing/,
     toldBy: 'both',

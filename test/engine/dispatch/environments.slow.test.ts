@@ -69,6 +69,14 @@ test('a copy runs, schedules and publishes nothing until it is adopted', async (
   });
 });
 
+test('the doctor says that a copy waits to be adopted', async () => {
+  const copy = await createCopy();
+  expect(await finding(copy)).toMatchObject({
+    status: 'fail',
+    todo: expect.stringContaining('npx leasehold adopt production --keep'),
+  });
+});
+
 test('no claim over HTTP gets a job of a copy, and no wake-up publishes its events', async () => {
   const copy = await createCopy();
   const jobs = createApp(copy, 'preview');
@@ -139,6 +147,7 @@ test('a process stops working when its database is replaced by a copy', async ()
 
 test('a preview that points at the database of production cannot take it', async () => {
   const database = await createCopy();
+  await adopt(database, 'production', '--keep');
   await startApp(database, 'production');
   await startApp(database, 'preview');
   const refused = await adopt(database, 'preview', '--discard');

@@ -10,8 +10,8 @@ import type { FunctionHost, FunctionHostOptions } from './support/function-host.
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 const QUEUE = 'mine';
-/** A tick runs five queries: the poll, broken jobs, charts, retention and last tick. */
-const STATEMENTS_A_TICK = 5;
+/** A tick runs six queries: the poll, broken jobs, charts, retention, problems and last tick. */
+const STATEMENTS_A_TICK = 6;
 
 const db = await useDatabase({ clock: 'shared' });
 let host: FunctionHost;

@@ -134,6 +134,23 @@ describe.for(RELEASES)('a database of %s', (release) => {
   });
 });
 
+test.for([
+  ['the original, which has slept since,', (name) => name, null, 'in_use'],
+  ['a copy under another name', () => 'shop', expect.stringContaining('is a copy'), 'adopted'],
+])('the upgrade takes %s for what it is', async ([, usedName, problem, adoption]) => {
+  const { url, select } = await open('1.0.0-rc.4');
+  const usedOn = `${usedName(new URL(url).pathname.slice(1))} 1700000000.5`;
+  await select(`update leasehold.installation set environment = 'production', used_on = $1`, [
+    usedOn,
+  ]);
+  await migrate({ connectionString: url });
+  expect(await select(`select leasehold.check_environment('production') as problem`)).toEqual([
+    { problem },
+  ]);
+  const [{ outcome }] = await select(`select outcome from leasehold.adopt('preview', true)`);
+  expect(outcome).toBe(adoption);
+});
+
 test('tables that match no release stay untouched, and the advice keeps the versions', async () => {
   const db = await open(RELEASES[0]);
   await db.pool.query(`update leasehold.migrations set hash = 'other'`);

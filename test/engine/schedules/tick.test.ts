@@ -92,7 +92,7 @@ describe('a tick', () => {
     await schedules.tick();
     const requests = app.http.endpoint.requests;
     await schedules.tick();
-    expect(app.http.endpoint.requests - requests).toBeLessThanOrEqual(5);
+    expect(app.http.endpoint.requests - requests).toBeLessThanOrEqual(6);
     expect(await countWritesOfTick()).toBe(0);
   });
 });

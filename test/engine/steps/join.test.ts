@@ -83,7 +83,7 @@ test('a join throws for a result that was not stored, and names the child', asyn
       .catch(({ code, childId }: Record<string, string>) => [code, childId === second]);
   });
   await run();
-  await completeParts((at) => ({ result: '.'.repeat(at * 300_000) }));
+  await completeParts((at) => ({ result: '.'.repeat(at * 5_000_000) }));
   await run();
   expect(await resultOf(id)).toEqual(['result_not_stored', true]);
 });
@@ -183,7 +183,7 @@ test(
     await expect(runOnce(walk, 'loop')).rejects.toMatchObject({ code: 'join_cycle', childId });
     await expect(rehearse(walk, 'a')).rejects.toThrow('cannot know how the children of "all" end');
     await expect(
-      runOnce(walk, 'a', { children: () => ({ result: '.'.repeat(300_000) }) }),
+      runOnce(walk, 'a', { children: () => ({ result: '.'.repeat(5_000_000) }) }),
     ).rejects.toMatchObject({ code: 'result_not_stored', childId });
     await expect(rehearse(walk, 'a', { children: () => ({ state: 'dead' }) })).rejects.toThrow(
       PermanentError,

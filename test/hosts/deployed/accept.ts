@@ -10,7 +10,7 @@ import { packedPackage } from '../package/support/packed-package.ts';
 import { SHOP_PACKAGES } from '../support/host.ts';
 import { CHECKS, connect } from './checks.ts';
 import type { Check, Shop } from './checks.ts';
-import { dropRun, findRun, requireNoOtherTables, saveRun } from './database.ts';
+import { checkTimeline, dropRun, findRun, requireNoOtherTables, saveRun } from './database.ts';
 import type { Run } from './database.ts';
 import { readSource, toSecondRelease } from './host.ts';
 import type { Host, Shell } from './host.ts';
@@ -108,6 +108,8 @@ async function deployAndCheck(options: Options, run: Run, redact: (text: string)
     report('Migrating …');
     const env = { DATABASE_URL: databaseUrl };
     await shell.exec(['node_modules/.bin/leasehold', 'migrate'], { env });
+    const timeline = await checkTimeline(databaseUrl);
+    if (timeline) report(timeline);
     report('Deploying, which can take a few minutes …');
     const deploy = (release: string) => {
       shell.write({ 'deployed/release.ts': release });

@@ -101,3 +101,14 @@ async function withDatabase<T>(url: string, use: (read: Read) => Promise<T>): Pr
     await client.end();
   }
 }
+
+/** Says whether we can read Neon's timeline, without which a branch looks like its original. */
+export async function checkTimeline(url: string): Promise<string | undefined> {
+  if (!new URL(url).hostname.endsWith('.neon.tech')) return undefined;
+  const [timeline] = await withDatabase(url, (read) =>
+    read<string | null>(`select current_setting('neon.timeline_id', true)`),
+  );
+  if (!timeline)
+    throw new Error('Neon shows no neon.timeline_id, so its branches would not be noticed.');
+  return `A branch of this database would be noticed, because Neon shows its timeline (${timeline}).`;
+}
