@@ -295,6 +295,17 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
       return () => jobs.answer(id, 'ok', 'yes');
     },
   },
+  ambiguous_cron: {
+    words: /schedule report runs on seven days of the month and also on a weekday/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const jobs = await app.deploy([mail]);
+      await jobs.schedules.upsert('report', mail, { cron: '0 9 1 * *' });
+      // Only an earlier release could store this line.
+      await app.pool.query(`update leasehold.schedules set cron = '0 9 1-7 * 1'`);
+      return () => jobs.schedules.upsert('report', mail, { cron: '0 9 * * MON#1' });
+    },
+  },
 };
 
 const times = <Item>(count: number, create: (at: number) => Item): Item[] =>
