@@ -30,7 +30,7 @@ import {
   stepName,
 } from '../lib/fields.ts';
 import { parseBearerToken } from '../lib/http.ts';
-import { MAX_CHUNKS_PER_CALL, MAX_RESULT_BYTES, MAX_TAG_CHARS } from '../lib/limits.ts';
+import { MAX_CHUNK_BYTES, MAX_CHUNKS_PER_CALL, MAX_TAG_CHARS } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import { openWatch } from '../output/reader.ts';
 import { readToken } from '../output/tokens.ts';
@@ -52,7 +52,7 @@ const outputRequest = named(
               seq: integer(1, MAX_NUMBER),
               kind: oneOf(['log', 'stream', 'progress']),
               name: keyText(MAX_TAG_CHARS).optional(),
-              value: jsonWithin(MAX_RESULT_BYTES).optional(),
+              value: jsonWithin(MAX_CHUNK_BYTES).optional(),
               step: stepName.optional(),
               age_ms: integer(0, MAX_NUMBER).optional(),
             },

@@ -168,9 +168,14 @@ function reject(message: string): JsonTextOutcome {
  * This scans the string without parsing or recursing, because even a small document can take seconds to parse or overflow the
  * stack. It doesn't validate the syntax, so you still need to parse the string afterwards.
  *
+ * @param isCounted false to check only the depth, for JSON that the app itself has made
  * @example exceededJsonBound('['.repeat(100)) // 'is nested deeper than 64 levels'
  */
-export function exceededJsonBound(text: string, maxDepth = MAX_JSON_DEPTH): string | undefined {
+export function exceededJsonBound(
+  text: string,
+  maxDepth = MAX_JSON_DEPTH,
+  isCounted = true,
+): string | undefined {
   let depth = 0;
   let keys = 0;
   let commas = 0;
@@ -187,10 +192,10 @@ export function exceededJsonBound(text: string, maxDepth = MAX_JSON_DEPTH): stri
       if (depth > maxDepth) return `is nested deeper than ${maxDepth} levels`;
     } else if (char === ']' || char === '}') {
       depth -= 1;
-    } else if (char === ':') {
+    } else if (isCounted && char === ':') {
       keys += 1;
       if (keys > MAX_JSON_KEYS) return `has more than ${MAX_JSON_KEYS} keys`;
-    } else if (char === ',') {
+    } else if (isCounted && char === ',') {
       commas += 1;
       if (commas >= MAX_JSON_VALUES) return `has more than ${MAX_JSON_VALUES} values`;
     }

@@ -13,7 +13,7 @@
  * A failure to write output never fails the job. tokens.ts controls who can read output, and functions/ai/ streams model
  * responses into it.
  */
-import { toStorableResult } from '../jobs/payload.ts';
+import { toStorableOutput } from '../jobs/payload.ts';
 import { sendUntilKnown } from '../leases/lease.ts';
 import type { HeldLease } from '../leases/held-lease.ts';
 import type { Chunk, Locked, OutputStored } from '../leases/store.ts';
@@ -92,8 +92,7 @@ export function createOutputFunctions(write: (output: Output) => void): {
     write({ kind: 'log', name, ...toLogLine(message, details) });
   return {
     stream: (given: unknown, name = 'text') => {
-      const value =
-        typeof given === 'string' ? given : toStorableResult(given ?? null, 'ignore').result;
+      const value = typeof given === 'string' ? given : toStorableOutput(given ?? null);
       write({ kind: 'stream', name: safeText(name, MAX_TAG_CHARS) || 'text', value });
     },
     log: { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') },
@@ -145,8 +144,8 @@ export class OutputWriter {
     const { name, value } = output;
     if (output.kind === 'log') {
       const message = safeText(value, MAX_MESSAGE_CHARS);
-      const stored = toStorableResult({ message, fields: output.fields }, 'ignore');
-      return this.#add(output, stored.result ?? { message, fields: { left_out: true } });
+      const stored = toStorableOutput({ message, fields: output.fields });
+      return this.#add(output, stored ?? { message, fields: { left_out: true } });
     }
     if (typeof value !== 'string') return this.#add(output, value);
     // Postgres can't store U+0000 or lone surrogates, so replace them. Hold back a trailing high surrogate, because the next

@@ -7,7 +7,7 @@ type JsonObject = Readonly<Record<string, unknown>>;
 const MAX_ROWS = 5000;
 const MAX_COLUMNS = 500;
 const ROWS_PER_CHUNK = 100;
-/** A result can have 256 KiB as JSON, where each quote and line end takes two bytes. */
+/** The report is the job's result, which stays in Postgres. Store a larger file elsewhere. */
 const MAX_CSV_BYTES = 128 * 1024;
 
 /** Rows pass through unchanged, because zod would drop a key named `__proto__` from a copied object. */

@@ -26,6 +26,7 @@ function jobs(): readonly Row[] {
     ['payload of a job or an event', bytes(limits.MAX_PAYLOAD_BYTES)],
     ['JSON nesting depth of a payload or a result', count(limits.MAX_PAYLOAD_DEPTH)],
     ['result; a larger one is dropped, but the job still succeeds', bytes(limits.MAX_RESULT_BYTES)],
+    ['result that a person enters', bytes(limits.MAX_PERSON_RESULT_BYTES)],
     ['stored error of an attempt; a longer one is truncated', bytes(limits.MAX_ERROR_BYTES)],
     ['jobs per `enqueue`, `spawn` or `publish`', count(limits.MAX_COMMIT_JOBS)],
     [

@@ -32,7 +32,6 @@ async function held(queue = 'reports') {
 }
 
 describe.each([
-  ['is too large', JSON.stringify('x'.repeat(300_000)), 'The limit is 262144'],
   ['is too deep', '['.repeat(61) + ']'.repeat(61), 'deeper than 60'],
   ['has U+0000', '{"a":"\\u0000","b":"\\u0000"}', 'U+0000'],
   ['has a number that would be rounded', '9007199254740993', 'rounded'],
@@ -62,7 +61,7 @@ describe.each([
   });
 });
 
-test.each([['x'.repeat(300_000)], ['\0']])(
+test.each([[JSON.parse('['.repeat(61) + ']'.repeat(61))], ['\0']])(
   'an agent’s result is left out too (%#)',
   async (result) => {
     const { id, fencing_token } = await held();

@@ -101,9 +101,9 @@ test('headers that your code may store can also be sent over HTTP', async () => 
   expect(await addJob(app, 'headers', { headers })).toBeDefined();
 });
 
-test('SQL keeps a result of up to 256 KiB, like every other way', async () => {
+test('SQL keeps a result of up to 4 MiB, like every other way', async () => {
   const kept = [];
-  for (const bytes of [MIB / 4, MIB / 4 + 1]) {
+  for (const bytes of [4 * MIB, 4 * MIB + 1]) {
     await addJob(app, 'results');
     const { id, fencing_token: token } = await claimJob(app, 'results');
     await pool.query(`select leasehold.complete($1, 'route-tests', $2, $3)`, [

@@ -51,7 +51,7 @@ const troubled = defineJob({
     if (payload === 'dead')
       throw new PermanentError('The bank said no.', { code: 'card_declined' });
     if (payload === 'escalated') throw new Escalate('Is this Ada?');
-    return 'x'.repeat(300_000);
+    return 'x'.repeat(5_000_000);
   },
 });
 const book = defineJob({ type: 'book' }).implement((_job, { finish }) =>

@@ -417,7 +417,12 @@ describe('annotations from outside do no harm', () => {
     );
     const { id } = await addBySql('by-sql', '1', 'null');
     await callSql(db.sql, 'claim', { queue: 'by-sql', owner: 'w', claim_id: uuidv7() });
-    const report = { job_id: id, fencing_token: 1, result: 1, result_types: { [half]: 'Date' } };
+    const report = {
+      job_id: id,
+      fencing_token: 1,
+      result: 1,
+      result_types: { [half.repeat(9)]: 'Date' },
+    };
     await callSql(db.sql, 'complete_batch', { owner: 'w', reports: [report] });
     expect((await call('GET', `/jobs/${id}`)).body).toMatchObject({
       state: 'succeeded',

@@ -139,7 +139,7 @@ describe('a job that finishes in its own transaction', () => {
   });
 
   test('a result that cannot be stored is reported, and the changes are kept', async () => {
-    for (const result of [10n ** 1000n, 'x'.repeat(300_000)]) {
+    for (const result of [10n ** 1000n, 'x'.repeat(5_000_000)]) {
       const lease = await heldLease(db.sql);
       await holderOf(lease).finish(db.pool, async () => result);
       expect(await stored(lease.job_id)).toMatchObject({

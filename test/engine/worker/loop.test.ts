@@ -5,7 +5,8 @@ import { defineJob } from '../../../functions/package/index.ts';
 import type { Job, JobContext, JobOptions, Middleware } from '../../../functions/package/index.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';
 import { LeaseholdError } from '../../../shared/lib/errors.ts';
-import { HANDLER_GRACE_MS, MAX_RESULT_BYTES } from '../../../shared/lib/limits.ts';
+import { MAX_BATCH_BYTES } from '../../../shared/lib/batcher.ts';
+import { HANDLER_GRACE_MS } from '../../../shared/lib/limits.ts';
 import { webIds } from '../../../shared/lib/web-ports.ts';
 import type { ClaimedJob, Store } from '../../../shared/leases/store.ts';
 import { Worker } from '../../../shared/worker/worker.ts';
@@ -187,7 +188,7 @@ describe('claims and reports', () => {
 
   test('a report holds no more bytes than one result may have', async () => {
     const { add, calls, finish } = setUp(6, {
-      a: { run: () => 'x'.repeat(MAX_RESULT_BYTES / 2.5) },
+      a: { run: () => 'x'.repeat(MAX_BATCH_BYTES / 2.5) },
     });
     add('a', 6);
     await finish();

@@ -111,7 +111,7 @@ test('an error with a circular cause and 5,000 members is shortened and stored',
 describe('a job whose result cannot be stored succeeds, and runs once', () => {
   test.each([
     ['a BigInt of 1,001 digits', 10n ** 1000n],
-    ['too much data', 'x'.repeat(300_000)],
+    ['too much data', 'x'.repeat(5_000_000)],
   ])('%s', async (_name, result) => {
     let runs = 0;
     scripted.behaviours.set('answers', ({ progress }) => {

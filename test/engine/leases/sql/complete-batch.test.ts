@@ -68,7 +68,7 @@ describe('leasehold.complete_batch', () => {
     const keyed = await addAndClaim('keyed', { ordering_key: 'k' });
     const next = await addJob(db.sql, { queue: 'keyed', ordering_key: 'k' });
     // See leasehold.json_problem.
-    const large = { ...(await addAndClaim('large')), result: 'x'.repeat(2 ** 21) };
+    const large = { ...(await addAndClaim('large')), result: 'x'.repeat(2 ** 22) };
     const reports = [plain, expired, stale, foreign, cancelled, keyed, large, plain];
     for (let call = 0; call < 2; call += 1) {
       expect(await callSql(db.sql, 'complete_batch', { owner, reports })).toMatchObject([

@@ -154,7 +154,7 @@ describe('leasehold.complete', () => {
   test('a result that is too large is left out with the reason, and the job still succeeds', async () => {
     const jobId = await addJob(db.sql, { queue: 'huge' });
     const job = await claimJob(db.sql, 'huge');
-    const result = Array.from({ length: 120_000 }, (_, i) => `row number ${i}`);
+    const result = Array.from({ length: 240_000 }, (_, i) => `row number ${i}`);
     expect((await callRow(db.sql, 'complete', { ...job, result })).outcome).toBe('succeeded');
     expect(await callValue(db.sql, 'get_job', { job_id: jobId })).toMatchObject({
       state: 'succeeded',

@@ -76,6 +76,12 @@ export function withSteps(
     );
     return { ...plain, list, warning, instead: [anyway] };
   }
+  if (!refused && job.last_error?.code === 'list_grew') {
+    const warning = warn(
+      'The job stops again while its list is longer than the one that it added. “Retry anyway” continues without adding the other items.',
+    );
+    return { ...plain, list, warning, instead: [anyway] };
+  }
   if (!refused && !mayNotHelp) return { ...plain, list, warning: warn(warnOfLostResults(job)) };
 
   const failed = failed_step === null ? 'the step that failed last' : listSteps([failed_step]);
