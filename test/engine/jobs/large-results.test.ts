@@ -2,10 +2,12 @@
 import { expect, test } from 'vitest';
 
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
+import { createFullClient, work as pull } from '../../../functions/package/pull.ts';
 import { MAX_RESULT_BYTES } from '../../../shared/lib/limits.ts';
-import { useApp } from '../../support/app.ts';
+import { signToken, useApp } from '../../support/app.ts';
 import { NO_IDLE } from '../../support/flow-app.ts';
 import type { Script } from '../../support/flow-app.ts';
+import { withClient } from '../../support/with-client.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 
 /** Returns text of this size as JSON. Quotes are the worst case, because a response escapes them again. */
@@ -19,6 +21,7 @@ const part = defineJob({
 let script: Script;
 const flow = defineJob({ type: 'flow', run: (_job, ctx) => script(ctx) });
 const { app, jobs, work } = withJobs(await useApp({ jobs: [flow, part] }));
+const network = await withClient(app);
 
 async function run(handler: Script) {
   script = handler;
@@ -72,3 +75,27 @@ test(
     expect(await jobs.get(added)).toMatchObject({ state: 'succeeded', result: sizes });
   },
 );
+
+test.each([
+  ['stores a result that fits its request', MAX_RESULT_BYTES - 1000, true],
+  ['still succeeds if the request is too large', MAX_RESULT_BYTES - 2, false],
+])('a pull worker %s', { tags: 'slow' }, async (_what, length, isStored) => {
+  const { id } = await network.add('pulled');
+  const client = createFullClient({
+    url: 'https://shop.test',
+    token: await signToken('work'),
+    fetch: network.fetch,
+  });
+  const stop = new AbortController();
+  await pull(client, 'pulled', () => (stop.abort(), 'x'.repeat(length)), {
+    signal: stop.signal,
+    wait: '0 s',
+  });
+  const job = await jobs.get(id);
+  expect([job?.state, job?.attempts, !!job?.result, !job?.resultProblem]).toEqual([
+    'succeeded',
+    1,
+    isStored,
+    isStored,
+  ]);
+});

@@ -56,7 +56,7 @@ test.each<[string, Script]>([
       ),
   ],
   ['enqueue whose errors the handler catches', (ctx) => mailRows(ctx).catch(() => undefined)],
-])('a longer list stops an %s, until a person accepts the stored one', async (_call, add) => {
+])('a longer list stops %s, until a person accepts the stored one', async (_call, add) => {
   const marked: number[][] = [];
   const added = await begin(async (ctx) => {
     await add(ctx);

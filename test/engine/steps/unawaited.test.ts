@@ -139,6 +139,13 @@ test.each<[string, typeof batchScript]>([
       for (const job of all) job.succeed();
     },
   ],
+  [
+    'a batch that finishes its jobs',
+    async (all, ctx) => {
+      void ctx.enqueue(mail, '');
+      for (const job of all) await job.context.finish(pool, async () => undefined);
+    },
+  ],
   ['each job of a batch', (all) => all.map((job) => void job.context.enqueue(mail, ''))],
 ])('no job succeeds beside an invalid enqueue that %s has forgotten', async (_who, handler) => {
   batchScript = handler;
