@@ -43,6 +43,21 @@ withBrowser('steps on the dashboard', () => {
   const stepsOf = async ({ id }: HeldJob): Promise<unknown> =>
     (await dashboard.worker.job(id)).steps;
 
+  test('a job that waits for code says why, and can be retried anyway', async () => {
+    const { id } = await start('renamed');
+    const message = `The new step "bill" comes first. ${'Roll back. '.repeat(20)}Or retry anyway.`;
+    await dashboard.deployment.database.pool.query(
+      'select leasehold.decline(job_id, owner, fencing_token, $2) from leasehold.job_state where job_id = $1',
+      [id, { code: 'step_not_reached', message }],
+    );
+    await open(`jobs/${id}`);
+    await page.getByText(`Waiting for other code. ${message}`).waitFor();
+    await press('Retry anyway');
+    await page.getByLabel('What changed?').fill('The step is new');
+    await confirm('Retry anyway');
+    expect(await dashboard.worker.job(id)).toMatchObject({ state: 'queued' });
+  });
+
   test('logs and progress appear under their attempt and step, without a reload', async () => {
     let job = await start('logs');
     let seq = 0;

@@ -1,7 +1,7 @@
 /** The options `renamedFrom` and `inserted`, in jobs that older code has begun. */
 import { describe, expect, test } from 'vitest';
 
-import { defineJob, PermanentError } from '../../../functions/package/index.ts';
+import { defineEvent, defineJob, PermanentError } from '../../../functions/package/index.ts';
 import type { ChangeOptions, JobContext } from '../../../functions/package/index.ts';
 import { rehearse } from '../../../functions/package/testing.ts';
 import { callRow } from '../../../shared/database/call-sql.ts';
@@ -13,6 +13,8 @@ import { rest, STOPPED, SUCCEEDED, SUSPENDED, useDeploys } from './support/deplo
 const { start, deploy, run, runLater, step, ran, keys, ...app } = await useDeploys();
 const { jobs, pool, sql, stored, resultOf, work } = app;
 
+const paid = defineEvent({ type: 'paid' });
+
 type Call = (ctx: JobContext, name: string, options?: ChangeOptions) => Promise<unknown>;
 const CALLS = Object.entries<Call>({
   step,
@@ -21,6 +23,9 @@ const CALLS = Object.entries<Call>({
   waitFor: (ctx, name, options) => ctx.waitFor(name, { timeout: '1 hour', ...options }),
   askPerson: (ctx, name, options) =>
     ctx.askPerson(name, 'Shall I?', { timeout: '1 hour', ...options }),
+  enqueue: (ctx, name, options) => ctx.enqueue(name, double, 2, options),
+  'enqueue of a list': (ctx, name, options) => ctx.enqueue(name, [double.job(2)], options),
+  publish: (ctx, name, options) => ctx.publish(name, paid, undefined, options),
   call: (ctx, name, options) => ctx.call(name, double, 2, options),
   'spawn and join': async (ctx, name, options) => {
     await ctx.spawn(name, [double.job(2)], options);
@@ -157,6 +162,15 @@ describe('renamedFrom', () => {
     expect([await resultOf(id), ran]).toEqual(['result of old', ['old']]);
   });
 
+  test('makes the old code wait for a job that has stored the new name', async () => {
+    const renamed: Script = (ctx) => step(ctx, 'new', RENAMED).then(() => rest(ctx));
+    await start(renamed);
+    deploy((ctx) => step(ctx, 'old').then(() => rest(ctx)));
+    expect(await runLater()).toMatchObject(STOPPED);
+    deploy(renamed, 1);
+    expect([await runLater(), ran]).toMatchObject([SUCCEEDED, ['new']]);
+  });
+
   test('gives the steps of a loop their old keys, and finds its first iteration', async () => {
     const loop =
       (name: string, options?: ChangeOptions): Script =>
@@ -212,10 +226,11 @@ describe('renamedFrom', () => {
         type: 'renamed',
         run: async (_job, ctx) => {
           await ctx.sleep('wait', '1 day', { inserted: true });
+          await ctx.enqueue('add', double, 1, { renamedFrom: 'send' });
           await ctx.step('new', note, { check: note, ...RENAMED });
         },
       });
-      expect((await rehearse(job, undefined)).steps).toEqual(['wait', 'new']);
+      expect((await rehearse(job, undefined)).steps).toEqual(['wait', 'add', 'new']);
       expect([...used]).toEqual(['old']);
     },
   );

@@ -8,6 +8,7 @@
  * - A step that keeps failing or hanging runs as often as its attempts say, and the handler gets its last error.
  * - The losers of `ctx.race` are withdrawn, and take no signal.
  * - No job stalls: it rests only for waits and backoffs that are not over. The exception is a crash in code outside of steps.
+ * - With odd seeds, each process is a new build of the same code. That stops no job for long.
  * - The job succeeds, or dies of what its handler has thrown, or of crashes.
  * - What the handler streams outside of steps appears once. That does not hold if parallel branches also read outside of steps
  *   (docs/internals/steps.md), so there the proof only counts the misses.

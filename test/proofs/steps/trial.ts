@@ -185,7 +185,7 @@ export class Trial {
     return losers.has(branches.get(name)?.at(-1) ?? '');
   }
 
-  /** The code never changes, so only slow reads may trip the guard, and the job must go on by itself. */
+  /** The code never changes, so only slow reads may trip the guard, and not for long. */
   #checkStop(dueMs: number): void {
     this.witness.count('stops for other code');
     if (!this.#deploys || sumReadMs(this.#program) === 0 || dueMs > 60_000)
