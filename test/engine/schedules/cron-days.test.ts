@@ -111,3 +111,17 @@ test('code with a stored line starts and fires, also after a rollback to it', as
     expect(await readCrons()).toEqual([{ cron }]);
   }
 });
+
+test('a stored line is a warning, until it is rewritten', async () => {
+  const { jobs, report } = deploy();
+  const problems = async () =>
+    (await pool.query(`select leasehold.problems() -> 'problems' as list`)).rows[0].list;
+  await jobs.schedules.upsert('a', report, { cron: '0 9 1,15 1-7 MON-FRI' });
+  expect(await problems()).toEqual([]);
+  await storeTrap();
+  expect(await problems()).toMatchObject([
+    { kind: 'ambiguous_cron', severity: 'warning', queue: 'report', schedule: 'a', count: 1 },
+  ]);
+  await jobs.schedules.upsert('a', report, { cron: '0 9 * * MON#1' });
+  expect(await problems()).toEqual([]);
+});
