@@ -27,3 +27,19 @@ alter table leasehold.steps
   add column reached_ms int,
   -- The name from which the step's idempotency key is derived, if that isn't its own name.
   add column key_name text collate "C";
+
+-- Payloads after a deploy. See routines/dispatch/builds.sql.
+
+-- The name of the app whose build added the job, or an empty string if it has none. Only set if that
+-- build stores just the fields that its schema reads.
+alter table leasehold.jobs add build_app text collate "C";
+alter type leasehold.new_job add attribute build_app text;
+
+create table leasehold.builds (
+  app text collate "C" not null,
+  build int not null,
+  first_seen_at timestamptz not null,
+  primary key (app, build)
+);
+insert into leasehold.builds (app, build, first_seen_at)
+select distinct v.app, split_part(p.key, ' ', 1)::int, now() from leasehold.code_versions v, jsonb_object_keys(v.processes) p (key);

@@ -15,6 +15,7 @@ import { callSql, callValue } from '../database/call-sql.ts';
 import type { JobRegistry } from '../handlers/registry.ts';
 import type { Changed } from '../jobs/changed.ts';
 import type { KeyPorts } from '../jobs/keys.ts';
+import type { Chain } from '../jobs/middleware.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { JsonObject } from '../lib/json.ts';
 import type { Ids, WaitPorts } from '../lib/ports.ts';
@@ -31,6 +32,7 @@ export interface ActionContext extends WaitPorts, KeyPorts {
    * comes from a request body.
    */
   readonly actor: string;
+  readonly enqueueHooks?: Chain;
   /** The queues that the caller may use, or undefined if it may use all of them. */
   readonly onlyQueues?: readonly string[] | undefined;
   /** Called after a write has committed, to wake workers for any jobs that can now run. */

@@ -15,7 +15,7 @@ import { checkPayload, encodePayload, readPayload, toStored } from './payload.ts
 import type { NewPayload, PayloadRules, StoredPayload } from './payload.ts';
 
 /** A field's place in the payload's JSON, such as `['items', '0', 'price']`. */
-type FieldPath = readonly string[];
+export type FieldPath = readonly string[];
 type Fields = Record<string, unknown>;
 
 /** One object of a payload, and how the schema has used it. */

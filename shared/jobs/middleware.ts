@@ -42,12 +42,20 @@ interface Addable {
 }
 
 /** The processing applied to each new job before it's stored. */
+/** A build, and the name of its app. An app without a name has an empty string. */
+export interface Author {
+  readonly build: number;
+  readonly build_app: string;
+}
+
 export interface Chain {
   /** The middleware with an `enqueue` hook, outermost first. */
   readonly hooks: readonly EnqueueMiddleware[] | undefined;
   /** Logs errors that a hook throws after the job was written. */
   readonly log?: Logger | undefined;
-  /** Adds the app's metadata, such as its build, to each job. */
+  /** The code that adds the jobs. A schedule stores it too, for the jobs that it will add. */
+  readonly author?: Author;
+  /** Adds the app's metadata, such as its `author`, to each job. */
   readonly stamp?: <Job extends Addable>(job: Job) => Job;
   /** Where a running job adds these jobs, if their idempotency keys should be derived from that. */
   readonly place?: Place | undefined;

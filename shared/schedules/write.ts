@@ -76,9 +76,10 @@ const CLOCK_MARGIN_MS = 600_000;
 /** @throws {LeaseholdError} the same errors as `parseSchedule` */
 export async function prepareUpsert(
   actor: string,
+  author: object | undefined,
   ...args: Parameters<typeof parseSchedule>
 ): Promise<ScheduleWrite> {
-  const schedule = await parseSchedule(...args);
+  const schedule = { ...(await parseSchedule(...args)), ...author };
   const times = slotTimes(schedule.cron, schedule.time_zone);
   const slot = times.nextAfter(webClock.now() - CLOCK_MARGIN_MS);
   const runAt = slot === null ? [] : [new Date(slot)];

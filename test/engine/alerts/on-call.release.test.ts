@@ -297,6 +297,7 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
   },
   ambiguous_cron: {
     words: /schedule report runs on seven days of the month and also on a weekday/,
+    alertWords: /schedule for a job runs on seven days of the month/,
     toldBy: 'onAlert',
     begin: async (app) => {
       const jobs = await app.deploy([mail]);

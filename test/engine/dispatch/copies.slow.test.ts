@@ -45,7 +45,7 @@ describe.runIf(existsSync(join(BINARIES, 'bin/pg_upgrade')))('production', () =>
     writeFileSync(join(next.dataDir, 'password'), first.password);
     const url = (await startServer(next.dataDir)).url('shop');
     await expectOriginal(url);
-    await expectWork(url);
+    expect(await finishWork(url)).toEqual([]);
   }, 180_000);
 
   test('goes on after a failover', async () => {
@@ -54,7 +54,7 @@ describe.runIf(existsSync(join(BINARIES, 'bin/pg_upgrade')))('production', () =>
     await fill(postgres.url());
     await (await postgres.addStandby()).promote();
     await expectOriginal(postgres.url());
-    await expectWork(postgres.url());
+    expect(await finishWork(postgres.url())).toEqual([]);
   });
 
   test.for(['a dump', 'a template', 'a new timeline on Neon'])(
@@ -156,7 +156,8 @@ async function fill(url) {
 }
 
 function createApp(url, environment) {
-  const [effects, alerts, log] = [[], [], new RecordingLog()];
+  const effects: string[] = [];
+  const [alerts, log] = [[], new RecordingLog()];
   const charge = defineJob({ type: 'charge', run: () => void effects.push('charge') });
   const paid = defineEvent({ type: 'paid' });
   const pool = new pg.Pool({ connectionString: url }).on('error', () => undefined);
@@ -189,10 +190,11 @@ async function expectOriginal(url) {
   expect(await value(url, `select leasehold.check_environment('production')`)).toBeNull();
 }
 
-async function expectWork(url) {
+/** Waits for the stored work, and returns the alerts that came meanwhile. */
+async function finishWork(url) {
   const app = await startApp(url);
   await expect.poll(() => app.effects.toSorted(), POLLING).toEqual(ALL_WORK);
-  expect(app.alerts).toEqual([]);
+  return app.alerts;
 }
 
 function adopt(url, environment, discard) {

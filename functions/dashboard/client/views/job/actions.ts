@@ -66,15 +66,22 @@ export async function askRetry(job: Job, fromStep?: string): Promise<void> {
   ask(withSteps(job, fromStep, createAction, children));
 }
 
-/** The dialog for a job that waits because its handler doesn't reach a finished step. */
+/** The dialog for a job that waits for other code. */
 export function goOnAction(job: Job): AskedAction {
   return {
     ...resolveAction('retry', [job], { anyway: true }),
     title: `Retry ${nameOfJob(job)} anyway?`,
-    effect:
-      'The job runs its new steps, and leaves out the finished steps that its code no longer reaches.',
-    warning:
-      'If a step was only renamed, it runs again. For example, a customer could be charged twice.',
+    ...(job.last_error?.code === 'unknown_field'
+      ? {
+          effect: "The job runs without the fields that the running code doesn't know.",
+          warning: 'Its result may be wrong. For example, it could bill in the wrong currency.',
+        }
+      : {
+          effect:
+            'The job runs its new steps, and leaves out the finished steps that its code no longer reaches.',
+          warning:
+            'If a step was only renamed, it runs again. For example, a customer could be charged twice.',
+        }),
     confirm: 'Retry anyway',
     danger: true,
   };

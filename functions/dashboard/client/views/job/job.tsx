@@ -485,11 +485,9 @@ function JobActions({ job }: { readonly job: Job }) {
           Run now
         </Button>
       )}
-      {state &&
-        job.wait_reason?.cause === 'other_code' &&
-        job.last_error?.code === 'step_not_reached' && (
-          <Button onClick={() => ask(goOnAction(job))}>Retry anyway</Button>
-        )}
+      {state && job.wait_reason?.cause === 'other_code' && (
+        <Button onClick={() => ask(goOnAction(job))}>Retry anyway</Button>
+      )}
       {state && canRetry(job) && (
         <Button
           class={isStopped && !job.dead?.settled && !getOutcomeQuestion(job) ? 'primary' : ''}
