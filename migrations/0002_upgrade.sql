@@ -28,7 +28,7 @@ alter table leasehold.steps
   -- The name from which the step's idempotency key is derived, if that isn't its own name.
   add column key_name text collate "C";
 
--- Payloads after a deploy. See routines/dispatch/builds.sql.
+-- Payloads after a deploy. See routines/lib/builds.sql.
 
 -- The name of the app whose build added the job, or an empty string if it has none. Only set if that
 -- build stores just the fields that its schema reads.

@@ -16,9 +16,11 @@ declare
 begin
   -- The tick of an idle app writes nothing, so only activity is a reason to note this run.
   if v_active_at > coalesce(v_noted_at, '-infinity') then
-    if not leasehold.begin_maintenance('problems', 50) then
+    if v_noted_at > clock_timestamp() - interval '50 seconds' then
       return;
     end if;
+    insert into leasehold.maintenance (kind, name, at) values ('run', 'problems', clock_timestamp())
+    on conflict on constraint maintenance_pkey do update set at = excluded.at;
   end if;
   return query
   with seen as materialized (
