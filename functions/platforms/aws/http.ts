@@ -7,6 +7,8 @@ import * as z from 'zod';
 /** The part of Lambda's context that we use. */
 export interface LambdaContext {
   getRemainingTimeInMillis(): number;
+  /** Ends with the alias or version, if the caller named one. */
+  readonly invokedFunctionArn?: string;
 }
 
 /** A handler that writes its response to a stream. Only the Lambda runtime can call it. */

@@ -9,7 +9,13 @@ import type { Extension } from '../../app/extension.ts';
 
 export type Variables = Readonly<Record<string, string | undefined>>;
 
-type Schedule = (time: number, app?: string) => Promise<void>;
+/** @internal What a schedule's event says besides its time. */
+export interface WakeFields {
+  readonly app: string | undefined;
+  readonly alias: string | undefined;
+}
+
+type Schedule = (time: number, fields: WakeFields) => Promise<void>;
 
 export interface LambdaSettings {
   /** The name or ARN of the Lambda function with the `work` handler. */

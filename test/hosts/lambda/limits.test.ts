@@ -95,5 +95,5 @@ test('Scheduler runs a schedule late, and starts a new chain', async () => {
   await vi.advanceTimersByTimeAsync(scheduleAt + 58_000 - Date.now());
   expect(cloud.invocations).toEqual([]);
   await vi.advanceTimersToNextTimerAsync();
-  expect(cloud.invocations).toEqual([{ event: {}, depth: 1 }]);
+  expect(cloud.invocations).toMatchObject([{ event: {}, depth: 1 }]);
 });

@@ -22,6 +22,7 @@ const ACTIONS_OF_COMMANDS: Readonly<Record<string, readonly string[]>> = {
   GetSecretValueCommand: ['secretsmanager:GetSecretValue'],
   InvokeCommand: ['lambda:InvokeFunction'],
   // The customer chooses the bus or topic and adds the policy for it. The guide explains how.
+  DescribeEventBusCommand: [],
   PublishCommand: [],
   PutEventsCommand: [],
   paginateGetParametersByPath: ['ssm:GetParametersByPath'],

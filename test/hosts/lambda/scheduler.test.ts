@@ -74,7 +74,7 @@ test('apps that wake at the same time get a schedule each, whatever their names'
   for (const app of apps) await (await startContainer({}, app))().wakeAt(NOON + 60_000);
   expect([...service.schedules.values()]).toMatchObject(
     apps.map((app) => ({
-      input: { Target: { Input: JSON.stringify({ leasehold: 'wake', app }) } },
+      input: { Target: { Input: JSON.stringify({ leasehold: 'wake', app, at: NOON + 60_000 }) } },
     })),
   );
 });
@@ -134,7 +134,7 @@ describe('C.3 the request to EventBridge Scheduler', () => {
           Target: {
             Arn: 'arn:aws:lambda:eu-west-1:123456789012:function:work',
             RoleArn: WAKE.roleArn,
-            Input: '{"leasehold":"wake"}',
+            Input: expect.stringMatching(/^{"leasehold":"wake","at":\d+}$/),
             DeadLetterConfig: { Arn: WAKE.deadLetterArn },
             RetryPolicy: { MaximumEventAgeInSeconds: 3600, MaximumRetryAttempts: 8 },
           },

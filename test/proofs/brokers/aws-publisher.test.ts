@@ -22,7 +22,7 @@ afterAll(async () => {
 });
 
 test.each([
-  ['EventBridge', eventBridge({ bus: 'orders' }), '"EventBusName":"orders"'],
+  ['EventBridge', eventBridge({ bus: 'default' }), '"EventBusName":"default"'],
   ['SNS', sns({ topic: 'arn:aws:sns:eu-central-1:123456789012:orders' }), 'Action=Publish'],
 ])(
   '%s is called once per attempt, because the relay does the retries',

@@ -106,7 +106,6 @@ describe('publishing to EventBridge', () => {
   });
 
   test.each([
-    [400, 'ResourceNotFoundException', { outcome: 'failed' }],
     [400, 'AccessDeniedException', { outcome: 'failed' }],
     [400, 'ThrottlingException', { outcome: 'failed' }],
     [413, 'ValidationException', { outcome: 'rejected' }],
@@ -118,10 +117,10 @@ describe('publishing to EventBridge', () => {
     expect(JSON.stringify(outcome)).not.toContain('123456789012');
   });
 
-  test('for a missing bus, the error says what to check', async () => {
-    service.answer(answer(400, { __type: 'ResourceNotFoundException' }));
+  test('if the call is denied, the error names the permission', async () => {
+    service.answer(answer(400, { __type: 'AccessDeniedException' }));
     const outcome = await publisher.publish(publishedEvent(), { signal });
-    expect(JSON.stringify(outcome)).toContain('check the bus name');
+    expect(JSON.stringify(outcome)).toContain('events:PutEvents');
   });
 
   test('a request without a response is aborted by the signal of the relay', async () => {

@@ -1,12 +1,29 @@
-import { EventBridgeClient, PutEventsCommand } from '@aws-sdk/client-eventbridge';
+import {
+  DescribeEventBusCommand,
+  EventBridgeClient,
+  PutEventsCommand,
+} from '@aws-sdk/client-eventbridge';
 
+import { waitAtMost } from '../../../../shared/lib/async.ts';
 import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
 import { cloudEventAttributes, cloudEventJson } from '../../../../shared/outbox/cloud-events.ts';
-import type { Publisher } from '../../../../shared/outbox/publish.ts';
-import type { Extension, PartOptions } from '../../../app/extension.ts';
+import type { Publisher, PublishOutcome } from '../../../../shared/outbox/publish.ts';
+import type { Extension, PartOptions, PublisherPorts } from '../../../app/extension.ts';
 import { defineTarget, SOURCE } from '../../../extensions/event-target.ts';
 import type { TargetOptions } from '../../../extensions/event-target.ts';
-import { awsFailure, toAwsFailure } from '../sdk.ts';
+import { awsFailure, inRegionOf, toAwsFailure } from '../sdk.ts';
+
+/** How long a check of the bus may take. It uses up the time of the send that waits for it. */
+const CHECK_TIMEOUT_MS = 2000;
+/** How long we rely on a check that AWS has answered or denied, and on one that has failed. */
+const CHECKED_MS = { answered: 60_000, failed: 5000 };
+const NO_BUS: PublishOutcome = {
+  outcome: 'failed',
+  error: {
+    code: 'eventbridge_no_bus',
+    message: 'The event bus does not exist: create it, or check its name and region.',
+  },
+};
 
 export interface EventBridgeOptions extends TargetOptions {
   /** The event bus's name or ARN. */
@@ -14,8 +31,9 @@ export interface EventBridgeOptions extends TargetOptions {
 }
 
 /**
- * Publishes outbox events to an EventBridge bus, using the Lambda function's region and credentials. Requires the package
- * `@aws-sdk/client-eventbridge`.
+ * Publishes outbox events to an EventBridge bus, using the Lambda function's credentials. The region
+ * is the ARN's, or else the function's. Requires the package `@aws-sdk/client-eventbridge`, and the
+ * permissions `events:PutEvents` and `events:DescribeEventBus`.
  *
  * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the error is thrown on first
  * use.
@@ -23,9 +41,17 @@ export interface EventBridgeOptions extends TargetOptions {
  */
 export function eventBridge(options: PartOptions<EventBridgeOptions>): Extension {
   // Disable the SDK's retries, because the outbox relay retries failed events itself.
-  return defineTarget(options, parseOptions, (target) =>
-    createEventBridgePublisher({ ...target, client: new EventBridgeClient({ maxAttempts: 1 }) }),
-  );
+  return defineTarget(options, parseOptions, (target, ports) => {
+    const client = new EventBridgeClient({ maxAttempts: 1, ...inRegionOf(target.bus) });
+    const publisher = createEventBridgePublisher({ ...target, client });
+    // Every account has a default bus, which can't be deleted.
+    if (target.bus === 'default') return publisher;
+    const isMissing = createBusCheck(client, target.bus, ports);
+    return {
+      publish: async (...event) =>
+        (await isMissing()) ? NO_BUS : await publisher.publish(...event),
+    };
+  });
 }
 
 function parseOptions(options: EventBridgeOptions) {
@@ -33,6 +59,40 @@ function parseOptions(options: EventBridgeOptions) {
     bus: textSetting(/^[\w./:-]{1,1600}$/, 'must be the name or the ARN of an event bus'),
     source: SOURCE,
   });
+}
+
+/**
+ * Returns a function that says whether the bus is known to be missing. We have to ask, because
+ * `PutEvents` acknowledges an event for a bus that doesn't exist, and drops it. A check that fails
+ * changes nothing, so that it can't stop the events of a bus that exists.
+ */
+function createBusCheck(
+  client: EventBridgeClient,
+  bus: string,
+  ports: PublisherPorts,
+): () => Promise<boolean> {
+  const { clock, timer } = ports;
+  let isMissing = false;
+  let checkedUntil = 0;
+  let checking: Promise<void> | undefined;
+  const check = async (): Promise<void> => {
+    const asked = await waitAtMost(timer, CHECK_TIMEOUT_MS, (abortSignal) =>
+      client.send(new DescribeEventBusCommand({ Name: bus }), { abortSignal }),
+    );
+    const error = asked.kind === 'error' && asked.error instanceof Error && asked.error.name;
+    const isDenied = error === 'AccessDeniedException';
+    if (error === 'ResourceNotFoundException') isMissing = true;
+    else if (asked.kind === 'value' || isDenied) {
+      isMissing = false;
+      checkedUntil = clock.now() + CHECKED_MS.answered;
+      if (isDenied) ports.log.warn('permission_missing', { permission: 'events:DescribeEventBus' });
+    } else checkedUntil = clock.now() + CHECKED_MS.failed;
+  };
+  return async () => {
+    if (isMissing || clock.now() >= checkedUntil)
+      await (checking ??= check().finally(() => (checking = undefined)));
+    return isMissing;
+  };
 }
 
 interface EventBridgePublisherOptions {

@@ -10,7 +10,7 @@ import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts'
 import { readOptions } from '../../../app/extension.ts';
 import type { PartOptions } from '../../../app/extension.ts';
 import { CLIENT_OPTIONS } from '../sdk.ts';
-import type { LambdaExtension } from '../settings.ts';
+import type { LambdaExtension, WakeFields } from '../settings.ts';
 
 /** EventBridge Scheduler retries a wake-up for up to an hour. By then, the hourly tick will have picked up the work anyway. */
 const RETRIES = { MaximumEventAgeInSeconds: 3600, MaximumRetryAttempts: 8 };
@@ -41,7 +41,7 @@ export function scheduler(options: PartOptions<SchedulerOptions>): LambdaExtensi
       const [, partition, , , account] = settings.roleArn.split(':');
       const prefix = `arn:${partition}:lambda:${env['AWS_REGION']}:${account}:function:`;
       const functionArn = (workerFunction.startsWith('arn:') ? '' : prefix) + workerFunction;
-      return (time, app) => createSchedule({ ...settings, functionArn }, time, app);
+      return (time, fields) => createSchedule({ ...settings, functionArn }, time, fields);
     },
   };
 }
@@ -66,7 +66,11 @@ let client: SchedulerClient | undefined;
  * We never read, update or delete schedules, because Scheduler has no compare-and-set. If two callers updated the same schedule,
  * a later time could overwrite an earlier one. See docs/internals/hosts.md for the numbers.
  */
-async function createSchedule(target: WakeTarget, time: number, app?: string): Promise<void> {
+async function createSchedule(
+  target: WakeTarget,
+  time: number,
+  { app, alias }: WakeFields,
+): Promise<void> {
   // An `at(…)` expression doesn't accept a time zone or fractional seconds.
   const text = new Date(time).toISOString().slice(0, 19);
   // Hash the app name, because schedule names have a length limit and a restricted character set.
@@ -82,7 +86,7 @@ async function createSchedule(target: WakeTarget, time: number, app?: string): P
     Target: {
       Arn: target.functionArn,
       RoleArn: target.roleArn,
-      Input: JSON.stringify({ leasehold: 'wake', app }),
+      Input: JSON.stringify({ leasehold: 'wake', app, alias, at: time }),
       DeadLetterConfig: target.deadLetterArn ? { Arn: target.deadLetterArn } : undefined,
       RetryPolicy: RETRIES,
     },

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 
-import { PublishCommand, SNSClient } from '@aws-sdk/client-sns';
+import { InvalidParameterException, PublishCommand, SNSClient } from '@aws-sdk/client-sns';
 
 import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
 import {
@@ -8,11 +8,21 @@ import {
   cloudEventJson,
   getSubject,
 } from '../../../../shared/outbox/cloud-events.ts';
-import type { Publisher } from '../../../../shared/outbox/publish.ts';
+import type { Publisher, PublishOutcome } from '../../../../shared/outbox/publish.ts';
 import type { Extension, PartOptions } from '../../../app/extension.ts';
 import { defineTarget, SOURCE } from '../../../extensions/event-target.ts';
 import type { TargetOptions } from '../../../extensions/event-target.ts';
-import { awsFailure } from '../sdk.ts';
+import { awsFailure, inRegionOf } from '../sdk.ts';
+
+/** We leave it to SNS to measure a message, because each topic has its own limit. */
+const TOO_LARGE: PublishOutcome = {
+  outcome: 'rejected',
+  error: {
+    code: 'sns_too_large',
+    message:
+      "The event is larger than the topic's MaximumMessageSize, which is 256 KiB by default: raise it there, then replay the event.",
+  },
+};
 
 export interface SnsOptions extends TargetOptions {
   /** The topic's ARN. A `.fifo` topic keeps each aggregate's events in order. */
@@ -20,8 +30,8 @@ export interface SnsOptions extends TargetOptions {
 }
 
 /**
- * Publishes outbox events to an SNS topic, using the Lambda function's region and credentials. Requires the package
- * `@aws-sdk/client-sns`.
+ * Publishes outbox events to an SNS topic in any region, using the Lambda function's credentials.
+ * Requires the package `@aws-sdk/client-sns`, and the permission `sns:Publish`.
  *
  * @throws {LeaseholdError} `config_invalid` if an option is invalid. If `options` is a function, the error is thrown on first
  * use.
@@ -30,7 +40,11 @@ export interface SnsOptions extends TargetOptions {
 export function sns(options: PartOptions<SnsOptions>): Extension {
   // Disable the SDK's retries, because the outbox relay retries failed events itself.
   return defineTarget(options, parseOptions, ({ topic, source }) =>
-    createSnsPublisher({ topicArn: topic, source, client: new SNSClient({ maxAttempts: 1 }) }),
+    createSnsPublisher({
+      topicArn: topic,
+      source,
+      client: new SNSClient({ maxAttempts: 1, ...inRegionOf(topic) }),
+    }),
   );
 }
 
@@ -77,6 +91,8 @@ export function createSnsPublisher({ client, topicArn, source }: SnsPublisherOpt
         await client.send(command, { abortSignal: signal });
         return { outcome: 'published' };
       } catch (error) {
+        if (error instanceof InvalidParameterException && /Message too long/i.test(error.message))
+          return TOO_LARGE;
         return awsFailure('sns', error, remedy);
       }
     },

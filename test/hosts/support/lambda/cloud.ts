@@ -36,6 +36,12 @@ export interface FunctionOptions extends LambdaFunctionOptions {
   readonly recursiveLoop?: 'Allow' | 'Terminate';
 }
 
+interface Accepted {
+  readonly name: string;
+  readonly event: unknown;
+  readonly depth: number;
+}
+
 export interface Cloud {
   /** The endpoint of all services. */
   readonly url: string;
@@ -45,7 +51,9 @@ export interface Cloud {
   /** Events that failed in every attempt, or that were stopped as a loop. */
   readonly deadLetters: readonly unknown[];
   /** The accepted asynchronous invocations. */
-  readonly invocations: readonly { readonly event: unknown; readonly depth: number }[];
+  readonly invocations: readonly Accepted[];
+  /** The names that no function may invoke. To IAM, `work` and its alias `work:live` differ. */
+  readonly denied: Set<string>;
   /** How many invocations of any kind have begun. */
   billed(): number;
   /** The length of the longest chain of invocations. */
@@ -56,7 +64,7 @@ export interface Cloud {
   readonly secrets: Map<string, string>;
   /** Accepts an event at once, and retries it if it is throttled or fails. */
   invokeAsync(name: string, event: unknown, depth?: number): void;
-  /** Runs the earliest schedule now, and deletes it. */
+  /** Runs the earliest schedule as if its time had come, and deletes it. */
   runNextSchedule(): void;
   /** Waits until no event is running or waiting for a retry. */
   settled(): Promise<void>;
@@ -70,7 +78,8 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
   const functions = new Map<string, LambdaFunction & Pick<FunctionOptions, 'recursiveLoop'>>();
   const deadLetters: unknown[] = [];
   const violations: string[] = [];
-  const invocations: { readonly event: unknown; readonly depth: number }[] = [];
+  const invocations: Accepted[] = [];
+  const denied = new Set<string>();
   const secrets = new Map<string, string>();
   const underway = new Set<Promise<void>>();
   const timers = new Set<NodeJS.Timeout>();
@@ -120,11 +129,12 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
     deadLetters.push(event);
   };
   /** A schedule starts a new chain. */
-  const runSchedule = (schedule: StoredSchedule): void => {
+  const runSchedule = (schedule: StoredSchedule, fields = {}): void => {
     if (scheduler.schedules.get(schedule.name) !== schedule) return;
     scheduler.schedules.delete(schedule.name);
     const target = schedule.input['Target'] as { readonly Arn: string; readonly Input: string };
-    cloud.invokeAsync(target.Arn.split(':').at(-1) ?? '', JSON.parse(target.Input));
+    const event = { ...(JSON.parse(target.Input) as object), ...fields };
+    cloud.invokeAsync(target.Arn.replace(/^.*:function:/, ''), event);
   };
   const scheduler = createSchedulerService({
     groups: ['leasehold'],
@@ -144,6 +154,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
         return answer(response, 400, {}, 'InvalidParameterValueException');
       }
       const name = decodeURIComponent(invoked[1] ?? '');
+      if (denied.has(name)) return answer(response, 403, {}, 'AccessDeniedException');
       if (!functions.has(name)) return answer(response, 404, {}, 'ResourceNotFoundException');
       cloud.invokeAsync(name, event, depth);
       return answer(response, 202);
@@ -175,6 +186,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
     scheduler,
     deadLetters,
     invocations,
+    denied,
     violations,
     billed: () => billed,
     get deepest() {
@@ -182,7 +194,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
     },
     secrets,
     invokeAsync: (name, event, depth = 1) => {
-      invocations.push({ event, depth });
+      invocations.push({ name, event, depth });
       for (let copy = 0; copy < (options.copies?.(event) ?? 1); copy += 1) {
         const delivery = deliver(name, event, depth).finally(() => underway.delete(delivery));
         underway.add(delivery);
@@ -190,7 +202,7 @@ export async function startCloud(options: CloudOptions = {}): Promise<Cloud> {
     },
     runNextSchedule: () => {
       const [next] = [...scheduler.schedules.values()].toSorted((a, b) => a.at - b.at);
-      if (next !== undefined) runSchedule(next);
+      if (next !== undefined) runSchedule(next, { at: Date.now() });
     },
     settled: async () => {
       while (underway.size > 0) await Promise.all(underway);

@@ -23,14 +23,18 @@ export interface AwsService {
   close(): Promise<void>;
 }
 
-export async function startAwsService(first: WireAnswer): Promise<AwsService> {
+type Rule = (request: WireRequest) => WireAnswer | 'hang';
+
+export async function startAwsService(first: WireAnswer | Rule): Promise<AwsService> {
   const requests: WireRequest[] = [];
-  let answer: WireAnswer | 'hang' = first;
+  let answer: WireAnswer | 'hang' | Rule = first;
   const server = createServer((request, response) => {
     void text(request).then((body) => {
-      requests.push({ method: request.method ?? '', headers: request.headers, body });
-      if (answer === 'hang') return;
-      response.writeHead(answer.status, answer.headers).end(answer.body);
+      const received = { method: request.method ?? '', headers: request.headers, body };
+      requests.push(received);
+      const given = typeof answer === 'function' ? answer(received) : answer;
+      if (given === 'hang') return;
+      response.writeHead(given.status, given.headers).end(given.body);
     });
   });
   server.listen(0, '127.0.0.1');
