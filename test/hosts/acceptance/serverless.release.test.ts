@@ -45,3 +45,15 @@ test.each([
     expect(shop.observer.peak()).toBe(slots);
   },
 );
+
+test(
+  'on Supabase, a backlog stays within the budget of calls, and each job runs once',
+  { timeout: 120_000 },
+  async () => {
+    const shop = await onSupabase.deploy({});
+    await shop.add(...many(100, { type: 'image.resize', name: 'image', ms: 50 }));
+    await shop.finish();
+    expect(shop.observer.runs()).toHaveLength(100);
+    expect(shop.host.output()).not.toContain('Rate limit exceeded');
+  },
+);

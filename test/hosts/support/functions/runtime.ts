@@ -34,6 +34,22 @@ if (HOST === 'vercel') {
   });
 } else if (HOST === 'supabase') {
   Reflect.set(globalThis, 'EdgeRuntime', { waitUntil });
+  // Calls to functions have a budget (https://supabase.com/docs/guides/functions/recursive-functions).
+  // That page promises 5,000 a minute for a chain, but a request has been reported to get only 30.
+  const calls = new WeakMap<object, number[]>();
+  const fetchDirectly = fetch;
+  globalThis.fetch = async (input, init) => {
+    const request = contexts.getStore();
+    if (request && typeof input === 'string' && input.startsWith(url)) {
+      const recent = (calls.get(request) ?? []).filter((at) => at > Date.now() - 60_000);
+      if (recent.length >= 30) {
+        process.stdout.write('Rate limit exceeded for trace\n');
+        throw Object.assign(new Error('Rate limit exceeded'), { name: 'RateLimitError' });
+      }
+      calls.set(request, [...recent, Date.now()]);
+    }
+    return await fetchDirectly(input, init);
+  };
 } else {
   Reflect.set(globalThis, 'neonWaitUntil', waitUntil);
 }
