@@ -53,6 +53,7 @@ async function inSpan(
   const attributes: Attributes = {
     'messaging.system': 'leasehold',
     'messaging.operation.name': operation,
+    'messaging.operation.type': operation === 'enqueue' ? 'send' : 'process',
     'messaging.destination.name': job.queue,
     'messaging.message.id': job.id,
     'leasehold.job.type': job.type,

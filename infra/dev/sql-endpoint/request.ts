@@ -5,7 +5,7 @@ import * as z from 'zod';
 import { EndpointError } from './errors.ts';
 
 /** The maximum size of a request body. Larger requests fail with status 413, as they do on Neon. */
-const MAX_REQUEST_BYTES = 10 * 1024 * 1024;
+const MAX_REQUEST_BYTES = 64 * 1024 * 1024;
 
 const STATEMENT = z.object({ query: z.string(), params: z.array(z.unknown()).nullish() });
 const PAYLOAD = z.union([STATEMENT, z.object({ queries: z.array(STATEMENT) })]);

@@ -7,7 +7,10 @@ import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { EndpointError, statementError } from './errors.ts';
 import type { Payload, Statement } from './request.ts';
 
-/** The maximum size of a response's rows as JSON. Larger results fail with status 507, as they do on Neon. */
+/**
+ * The maximum size of a response's rows as JSON. Larger results fail with status 507. Neon's cloud
+ * allows 64 MB, but we hold our reads to the default of its proxy.
+ */
 const MAX_RESPONSE_BYTES = 10 * 1024 * 1024;
 /** How long to wait for a cancelled statement to stop before closing its connection. */
 const CANCEL_GRACE_MS = 1_000;

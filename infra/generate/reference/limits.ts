@@ -29,10 +29,7 @@ function jobs(): readonly Row[] {
     ['result that a person enters', bytes(limits.MAX_PERSON_RESULT_BYTES)],
     ['stored error of an attempt; a longer one is truncated', bytes(limits.MAX_ERROR_BYTES)],
     ['jobs per `enqueue`, `spawn` or `publish`', count(limits.MAX_COMMIT_JOBS)],
-    [
-      'total size of those jobs as JSON',
-      `${bytes(limits.MAX_COMMIT_BYTES)}; 10 MiB with Neon over HTTP`,
-    ],
+    ['total size of those jobs as JSON', bytes(limits.MAX_COMMIT_BYTES)],
     ['jobs per batch in the API and its clients', count(limits.MAX_BATCH_JOBS)],
     ['delay', time(limits.MAX_DELAY_SECONDS)],
     ['attempts', count(limits.MAX_ATTEMPTS)],

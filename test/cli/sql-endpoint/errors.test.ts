@@ -14,7 +14,7 @@ await db.pool.query(
 );
 afterAll(() => driver.close());
 
-const TEN_MIB = 10 * 1024 * 1024;
+const MAX_REQUEST_BYTES = 64 * 1024 * 1024;
 
 function withUrl(change: (url: URL) => void): string {
   const url = new URL(driver.connectionString);
@@ -193,14 +193,14 @@ describe('errors before a statement', () => {
 });
 
 describe('limits', () => {
-  test('a request of 10 MiB is accepted, and one more byte gives a 413', async () => {
+  test('a request of 64 MiB is accepted, and one more byte gives a 413', async () => {
     const frame = JSON.stringify({ query: 'select length($1) as n', params: [''] });
-    const body = frame.replace('""', `"${'x'.repeat(TEN_MIB - frame.length)}"`);
+    const body = frame.replace('""', `"${'x'.repeat(MAX_REQUEST_BYTES - frame.length)}"`);
     const fits = await driver.post(body);
     expect(fits.status).toBe(200);
     const over = await driver.post(`${body} `);
     expect(over.status).toBe(413);
-    expect(await over.text()).toContain(`request is too large (max is ${TEN_MIB} bytes)`);
+    expect(await over.text()).toContain(`request is too large (max is ${MAX_REQUEST_BYTES} bytes)`);
   });
 
   test('a single statement with a result that is too large gives a 507, and is still committed', async () => {

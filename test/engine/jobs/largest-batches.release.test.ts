@@ -51,11 +51,10 @@ test('enqueue with a list adds 100,000 jobs over HTTP in one commit, also if the
   expect((await app.call('GET', `/v1/jobs/${added.at(-1)?.id}`)).body['payload']).toBe(MOST - 1);
 });
 
-test('more than Neon takes over HTTP gets an error that names the limit', async () => {
+test('a list of more than 10 MiB fits into one request to Neon', async () => {
   const tags = ['.'.repeat(100)];
-  await expect(overHttp.enqueue(times(MOST, (at) => item.job(at, { tags })))).rejects.toThrow(
-    'Neon over HTTP accepts at most 10 MiB',
-  );
+  await overHttp.enqueue(times(MOST, (at) => item.job(at, { tags })));
+  expect(await countCommits()).toEqual({ jobs: MOST, commits: 1 });
 });
 
 test('enqueue with a list adds 100,000 jobs with keys, and a later job comes after them', async () => {

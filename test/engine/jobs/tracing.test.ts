@@ -88,9 +88,11 @@ test('one trace covers the request, adding the job, its attempt and the calls of
   await inSpan('another request', () => jobs.runDue());
   expectLine('request', 'enqueue pay', 'process pay', 'bank');
   expect(only('enqueue pay').kind).toBe(SpanKind.PRODUCER);
+  expect(only('enqueue pay').attributes['messaging.operation.type']).toBe('send');
   const attempt = only('process pay');
   expect(attempt.kind).toBe(SpanKind.CONSUMER);
   expect(attempt.attributes).toMatchObject({
+    'messaging.operation.type': 'process',
     'messaging.message.id': id,
     'leasehold.job.attempt': 1,
     'leasehold.outcome': 'returned',

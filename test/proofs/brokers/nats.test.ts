@@ -44,6 +44,7 @@ withBroker('publishing to NATS', () => {
       headers: {
         'Nats-Msg-Id': event.id,
         'content-type': 'application/json',
+        'ce-datacontenttype': 'application/json',
         'ce-specversion': '1.0',
         'ce-id': event.id,
         'ce-source': '/orders',
