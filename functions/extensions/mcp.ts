@@ -1,5 +1,6 @@
 import * as z from 'zod';
 
+import { waitForCaller } from '../../shared/api/operation.ts';
 import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { JsonValue } from '../../shared/lib/json.ts';
 import { AGENT_LEASE_SECONDS } from '../../shared/lib/limits.ts';
@@ -33,8 +34,10 @@ const messages: Route = {
     });
     const send = (request: Request) =>
       context.get('callApp')(request, { leaseAtLeast: AGENT_LEASE_SECONDS });
+    const call = { ...deps, actor: context.get('actor'), request: context.req.raw };
     return await handleMessage(context.req.raw, message, {
       callApi: createApiCaller(send, context.req.raw, requestId),
+      idle: (seconds) => waitForCaller(call, seconds, async () => undefined),
       caller: { queues: context.get('queues'), scopes: context.get('scopes') },
       requestId,
       log: deps.log,

@@ -83,6 +83,8 @@ const logLine = z.object({
   step: z.string().nullable(),
   /** The fencing token of the attempt that wrote this line. */
   fencing_token: bigIntText,
+  /** Pass this as `after` to continue behind this line. */
+  position: count,
 });
 
 /**

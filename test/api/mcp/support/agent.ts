@@ -26,7 +26,11 @@ export class Agent {
 
   /** Calls a tool. The client checks the answer against the output schema of the tool. */
   async call(name: string, args: Readonly<Record<string, unknown>> = {}): Promise<ToolAnswer> {
-    const result = (await this.client.callTool({ name, arguments: args })) as CallToolResult;
+    const key = name === 'enqueue' && { idempotency_key: crypto.randomUUID() };
+    const result = (await this.client.callTool({
+      name,
+      arguments: { ...key, ...args },
+    })) as CallToolResult;
     const { structuredContent = {}, content, isError = false } = result;
     // Models that read only text must get the same information.
     const [first] = content;
