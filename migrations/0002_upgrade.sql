@@ -43,3 +43,18 @@ create table leasehold.builds (
 );
 insert into leasehold.builds (app, build, first_seen_at)
 select distinct v.app, split_part(p.key, ' ', 1)::int, now() from leasehold.code_versions v, jsonb_object_keys(v.processes) p (key);
+
+-- The app whose target gets the outbox's events. See routines/dispatch/owners.sql.
+create table leasehold.outbox_owner (
+  only_row boolean primary key default true check (only_row),
+  -- Empty if the app is unnamed.
+  app text collate "C" not null,
+  -- The last other app that had a target. It is reported as an app_conflict until refused_until.
+  refused_app text collate "C",
+  refused_since timestamptz,
+  refused_until timestamptz
+);
+with moved as (delete from leasehold.job_types t where t.type = 'leasehold.outbox' returning t.*)
+insert into leasehold.outbox_owner (app, refused_app, refused_since, refused_until)
+select m.app, m.refused_app, m.refused_since, m.refused_until from moved m;
+update leasehold.code_versions set types = types - 'leasehold.outbox' where types ? 'leasehold.outbox';

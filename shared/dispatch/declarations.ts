@@ -72,7 +72,7 @@ export function createDeclared(app: App): Declared {
     { process = '', seconds = FUNCTION_SECONDS, replaces }: Declarer = {},
     if_new = false,
   ) => {
-    const { sql, environment, build, publisher } = deps;
+    const { sql, environment, build } = deps;
     // With `check_stored`, the database recreates any declared queues and schedules that are missing. We stop asking for that
     // once the database has accepted our declarations, so that a manually deleted schedule stays deleted until the process
     // restarts.
@@ -84,8 +84,6 @@ export function createDeclared(app: App): Declared {
       replaces,
       if_new,
       check_stored: state !== 'accepted',
-      // Only the environment decides whether the app has a target, so the outbox isn't among its fixed declarations.
-      ...(publisher && { types: { ...types, 'leasehold.outbox': null } }),
     };
     const row = await callRow(sql, 'resolve_declarations', { ...declarations, ...caller });
     state = seconds === null ? 'unreported' : row.is_refused ? 'refused' : 'accepted';

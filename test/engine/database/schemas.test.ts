@@ -68,7 +68,7 @@ test('each schema has an outbox of its own, with one owner', async () => {
     await leasehold({ name, jobs: [], database: pool, schema, use, logger }).runDue();
   }
   expect(sent).toEqual(['shop', 'depot']);
-  expect(await select('select type from eu.job_types')).toContain('leasehold.outbox');
+  expect(await select('select app from eu.outbox_owner')).toEqual(['shop']);
 });
 
 test('clearJobs leaves only the tables of the set-up, and one that the app has added', async () => {
@@ -81,7 +81,7 @@ test('clearJobs leaves only the tables of the set-up, and one that the app has a
          select from pg_locks where pid = pg_backend_pid() and relation = oid and mode = 'RowExclusiveLock') order by 1`,
     );
     expect(rows.map(({ relname }) => relname).join(' ')).toBe(
-      'code_versions installation job_types maintenance migrations notes outbox_shards outbox_slot queue_events queues schedules',
+      'code_versions installation job_types maintenance migrations notes outbox_owner outbox_shards outbox_slot queue_events queues schedules',
     );
   } finally {
     await client.query('rollback');

@@ -29,7 +29,7 @@ const OTHER_TIMES = {
   'goes into limit_keys.check_at': 'limit_keys(used_at paused_until) permits(at)',
   'is covered by the polls while a job is due': 'launches(expires_at)',
   'goes into the next check for alerts':
-    'alerts(fired_at sent_at gone_at) job_types(refused_since refused_until)',
+    'alerts(fired_at sent_at gone_at) job_types(refused_since refused_until) outbox_owner(refused_since refused_until)',
   'only matters to a call that comes anyway': `job_state(retry_until) idempotency_keys(claimed_until) maintenance(at restart_at)
     limit_flows(min_due_at) claim_watermarks(watermarks lease_watermark)`,
   'records what has happened': `installation(rejected_at) migrations(run_on) queues(created_at paused_at) jobs(created_at)

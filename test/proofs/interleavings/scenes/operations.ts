@@ -72,7 +72,7 @@ export const OPERATION_SCENES: Scenes = {
   },
   // Two apps start at once, and want the same job type or the outbox.
   owners: {
-    given: [deploy(1, 'q', {}, { app: 'old', types: { u: 'q', 'leasehold.outbox': null } })],
+    given: [deploy(1, 'q', {}, { app: 'old', types: { u: 'q' } })],
     calls: {
       shop: deploy(1, 'q', {}, { app: 'shop' }),
       office: deploy(1, 'q', {}, { app: 'office' }),
@@ -80,7 +80,7 @@ export const OPERATION_SCENES: Scenes = {
       shop_relays: takeOutbox('shop'),
       rename: call('rename_app', { from: 'old', to: 'new' }),
     },
-    compares: 'select type, app from leasehold.job_types order by type',
+    compares: 'select type, app from leasehold.job_types union all select null, app from leasehold.outbox_owner order by type',
   },
   // Of two callers, only one may get a yes.
   turns: {
