@@ -58,3 +58,33 @@ with moved as (delete from leasehold.job_types t where t.type = 'leasehold.outbo
 insert into leasehold.outbox_owner (app, refused_app, refused_since, refused_until)
 select m.app, m.refused_app, m.refused_since, m.refused_until from moved m;
 update leasehold.code_versions set types = types - 'leasehold.outbox' where types ? 'leasehold.outbox';
+
+-- Listeners in other deployments. See routines/jobs/deliveries.sql.
+
+-- The version's listeners, as [{"event", "type", "has_keys"}].
+alter table leasehold.code_versions add listeners jsonb;
+-- See leasehold.event_position. Null for an event that is older than any delivery.
+alter table leasehold.keyed_events add published jsonb;
+
+-- The jobs that an event starts, whoever publishes it.
+create table leasehold.listeners (
+  event_type text collate "C" not null,
+  job_type text collate "C" not null,
+  app text collate "C" not null,
+  queue text collate "C" not null,
+  -- True if the order of the listener's jobs matters, because they have keys.
+  has_keys boolean not null,
+  -- All job types of the code that declared the listener. See leasehold.declare_listeners.
+  siblings text[] not null,
+  primary key (event_type, job_type)
+);
+
+-- When debounced jobs were added directly while their queue had pending deliveries. A later
+-- delivery deletes the rows.
+create table leasehold.overtaken_keys (
+  queue text collate "C" not null,
+  at timestamptz not null,
+  -- A hash of the job's type and its debounce key.
+  key_id bigint not null,
+  primary key (queue, at, key_id)
+);

@@ -1,11 +1,13 @@
 /**
  * Events let an app announce that something happened without knowing who is listening.
  *
- * `defineEvent` declares an event's name and data, and a job subscribes with `on: [event]`. `publish` adds a job for each
- * listener in the app's `jobs`, in a single statement (shared/transaction/publish.ts). An event with `outbox` is also sent to
- * other services (shared/outbox/events.ts). An event with `key` is stored, and can wake or cancel jobs
- * (migrations/routines/steps/keyed_events.sql). An event with neither option isn't stored itself. The jobs that it adds record
- * the event in their `origin`, and all get the same tag.
+ * `defineEvent` declares an event's name and data, and a job subscribes with `on: [event]`.
+ * `publish` adds a job for each listener in the app's `jobs`, in a single statement
+ * (shared/transaction/publish.ts). Listeners in other deployments get a delivery
+ * (migrations/routines/jobs/deliveries.sql). An event with `outbox` is also sent to other services
+ * (shared/outbox/events.ts). An event with `key` is stored, and can wake or cancel jobs
+ * (migrations/routines/steps/keyed_events.sql). An event with neither option isn't stored itself.
+ * The jobs that it adds record the event in their `origin`, and all get the same tag.
  */
 import type { TxOption } from '../database/adapters.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
@@ -107,7 +109,7 @@ export type PublishAsStep = <Event extends EventDefinition | readonly EventReque
 /** The result of publishing an event. */
 export interface Published {
   readonly id: string;
-  /** The job added for each listener, in the order that the listeners appear in `leasehold({ jobs })`. */
+  /** The job of each listener in `leasehold({ jobs })`, in that order. Other listeners are left out. */
   readonly jobs: readonly (Enqueued & { readonly type: string })[];
   /** The result of writing the event to the outbox. Only set if the event's definition has `outbox`. */
   readonly outbox?: { readonly outcome: 'appended' | 'exists'; readonly version: number };

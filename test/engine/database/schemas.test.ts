@@ -81,7 +81,7 @@ test('clearJobs leaves only the tables of the set-up, and one that the app has a
          select from pg_locks where pid = pg_backend_pid() and relation = oid and mode = 'RowExclusiveLock') order by 1`,
     );
     expect(rows.map(({ relname }) => relname).join(' ')).toBe(
-      'code_versions installation job_types maintenance migrations notes outbox_owner outbox_shards outbox_slot queue_events queues schedules',
+      'builds code_versions installation job_types listeners maintenance migrations notes outbox_owner outbox_shards outbox_slot queue_events queues schedules',
     );
   } finally {
     await client.query('rollback');
@@ -265,7 +265,7 @@ test(
 test('only job types, one setting and our actor keep the word in the installed SQL', async () => {
   const lines = (await migrationSql({ schema: 'eu' })).replaceAll(/-- .*/g, '').split('\n');
   const kept =
-    /npx leasehold|\$leasehold\$|'leasehold: |'leasehold\.(?:alert|question|test|subtransactions|%?)'|['"]leasehold\.outbox['"]/g;
+    /npx leasehold|\$leasehold\$|'leasehold: |'leasehold\.(?:alert|question|test|subtransactions|%?)'|'leasehold\.(?:outbox'|delivery[. '])/g;
   const left = lines.filter((line) => /\bleasehold\b/.test(line.replaceAll(kept, '')));
   expect(
     left.filter((line) => !line.includes("'leasehold'") || /nsp|namespace|schema/.test(line)),

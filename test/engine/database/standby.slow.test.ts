@@ -58,6 +58,17 @@ const WRITES: Write[] = [
     'publish_keyed_events',
     () => ({ events: [{ id: id(), topic: 'paid=1', payload: '{}' }], actor: 'ada' }),
   ],
+  [
+    'publish_deliveries',
+    async () => {
+      const event = { type: id(), id: id() };
+      await local.query(`insert into leasehold.listeners values ($1, 'a', '', 'a', false, '{}')`, [
+        event.type,
+      ]);
+      const events = [{ job: { payload: {}, origin: { event } } }];
+      return { deliveries: { listed: { [event.type]: [] }, events }, jobs: [], actor: 'ada' };
+    },
+  ],
   ['append_event', newEvent],
   ['replay_events', () => ({ event_ids: [id()], ...request() })],
   ['skip_events', () => ({ event_ids: [id()], ...request() })],
@@ -129,9 +140,9 @@ const WRITES: Write[] = [
 
 const EXEMPT = {
   'they only read or lock, or run in a transaction that the app commits':
-    'announce_commit cancel_at_commit check_cancelled check_environment has_due is_unlocked lock_job_key lock_uncancelled needs_dispatcher new_job_id',
+    'announce_commit cancel_at_commit check_cancelled check_environment has_due is_from_newer_build is_unlocked lock_job_key lock_uncancelled needs_dispatcher new_job_id',
   'nobody is told of their work, which is done again if a failover loses it': `acknowledge_events add_launches apply_declarations
-    begin_maintenance check_writes confirm_captured_events continue_cancel elect_leader expire_jobs fire_schedule free_keys move_jobs pass_slot promote_waiting
+    begin_maintenance check_writes confirm_captured_events continue_cancel deliver elect_leader expire_jobs fire_schedule free_keys move_jobs note_problems pass_slot promote_waiting
     quarantine_broken quarantine_schedule reap record_alerts record_stall refresh_idle_watermarks release_limits
     resolve_declarations resume retain retain_outbox roll_up_stats take_outbox wake_parents wake_successors`,
 };

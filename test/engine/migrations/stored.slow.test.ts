@@ -31,7 +31,12 @@ const STORED = new URL('stored/', import.meta.url);
 const RELEASES = readdirSync(STORED).flatMap((file) => /^(.+)\.sql\.br$/.exec(file)?.[1] ?? []);
 const [SHOP, BILLING] = APPS;
 /** The columns whose values a migration converts on purpose. The finished work shows how. */
-const CONVERTED = ['job_state.cancel_requested_by', 'job_state.cancel_reason', 'steps.result'];
+const CONVERTED = [
+  'job_state.cancel_requested_by',
+  'job_state.cancel_reason',
+  'steps.result',
+  'code_versions.types',
+];
 
 const server = await testServer();
 const urlOf = (database, user) =>
@@ -110,6 +115,8 @@ describe.for(RELEASES)('a database of %s', (release) => {
     await db.pool.query('drop event trigger die');
 
     await expectWholeUpgrade(db, SHOP, () => migrate({ connectionString: db.url }));
+    const owners = await db.select('select app from leasehold.outbox_owner');
+    expect(owners).toEqual(release < '1.0.0-rc.4' ? [] : [{ app: 'shop' }]);
     await finishWork(db, SHOP);
   });
 
@@ -224,7 +231,7 @@ async function expectWholeUpgrade({ pool, select, url }, { schema }, upgrade) {
     const tables = Map.groupBy(columns, ({ relname }) => relname);
     const reads = [...tables].map(([table, own]) =>
       select(
-        `select (${own.map(({ attname }) => pg.escapeIdentifier(attname)).join()}, 0)::text as row from ${schema}.${String(table)} order by 1`,
+        `select (${own.map(({ attname }) => pg.escapeIdentifier(attname)).join()}, 0)::text as row from ${schema}.${String(table)} ${table === 'job_types' ? `where type <> 'leasehold.outbox'` : ''} order by 1`,
       ),
     );
     return (await Promise.all(reads)).flat();

@@ -27,6 +27,18 @@ describe.each([
     expect(shop.host.output()).not.toMatch(/"level":"(?:warn|error)"/);
   });
 
+  test('an event starts a listener that only the worker has', async () => {
+    const shop = await deploy(asFront('producer'));
+    await write(shop, 'enqueue', { name: 'first' });
+    await expectRuns(shop, 'first');
+    for (const name of ['ada', 'bob']) await write(shop, 'invite', { name });
+    await expectRuns(shop, 'ada');
+    expect(shop.observer.runs('bob')).toEqual([]);
+    await shop.finish();
+    await expectRuns(shop, 'bob');
+    expect(shop.host.output()).not.toMatch(/"level":"(?:warn|error)"/);
+  });
+
   test('a producer without a target publishes an event, and the other deployment relays it', async () => {
     const shop = await deploy(asPublisher(receiver));
     await write(shop, 'append', { name: 'first' });

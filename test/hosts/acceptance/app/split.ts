@@ -15,6 +15,7 @@ const changed = defineEvent({
   schema,
   outbox: { aggregateType: 'order', aggregateId: ({ name }) => name },
 });
+const invited = defineEvent({ type: 'user.invited', schema });
 const mail = defineJob({ ...common, type: 'mail', on: [signedUp] });
 const offer = defineJob({ ...common, type: 'offer' });
 const charge = defineJob({ ...common, type: 'charge', maxAttempts: 1 });
@@ -35,6 +36,7 @@ const WRITES = {
   append: (jobs, { name, txUrl }) =>
     jobs.publish(changed, { name }, { tx: txUrl ? toTransaction(txUrl) : null }),
   publish: (jobs, { name }) => jobs.publish(signedUp, { name }),
+  invite: (jobs, { name }) => jobs.publish(invited, { name }),
   offer: (jobs, { name }) => jobs.enqueue(offer, { name }),
   replace: (jobs, { name }) =>
     jobs.enqueue(offer, { name }, { delay: '1 h', dedupKey: name, onDuplicate: 'replace' }),
@@ -64,6 +66,14 @@ export function createShop(env: Readonly<Record<string, string | undefined>>) {
         await ctx.step('thank', () => visit(`${payload.name}/accepted`));
       },
       onCancel: ({ payload }) => visit(`${payload.name}/cancelled`),
+    }),
+    // The other deployments don't list this listener.
+    defineJob({
+      ...common,
+      type: 'invite',
+      on: [invited],
+      orderingKey: () => 'all',
+      run: ({ payload }) => visit(payload.name),
     }),
     charge.implement(async ({ payload }) => {
       await visit(payload.name);

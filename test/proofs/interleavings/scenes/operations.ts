@@ -80,7 +80,8 @@ export const OPERATION_SCENES: Scenes = {
       shop_relays: takeOutbox('shop'),
       rename: call('rename_app', { from: 'old', to: 'new' }),
     },
-    compares: 'select type, app from leasehold.job_types union all select null, app from leasehold.outbox_owner order by type',
+    compares:
+      'select type, app from leasehold.job_types union all select null, app from leasehold.outbox_owner order by type',
   },
   // Of two callers, only one may get a yes.
   turns: {
