@@ -1,6 +1,6 @@
 import type { Env, Middleware } from '../../shared/handlers/context.ts';
 import type { Switches } from '../../shared/lib/config.ts';
-import type { Clock, Logger, Outbound, Timer } from '../../shared/lib/ports.ts';
+import type { Clock, Logger, Outbound, Sql, Timer } from '../../shared/lib/ports.ts';
 import type { Publisher } from '../../shared/outbox/publish.ts';
 import type { relayPass } from '../../shared/outbox/relay.ts';
 import type { Route } from '../http/route.ts';
@@ -48,6 +48,7 @@ export interface QueueMessage {
 }
 
 export interface PublisherPorts {
+  readonly sql: Sql;
   readonly clock: Clock;
   readonly timer: Timer;
   readonly log: Logger;

@@ -249,6 +249,7 @@ const problem = cappedCount.extend({
   owner: z.string().optional().describe('is the app that owns `type`, in a conflict with `app`'),
   app: z.string().optional(),
   environment: z.string().optional().describe('is that of the database that was copied'),
+  permission: z.string().optional().describe('is one that the host has denied the app'),
   error_code: z.string().optional(),
   error_message: z.string().optional().describe('says why an outbox event was not published'),
   version: z.string().optional(),

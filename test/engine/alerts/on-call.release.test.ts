@@ -295,6 +295,19 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
       return () => jobs.answer(id, 'ok', 'yes');
     },
   },
+  missing_permission: {
+    words: /lacks the permission events:DescribeEventBus/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      await app.deploy([mail]);
+      const note = (isDenied: boolean) =>
+        app.pool.query(`select leasehold.note_permission('events:DescribeEventBus', $1)`, [
+          isDenied,
+        ]);
+      await note(true);
+      return () => note(false);
+    },
+  },
   ambiguous_cron: {
     words: /schedule report runs on seven days of the month and also on a weekday/,
     alertWords: /schedule for a job runs on seven days of the month/,

@@ -4,6 +4,7 @@ import { afterAll, beforeEach, describe, expect, onTestFinished, test, vi } from
 import { scheduler } from '../../../functions/package/aws-scheduler.ts';
 import { defineJob } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/lambda.ts';
+import { readProblems } from '../../../shared/health/problems.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
 import { startCloud } from '../support/lambda/cloud.ts';
@@ -56,7 +57,7 @@ function startContainer(variables: Record<string, string> = {}) {
   /** Another function asks for a worker, and for a wake-up at `time`. */
   const forward = (as?: string, time: number | null = null) =>
     invoke({ leasehold: 'forward', queues: time ? [] : [app], time, relay: false }, as);
-  return { jobs, job, log, invoke, forward };
+  return { jobs, job, invoke, forward };
 }
 const targets = () => [...new Set(cloud.invocations.slice(invokedBefore).map(({ name }) => name))];
 const schedules = () =>
@@ -88,10 +89,15 @@ describe('aliases', () => {
 
   test('if the policy allows only the bare name, jobs still start, and the permission is named', async () => {
     cloud.denied.add('work:live');
-    const { forward, log } = startContainer();
+    const { forward } = startContainer();
     await forward('work:live');
     expect(targets()).toEqual(['work']);
-    expect(JSON.stringify(log)).toContain('lambda:InvokeFunction on work:live');
+    expect((await readProblems(db.sql)).problems).toMatchObject([
+      { kind: 'missing_permission', permission: 'lambda:InvokeFunction on work:live' },
+    ]);
+    cloud.denied.clear();
+    await startContainer().forward('work:live');
+    expect((await readProblems(db.sql)).problems).toEqual([]);
   });
 
   test('a schedule calls the bare name, which its role may invoke, and its jobs run in the alias', async () => {

@@ -4,13 +4,18 @@ import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
 import type { Extension } from '../../../functions/app/extension.ts';
 import { eventBridge } from '../../../functions/package/aws-eventbridge.ts';
 import { sns } from '../../../functions/package/aws-sns.ts';
+import { readProblems } from '../../../shared/health/problems.ts';
 import { webOutbound } from '../../../shared/lib/web-ports.ts';
+import { advanceClock } from '../../support/clock.ts';
+import { useDatabase } from '../../support/fixture.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
-import { RecordingLog } from '../../support/recording-log.ts';
 import { startAwsService } from './support/aws-service.ts';
 import type { WireAnswer, WireRequest } from './support/aws-service.ts';
 import { publishedEvent } from './support/published-event.ts';
+
+const db = await useDatabase();
+const getProblems = async () => (await readProblems(db.sql)).problems;
 
 /** The buses that exist, as `region/name`. */
 let buses: Set<string>;
@@ -74,16 +79,15 @@ afterAll(async () => {
 });
 
 function start(part: Extension) {
-  const [clock, log] = [new ManualClock(Date.now()), new RecordingLog()];
+  const clock = new ManualClock(Date.now());
   const publisher = part.createPublisher!(
     {},
-    { ...NODE_PORTS, clock, log, outbound: webOutbound },
+    { ...NODE_PORTS, clock, sql: db.sql, outbound: webOutbound },
   )!;
   const send = (fields = {}) =>
     publisher.publish(publishedEvent(fields), { signal: AbortSignal.timeout(15_000) });
   return {
     clock,
-    log,
     send,
     sendMany: () => Promise.all(Array.from({ length: 20 }, () => send())),
   };
@@ -129,11 +133,26 @@ describe('EventBridge', () => {
 
   test('a function that may only put events still sends them, and names the permission', async () => {
     checkFails = DENIED;
-    const { log, sendMany } = start(eventBridge({ bus: 'orders' }));
+    const { clock, send, sendMany } = start(eventBridge({ bus: 'orders' }));
     await sendMany();
     await sendMany();
     expect([arrived, checks]).toEqual([40, 1]);
-    expect(JSON.stringify(log)).toContain('events:DescribeEventBus');
+    expect(await getProblems()).toMatchObject([
+      { kind: 'missing_permission', severity: 'warning', permission: 'events:DescribeEventBus' },
+    ]);
+    checkFails = undefined;
+    clock.jump(60_000);
+    await send();
+    expect(await getProblems()).toEqual([]);
+  });
+
+  test('the problem ends a day after the app last needed the permission', async () => {
+    checkFails = DENIED;
+    await start(eventBridge({ bus: 'orders' })).send();
+    const { at, check_at } = await readProblems(db.sql);
+    expect((Date.parse(check_at!) - Date.parse(at)) / 3_600_000).toBeCloseTo(24);
+    await advanceClock(db.pool, '24 hours');
+    expect(await getProblems()).toEqual([]);
   });
 
   test.each([
@@ -141,9 +160,9 @@ describe('EventBridge', () => {
     ['gets no answer', 'hang'],
   ] as const)('if the check %s, events are sent', async (_, fault) => {
     checkFails = fault;
-    const { log, send } = start(eventBridge({ bus: 'orders' }));
+    const { send } = start(eventBridge({ bus: 'orders' }));
     expect([await send(), arrived]).toEqual([PUBLISHED, 1]);
-    expect(JSON.stringify(log)).not.toContain('events:DescribeEventBus');
+    expect(await getProblems()).toEqual([]);
   });
 });
 

@@ -4,6 +4,7 @@ import {
   PutEventsCommand,
 } from '@aws-sdk/client-eventbridge';
 
+import { createPermissionNotes } from '../../../../shared/health/permissions.ts';
 import { waitAtMost } from '../../../../shared/lib/async.ts';
 import { parseArguments, textSetting } from '../../../../shared/lib/settings.ts';
 import { cloudEventAttributes, cloudEventJson } from '../../../../shared/outbox/cloud-events.ts';
@@ -72,6 +73,7 @@ function createBusCheck(
   ports: PublisherPorts,
 ): () => Promise<boolean> {
   const { clock, timer } = ports;
+  const notePermission = createPermissionNotes(ports);
   let isMissing = false;
   let checkedUntil = 0;
   let checking: Promise<void> | undefined;
@@ -85,7 +87,7 @@ function createBusCheck(
     else if (asked.kind === 'value' || isDenied) {
       isMissing = false;
       checkedUntil = clock.now() + CHECKED_MS.answered;
-      if (isDenied) ports.log.warn('permission_missing', { permission: 'events:DescribeEventBus' });
+      await notePermission('events:DescribeEventBus', isDenied);
     } else checkedUntil = clock.now() + CHECKED_MS.failed;
   };
   return async () => {
