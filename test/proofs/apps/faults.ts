@@ -165,6 +165,22 @@ export const FAULTS: readonly Fault[] = [
   },
   {
     rule: 11,
+    name: 'a job forgets which app added it',
+    says: 'misread',
+    features: ['newField', 'rollingDeploy', 'coldStart', 'steps'],
+    on: ['before insert', 'jobs'],
+    body: 'new.build_app := null',
+  },
+  {
+    rule: 1,
+    name: 'a step forgets which build stored it',
+    says: 'ran it again',
+    features: ['changedSteps', 'rollingDeploy', 'coldStart', 'sleeps', 'steps'],
+    on: ['before insert or update', 'steps'],
+    body: 'new.build := null',
+  },
+  {
+    rule: 11,
     name: "a step's error is stored as its result",
     says: 'succeeded without',
     features: ['undos'],

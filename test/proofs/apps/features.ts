@@ -17,6 +17,7 @@ import {
   getExclusiveKeys,
   getJob,
   getKeyConcurrency,
+  isInOneVersion,
   LONG,
   QUEUE_BY_TYPE,
   ROWS,
@@ -99,7 +100,7 @@ const FEATURES = {
     share: 0.7,
     app: ({ jobs }, random) => {
       for (const job of jobs.filter((one) => findAction(one, 'spawn'))) {
-        const onDeadChild = random.pick(['continue', 'continue', 'fail', 'wait'] as const);
+        const onDeadChild = random.pick(['continue', 'continue', undefined, 'wait'] as const);
         if (random.chance(0.8)) job.script.push({ do: 'join', options: { onDeadChild } });
       }
     },
@@ -110,6 +111,19 @@ const FEATURES = {
       for (const name of ['one', 'two'].slice(random.below(2)))
         insertStep(job, random, { do: 'step', name, ms: random.below(30) });
     },
+  },
+  changedSteps: {
+    share: 0.15,
+    app: ({ changes }) => changes.push('steps'),
+    job: (job, random) => {
+      const change = random.pick(['renamed', 'inserted', 'removed'] as const);
+      insertStep(job, random, { do: 'step', name: change, ms: random.below(30), change });
+    },
+  },
+  forgottenAwaits: {
+    share: 0.15,
+    job: (job, random) =>
+      insertStep(job, random, { do: 'forget', ms: random.below(150), failures: random.below(2) }),
   },
   sleeps: { job: (job, random) => insertStep(job, random, { do: 'sleep', time: short(random) }) },
   signals: {
@@ -150,7 +164,11 @@ const FEATURES = {
   logs: { job: (job, random) => say(job, random, 'log') },
   streams: { job: (job, random) => say(job, random, 'stream') },
   stepOutput: {
-    job: ({ script }) => script.map((action) => action.do === 'step' && (action.speaks = true)),
+    // What a job says would depend on its version, if only one of them has the step.
+    job: ({ script }) =>
+      script.map(
+        (action) => action.do === 'step' && !isInOneVersion(action) && (action.speaks = true),
+      ),
   },
   stepBackoff: {
     job: (job, random) =>
@@ -496,6 +514,11 @@ const FEATURES = {
   changedSchema: {
     share: 0.1,
     app: ({ changes }, random) => changes.push(random.pick(['schema', 'version'] as const)),
+  },
+  newField: {
+    share: 0.15,
+    app: ({ changes }) =>
+      changes.some((one) => one === 'schema' || one === 'version') || changes.push('field'),
   },
   changedWait: { share: 0.15, app: ({ changes }) => changes.push('wait') },
   changedCron: { share: 0.1, app: ({ changes }) => changes.push('cron') },

@@ -69,8 +69,12 @@ export interface Plan {
   readonly changes: Change[];
 }
 
-/** What the earlier version has: other queues, a narrower schema, only payload version 1, other signals, a cron line, or tighter limits. */
-export type Change = 'queue' | 'schema' | 'version' | 'wait' | 'cron' | 'limits';
+/**
+ * What the earlier version has: other queues, a schema that rejects a field, only payload version 1,
+ * a schema that drops a field, other steps, other signals, a cron line, or tighter limits.
+ */
+export type Change =
+  'queue' | 'schema' | 'version' | 'field' | 'steps' | 'wait' | 'cron' | 'limits';
 export const OLD_PREFIX = 'old-';
 
 export const QUEUE_BY_TYPE = { mail: 'main', sync: 'main', report: 'side', bulk: 'side' } as const;
@@ -183,7 +187,11 @@ type Deed =
       hangs?: boolean;
       /** Its first run calls a step, which ends the job. */
       nests?: boolean;
+      /** What the new version has done to it. */
+      readonly change?: 'renamed' | 'inserted' | 'removed';
     }
+  /** A step without its `await`, whose first run may fail. */
+  | { readonly do: 'forget'; readonly ms: number; readonly failures: number }
   /** The step `ship` fails for good, and `catch` runs the step `undo`. If `ship` ran once more, it would succeed. */
   | { readonly do: 'saga'; readonly isPermanent: boolean; readonly rethrows: boolean }
   /** A loop that returns early when its signal fires. With `stalls`, its first run gets nowhere until then. */
@@ -277,6 +285,10 @@ export function findAction<Kind extends Action['do']>(
   kind: Kind,
 ): (Action & { do: Kind }) | undefined {
   return script.find((action): action is Action & { do: Kind } => action.do === kind);
+}
+
+export function isInOneVersion(action: Action): boolean {
+  return action.do === 'step' && (action.change === 'inserted' || action.change === 'removed');
 }
 
 export function getOverruns({ script, finishOverrun }: PlannedJob): Overrun[] {

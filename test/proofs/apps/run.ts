@@ -562,6 +562,14 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
     });
   }
   if (state !== 'open' || planned === undefined) return [];
+  if (last?.type === 'released' && last.error?.code === 'step_not_reached') {
+    // Removing a job's last finished step looks like a rename (docs/run/versioning.md).
+    if (planned.script.some((action) => action.do === 'step' && action.change === 'removed'))
+      return hold('go on', () => jobs.retry(id, { anyway: true }));
+    // After three stops by the old code, the job is left to the next tick of the new code.
+    if (getEvents(job, 'released').length >= 3)
+      return hold('tick', () => run.host?.cron() ?? jobs.runDue({ stopAfter: '0 s' }));
+  }
   // A job whose dedup key is taken in its new queue moves with a later tick.
   if (job.isInOldQueue && job.dedupKey !== null)
     return hold(
