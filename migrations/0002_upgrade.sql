@@ -15,6 +15,25 @@ set original = case
   else used_on
 end;
 
+-- Erasure and retention.
+
+-- Only used to find the event during data erasure.
+alter table leasehold.outbox_events add tags text[];
+create index outbox_events_by_tag on leasehold.outbox_events using gin (tags) where tags is not null;
+
+-- A row of the kind "keep" holds the periods that an app has asked for, and when it last did (see
+-- leasehold.begin_retention). In the cursor "outbox", xact_id and event_id are now the position of
+-- the last event that retention has deleted from the feed.
+insert into leasehold.maintenance (kind, name, at, payload_days, event_days, inbox_days)
+select 'keep', concat_ws(' ', payload_days, event_days, inbox_days), now(), payload_days, event_days, inbox_days
+from leasehold.maintenance
+where kind = 'cursor' and name = 'outbox' and payload_days is not null;
+
+-- When the consumer last passed over a version, whose event may still arrive. For the rows that
+-- exist, that may have been just now. See routines/inbox/reused_versions.sql.
+alter table leasehold.inbox_versions add skipped_at timestamptz default now();
+alter table leasehold.inbox_versions alter skipped_at drop default;
+
 -- Steps after a deploy. See shared/steps/branch-guard.ts.
 
 -- The build of the app that last claimed the job, or null if the claim named none.

@@ -16,7 +16,7 @@
  */
 import { errorWithState, readJson, selectJson } from '../database/adapters.ts';
 import type { Statement, Transaction } from '../database/adapters.ts';
-import { readErrorFact } from '../database/errors.ts';
+import { readErrorFact, toArgumentError } from '../database/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 
 /**
@@ -88,7 +88,7 @@ export async function processOnceIn<Value>(
   receipt: Receipt,
   effects: () => PromiseLike<Value> | Value,
 ): Promise<ProcessOutcome<Value>> {
-  const result = await transaction.run(acceptStatement(receipt, { raise: false }));
+  const result = await run(transaction, acceptStatement(receipt, { raise: false }));
   const [row] = readJson<{ outcome: string; expected_version: number }>(result);
   const outcome = row?.outcome;
   if (outcome === 'accepted') return { outcome: 'applied', value: await effects() };
@@ -112,9 +112,27 @@ export async function processListOnce<Value>(
     return { outcome: 'applied', value: await send(acceptStatement(receipt, { raise: true })) };
   } catch (thrown) {
     const result = parseNotApplied(thrown);
-    if (result === undefined) throw thrown;
+    if (result === undefined) throw explainConflict(thrown);
     return result;
   }
+}
+
+async function run(transaction: Transaction, statement: Statement): Promise<unknown> {
+  try {
+    return await transaction.run(statement);
+  } catch (thrown) {
+    throw explainConflict(thrown);
+  }
+}
+
+/** The SQLSTATE for a new event with a version that another event has used. */
+const REUSED_VERSION = 'LH011';
+
+/** Gives that error a `code`, whichever library has reported it. */
+function explainConflict(thrown: unknown): unknown {
+  const raised = errorWithState(thrown, REUSED_VERSION);
+  if (raised === undefined || thrown instanceof LeaseholdError) return thrown;
+  return toArgumentError('version_conflict', raised, { cause: thrown, sqlState: REUSED_VERSION });
 }
 
 /** The SQLSTATE that `leasehold.accept_event` raises if `p_raise` is set. */
@@ -222,6 +240,6 @@ async function park<Event extends OrderedEvent>(
     JSON.stringify(event),
     sender,
   ]);
-  const [row] = readJson<{ missing: number | null }>(await connection.run(statement));
+  const [row] = readJson<{ missing: number | null }>(await run(connection, statement));
   return row?.missing ?? undefined;
 }

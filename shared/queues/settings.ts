@@ -90,7 +90,7 @@ export interface QueueOptions {
    * (docs/guides/other-languages.md). Default: `'handler'`.
    */
   readonly delivery?: Delivery;
-  /** How long finished jobs are kept. For more than 365 days, raise the deployment's limit (docs/reference/limits.md). Default: 7 days. */
+  /** How long finished jobs are kept. For more than 365 days, raise the deployment's limit (docs/reference/limits.md). Default: 7 days, or 365 in a pull queue. */
   readonly retention?: Duration;
   /** How long dead jobs are kept. Default: forever. */
   readonly deadRetention?: Duration | null;

@@ -152,13 +152,16 @@ describe('cancelling and editing a job', () => {
     expect(await claimJobs(app, 'cancelled')).toEqual([]);
   });
 
-  test('an ended job stays as it is', async () => {
+  test('a job that has succeeded stays as it is, and a dead one is cancelled', async () => {
     const done = await addJob(app, 'ended');
     await report(app, await claimJob(app, 'ended'), 'complete');
-    for (const id of [done, await addDeadJob(app, 'ended')]) {
-      const refused = await app.call('POST', '/v1/jobs/cancel', { body: { job: id } });
-      expect(refused).toMatchObject({ body: { count: 0, outcome: 'already_ended' } });
-    }
+    const cancel = async (job: string) =>
+      (await app.call('POST', '/v1/jobs/cancel', { body: { job } })).body;
+    expect(await cancel(done)).toMatchObject({ count: 0, outcome: 'already_ended' });
+    expect(await cancel(await addDeadJob(app, 'ended'))).toMatchObject({
+      count: 1,
+      outcome: 'cancelled',
+    });
   });
 
   test('a pending job gets a new time and priority, a running job does not', async () => {

@@ -202,8 +202,8 @@ test('the role producer is enough to wake and cancel jobs, and worker to wait', 
 });
 
 test.each([
-  ['6 days', 'succeeded'],
-  ['8 days', 'suspended'],
+  ['364 days', 'succeeded'],
+  ['366 days', 'suspended'],
 ] as const)('retention: a job whose wait opens %s after the event is %s', async (age, outcome) => {
   await add();
   await jobs.publish(paid, { key });
@@ -218,6 +218,8 @@ test('retention takes no event from an open wait, however late dispatcher and wo
     await advanceAllClocks(pool, '8 days');
     await pool.query('select leasehold.retain(1000, 24)');
   };
+  // Otherwise the event would stay anyway, because the job is older.
+  await pool.query('update leasehold.installation set max_retention_days = 1');
   const id = await add();
   await expectRun('suspended');
   await jobs.publish(paid, { key });

@@ -39,7 +39,7 @@ const OTHER_TIMES = {
     idempotency_keys(created_at) schedules(paused_at decided_until created_at updated_at) schedule_slots(slot_at)
     builds(first_seen_at) code_versions(first_seen_at started_at seen_at) claim_watermarks(full_at) quarantine(since)
     outbox_events(occurred_at created_at payload_dropped_at) outbox_pending(due_since) outbox_shards(claimed_at batch_at full_at)
-    outbox_holds(first_failed_at last_failed_at quarantined_at) outbox_slot(checked_at moved_at lost_at) outbox_published(at) outbox_log(at) inbox_events(at) inbox_parked(parked_at)`,
+    outbox_holds(first_failed_at last_failed_at quarantined_at) outbox_slot(checked_at moved_at lost_at) outbox_published(at) outbox_log(at) inbox_events(at) inbox_versions(skipped_at) inbox_parked(parked_at)`,
 };
 
 const db = await useDatabase();

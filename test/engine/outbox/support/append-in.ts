@@ -17,7 +17,7 @@ export async function appendIn(
   producer: { readonly actor: string },
 ): Promise<AppendedEvent> {
   const text =
-    'select * from leasehold.append_event($1::uuid, $2, $3, $4, $5::jsonb, $6::bigint, $7::int, $8::jsonb, $9::timestamptz, $10, $11::int)';
+    'select * from leasehold.append_event($1::uuid, $2, $3, $4, $5::jsonb, $6::bigint, $7::int, $8::jsonb, $9::timestamptz, $10, $11::int, $12::jsonb)';
   const [row] = readJson<
     Record<'outcome' | 'event_id' | 'created_at', string> & { version: number }
   >(await transaction.run(selectJson(text, newEventValues(event, producer.actor))));
