@@ -193,8 +193,30 @@ test('correct steps that need no key ask nobody', async () => {
   expect([await run(), await stateOf(id)]).toEqual(['-reserved', 'succeeded']);
 });
 
-test('a step of a saga without its await does not run', async () => {
-  const id = await start((ctx) => book(ctx, 'card').then(() => void issue(ctx)));
+test.for<[string, (ctx: JobContext) => unknown[], string, string]>([
+  ['a pivot runs', (ctx) => [issue(ctx)], '+card +ticket', 'succeeded'],
+  [
+    'a step is undone if its job dies',
+    (ctx) => [book(ctx, 'car'), ctx.step('seat', refuse)],
+    '+card +car -car -card',
+    'dead',
+  ],
+  [
+    'a pivot that is declined undoes the saga',
+    (ctx) => [ctx.step('ticket', refuse, { pivot: true, check: () => undefined })],
+    '+card -card',
+    'dead',
+  ],
+])('without its await, %s', async ([, forget, ledger, state]) => {
+  const id = await start((ctx) => book(ctx, 'card').then(() => void forget(ctx)));
+  expect([await run('61 s'), await stateOf(id)]).toEqual([ledger, state]);
+});
+
+test('a step of a saga that only a forgotten function awaits does not run', async () => {
+  const id = await start(async (ctx) => {
+    await book(ctx, 'card');
+    void (async () => await issue(ctx))();
+  });
   await expectError(id, 'escalated', 'Await this step');
   expect(await run()).toBe('+card');
 });
