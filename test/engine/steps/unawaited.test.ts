@@ -192,6 +192,24 @@ describe('a job still succeeds', () => {
       },
     ],
     [
+      'without the loser of a race that is written with then',
+      (ctx) =>
+        new Promise((resolve) => {
+          void ctx.step('slow', hang).then(resolve);
+          void ctx.step('quick', () => 1).then(resolve);
+        }),
+    ],
+    [
+      'without a race of waits that it did not need',
+      async (ctx) => {
+        void ctx.race('answer', {
+          approved: () => ctx.waitFor('approved'),
+          late: () => ctx.sleep('limit', '30 days'),
+        });
+        await ctx.step('quick', () => 1);
+      },
+    ],
+    [
       'without a loop that reminds for ever',
       async (ctx) => {
         void ctx.loop('remind', 0, (_count, { sleep }) => sleep('pause', '30 days'));
