@@ -31,7 +31,9 @@ begin
     return null;
   end if;
   return format('cron: "%s" would run the schedule "%s" on each of those seven days, and also on each such weekday. '
-    'For the first Monday, write "0 9 * * MON#1", and for the last, "0 9 * * MON#L". If you mean both, list the days: "1,2,3,4,5,6,7"',
+    'To run it once a month, write "*" for the days, and number the weekday. '
+    'For example, "0 9 * * MON#1" is the first Monday, "TUE#2" the second Tuesday, and "FRI#L" the last Friday. '
+    'If you mean both, list the seven days with commas',
     p_cron, p_name);
 end
 $$;

@@ -11,7 +11,7 @@ import { RecordingLog } from '../../support/recording-log.ts';
 const app = await useApp();
 const { pool } = app.database;
 const TRAP = '0 9 1-7 * 1';
-const ADVICE = /seven days.*"0 9 \* \* MON#1"/;
+const ADVICE = /seven days.*For example, "0 9 \* \* MON#1"/;
 
 function deploy(cron?: string) {
   const runs: unknown[] = [];
@@ -56,7 +56,8 @@ test('the advice gives one run a month', () => {
     slotTimes(cron, 'UTC')
       .between(Date.UTC(2027, 2, 1), Date.UTC(2027, 3, 1), 31)
       .map((at) => new Date(at).getUTCDate());
-  expect([days('0 9 * * MON#1'), days('0 9 * * MON#L')]).toEqual([[1], [29]]);
+  const weekdays = ['MON#1', 'TUE#2', 'FRI#L'];
+  expect(weekdays.map((weekday) => days(`0 9 * * ${weekday}`))).toEqual([[1], [9], [26]]);
 });
 
 test.for([TRAP, '0 9 08-14 * fri', ' 0 9  25-31 * SUN ', '0 9 1-7,15-21 * MON', '0 0 1-7 * */7'])(
