@@ -1,4 +1,4 @@
-/** A named `enqueue` or `publish` that is replayed with a longer list stops for a person. */
+/** A `spawn`, or a named `enqueue` or `publish`, stops for a person if a replay's list is longer. */
 import { expect, test } from 'vitest';
 
 import {
@@ -29,6 +29,12 @@ const mailRows = (ctx: JobContext, name = 'mails') =>
     rows.map((row) => mail.job(row)),
   );
 
+const spawnRows = (ctx: JobContext) =>
+  ctx.spawn(
+    'mails',
+    rows.map((row) => mail.job(row)),
+  );
+
 /** Runs the job up to its first sleep with three rows. */
 async function begin(handler: Script) {
   [script, rows] = [handler, [1, 2, 3]];
@@ -55,6 +61,7 @@ test.each<[string, Script]>([
         rows.map((row) => found.event(row)),
       ),
   ],
+  ['spawn', spawnRows],
   ['enqueue whose errors the handler catches', (ctx) => mailRows(ctx).catch(() => undefined)],
 ])('a longer list stops %s, until a person accepts the stored one', async (_call, add) => {
   const marked: number[][] = [];
@@ -101,18 +108,44 @@ test.each([
   ['as long, with other payloads', [4, 5, 6]],
 ])('a list that is %s stops nothing', async (_how, later) => {
   const added = await begin(async (ctx) => {
-    await mailRows(ctx);
+    await mailRows(ctx, 'others');
+    await spawnRows(ctx);
     await ctx.sleep('pause', '1 min');
   });
   rows = later;
   expect(await goOn(added)).toMatchObject({ state: 'succeeded' });
 });
 
-test('the test kit stops too', async () => {
+test('a spawn with more children than its row holds stops too', async () => {
+  const added = await begin(async (ctx) => {
+    const more = Array.from({ length: 1000 }, (_, row) => mail.job(row));
+    const ids = await ctx.spawn('mails', [...more, ...rows.map((row) => mail.job(row))]);
+    await ctx.sleep('pause', '1 min');
+    return ids.length;
+  });
+  rows = [1, 2, 3, 4];
+  expect(await goOn(added)).toMatchObject(STOPPED);
+  await jobs.retry(added, { anyway: true });
+  expect(await goOn(added)).toMatchObject({ state: 'succeeded', result: 1003 });
+});
+
+test('a list that the handler extends after its spawn stops nothing', async () => {
+  const added = await begin(async (ctx) => {
+    const list = [mail.job(1)];
+    const spawning = ctx.spawn('mails', list);
+    list.push(mail.job(2));
+    await spawning;
+    list.push(mail.job(3));
+    await ctx.sleep('pause', '1 min');
+  });
+  expect(await goOn(added)).toMatchObject({ state: 'succeeded' });
+});
+
+test.each([mailRows, spawnRows])('the test kit stops too: %o', async (add) => {
   rows = [];
   script = async (ctx) => {
     rows.push(1);
-    await mailRows(ctx);
+    await add(ctx);
     await ctx.sleep('pause', '1 min');
   };
   await expect(runOnce(flow)).rejects.toBeInstanceOf(Escalate);
