@@ -2,10 +2,13 @@
 -- that the caller can log them. Each change goes to one caller. A busy app has many ticks, so it
 -- then looks only every 50 seconds, which lets a cron that fires each minute through every time.
 --
+--   p_idle_seconds  while nothing happens and no problem is open, look only if the last successful
+--                   tick was noted this long ago
+--
 -- Alerts have their own table. Otherwise an app without onAlert would use up the alerts of an app
 -- that shares its schema.
--- Example: select * from leasehold.note_problems();
-create or replace function leasehold.note_problems()
+-- Example: select * from leasehold.note_problems(300);
+create or replace function leasehold.note_problems(p_idle_seconds int default 0)
 returns table (has_ended boolean, kind text, severity text, queue text, count int, since timestamptz)
 language plpgsql
 security definer
@@ -21,6 +24,10 @@ begin
     end if;
     insert into leasehold.maintenance (kind, name, at) values ('run', 'problems', clock_timestamp())
     on conflict on constraint maintenance_pkey do update set at = excluded.at;
+  elsif leasehold.last_maintenance('tick') > clock_timestamp() - make_interval(secs => p_idle_seconds)
+    and not exists (select from leasehold.maintenance m where m.kind = 'problem')
+  then
+    return;
   end if;
   return query
   with seen as materialized (
