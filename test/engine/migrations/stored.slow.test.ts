@@ -37,6 +37,8 @@ const CONVERTED = [
   'steps.result',
   'code_versions.types',
 ];
+/** The upgrade moves the outbox's owner, and stores the last `eventRetention` as a request. */
+const UNCONVERTED_ROWS = { job_types: `type <> 'leasehold.outbox'`, maintenance: `kind <> 'keep'` };
 
 const server = await testServer();
 const urlOf = (database, user) =>
@@ -117,6 +119,8 @@ describe.for(RELEASES)('a database of %s', (release) => {
     await expectWholeUpgrade(db, SHOP, () => migrate({ connectionString: db.url }));
     const owners = await db.select('select app from leasehold.outbox_owner');
     expect(owners).toEqual(release < '1.0.0-rc.4' ? [] : [{ app: 'shop' }]);
+    const requests = await db.select(`select name from leasehold.maintenance where kind = 'keep'`);
+    expect(requests).toEqual([{ name: '30 90 90' }]);
     await finishWork(db, SHOP);
   });
 
@@ -231,7 +235,7 @@ async function expectWholeUpgrade({ pool, select, url }, { schema }, upgrade) {
     const tables = Map.groupBy(columns, ({ relname }) => relname);
     const reads = [...tables].map(([table, own]) =>
       select(
-        `select (${own.map(({ attname }) => pg.escapeIdentifier(attname)).join()}, 0)::text as row from ${schema}.${String(table)} ${table === 'job_types' ? `where type <> 'leasehold.outbox'` : ''} order by 1`,
+        `select (${own.map(({ attname }) => pg.escapeIdentifier(attname)).join()}, 0)::text as row from ${schema}.${String(table)} where ${UNCONVERTED_ROWS[table] ?? 'true'} order by 1`,
       ),
     );
     return (await Promise.all(reads)).flat();
