@@ -192,13 +192,15 @@ const ADDING = {
       const { jobs, events } = JSON.parse(step?.result ?? '{}') as Record<string, Row[]>;
       return items.map((_, index) => [step?.outcome, jobs?.[index], events?.[index]]);
     },
-    // Each call is a step.
-    ignores: ['steps', 'order.steps', 'job_events:step'],
+    // Each call is a step, and an event's position names its call.
+    ignores: ['steps', 'order.steps', 'job_events:step', 'keyed_events.call'],
   }),
   publish_keyed_events: property({
     list: () => listOf(keyedEvent, 4).chain((events) => listOf(pick(...events), 5)),
     many: sendAs('publish_keyed_events', 'events'),
     total: sums('publish_keyed_events'),
+    // An event's position names its call.
+    ignores: ['keyed_events.call'],
   }),
   fire_schedule: property({
     list: () =>

@@ -56,7 +56,7 @@ test.for([
   ['Vercel Queues', "jobs behind a queue's rate", { invocations: 70 }],
 ] as const)('on %s, ten %s cost at most %o', async ([host, load, most]) => {
   const { job, isList } = LOADS[load];
-  const world = await createWorld(db, 1);
+  const world = await createWorld(db, 2);
   const { bill, start, log } = world;
   const jobs = await HOSTS[host].deploy(world, {
     jobs: [plain, parent, rated, limited],
