@@ -107,3 +107,7 @@ create table leasehold.overtaken_keys (
   key_id bigint not null,
   primary key (queue, at, key_id)
 );
+
+-- The tags that the job's definition gave the schedule's payload when it was saved. An erasure finds
+-- the schedule's history by them, and its jobs get them if the definition can't be applied.
+alter table leasehold.schedules add defined_tags jsonb;

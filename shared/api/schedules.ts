@@ -188,7 +188,8 @@ async function checkScheduledJob(call: CallContext, job: RequestedJob) {
       `type: a schedule would add "${job.type}" repeatedly despite its uniqueKey. Create the schedule in the app's code.`,
     );
   }
-  return defined({ ...source, queue, schema_version: schemaVersion });
+  const defined_tags = options.tags ?? null;
+  return defined({ ...source, queue, schema_version: schemaVersion, defined_tags });
 }
 
 /**

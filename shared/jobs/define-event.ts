@@ -12,6 +12,7 @@
 import type { TxOption } from '../database/adapters.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import type { ChangeOptions } from './change-options.ts';
+import type { Tags } from './defined-options.ts';
 import type { Enqueued } from './enqueue.ts';
 
 export interface EventOptions<Type extends string, Input, Output> {
@@ -21,6 +22,11 @@ export interface EventOptions<Type extends string, Input, Output> {
   readonly schema?: StandardSchema<Input, Output>;
   /** Returns the key that `ctx.waitFor` and `cancelOn` match on, such as an order's id. */
   readonly key?: (data: Output) => string;
+  /**
+   * Tags for the event and for each listener's job: a list, or a function of the data that returns
+   * one. The tags of a call are added to them. Deleting jobs by such a tag also erases the event.
+   */
+  readonly tags?: Tags<Output>;
   /**
    * Also sends the event to other services (docs/guides/outbox.md). Events for the same aggregate, such as order 42, are sent in
    * order. `schemaVersion` tells receivers which format the data has. By default, the event stays inside the app.
@@ -39,7 +45,10 @@ export interface PublishOptions {
    * a new id.
    */
   readonly id?: string;
-  /** Up to 19 tags to add to each listener's job. Deleting jobs by one of these tags also deletes the event. */
+  /**
+   * Tags for the event and for each listener's job. They are added to the `tags` of the event's and
+   * the listener's definitions, up to 19 in all. Deleting jobs by such a tag also erases the event.
+   */
   readonly tags?: readonly string[];
   /** Short metadata strings, such as `traceparent`. They are stored with each listener's job and in the outbox. */
   readonly headers?: Readonly<Record<string, string>>;

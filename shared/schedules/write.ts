@@ -136,7 +136,8 @@ export async function parseSchedule(
     missed_limit: missedLimit,
     overlap,
   });
-  return { ...schedule, from_code: false };
+  const defined_tags = newJob.tags?.filter((tag) => !schedule.tags?.includes(tag)) ?? null;
+  return { ...schedule, defined_tags, from_code: false };
 }
 
 /**
