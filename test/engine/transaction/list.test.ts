@@ -2,6 +2,7 @@
 import { neon } from '@neondatabase/serverless';
 import { sql as drizzleTag } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/neon-http';
+import { withReplicas } from 'drizzle-orm/pg-core';
 import { sql as drizzle1Tag } from 'drizzle-orm-1';
 import { drizzle as drizzle1 } from 'drizzle-orm-1/neon-http';
 import { uuidv7 } from 'uuidv7';
@@ -65,6 +66,16 @@ describe('jobs.transaction with a list', () => {
 
   test('works with Drizzle on the same driver', async () => {
     const db = drizzle(sql);
+    const [, job] = await jobs.transaction(db, [
+      db.execute(drizzleTag`insert into notes (note) values ('order')`),
+      send.job(ADA),
+    ]);
+    expect(await stored(job.id)).toMatchObject({ payload: ADA });
+    expect(await allNotes()).toEqual(['order']);
+  });
+
+  test("works with Drizzle's replicas, and runs on the primary", async () => {
+    const db = withReplicas(drizzle(sql), [drizzle.mock() as never]);
     const [, job] = await jobs.transaction(db, [
       db.execute(drizzleTag`insert into notes (note) values ('order')`),
       send.job(ADA),
