@@ -16,7 +16,15 @@
 import * as z from 'zod';
 
 import { allowsQueue, requireExisting } from '../actions/context.ts';
-import { findLive, findStopped, listJobs, listRequest, STATES_RULE } from '../actions/select.ts';
+import {
+  countJobs,
+  countRequest,
+  findLive,
+  findStopped,
+  listJobs,
+  listRequest,
+  STATES_RULE,
+} from '../actions/select.ts';
 import { noSuchJob as noJobWithKey } from '../jobs/keys.ts';
 import { listedQueue, noSuchJob, requireQueue, requireScope } from './access.ts';
 import { jobKey, toRef } from './actions.ts';
@@ -57,6 +65,7 @@ import {
   MAX_DELAY_SECONDS,
   MAX_FINGERPRINT_CHARS,
   MAX_PAYLOAD_BYTES,
+  MAX_SCHEMA_VERSION,
   MAX_WAIT_SECONDS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
@@ -65,7 +74,14 @@ import { enqueue, enqueueBatch } from '../jobs/enqueue.ts';
 import type { EnqueuedJob } from '../jobs/enqueue.ts';
 import { PRIORITIES } from '../jobs/options.ts';
 import type { NewJob } from '../jobs/options.ts';
-import { countMessages, job, jobOptions, jobSearchPage, messageCounts } from '../jobs/schemas.ts';
+import {
+  countMessages,
+  job,
+  jobOptions,
+  jobSearchPage,
+  messageCounts,
+  stateCounts,
+} from '../jobs/schemas.ts';
 import { JOB_STATES } from '../jobs/states.ts';
 import type { JobState } from '../jobs/states.ts';
 import type { Job } from '../jobs/schemas.ts';
@@ -191,6 +207,14 @@ const statesInQuery = z.union(
   STATES_RULE,
 );
 
+/** The filter fields that a URL has to write differently from JSON. */
+const filterInQuery = {
+  state: statesInQuery.optional(),
+  schema_version: integerText(1, MAX_SCHEMA_VERSION)
+    .optional()
+    .describe('selects the jobs whose payload has this version'),
+};
+
 export const JOB_API = {
   enqueueJob: operation(
     {
@@ -277,7 +301,7 @@ export const JOB_API = {
         'Lists jobs, newest first, without payloads and results. A page can be short or empty even if more pages follow, so continue until `next_cursor` is null. `state` may list several states, separated by commas. `search` has up to five words, and each must match: an id or its last 8 characters, a part of the type, a part of the first 500 characters of an unfinished job’s last error, a tag, a key, a trace id, a whole value in the payload (`cus_4711`), a word of its `title` or `subject`, or a field at any depth with its value (`customer.id:cus_4711`). Put a value with spaces in double quotes. In a payload that takes more than 128 KiB in Postgres, only top-level values and fields with their whole path are found, and nothing in arrays. `fingerprint` is matched against `last_error`. `include=payload_preview` adds the first 120 characters of each payload of up to about 2 kB, and the `title` of each job of a pull queue.',
       access: 'read',
       queueCheck: 'handler',
-      query: listRequest.extend({ limit: pageLimit, state: statesInQuery.optional() }),
+      query: listRequest.extend({ limit: pageLimit, ...filterInQuery }),
       responses: {
         200: {
           description: 'A page of jobs.',
@@ -293,6 +317,24 @@ export const JOB_API = {
         queue: listedQueue(call, query.queue, 'queue'),
       }),
     }),
+  ),
+  // This must come before `getJob`, because `/v1/jobs/:id` also matches `/v1/jobs/count`.
+  countJobs: operation(
+    {
+      route: 'GET /v1/jobs/count',
+      summary: 'Count jobs by state',
+      description:
+        'Counts the jobs that `listJobs` finds with the same filter. A token that is limited to certain queues counts only those, and need not specify one. The call examines at most 100,000 jobs, newest first, and stops after about a second. The counts are exact unless `capped` is true. A `tag`, `from`, `until`, or a `state` without `succeeded` and `cancelled` narrows down the jobs that it has to examine.',
+      access: 'read',
+      queueCheck: 'handler',
+      query: countRequest.extend(filterInQuery),
+      responses: { 200: { description: 'The counts.', body: stateCounts } },
+    },
+    async (query, call) => {
+      if (query.queue !== undefined) requireQueue(call, query.queue);
+      const state = query.state?.split(',') as JobState[] | undefined;
+      return { body: await countJobs(call, { ...query, state }) };
+    },
   ),
   listJobTypes: operation(
     {

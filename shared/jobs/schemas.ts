@@ -16,6 +16,7 @@ import * as fields from '../lib/fields.ts';
 import { FAILURE_CLASSES } from './errors.ts';
 import { createOptionSchemas, PRIORITIES } from './options.ts';
 import { JOB_STATES } from './states.ts';
+import type { JobState } from './states.ts';
 
 /**
  * The ways an attempt can end. `sent_back` means that a person returned the job to its queue. `suspended` means that the handler
@@ -471,6 +472,21 @@ export const jobSearchPage = named(
   }),
 );
 
+export const stateCounts = named(
+  'StateCounts',
+  z.object({
+    ...(Object.fromEntries(JOB_STATES.map((state) => [state, count])) as Record<
+      JobState,
+      typeof count
+    >),
+    total: count.describe('is the sum of the nine states'),
+    capped: z
+      .boolean()
+      .describe('is true if the count stopped early, so that the real numbers may be higher'),
+  }),
+);
+
+export type StateCounts = z.infer<typeof stateCounts>;
 export type JobSearchPage = z.infer<typeof jobSearchPage>;
 export type WaitReason = z.infer<typeof waitReason>;
 export type JobSummary = z.infer<typeof jobSummary>;

@@ -55,6 +55,27 @@ export async function fillHistory(pool: pg.Pool, finished: number, span: string)
   await pool.query(FILL, [Math.round(finished * 1.07), span]);
 }
 
+/** Gives a tag to `count` of the newest jobs, taking one job in every `step`. */
+export async function fillTag(
+  pool: pg.Pool,
+  tag: string,
+  count: number,
+  step: number,
+): Promise<void> {
+  await pool.query(
+    `with tagged as (
+      update leasehold.jobs set tags = tags || $1::text
+      where id in (
+        select id from (select id, row_number() over (order by id desc) as n from leasehold.jobs) j
+        where n % $3::int = 0 and n <= $2::int * $3::int
+      )
+      returning id, queue
+    )
+    insert into leasehold.job_tags (tag, job_id, queue) select $1, id, queue from tagged`,
+    [tag, count, step],
+  );
+}
+
 /** Makes a job the parent of the oldest jobs, in its step `parts`, and gives it a loop with as many iterations. */
 export async function fillWorkflow(pool: pg.Pool, jobId: string, count: number): Promise<void> {
   await pool.query(

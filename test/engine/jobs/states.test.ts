@@ -55,6 +55,20 @@ test('get, list, HTTP and the history agree on the job in each state', async () 
   }
 });
 
+test('count has each job once, in code and over HTTP', async () => {
+  const each = (count: number) => Object.fromEntries(JOB_STATES.map((state) => [state, count]));
+  const all = { ...each(1), total: 9, capped: false };
+  expect(await jobs.count()).toEqual(all);
+  expect((await app.call('GET', '/v1/jobs/count')).body).toEqual(all);
+  for (const state of JOB_STATES)
+    expect(await jobs.count({ state })).toEqual({
+      ...each(0),
+      [state]: 1,
+      total: 1,
+      capped: false,
+    });
+});
+
 test('counts and metrics have each unfinished job once', async () => {
   const counts = JOB_STATES.filter(isCounted).map((state) => [state, 1]);
   expect(await jobs.queues.count(job)).toEqual({ ...Object.fromEntries(counts), capped: false });
