@@ -111,3 +111,11 @@ create table leasehold.overtaken_keys (
 -- The tags that the job's definition gave the schedule's payload when it was saved. An erasure finds
 -- the schedule's history by them, and its jobs get them if the definition can't be applied.
 alter table leasehold.schedules add defined_tags jsonb;
+
+-- Runs on request. See routines/schedules/run_schedule.sql.
+
+-- The job of the last such run, until the schedule fires again. It is shown as the last job, but
+-- only last_job_id decides whether runs overlap.
+alter table leasehold.schedules add requested_job_id uuid;
+-- When the run was requested. Retention counts from then, because slot_at may be long ago.
+alter table leasehold.schedule_slots add requested_at timestamptz;

@@ -1,8 +1,10 @@
-/** Lists, stores, pauses and deletes schedules. See `shared/schedules/fire.ts` for an overview. */
+/** Lists, stores, pauses, runs and deletes schedules. See `shared/schedules/fire.ts` for an overview. */
 import { callValue } from '../database/call-sql.ts';
 import type { Changed } from '../jobs/changed.ts';
+import { withoutListPath } from '../jobs/enqueue.ts';
 import { LeaseholdError } from '../lib/errors.ts';
-import type { Schedule, ScheduleSummary } from '../schedules/schemas.ts';
+import { defineScheduledJob } from '../schedules/fire.ts';
+import type { Schedule, ScheduleRun, ScheduleSummary } from '../schedules/schemas.ts';
 import { slotTimes } from '../schedules/slots.ts';
 import { allowsQueue, throwNotFound } from './context.ts';
 import type { ActionContext } from './context.ts';
@@ -73,6 +75,53 @@ export async function setSchedulePaused(
   );
   await context.changed(paused ? {} : wakeAtNextSlot(stored));
   return stored;
+}
+
+interface RunInput {
+  readonly name: string;
+  /** An ISO 8601 timestamp in the past. Default: now. */
+  readonly at?: string | undefined;
+  /** The new job's id. */
+  readonly id?: string | undefined;
+}
+
+/**
+ * Adds a schedule's job, for now or for a past time.
+ *
+ * @param check throws if the caller may not run this schedule
+ * @throws {LeaseholdError} `not_found`, `job_id_conflict`, or `invalid_request` if the time is in the
+ * future, or the job's definition rejects the payload
+ */
+export async function runSchedule(
+  context: ActionContext,
+  { name, at, id }: RunInput,
+  check?: (schedule: Schedule) => Promise<void>,
+): Promise<ScheduleRun> {
+  const { sql, actor, handlers, ids } = context;
+  const job_id = id ?? ids.uuidv7();
+  // The database returns null if the schedule has changed since we read it.
+  for (;;) {
+    const schedule = await getAllowedSchedule(context, name);
+    await check?.(schedule);
+    const definition = handlers.definition(schedule.type);
+    const run = await callValue<'run_schedule', ScheduleRun | null>(sql, 'run_schedule', {
+      ...(definition
+        ? await defineScheduledJob(definition, schedule)
+        : { options: { lacks_definition: true } }),
+      name,
+      updated_at: schedule.updated_at,
+      job_id,
+      at,
+      actor,
+      request_id: ids.uuidv7(),
+    }).catch((error: unknown) => {
+      throw withoutListPath(error);
+    });
+    if (run === null) continue;
+    // Wake the dispatcher too, because a debounced job is due later.
+    await context.changed({ queues: [schedule.queue], dispatch: true });
+    return run;
+  }
 }
 
 /** Deletes a schedule. Returns false if there was no schedule with this name. */

@@ -204,7 +204,17 @@ function checkSelection(
 
 const rerunRequest = named(
   'RerunRequest',
-  z.strictObject({ job: jobRef, reason }, stating('must be an object with "job" and "reason"')),
+  z.strictObject(
+    {
+      job: jobRef,
+      reason,
+      state: oneOf(['succeeded'])
+        .optional()
+        .meta({ description: 'makes the call take only a succeeded job' }),
+      id: jobId.optional().meta({ description: "is the new job's id, a version 7 UUID" }),
+    },
+    stating('must be an object with "job" and "reason"'),
+  ),
 );
 
 const rescheduleRequest = named(
@@ -246,6 +256,7 @@ const jobOutcome = z.object({
     'retried',
     'added',
     'not_dead',
+    'not_succeeded',
     'error_handled',
     'undo_pending',
     'not_undone',
@@ -401,20 +412,23 @@ export const ACTION_API = {
   rerunJob: operation(
     {
       route: 'POST /v1/jobs/rerun',
-      summary: 'Run a dead or escalated job again as a new job',
+      summary: 'Run a job again as a new job',
       description:
-        'With the outcome `added`, `id` is the new job. The other outcomes are the same as for a retry. The new job starts from the first step, with its own id and so its own idempotency keys. It has the type, payload, headers, tags and options of the old job, and takes over its dedup, unique and ordering keys. The old job ends as cancelled, with `replaced_by` and without `onCancel`. Repeating the call with the old id returns the same new job.',
+        'With the outcome `added`, `id` is the new job. The other outcomes are the same as for a retry. The new job starts from the first step, with its own id and so its own idempotency keys. It has the type, payload, headers, tags and options of the old job. Without `state`, the old job must be dead or escalated. The new job takes over its dedup, unique and ordering keys, and it ends as cancelled, with `replaced_by` and without `onCancel`. Repeating that call returns the same new job. With the `state` `succeeded`, the old job must have succeeded (otherwise `not_succeeded`), and keeps its result and its unique key. Each such call adds a job, unless it repeats an `id`, so it also needs the scope `enqueue`.',
+      errors: ['job_id_conflict'],
       access: 'operate',
       queueCheck: 'handler',
       body: rerunRequest,
       example: { job: JOB_ID, reason: 'the parcel service is back' },
       responses: responses('added'),
     },
-    async (request, call) =>
-      await changeOne(call, request.job, ['added'], async (job) => {
+    async (request, call) => {
+      if (request.state !== undefined) requireScope(call, 'enqueue');
+      return await changeOne(call, request.job, ['added'], async (job) => {
         await requirePublicRef(call, job);
         return await rerun(call, { ...request, job });
-      }),
+      });
+    },
   ),
   rescheduleJob: operation(
     {

@@ -5,6 +5,7 @@ import {
   deleteSchedule,
   getAllowedSchedule,
   listSchedules,
+  runSchedule,
   setSchedulePaused,
   storeSchedule,
 } from '../actions/schedules.ts';
@@ -16,11 +17,20 @@ import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { defined } from '../lib/collections.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
-import { named, nextCursor, pageLimit, SCHEDULE, scheduleName } from '../lib/fields.ts';
+import {
+  instant,
+  jobId,
+  named,
+  nextCursor,
+  pageLimit,
+  SCHEDULE,
+  scheduleName,
+} from '../lib/fields.ts';
+import { stating } from '../lib/parse.ts';
 import { editScheduleRequest, scheduleRequest } from '../schedules/request.ts';
 import { cronProblem, zoneProblem } from '../schedules/cron.ts';
 import { slotTimes } from '../schedules/slots.ts';
-import { schedule, scheduleSummary } from '../schedules/schemas.ts';
+import { schedule, scheduleRun, scheduleSummary } from '../schedules/schemas.ts';
 import type { Schedule } from '../schedules/schemas.ts';
 
 /** The number of upcoming run times that are returned with a schedule. */
@@ -44,6 +54,19 @@ const schedulePage = named(
     schedules: z.array(scheduleSummary),
     next_cursor: nextCursor,
   }),
+);
+
+const runRequest = named(
+  'RunScheduleRequest',
+  z.strictObject(
+    {
+      at: instant
+        .optional()
+        .meta({ description: 'is a past time to run the schedule for. Default: now' }),
+      id: jobId.optional().meta({ description: "is the new job's id, a version 7 UUID" }),
+    },
+    stating('must be an object'),
+  ),
 );
 
 const params = { name: scheduleName };
@@ -172,6 +195,27 @@ export const SCHEDULE_API = {
     async ({ name }, call) => ({
       body: withNextSlots(call, await setSchedulePaused(call, { name, paused: false })),
     }),
+  ),
+  runSchedule: operation(
+    {
+      route: 'POST /v1/schedules/:name/run',
+      ...changing,
+      summary: 'Run a schedule now or for a past time',
+      description:
+        "Adds the schedule's job, even if the schedule is paused or its previous job is unfinished. Later runs are not affected. A past time gets one job, whether this call or the schedule adds it; that is remembered for 30 days. Without `at`, each call adds a job, unless it repeats an `id`. This also needs the scope `enqueue`.",
+      body: runRequest,
+      bodyOptional: true,
+      example: {},
+      responses: { 200: { description: 'The job of this run.', body: scheduleRun } },
+      errors: ['not_found', 'job_id_conflict'],
+    },
+    async (request, call) => {
+      requireScope(call, 'enqueue');
+      await call.declared?.applyOnCancel?.(call);
+      return {
+        body: await runSchedule(call, request, (one) => requirePublicInDatabase(call, one)),
+      };
+    },
   ),
 };
 

@@ -193,17 +193,25 @@ async function defaultsPerJob(
   if (definition === undefined || jobs === 0) return [];
   const stored: Schedule | null = await callValue(sql, 'get_schedule', { name });
   if (stored?.type !== definition.type) return [];
-  const job = { ...stored, schema_version: stored.schema_version ?? 1 };
-  const checks = Array.from({ length: jobs }, () => applyDefinition(definition, job));
-  return (await Promise.allSettled(checks)).map((check) => {
-    if (check.status === 'rejected') return {};
-    const { defaults, payload_types } = check.value;
-    // Drop the definition's unique key. All of a schedule's jobs have the same payload, so they would all get the same key, and
-    // only the first job would ever be added.
-    const { unique_key: _uniqueKey, ...options } = check.value.options;
-    // Include the new `payload_types`, because a default value may be a `Date`.
-    return { defaults, options: { ...options, payload_types }, updated_at: stored.updated_at };
-  });
+  const checks = Array.from({ length: jobs }, () => defineScheduledJob(definition, stored));
+  return (await Promise.allSettled(checks)).map((check) =>
+    check.status === 'rejected' ? {} : { ...check.value, updated_at: stored.updated_at },
+  );
+}
+
+/**
+ * Returns the defaults and options that a definition gives to one job of a schedule.
+ *
+ * @throws {LeaseholdError} `invalid_request` in the same cases as `applyDefinition`
+ */
+export async function defineScheduledJob(definition: Definition, schedule: Schedule) {
+  const job = { ...schedule, schema_version: schedule.schema_version ?? 1 };
+  const { defaults, payload_types, options: all } = await applyDefinition(definition, job);
+  // Drop the definition's unique key. All of a schedule's jobs have the same payload, so they would all get the same key, and
+  // only the first job would ever be added.
+  const { unique_key: _uniqueKey, ...options } = all;
+  // Include the new `payload_types`, because a default value may be a `Date`.
+  return { defaults, options: { ...options, payload_types } };
 }
 
 async function fireWithFreshIds(

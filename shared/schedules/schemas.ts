@@ -77,3 +77,18 @@ export type ScheduleSummary = z.infer<typeof scheduleSummary>;
 export type ScheduleAnswer = z.infer<typeof schedule>;
 /** A schedule as the database stores it. */
 export type Schedule = Omit<ScheduleAnswer, 'next_slots'>;
+
+/** The result of running a schedule on request. */
+export const scheduleRun = named(
+  'ScheduleRun',
+  z.object({
+    id: uuidText.describe("is the job's id"),
+    outcome: z
+      .enum(['created', 'exists', 'duplicate'])
+      .describe(
+        'is `exists` if this time or this `id` already has a job, or `duplicate` if another job has the same key. Then nothing was added',
+      ),
+  }),
+);
+
+export type ScheduleRun = z.infer<typeof scheduleRun>;

@@ -86,6 +86,7 @@ describe.each([
           await send('PATCH', 'schedules/own', { queue }),
           await send('POST', 'jobs/reschedule', { job: id, priority: 'low' }),
           await send('POST', 'jobs/rerun', { job: id, reason: 'Again.' }),
+          await send('POST', 'jobs/rerun', { job: id, reason: 'Again.', state: 'succeeded' }),
           await send('POST', 'jobs/retry', {
             jobs: [id],
             reason: 'Again.',

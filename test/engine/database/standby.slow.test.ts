@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
 import { hyperdrive } from '../../../functions/platforms/cloudflare/hyperdrive.ts';
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
-import { callRow, callSql } from '../../../shared/database/call-sql.ts';
+import { callRow, callSql, callValue } from '../../../shared/database/call-sql.ts';
 import type { RoutineName } from '../../../shared/database/call-sql.ts';
 import { FIRST_TRY_TIMEOUT_MS, LATER_TRY_TIMEOUT_MS } from '../../../shared/database/driver.ts';
 import type { SqlPorts } from '../../../shared/database/driver.ts';
@@ -125,6 +125,7 @@ const WRITES: Write[] = [
   ['retry', dead],
   ['retry', dead, request],
   ['rerun', dead],
+  ['rerun_succeeded', succeeded],
   ['cancel_dead', dead],
   ['note_dead_job', dead],
   ['delete_jobs', dead],
@@ -135,6 +136,8 @@ const WRITES: Write[] = [
   ['set_limit', async () => ({ name: await limit(), key: '', values: { concurrency: 2 } })],
   ['put_schedule', () => newSchedule(id())],
   ['set_schedule_paused', scheduled],
+  ['run_schedule', toRun],
+  ['run_schedule', toRun, request],
   ['delete_schedule', scheduled],
 ];
 
@@ -315,6 +318,12 @@ async function dead() {
   return { ...job, job_ids: [job.job_id], note: 'Seen' };
 }
 
+async function succeeded() {
+  const job = await leased();
+  await prepare('complete', job);
+  return { ...job, id: id() };
+}
+
 async function escalated() {
   const job = await leased();
   await prepare('escalate', { ...job, question: 'Why?' });
@@ -337,6 +346,12 @@ async function scheduled() {
   const name = id();
   await prepare('put_schedule', newSchedule(name));
   return { name, paused: true, ...request() };
+}
+
+async function toRun() {
+  const { name } = await scheduled();
+  const { updated_at } = await callValue<'get_schedule', Args>(local, 'get_schedule', { name });
+  return { name, updated_at, job_id: id(), ...request() };
 }
 
 async function limit(): Promise<string> {
