@@ -24,7 +24,7 @@ begin
     end if;
     insert into leasehold.maintenance (kind, name, at) values ('run', 'problems', clock_timestamp())
     on conflict on constraint maintenance_pkey do update set at = excluded.at;
-  elsif leasehold.last_maintenance('tick') > clock_timestamp() - make_interval(secs => p_idle_seconds)
+  elsif (select m.at from leasehold.maintenance m where m.kind = 'run' and m.name = 'tick') > clock_timestamp() - make_interval(secs => p_idle_seconds)
     and not exists (select from leasehold.maintenance m where m.kind = 'problem')
   then
     return;

@@ -10,8 +10,8 @@ immutable
 as $$
   select exists (
     select
-    from regexp_match(p_cron, '^\s*\S+\s+\S+\s+(\S*-\S*)\s+\S+\s+(\S+)\s*$') f (fields),
-      regexp_matches(f.fields[1], '(?<![^,])0*(\d\d?)-0*(\d\d?)(?![^,])', 'g') r (days)
+    from regexp_match(p_cron, e'^\\s*\\S+\\s+\\S+\\s+(\\S*-\\S*)\\s+\\S+\\s+(\\S+)\\s*$') f (fields),
+      regexp_matches(f.fields[1], '(?<![^,])0*([0-9]{1,2})-0*([0-9]{1,2})(?![^,])', 'g') r (days)
     where f.fields[2] <> '*' and r.days[2]::int - r.days[1]::int = 6
   )
 $$;

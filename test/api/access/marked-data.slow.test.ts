@@ -241,6 +241,7 @@ function fieldsFor({ id, queue, fencing_token = '1' }: Fields) {
     deleteJobs: { filter: undefined, job: id },
     listChildren: { step: 'children' },
     followEventLog: { cursor: logStart },
+    enqueue: { idempotency_key: 'once' },
   };
   return { common, special };
 }

@@ -265,6 +265,7 @@ async function restoreApp(
 ) {
   const database = await restore(source, name);
   onTestFinished(() => database.end());
+  await database.query(`select leasehold.adopt('production', false)`);
   const logger = new RecordingLog();
   const jobs = leasehold({ jobs: definitions, database, logger, environment: 'production' });
   return { database, jobs };
