@@ -9,7 +9,7 @@ import type { Extension } from '../../app/extension.ts';
 
 export type Variables = Readonly<Record<string, string | undefined>>;
 
-/** @internal What a schedule's event says besides its time. */
+/** What a schedule's event says besides its time. */
 export interface WakeFields {
   readonly app: string | undefined;
   readonly alias: string | undefined;
