@@ -5,6 +5,8 @@
 -- The value of leasehold.database_instance in the database on which the app works. A copy inherits
 -- it, and can so be told from the original. See routines/lib/check_environment.sql.
 alter table leasehold.installation add original text;
+-- That database's server, and a transaction id from when it was marked as the original.
+alter table leasehold.installation add original_server bigint, add original_xid bigint;
 -- used_on has the database's name and the server's start time. Another name shows a copy. Another
 -- time doesn't, because the server may have restarted or slept.
 -- Delete after rc.5: the column used_on, which a call of rc.4 may write while this migration runs.
@@ -14,6 +16,15 @@ set original = case
     (select oid from pg_database where datname = current_database()), tableoid, nullif(current_setting('neon.timeline_id', true), ''))
   else used_on
 end;
+do $$
+begin
+  if has_function_privilege('pg_control_system()', 'execute') then
+    update leasehold.installation
+    set original_server = (pg_control_system()).system_identifier, original_xid = pg_current_xact_id()::text::bigint
+    where original is not null;
+  end if;
+end
+$$;
 
 -- Erasure and retention.
 

@@ -89,6 +89,29 @@ describe.runIf(existsSync(join(BINARIES, 'bin/pg_upgrade')))('production', () =>
     },
   );
 
+  test('is told from a restore on another new server, which gives it the same object ids', async () => {
+    const first = await startServer();
+    await fill(first.url('shop'));
+    const moved = await startServer();
+    const url = await restore(first, moved);
+    await adopt(url, 'production', false);
+    const staging = await restore(moved, await startServer());
+    const instance = 'select leasehold.database_instance()';
+    expect(await value(staging, instance)).toBe(await value(url, instance));
+    await expectOriginal(url);
+    expect(await value(staging, `select leasehold.check_environment('production')`)).toContain(
+      'is a copy',
+    );
+    expect(await adopt(staging, 'staging', true)).toBe('adopted');
+  });
+
+  test('keeps the jobs that were added before its first worker ran', async () => {
+    const url = (await startServer()).url('shop');
+    await migrate({ connectionString: url });
+    await value(url, `select leasehold.enqueue(leasehold.new_job_id(), 'mail', 'mail', 'null')`);
+    expect(await adopt(url, 'preview', true)).toBe('in_use');
+  });
+
   test('pages nobody from a copy on a laptop, which can still be discarded', async () => {
     const server = await startServer();
     await fill(server.url('shop'));
@@ -124,13 +147,14 @@ async function copy(server, kind) {
     await value(server.url(), 'create database staging template shop');
     return server.url('staging');
   }
-  if (kind === 'a dump') {
-    const other = await startServer();
-    run('psql', ['-q', other.url('shop')], { input: run('pg_dump', [server.url('shop')]) });
-    return other.url('shop');
-  }
+  if (kind === 'a dump') return await restore(server, await startServer());
   await value(server.url(), `alter database shop set neon.timeline_id = 'restored'`);
   return server.url('shop');
+}
+
+async function restore(from, to) {
+  run('psql', ['-q', to.url('shop')], { input: run('pg_dump', [from.url('shop')]) });
+  return to.url('shop');
 }
 
 function run(program, args, options = {}) {

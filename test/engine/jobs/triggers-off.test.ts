@@ -45,7 +45,7 @@ test.each([
     1,
   );
   await jobs.runDue();
-  expect(ran.toSorted()).toEqual([1, 2, 3]);
+  expect(ran.toSorted((one, other) => one - other)).toEqual([1, 2, 3]);
 });
 
 test('an event wakes the job that waits for it', async () => {

@@ -60,7 +60,7 @@ interface Invocation {
   readonly waitUntil: (task: Promise<unknown>) => void;
 }
 
-/* oxlint-disable typescript/no-explicit-any, typescript/no-unsafe-assignment, typescript/no-unsafe-member-access, typescript/no-unsafe-call, typescript/no-unsafe-return, typescript/no-unsafe-argument -- it passes on whatever the app and the runtime give */
+/* oxlint-disable typescript/no-explicit-any -- it passes on whatever the app and the runtime give */
 
 const DEPTH_HEADER = 'emulator-depth';
 
