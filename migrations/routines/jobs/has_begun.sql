@@ -18,12 +18,15 @@ $$;
 -- Any other step doesn't count if it is only waiting for a retry or a limit. A job without steps is treated the same way: waiting
 -- for a retry or a limit isn't progress. Internal.
 create or replace function leasehold.has_progress(p_job_id uuid) returns boolean
-language sql
+-- In SQL, planning a claim would open both tables on Postgres 15.
+language plpgsql
 stable
 as $$
-  select exists (
+begin
+  return exists (
     select from leasehold.steps t
     where t.job_id = p_job_id
       and (t.state <> 'retrying' or (select true from leasehold.undos u where u.job_id = p_job_id and u.step = t.name limit 1))
-  )
+  );
+end
 $$;
