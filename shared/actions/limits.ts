@@ -63,12 +63,12 @@ export async function listLimitKeys(
  * Returns a limit's values as declared in the app's code. They are needed as a fallback, because the database doesn't have them
  * until the dispatcher first runs.
  */
-function findDeclared({ handlers }: ActionContext, name: string): object | undefined {
+export function findDeclared({ handlers }: ActionContext, name: string): object | undefined {
   const listed = handlers.limits?.filter((limit) => limit.name === name);
   return collectLimits(listed ?? [], [])?.values[name];
 }
 
-function throwUnknown(name: string): never {
+export function throwUnknown(name: string): never {
   throw new LeaseholdError(
     'not_found',
     `There is no limit "${name}". Add it to leasehold({ limits }).`,

@@ -136,7 +136,7 @@ export async function deleteSchedule(
   return true;
 }
 
-function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
+export function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
   return nextSlotAt === null ? {} : { runAt: [new Date(nextSlotAt)] };
 }
 

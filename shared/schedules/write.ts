@@ -1,13 +1,11 @@
 /**
- * Lets an app create and delete schedules at run time, for example one per customer. Each write is a single statement, so it can
- * run in the app's transaction, or in a list of queries for Neon over HTTP.
+ * Validates the schedules that an app creates and deletes at run time, such as one per customer.
  *
  * Callers load this file lazily, because it imports zod.
  */
 import * as z from 'zod';
 
-import type { Statement, TxOption } from '../database/adapters.ts';
-import type { Changed } from '../jobs/changed.ts';
+import type { TxOption } from '../database/adapters.ts';
 import { createNewJob } from '../jobs/enqueue.ts';
 import type { AnyJob, JobInput } from '../jobs/enqueue.ts';
 import { ENQUEUE_OPTIONS, toJobFields } from '../jobs/options.ts';
@@ -16,9 +14,7 @@ import { invalidRequest } from '../lib/errors.ts';
 import { scheduleName } from '../lib/fields.ts';
 import { valueAt } from '../lib/json.ts';
 import { parseWith } from '../lib/parse.ts';
-import { webClock } from '../lib/web-ports.ts';
 import { scheduleRequest } from './request.ts';
-import { slotTimes } from './slots.ts';
 
 /** The options that control when a schedule adds a job. */
 export interface ScheduleTimes {
@@ -61,50 +57,13 @@ export interface ScheduleWriter {
   readonly delete: (name: string, options?: TxOption) => Promise<unknown>;
 }
 
-/** A statement to run in the app's transaction, and the wake-ups to send after it commits. */
-export interface ScheduleWrite {
-  readonly statement: Statement;
-  readonly changed: Changed;
-}
-
-/**
- * When we look for a schedule's next run time, we start this far in the past. Otherwise, if our clock were ahead of the
- * database's, we could miss a run. A time that is too early is harmless: the dispatcher skips it and stores the right one.
- */
-const CLOCK_MARGIN_MS = 600_000;
-
-/** @throws {LeaseholdError} the same errors as `parseSchedule` */
-export async function prepareUpsert(
-  actor: string,
-  author: object | undefined,
-  ...args: Parameters<typeof parseSchedule>
-): Promise<ScheduleWrite> {
-  const schedule = { ...(await parseSchedule(...args)), ...author };
-  const times = slotTimes(schedule.cron, schedule.time_zone);
-  const slot = times.nextAfter(webClock.now() - CLOCK_MARGIN_MS);
-  const runAt = slot === null ? [] : [new Date(slot)];
-  return {
-    statement: {
-      text: `select leasehold.put_schedule($1::text::jsonb, $2::text::timestamptz, $3::text) is not null as stored`,
-      values: [JSON.stringify(schedule), runAt[0]?.toISOString() ?? null, actor],
-    },
-    changed: { runAt },
-  };
-}
-
-/** @throws {LeaseholdError} `invalid_request` for an invalid name */
-export function prepareDelete(actor: string, name: string): ScheduleWrite {
-  return {
-    statement: {
-      text: `select leasehold.delete_schedule($1::text, $2::text) as deleted`,
-      values: [parseOptions(withName, { name }).name, actor],
-    },
-    changed: {},
-  };
-}
-
 const withName = z.object({ name: scheduleName });
 const namedRequest = scheduleRequest.extend(withName.shape);
+
+/** @throws {LeaseholdError} `invalid_request` */
+export function parseName(name: string): { name: string } {
+  return parseOptions(withName, { name });
+}
 
 /**
  * Validates the arguments to `upsert` and converts them for `leasehold.put_schedule`. The payload is validated against the job's

@@ -60,7 +60,13 @@ const CHANGES: Record<string, [event: string, setUp: () => Promise<object>, args
   set_schedule_paused: ['schedule_paused', aSchedule, { paused: true }],
   skip_events: ['skipped', aRejectedEvent],
 };
-const CHANGE_NOTHING = ['announce_commit', 'claim_history', 'has_deferred_work', 'lock_job_key'];
+const CHANGE_NOTHING = [
+  'announce_commit',
+  'claim_history',
+  'has_deferred_work',
+  'lock_job_key',
+  'reject_list',
+];
 
 const call = (routine: string, args: object) =>
   callSql(sql, routine as never, { ...BY_MARIA, ...args } as never);
