@@ -26,16 +26,33 @@ export interface WorkerdLoad extends Load {
   readonly roundTripMs?: number;
   /** Jobs are added one by one, with this pause. Without it, they are added as one list. */
   readonly gapMs?: number;
+  /** What each job does besides its wait. See `race.ts`. */
+  readonly kind?: 'fails-once' | 'five-steps' | 'finish';
+  /** The size of the SQL endpoint's pool. Default: 20. */
+  readonly connections?: number;
   /** The least share of the minimal queue's rate. */
   readonly bound?: number;
 }
 
 const TEN = { jobMs: 20, slots: 10, maxConcurrency: 10 };
+const KEY = { jobMs: 0, slots: 1, hasKey: true, maxConcurrency: 10 };
+
+/** Returns a load at the usual distance, and again at 20 ms. */
+function atBothDistances(load: WorkerdLoad, near: number, far: number): WorkerdLoad[] {
+  return [
+    { ...load, bound: near },
+    { ...load, name: `${load.name}-20ms`, roundTripMs: 20, bound: far },
+  ];
+}
 
 export const WORKERD_LOADS: readonly WorkerdLoad[] = [
-  { name: 'ten-slots', jobs: 300, ...TEN, bound: 0.5 },
-  { name: 'ten-slots-far', jobs: 100, ...TEN, roundTripMs: 50, bound: 0.75 },
-  { name: 'one-key', jobs: 60, jobMs: 0, slots: 1, hasKey: true, maxConcurrency: 10, bound: 0.6 },
+  ...atBothDistances({ name: 'ten-slots', jobs: 300, ...TEN }, 0.8, 1),
+  { name: 'ten-slots-far', jobs: 200, ...TEN, roundTripMs: 50, bound: 1.25 },
+  ...atBothDistances({ name: 'one-key', jobs: 60, ...KEY }, 1.1, 1.5),
+  ...atBothDistances({ name: 'fails-once', kind: 'fails-once', jobs: 150, ...TEN }, 0.7, 0.9),
+  ...atBothDistances({ name: 'five-steps', kind: 'five-steps', jobs: 100, ...TEN }, 0.5, 0.75),
+  ...atBothDistances({ name: 'finish', kind: 'finish', jobs: 200, ...TEN }, 0.7, 0.85),
+  { name: 'two-connections', jobs: 300, ...TEN, connections: 2 },
   { name: '100-slots', jobs: 600, jobMs: 20, slots: 100 },
   { name: 'lone-job', jobs: 20, jobMs: 0, slots: 1, gapMs: 200 },
 ];

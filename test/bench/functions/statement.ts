@@ -8,7 +8,7 @@ export interface Statement {
 
 /** Runs the statement, and returns the response that Neon's driver expects. That driver parses the values itself. */
 export async function runStatement(
-  database: pg.Pool | pg.Client,
+  database: pg.Pool | pg.ClientBase,
   { query, params }: Statement,
 ): Promise<{ status: number; body: string }> {
   const types = { getTypeParser: () => String } as pg.CustomTypesConfig;
@@ -23,5 +23,26 @@ export async function runStatement(
   } catch (error) {
     const { message } = error as Error;
     return { status: 400, body: JSON.stringify({ ...(error as object), message }) };
+  }
+}
+
+/** Runs the statements of a Neon list in one transaction. */
+export async function runList(
+  pool: pg.Pool,
+  statements: readonly Statement[],
+): Promise<{ status: number; body: string }> {
+  const client = await pool.connect();
+  try {
+    await client.query('begin');
+    const results = [];
+    for (const statement of statements) {
+      const response = await runStatement(client, statement);
+      if (response.status !== 200) return response;
+      results.push(response.body);
+    }
+    return { status: 200, body: `{"results": [${results.join()}]}` };
+  } finally {
+    // After an error, Postgres turns this into a rollback.
+    await client.query('commit').finally(() => client.release());
   }
 }

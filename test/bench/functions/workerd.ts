@@ -20,7 +20,7 @@ import { median } from '../support/stats.ts';
 import { bundle } from './bundle.ts';
 import { ROUND_TRIP_MS } from './loads.ts';
 import type { Billed, SystemName, WorkerdLoad } from './loads.ts';
-import { runStatement, type Statement } from './statement.ts';
+import { runList, runStatement, type Statement } from './statement.ts';
 
 const POOL_SIZE = 20;
 const POLL_MS = 150;
@@ -31,7 +31,9 @@ const WARM_UP: readonly WorkerdLoad[] = [
 const OPTIONS = { leasehold: {}, several: { plan: 'paid', jobsPerInvocation: 20 }, minimal: {} };
 const MINIMAL_SCHEMA = `
   create table jobs (id bigserial primary key, payload jsonb, token int default 0, run_at timestamptz default clock_timestamp());
-  create index on jobs (run_at)`;
+  create index on jobs (run_at);
+  create table steps (job_id bigint, name int, primary key (job_id, name));`;
+const APP_SCHEMA = 'create table receipts (added_at bigint)';
 
 /** The counts of `Billed` are per job. */
 export interface Measured extends Billed {
@@ -64,7 +66,7 @@ interface Recorded extends Billed {
 
 type Endpoint = Awaited<ReturnType<typeof startEndpoint>>;
 
-/** Loads with the same `maxConcurrency` share one warm deployment of each system. */
+/** Loads with the same limits share one warm deployment of each system. */
 export async function raceOnWorkerd(
   { server, progress }: BenchContext,
   app: App,
@@ -76,13 +78,13 @@ export async function raceOnWorkerd(
   const stopAll = async (): Promise<void> => {
     for (const stop of stops.splice(0).reverse()) await stop();
   };
-  const deploy = async (system: SystemName, maxConcurrency: number | undefined) => {
+  const deploy = async (system: SystemName, { maxConcurrency, connections }: WorkerdLoad) => {
     progress.show(`workerd: starting and warming up ${system}`);
     const isMinimal = system === 'minimal';
     const database = await server.database(`functions_${system}`, isMinimal ? undefined : template);
     stops.push(() => database.drop());
-    if (isMinimal) await database.pool.query(MINIMAL_SCHEMA);
-    const endpoint = await startEndpoint(database);
+    await database.pool.query(isMinimal ? MINIMAL_SCHEMA + APP_SCHEMA : APP_SCHEMA);
+    const endpoint = await startEndpoint(database, connections);
     stops.push(endpoint.close);
     const entry = `test/hosts/cloudflare/workers/race-${isMinimal ? 'minimal' : 'leasehold'}.ts`;
     const external = ['cloudflare:*', 'node:*'];
@@ -105,9 +107,10 @@ export async function raceOnWorkerd(
   };
   try {
     await migrateWith(app, template);
-    for (const [maxConcurrency, group] of Map.groupBy(loads, (load) => load.maxConcurrency)) {
+    const groups = Map.groupBy(loads, (load) => `${load.maxConcurrency} ${load.connections}`);
+    for (const group of groups.values()) {
       const deployed = [];
-      for (const system of systems) deployed.push(await deploy(system, maxConcurrency));
+      for (const system of systems) deployed.push(await deploy(system, group[0] as WorkerdLoad));
       for (const load of group) {
         const variants = deployed.map(({ name, run }) => ({ name, measure: () => run(load) }));
         const options = { repeats, warmUps: 0, progress, what: `workerd, ${load.name}` };
@@ -137,6 +140,7 @@ async function measure(
     if (!response.ok) throw new Error(`${system} failed under ${name}: ${await response.text()}`);
     return (await response.json()) as Value;
   };
+  const handlers = load.kind === 'fails-once' ? 2 * jobs : jobs;
   await call('/take');
   Object.assign(state, { roundTripMs, statements: 0 });
   const deadline = Date.now() + TIMEOUT_MS;
@@ -146,12 +150,12 @@ async function measure(
       await call('/add', { ...load, jobs: 1 });
       await sleep(gapMs);
     }
-  while ((await call<number>('/done')) < jobs && Date.now() < deadline) await sleep(POLL_MS);
+  while ((await call<number>('/done')) < handlers && Date.now() < deadline) await sleep(POLL_MS);
   // The last reports and the wake-ups that follow them belong to this round's counts.
   await sleep(200 + 4 * roundTripMs);
 
   const { runs, peak, objectRequests, storageWrites } = await call<Recorded>('/take');
-  if (runs.length !== jobs)
+  if (runs.length !== handlers)
     throw new Error(`${system} ran ${runs.length} handlers for the ${jobs} jobs of ${name}.`);
   const ms = Math.max(...runs.map(({ addedAt, endedAt }) => endedAt - addedAt));
   return {
@@ -164,16 +168,18 @@ async function measure(
   };
 }
 
-/** Neon's `/sql` for single statements, with a pool and without prepared statements. */
-async function startEndpoint({ url }: BenchDatabase) {
-  const pool = new pg.Pool({ connectionString: url, max: POOL_SIZE, idleTimeoutMillis: 0 });
+/** Neon's `/sql`, with a pool and without prepared statements. */
+async function startEndpoint({ url }: BenchDatabase, max = POOL_SIZE) {
+  const pool = new pg.Pool({ connectionString: url, max, idleTimeoutMillis: 0 });
   pool.on('error', () => undefined); // dropping the database closes its connections
   const state = { roundTripMs: 0, statements: 0 };
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
-    const statement = (await json(request)) as Statement;
+    const statement = (await json(request)) as Statement | { queries: Statement[] };
     state.statements += 1;
     await sleep(state.roundTripMs);
-    const { status, body } = await runStatement(pool, statement);
+    const { status, body } = await ('queries' in statement
+      ? runList(pool, statement.queries)
+      : runStatement(pool, statement));
     response.writeHead(status).end(body);
   };
   // Without a timeout, workerd never picks a connection that we are about to close.

@@ -197,6 +197,18 @@ describe('many short jobs', { timeout: 120_000 }, () => {
     expect(shop.observer.runs()).toHaveLength(15 * 7);
   });
 
+  test.for([
+    { how: 'side by side', options: LATER },
+    { how: 'in a chain', options: { orderingKey: 'one' } },
+  ])('each step of workflows that run $how can make four requests', async ({ options }) => {
+    const shop = await deploy({});
+    const order = { type: 'order.fulfil', name: 'order', ms: 0, requests: 4, options } as const;
+    await shop.add(...many(4, { ...order, parcels: 3 }), { ...order, name: 'long', parcels: 25 });
+    await shop.finish();
+    expect(await shop.host.violations()).toEqual([]);
+    expect(shop.observer.runs()).toHaveLength(5 * 2 + (4 * 3 + 25) * 4);
+  });
+
   test('jobsPerInvocation stays within the subrequests of the free plan', async () => {
     const shop = await deploy({ jobsPerInvocation: 20, maxConcurrency: 10 });
     await shop.add(...backlog(120));

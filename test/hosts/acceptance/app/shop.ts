@@ -54,6 +54,8 @@ export interface Work {
   readonly sleep?: Duration;
   /** `order.fulfil`: so many more steps come before its last one. */
   readonly parcels?: number;
+  /** `order.fulfil`: the requests of each such step. Default: 1. */
+  readonly requests?: number;
 }
 
 /** What the observer is told when a piece of work starts. */
@@ -338,7 +340,10 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
           await ctx.join('images');
         }
         for (let at = 0; at < parcels; at++)
-          await ctx.step(`pack ${at}`, () => work(part(`pack/${at}`), attempt, ctx));
+          await ctx.step(`pack ${at}`, async () => {
+            for (let left = payload.requests ?? 1; left > 0; left--)
+              await work(part(`pack/${at}`), attempt, ctx);
+          });
         await ctx.step('ship', () => work(part('ship'), attempt, ctx));
       },
     }),

@@ -1,9 +1,11 @@
 /** Leasehold's side of `npm run bench -- functions`. The benchmark bundles it with the packed package, and sets `OPTIONS`. */
+import { neon } from '@neondatabase/serverless';
 import { env } from 'cloudflare:workers';
 import { defineJob, unchecked } from 'leasehold';
+import type { Job } from 'leasehold';
 import { leasehold, LeaseholdTimer as Timer } from 'leasehold/cloudflare';
 
-import { count, serve, work, type Payload } from './race.ts';
+import { ADD_RECEIPT, count, serve, work, type Payload } from './race.ts';
 
 const schema = unchecked<Payload>();
 const plain = defineJob({ type: 'plain', schema, run: ({ payload }) => work(payload) });
@@ -13,18 +15,46 @@ const ordered = defineJob({
   orderingKey: () => 'key',
   run: ({ payload }) => work(payload),
 });
+const kinds = {
+  'fails-once': defineJob({
+    type: 'fails-once',
+    schema,
+    backoff: '1 ms',
+    run: async ({ payload, attempt }) => {
+      await work(payload);
+      if (attempt === 1) throw new Error('Busy.');
+    },
+  }),
+  'five-steps': defineJob({
+    type: 'five-steps',
+    schema,
+    run: async ({ payload }, ctx) => {
+      for (const step of [1, 2, 3, 4]) await ctx.step(`step ${step}`, () => step);
+      await ctx.step('step 5', () => work(payload));
+    },
+  }),
+  finish: defineJob({
+    type: 'finish',
+    schema,
+    run: async ({ payload }, ctx) => {
+      await work(payload);
+      const sql = neon((env as { DATABASE_URL: string }).DATABASE_URL);
+      return await ctx.finish(sql, [sql.query(ADD_RECEIPT, [payload.addedAt])]);
+    },
+  }),
+};
 const ignore = (): void => undefined;
 const jobs = leasehold({
-  jobs: [plain, ordered],
+  jobs: [plain, ordered, ...Object.values(kinds)],
   // Each line would cost the benchmark's own process time, and that process shares the cores.
-  logger: { ...console, debug: ignore, info: ignore },
+  logger: { ...console, debug: ignore, info: ignore, warn: ignore },
   ...(JSON.parse((env as { OPTIONS: string }).OPTIONS) as object),
 });
 
 export default jobs.worker({
   fetch: (request: Request) =>
-    serve(request, (payloads, { hasKey }) => {
-      const job = hasKey ? ordered : plain;
+    serve(request, (payloads, { hasKey, kind }) => {
+      const job: Job<string, Payload> = kind ? kinds[kind] : hasKey ? ordered : plain;
       const [first] = payloads;
       return first && payloads.length === 1
         ? jobs.enqueue(job, first)

@@ -1,12 +1,12 @@
 /**
  * The least that a queue with one job per invocation must do: a claim, the job, a report, and a call of the next invocation. It is
- * a limit for `npm run bench -- functions`, and not a queue that you could use. It has no timer, retries or history, and its
+ * a limit for `npm run bench -- functions`, and not a queue that you could use. It has no timer, backoff or history, and its
  * chains ignore Cloudflare's limits.
  */
 import { neon, neonConfig } from '@neondatabase/serverless';
 import * as workers from 'cloudflare:workers';
 
-import { serve, work, type Payload } from './race.ts';
+import { ADD_RECEIPT, serve, work, type Payload } from './race.ts';
 
 const { env, exports } = workers as unknown as {
   env: { DATABASE_URL: string };
@@ -41,11 +41,22 @@ async function runJob(): Promise<void> {
     where id = (select id from jobs where run_at <= now() order by run_at limit 1 for update skip locked)
     returning id, token, payload`);
   if (job === undefined) return;
-  await work(job['payload'] as Payload);
-  const due = await sql.query(
-    `with done as (delete from jobs where id = $1 and token = $2)
-     select id from jobs where run_at <= now() order by run_at limit 1`,
+  const payload = job['payload'] as Payload;
+  const save = (step: number) => sql.query('insert into steps values ($1, $2)', [job['id'], step]);
+  if (payload.kind === 'five-steps') for (const step of [1, 2, 3, 4]) await save(step);
+  await work(payload);
+  if (payload.kind === 'five-steps') await save(5);
+  const hasFailed = payload.kind === 'fails-once' && job['token'] === 1;
+  const report = sql.query(
+    hasFailed
+      ? 'update jobs set run_at = now() where id = $1 and token = $2 returning id'
+      : `with done as (delete from jobs where id = $1 and token = $2)
+         select id from jobs where run_at <= now() order by run_at limit 1`,
     [job['id'], job['token']],
   );
+  const [due = []] =
+    payload.kind === 'finish'
+      ? await sql.transaction([report, sql.query(ADD_RECEIPT, [payload.addedAt])])
+      : [await report];
   if (due.length > 0) await startWorker();
 }

@@ -6,9 +6,20 @@
 export interface Payload {
   readonly ms: number;
   readonly addedAt: number;
+  readonly kind?: Kind | undefined;
 }
 
+/**
+ * - `fails-once`: the first attempt fails after its wait, and the retry is due at once.
+ * - `five-steps`: the job stores five checkpoints, of which the last follows its wait.
+ * - `finish`: the job inserts a row in the transaction that completes it.
+ */
+type Kind = 'fails-once' | 'five-steps' | 'finish';
+
+export const ADD_RECEIPT = 'insert into receipts values ($1)';
+
 interface Order {
+  readonly kind?: Kind;
   readonly jobs: number;
   readonly jobMs: number;
   readonly slots: number;
@@ -50,7 +61,7 @@ export async function serve(
     return response;
   }
   const order = await request.json<Order>();
-  const payload = { ms: order.jobMs, addedAt: Date.now() };
+  const payload = { ms: order.jobMs, addedAt: Date.now(), kind: order.kind };
   await add(
     Array.from({ length: order.jobs }, () => payload),
     order,
