@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import type { Page } from 'playwright-core';
+import type { Page, Route } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
@@ -51,6 +51,55 @@ withBrowser('actions on one job', () => {
     expect(await Promise.all(ids.map(read))).toMatchObject([
       { queue: 'hand', waiting_for: 'time', payload: { order: '9007199254740993' } },
     ]);
+  });
+
+  test('a succeeded job is rerun once, after a lost answer, and stays as it is', async () => {
+    const body = { queue: 'hooks', type: 'hook.send', payload: { n: 1 }, unique_key: 'u' };
+    await agent.call('POST', '/v1/jobs', body);
+    const old = await agent.claim('hooks');
+    await openLive(page, `/jobs/${old.id}`);
+    await page.getByRole('link', { name: 'Copy and edit' }).waitFor();
+    expect(await page.getByRole('button', { name: 'Rerun' }).count()).toBe(0);
+    await old.complete({ status: 200 });
+    await press(page, 'Rerun');
+    await page.getByLabel('Reason').fill('The receiver lost it.');
+    expect(await axeFaults(page)).toEqual([]);
+    const loseAnswer = async (route: Route) => {
+      await route.fetch();
+      await route.abort();
+    };
+    await page.route('**/v1/jobs/rerun', loseAnswer);
+    await press(page, 'Rerun the job');
+    await page.getByText('The server cannot be reached').waitFor();
+    await page.unroute('**/v1/jobs/rerun');
+    await press(page, 'Rerun the job');
+    await page.waitForURL((url) => !url.pathname.endsWith(old.id));
+
+    const id = page.url().slice(-36);
+    expect((await listIds(agent, 'queue=hooks')).toSorted()).toEqual([id, old.id].toSorted());
+    expect(await read(id)).toMatchObject({
+      state: 'queued',
+      payload: { n: 1 },
+      created_by: 'anna',
+    });
+    expect(await read(old.id)).toMatchObject({ result: { status: 200 }, unique_key: 'u' });
+  });
+
+  test("a filter has an exact count, which follows a tag's jobs", async () => {
+    const job = { queue: 'mailing', type: 'news.send', payload: {}, tags: ['march'] };
+    for (const length of [1000, 234])
+      await agent.call('POST', '/v1/jobs/batch', { jobs: Array.from({ length }, () => job) });
+    await openLive(page, '/jobs?tag=march');
+    await page.getByText('1,234 matching jobs: 1,234 queued').waitFor();
+    await (await agent.claim('mailing')).complete();
+    await page.getByText('1,234 matching jobs: 1,233 queued, 1 succeeded').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+
+    await openLive(page, '/jobs?type=news.send&state=succeeded');
+    await page.getByText('1 matching job', { exact: true }).waitFor();
+    await (await agent.claim('mailing')).complete();
+    await press(page, 'Count again');
+    await page.getByText('2 matching jobs').waitFor();
   });
 
   test('a copy has the edited payload, and all tags, keys and options', async () => {

@@ -52,6 +52,7 @@ import {
 } from './actions.ts';
 import { needsPerson } from './retry.ts';
 import { getAwaitedSignals, isWaiting } from './timeline-entries.ts';
+import { rerunAction } from './retry.ts';
 import { Timeline } from './timeline.tsx';
 import { describeUndos, getOutcomeQuestion, SagaOf, Undos } from './undos.tsx';
 
@@ -478,6 +479,12 @@ function JobActions({ job }: { readonly job: Job }) {
         <Link class="button" to={pathTo('new-job', { from: job.id })}>
           Copy and edit
         </Link>
+      )}
+      {state === 'succeeded' && may('enqueue') && !isReservedType(job.type) && !job.undoes && (
+        <Button onClick={() => ask(rerunAction(job))}>
+          <Icon name="retry" />
+          Rerun
+        </Button>
       )}
       {mayEdit && <Button onClick={() => ask(rescheduleAction([job]))}>Reschedule</Button>}
       {state && waitsForTime(job) && (

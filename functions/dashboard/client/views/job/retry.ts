@@ -6,8 +6,9 @@
  */
 import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
 import type { Job, JobSummary, JobUndo } from '../../../../../shared/jobs/schemas.ts';
-import { nameOfJob, requireChange } from '../../actions.ts';
-import { call, go, may, type AskedAction } from '../../dashboard-state.ts';
+import { createIds } from '../../../../../shared/lib/web-ports.ts';
+import { nameOfJob, REASON, requireChange } from '../../actions.ts';
+import { call, clock, go, may, type AskedAction } from '../../dashboard-state.ts';
 import { stepTitle, wholeNumber } from '../../parts/format.ts';
 import { jobPath } from '../../router.ts';
 
@@ -192,6 +193,25 @@ function runAsNewJob(job: JobSummary): AskedAction['run'] {
     const { id } = requireChange(await call('rerunJob', { job: job.id, reason: reason ?? note }));
     go(jobPath(id ?? job.id));
     return 'This new job replaces the old one.';
+  };
+}
+
+/** The dialog that repeats a succeeded job. */
+export function rerunAction(job: Job): AskedAction {
+  // Choose the id only once, so that a retry after a lost response can't add a second job.
+  const id = createIds({ now: () => clock.peek() }).uuidv7();
+  return {
+    title: `Rerun ${nameOfJob(job)}?`,
+    effect: 'This adds a new job with the same payload. This job and its result stay as they are.',
+    warning:
+      'All of its work is done again, with new idempotency keys. For example, a customer could be charged twice.',
+    fields: [REASON],
+    confirm: 'Rerun the job',
+    async run({ reason = '' }) {
+      requireChange(await call('rerunJob', { job: job.id, state: 'succeeded', id, reason }));
+      go(jobPath(id));
+      return 'Job added.';
+    },
   };
 }
 

@@ -22,6 +22,7 @@ import {
   runNowAction,
 } from '../job/actions.ts';
 import { JobTable } from './job-table.tsx';
+import { MatchCount } from './match-count.tsx';
 import { SEARCH_HELP, toFilter, TOKENS, toWords, withTyped } from './search.ts';
 import { MAX_FRESH_JOBS, useStillList, type ListState, type StillList } from './still-list.ts';
 
@@ -87,6 +88,7 @@ function Results({ filter }: { readonly filter: Filters }) {
       : state.stale && 'Refresh the list';
   return (
     <div>
+      {rows.length > 0 && isFiltered && <MatchCount filter={filter} />}
       {rows.length > 0 && <Fresh news={news} calm="No new jobs" show={list.reload} />}
       {rows.length > 0 && <JobTable list={list} state={state} />}
       <Failure error={error} retry={list.reload} />

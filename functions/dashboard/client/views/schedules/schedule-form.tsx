@@ -129,7 +129,7 @@ function FormHead({ schedule, changed }: Props) {
       </h2>
       {schedule && (
         <div class="end">
-          {may('enqueue') && (
+          {may('operate') && may('enqueue') && (
             <Button class="plain little" onClick={() => askRun(schedule)}>
               <Icon name="play" />
               Run now
@@ -167,36 +167,18 @@ function askSwitch({ name, type, paused }: ScheduleAnswer, done: () => void): vo
 }
 
 function askRun(schedule: ScheduleAnswer): void {
-  // Build the request only once, so that a retry after a lost response has the same job id and can't create a duplicate.
+  // Choose the id only once, so that a retry after a lost response can't add a second job.
   const id = createIds({ now: () => clock.peek() }).uuidv7();
-  const request = { id, ...toJob(schedule, clock.peek()) };
   ask({
     title: `Run ${schedule.name} now?`,
     effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. Scheduled runs are not affected.`,
     confirm: 'Add the job',
     async run() {
-      const job = await call('enqueueJob', request);
+      const job = await call('runSchedule', { name: schedule.name, id });
       go(jobPath(job.id));
       return job.id === id ? 'Job added.' : 'This job has the same dedup key, so no job was added.';
     },
   });
-}
-
-/** Builds the job that the schedule would enqueue at `atMs`. */
-function toJob(schedule: ScheduleAnswer, atMs: number): ApiInput<'enqueueJob'> {
-  const { name, queue, type, payload } = schedule;
-  const options = Object.entries(schedule).filter(
-    ([key, value]) => key in JOB_OPTIONS && value !== null,
-  );
-  const headers = { ...schedule.headers, schedule: name };
-  return {
-    ...Object.fromEntries(options),
-    queue,
-    type,
-    payload,
-    headers,
-    slot_at: new Date(atMs).toISOString(),
-  };
 }
 
 function askDelete({ name }: ScheduleAnswer, done: () => void): void {
