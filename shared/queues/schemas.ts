@@ -76,7 +76,7 @@ const queueFields = {
   backoff_factor: z.number(),
   /** The fraction of each backoff that is randomized, from 0 to 1. Default: 1. */
   backoff_jitter: z.number(),
-  /** How long a job may be retried, counted from when it first became due. From 1 second to 10 years. Default: 7 days. */
+  /** How long a job may be retried, counted from when it first became due, or from its last finished step. From 1 second to 10 years. Default: 7 days. */
   retry_for_seconds: count,
   /** A job is late if it is still unfinished this long after it first became due. From 1 second to 10 years, or null. */
   sla_seconds: count.nullable(),

@@ -74,7 +74,7 @@ export interface QueueOptions {
   readonly backoff?: Backoff;
   /** The `sla` for jobs whose definition doesn't set one. Default: none. */
   readonly sla?: Duration | null;
-  /** How long a job may be retried, counted from when it first became due. Default: 7 days. */
+  /** How long a job may be retried, counted from when it first became due, or from its last finished step. Default: 7 days. */
   readonly retryFor?: Duration;
   /**
    * What to do with a job that keeps failing: mark it `'dead'`, or `'escalate'` it to a person

@@ -9,7 +9,9 @@ import { pages } from './support/pages.ts';
 const MARKDOWN_LINK = /\]\(([^()\s]+)\)/g;
 const PICTURE = /\bsrc(?:set)?="([^"]+)"/g;
 const OUTSIDE = /^[a-z]+:/;
-const MENTION = /\bdocs\/[\w/-]+\.md\b/g;
+const MENTION = /\bdocs\/[\w/-]+\.md\b(?:#[\w-]+)?/g;
+/** Some messages get the folder `docs/` from their caller. */
+const IN_DOCS = /(?<![\w/.-])(?:guides|run|reference|internals)\/[\w-]+\.md\b(?:#[\w-]+)?/g;
 /** A build writes it, so a fresh clone does not have it. */
 const GENERATED = 'docs/reference/typescript/README.md';
 
@@ -28,13 +30,18 @@ test('each link on a page leads to a file, and to a heading that exists', () => 
   expect(links.filter(({ path, link }) => !leadsSomewhere(path, link))).toEqual([]);
 });
 
-test('each page of the docs that a comment or message names exists', () => {
+test('each page and heading of the docs that a comment or message names exists', () => {
   const files = ['functions', 'shared', 'infra', 'migrations', 'test', 'docs/examples'].flatMap(
     (folder) => sourceFiles(folder, ['.ts', '.tsx', '.sql', '.yaml', '.toml']),
   );
   const named = [...files, { path: 'wrangler.toml', text: readIfPresent('wrangler.toml') ?? '' }]
-    .flatMap(({ path, text }) => (text.match(MENTION) ?? []).map((page) => ({ path, page })))
-    .filter(({ page }) => page !== GENERATED && !existsSync(join(ROOT, page)));
+    .flatMap(({ path, text }) =>
+      [
+        ...(text.match(MENTION) ?? []),
+        ...(text.match(IN_DOCS) ?? []).map((page) => `docs/${page}`),
+      ].map((page) => ({ path, page })),
+    )
+    .filter(({ page }) => page !== GENERATED && !leadsSomewhere('README.md', page));
   expect(named).toEqual([]);
 });
 
