@@ -10,6 +10,7 @@ import { readAppId } from '../../shared/database/app-id.ts';
 import { createSql, PARSERS } from '../../shared/database/driver.ts';
 import { DatabaseFailure } from '../../shared/database/errors.ts';
 import type { RunDueResult } from '../../shared/dispatch/run-due.ts';
+import type { OnError } from '../../shared/handlers/context.ts';
 import type { JobDetails } from '../../shared/jobs/job-status.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { delayMilliseconds } from '../../shared/lib/time.ts';
@@ -17,13 +18,8 @@ import type { Duration } from '../../shared/lib/time.ts';
 import { webClock, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
 import { migrationSql } from '../platforms/node/migrations/sql.ts';
 import { replaceDate } from './replace-date.ts';
-
-/** The `PGlite` methods that `createTestQueue` needs. `PGlite` comes from `@electric-sql/pglite`. */
-export interface PGliteDatabase {
-  exec(text: string): Promise<unknown>;
-  close(): Promise<unknown>;
-  query(text: string, values?: unknown[], options?: object): Promise<{ readonly rows: unknown[] }>;
-}
+import { serveNeon } from './neon.ts';
+import type { PGliteDatabase } from './neon.ts';
 
 export interface TestQueueOptions {
   /** The `env` that is passed to jobs. Default: `process.env`. */
@@ -39,12 +35,14 @@ export interface TestQueue {
   skip(time: Duration): void;
   /** Returns all jobs, oldest first, with their state, payload, result and error. */
   list(): Promise<TestJob[]>;
-  /** Closes PGlite, restores `Date`, and reconnects `jobs` to its original host. */
+  /** Closes PGlite, restores `Date` and Neon's driver, and reconnects `jobs` to its original host. */
   close(this: void): Promise<void>;
 }
 
 /**
- * Installs Leasehold's schema in PGlite, and connects `jobs` to it until you call `close`. Jobs run only when you call `runDue`.
+ * Installs Leasehold's schema in PGlite, and connects `jobs` to it until you call `close`. Every
+ * query of Neon's HTTP driver goes there too, whatever its URL. Jobs run only when you call
+ * `runDue`, and an error that a handler throws is printed to the console.
  *
  * @param jobs the result of `leasehold()`, for any host. Don't call its `start`
  * @throws {LeaseholdError} `config_invalid` for an invalid job or setting
@@ -59,7 +57,7 @@ export async function createTestQueue(
   database: PGliteDatabase,
   { env = process.env }: TestQueueOptions = {},
 ): Promise<TestQueue> {
-  const { ports, restoreHost } = useTestHost(jobs, createPGliteSql(database), env);
+  const { ports, restoreHost } = useTestHost(jobs, createPGliteSql(database), env, printError);
   const { sql } = ports;
   await database.exec(await migrationSql({ schema: sql.schema }));
   // Cache the app id now, because creating a watch token needs it. PGlite has only one connection, so querying the id while a
@@ -68,6 +66,7 @@ export async function createTestQueue(
   // This runs no jobs, but stores the schedules and limits that the code declares.
   await jobs.runDue({ stopAfter: '0 s' });
 
+  const restoreNeon = serveNeon(database);
   let resetDate: (() => void) | undefined;
   let skippedMs = 0;
   const realNow = Date.now;
@@ -86,10 +85,17 @@ export async function createTestQueue(
     },
     close: async () => {
       restoreHost();
+      restoreNeon();
       // Close PGlite before restoring `Date`. Otherwise its timers would wait for the real clock to reach the shifted time.
       await database.close().finally(() => resetDate?.());
     },
   };
+}
+
+/** The log leaves an error's message out, because in production it may hold personal data. */
+function printError(...[error, { type, attempt }]: Parameters<OnError>): void {
+  // oxlint-disable-next-line no-console -- it prints the stack and the cause, which a log line lacks
+  console.error(`The job "${type}" threw in attempt ${attempt}:`, error);
 }
 
 function createPGliteSql(database: PGliteDatabase): Sql {

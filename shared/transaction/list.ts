@@ -66,10 +66,10 @@ type NoPromise<Entry> = Entry extends AppQuery
 
 /** The results of a list of queries, in the same order as the queries. */
 export type ListResults<Queries extends readonly unknown[]> = {
-  -readonly [Index in keyof Queries]: ResultOf<Queries[Index]>;
+  -readonly [Index in keyof Queries]: EntryResult<Queries[Index]>;
 };
 
-type ResultOf<Entry> =
+type EntryResult<Entry> =
   Entry extends JobRequest<infer J>
     ? Enqueued<J>
     : Entry extends EventRequest

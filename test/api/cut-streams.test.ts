@@ -24,7 +24,7 @@ import { createHandler } from '../../functions/platforms/node/handler.ts';
 import { nodeOutbound } from '../../functions/platforms/node/outbound.ts';
 import { printEvents } from '../../infra/cli/commands/api.ts';
 import { untilReady } from '../../infra/dev/processes.ts';
-import { readPayload } from '../../infra/dev/sql-endpoint/request.ts';
+import { readPayload } from '../../functions/platforms/node/sql-endpoint/request.ts';
 import { sourceFiles } from '../../infra/generate/source-files.ts';
 import { connect } from '../../shared/client/connection.ts';
 import { followLog } from '../../shared/client/follow-log.ts';
@@ -250,7 +250,7 @@ const READERS: Record<string, Reader> = {
     whole: BODY,
   }),
   ...forBothFramings('a request to the SQL endpoint', POST, {
-    files: ['infra/dev/sql-endpoint/request.ts'],
+    files: ['functions/platforms/node/sql-endpoint/request.ts'],
     read: (arrival) => receive(arrival, (done) => (request) => done(readPayload(request))),
     whole: { query: TEXT },
   }),

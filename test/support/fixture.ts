@@ -16,7 +16,7 @@ import pg from 'pg';
 import { afterAll, afterEach, beforeEach } from 'vitest';
 
 import { createPgSql } from '../../functions/platforms/node/pg.ts';
-import { RESET_SESSION } from '../../infra/dev/sql-endpoint/statements.ts';
+import { RESET_SESSION } from '../../functions/platforms/node/sql-endpoint/results.ts';
 import { createNeonSql } from '../../shared/database/neon.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { auditDatabase } from './audit.ts';

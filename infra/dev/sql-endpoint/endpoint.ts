@@ -19,9 +19,10 @@ import type { AddressInfo, Socket } from 'node:net';
 import { pipeline } from 'node:stream';
 import pg from 'pg';
 
-import { connectError, EndpointError } from './errors.ts';
-import { readBegin, readCredentials, readPayload } from './request.ts';
-import type { Credentials } from './request.ts';
+import { EndpointError } from '../../../functions/platforms/node/sql-endpoint/errors.ts';
+import { readRequest } from '../../../functions/platforms/node/sql-endpoint/request.ts';
+import type { Credentials } from '../../../functions/platforms/node/sql-endpoint/request.ts';
+import { connectError } from './connect-error.ts';
 import { ClientGoneError, runPayload } from './statements.ts';
 
 export interface SqlEndpointOptions {
@@ -121,14 +122,7 @@ async function servePost(
   response.once('close', () => {
     if (!response.writableFinished) gone.abort();
   });
-  if (request.headers.authorization !== undefined) {
-    throw new EndpointError(400, 'the local endpoint accepts passwords, not bearer tokens');
-  }
-  const credentials = readCredentials(request.headers['neon-connection-string']);
-  const begin = readBegin(request.headers);
-  if (['neon-raw-text-output', 'neon-array-mode'].some((name) => request.headers[name] !== 'true'))
-    throw new EndpointError(400, 'the local endpoint only returns raw text in array mode');
-  const payload = await readPayload(request);
+  const { credentials, begin, payload } = await readRequest(request.headers, request);
   const statements = ('queries' in payload ? payload.queries : [payload]).map(({ query }) => query);
   const body = await context.intercept({ statements, response, gone: gone.signal }, async () => {
     const client = await context.pools.acquire(credentials);

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 
-import { RESET_SESSION } from '../../../infra/dev/sql-endpoint/statements.ts';
+import { RESET_SESSION } from '../../../functions/platforms/node/sql-endpoint/results.ts';
 import { poolerBinary, startPooler } from '../../support/pooler.ts';
 import type { Pooler } from '../../support/pooler.ts';
 import { testServer } from '../../support/server.ts';

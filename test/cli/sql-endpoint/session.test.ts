@@ -1,6 +1,6 @@
 import { afterAll, describe, expect, test } from 'vitest';
 
-import { RESET_SESSION } from '../../../infra/dev/sql-endpoint/statements.ts';
+import { RESET_SESSION } from '../../../functions/platforms/node/sql-endpoint/results.ts';
 import { officialDriver } from './support/official-driver.ts';
 import { useDatabase } from '../../support/fixture.ts';
 

@@ -44,14 +44,75 @@ test('a transaction, a retry, a sleep and a cron, on the entry for Workers', { t
   expect(Date.now()).toBeLessThan(before + 60_000);
 });`;
 
+const ON_NEON = `
+import { PGlite } from '@electric-sql/pglite';
+import { neon } from '@neondatabase/serverless';
+import { defineJob } from 'leasehold';
+import { leasehold } from 'leasehold/node';
+import { createTestQueue } from 'leasehold/pglite';
+import { createRequire } from 'node:module';
+import { expect, test, vi } from 'vitest';
+
+const url = process.env.DATABASE_URL;
+const sql = neon(url);
+
+test('the driver gets the values, errors and sessions that Neon would give it', async () => {
+  const seen = [];
+  const book = defineJob({ type: 'book', run: async (job, ctx) => {
+    const [rows] = await ctx.transaction('book', sql, [sql.query('insert into notes values (7) returning n')]);
+    await ctx.sleep('wait', '1 day');
+    throw new Error('No seat ' + rows[0].n);
+  } });
+  const jobs = leasehold({ jobs: [book], onError: (error) => seen.push(error.message) });
+  const pglite = new PGlite();
+  await pglite.exec('create table notes (n int primary key); create role tenant');
+  const outerFetch = fetch;
+  const queue = await createTestQueue(jobs, pglite);
+
+  const values = [true, [1, 2], { a: 1 }, new Date(0), Buffer.from('hi'), null, 2n ** 60n];
+  const typed = 'select $1::bool, $2::int[], $3::jsonb, $4::timestamptz, $5::bytea, $6::text, $7::bigint';
+  expect(await sql.query(typed, values, { arrayMode: true })).toEqual([[...values.slice(0, -1), String(2n ** 60n)]]);
+  const twice = [book.job(), sql.query('insert into notes values (1), (1)')];
+  await expect(jobs.transaction(sql, twice)).rejects.toMatchObject({ code: '23505', constraint: 'notes_pkey' });
+  expect(await queue.list()).toEqual([]);
+  const [level] = await sql.transaction([sql.query('show transaction_isolation'), sql.query('set role tenant')], { isolationLevel: 'Serializable' });
+  expect(level).toEqual([{ transaction_isolation: 'serializable' }]);
+  const otherCopy = createRequire(import.meta.url)('@neondatabase/serverless').neon;
+  expect(otherCopy).not.toBe(neon);
+  expect(await otherCopy(url).query('insert into notes values (1)', [], { fullResults: true })).toMatchObject({ command: 'INSERT', rowCount: 1 });
+
+  const printed = vi.spyOn(console, 'error').mockImplementation(() => {});
+  await jobs.enqueue(book);
+  await queue.runDue();
+  queue.skip('1 day');
+  await queue.runDue();
+  expect(seen).toEqual(['No seat 7']);
+  expect(printed).toHaveBeenCalledWith(expect.stringContaining('"book"'), expect.objectContaining({ message: 'No seat 7' }));
+  const [{ now }] = await sql.query('select now()');
+  expect(Math.abs(now - Date.now())).toBeLessThan(3_600_000);
+  await queue.close();
+  expect(fetch).toBe(outerFetch);
+});`;
+
 test('a test adds jobs, skips time and runs what is due, without a server', LONG, async () => {
   const { files } = readRecipe('guides/testing.md', 'Test your app with its queue');
+  const onNeon = readRecipe('guides/testing.md', 'Test an app on Neon').files;
   // The job of that guide doesn't sleep.
   const jobs = readJobsFile('start-frameworks.md').replace(/.*ctx\.sleep.*/, '');
-  const app = await installRecipe({ ...files, 'src/jobs.js': jobs, 'test/more.test.js': MORE }, [
-    'vitest@5.1.2',
-    '@electric-sql/pglite@0.6.4',
-    'drizzle-orm@0.45.4',
-  ]);
-  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +2 passed/);
+  const app = await installRecipe(
+    {
+      ...files,
+      ...onNeon,
+      'src/jobs.js': jobs,
+      'test/more.test.js': MORE,
+      'test/neon.test.js': ON_NEON,
+    },
+    [
+      '@neondatabase/serverless@1.2.0',
+      'vitest@5.1.2',
+      '@electric-sql/pglite@0.6.4',
+      'drizzle-orm@0.45.4',
+    ],
+  );
+  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +4 passed/);
 });

@@ -1,5 +1,5 @@
 /** Parses a request in Neon's HTTP protocol: headers, body and credentials. */
-import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
+import type { IncomingHttpHeaders } from 'node:http';
 import * as z from 'zod';
 
 import { EndpointError } from './errors.ts';
@@ -13,6 +13,21 @@ const PAYLOAD = z.union([STATEMENT, z.object({ queries: z.array(STATEMENT) })]);
 export type Statement = z.output<typeof STATEMENT>;
 export type Payload = z.output<typeof PAYLOAD>;
 
+type Body = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+
+/** @throws {EndpointError} with the status that Neon would send */
+export async function readRequest(headers: IncomingHttpHeaders, body: Body) {
+  if (headers.authorization !== undefined) {
+    throw new EndpointError(400, 'the local endpoint accepts passwords, not bearer tokens');
+  }
+  const credentials = readCredentials(headers['neon-connection-string']);
+  const begin = readBegin(headers);
+  if (['neon-raw-text-output', 'neon-array-mode'].some((name) => headers[name] !== 'true'))
+    throw new EndpointError(400, 'the local endpoint only returns raw text in array mode');
+  const payload = await readPayload(body);
+  return { credentials, begin, payload };
+}
+
 const ISOLATION_LEVELS = new Map<unknown, string>([
   ['ReadUncommitted', 'read uncommitted'],
   ['ReadCommitted', 'read committed'],
@@ -21,7 +36,7 @@ const ISOLATION_LEVELS = new Map<unknown, string>([
 ]);
 
 /** Builds a batch's `begin` statement from the request headers. A boolean header must be exactly `true` to take effect. */
-export function readBegin(headers: IncomingHttpHeaders): string {
+function readBegin(headers: IncomingHttpHeaders): string {
   const level = headers['neon-batch-isolation-level'];
   if (level !== undefined && !ISOLATION_LEVELS.has(level)) {
     throw new EndpointError(400, 'invalid isolation level');
@@ -39,11 +54,10 @@ export function readBegin(headers: IncomingHttpHeaders): string {
  * Reads and parses the request body. Ignores the content type, because the driver doesn't send one. An oversized body is still
  * read in full, so that the client gets an error response instead of a broken connection.
  */
-export async function readPayload(request: IncomingMessage): Promise<Payload> {
-  const chunks: Buffer[] = [];
+export async function readPayload(body: Body): Promise<Payload> {
+  const chunks: Uint8Array[] = [];
   let bytes = 0;
-  for await (const chunk of request) {
-    if (!Buffer.isBuffer(chunk)) continue;
+  for await (const chunk of body) {
     bytes += chunk.length;
     if (bytes <= MAX_REQUEST_BYTES) chunks.push(chunk);
   }
@@ -73,7 +87,7 @@ export interface Credentials {
  * and use only the user, password and database. `?options=` and `?sslmode=` are ignored, because a transaction pooler would
  * reject them. Error messages never include the header, because it contains a password.
  */
-export function readCredentials(header: string | string[] | undefined): Credentials {
+function readCredentials(header: string | string[] | undefined): Credentials {
   if (typeof header !== 'string')
     throw new EndpointError(400, 'invalid header: neon-connection-string');
   const url = URL.parse(header);
