@@ -14,9 +14,9 @@
  * receive.ts parses an event from a request. functions/inbox.ts contains the public functions, which take the app's database
  * client.
  */
-import { errorWithState, readJson, selectJson } from '../database/adapters.ts';
+import { readJson, selectJson } from '../database/adapters.ts';
 import type { Statement, Transaction } from '../database/adapters.ts';
-import { readErrorFact, toArgumentError } from '../database/errors.ts';
+import { errorWithState, readErrorFact, toArgumentError } from '../database/errors.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 
 /**

@@ -6,7 +6,10 @@ import { waitAtMost } from '../../../shared/lib/async.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import { statementError } from '../../../functions/platforms/node/sql-endpoint/errors.ts';
 import type { Payload, Statement } from '../../../functions/platforms/node/sql-endpoint/request.ts';
-import { RESET_SESSION, runStatements } from '../../../functions/platforms/node/sql-endpoint/results.ts';
+import {
+  RESET_SESSION,
+  runStatements,
+} from '../../../functions/platforms/node/sql-endpoint/results.ts';
 import type { RunStatement } from '../../../functions/platforms/node/sql-endpoint/results.ts';
 
 /** How long to wait for a cancelled statement to stop before closing its connection. */
