@@ -41,7 +41,9 @@ test.each([
 });
 
 test('cancelled descendants of one job wake the dispatcher, but are not counted', async () => {
-  const { context, changes } = script({ cancel: values('already_ended', 'descendants_cancelled') });
+  const { context, changes } = script({
+    cancel_batch: values({ outcomes: ['already_ended', 'descendants_cancelled'] }),
+  });
   expect(await cancel(context, { jobs: [A, B] })).toMatchObject({ count: 0 });
   expect(changes).toEqual([{ dispatch: true }]);
 });
@@ -51,7 +53,7 @@ test.each(['cancel_requested', 'already_started'])(
   async (outcome) => {
     const { context } = script({
       find_by_key: [[{ job_id: B }, { job_id: A }]],
-      cancel: values('cancelled', outcome),
+      cancel_batch: values({ outcomes: ['cancelled', outcome] }),
     });
     expect((await cancel(context, { jobs: [KEY] })).results).toEqual([{ id: A, outcome }]);
   },
@@ -99,6 +101,7 @@ test('cancelMany adds up the jobs and undos of all its pages', async () => {
     list_jobs: values({ jobs }, { jobs: jobs.slice(1000) }),
     cancel_effects: values({ undos: 5, jobs: {} }, { undos: 2, jobs: {} }),
     cancel: values('cancelled'),
+    cancel_batch: values({ outcomes: Array(200).fill('cancelled') }),
     continue_cancel: [[{ count: 0, more: false }]],
   });
   const matching = { where: { state: 'waiting' } } as const;

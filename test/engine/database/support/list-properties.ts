@@ -544,6 +544,21 @@ const OPERATING = {
     order: distinct,
     ignores: ['queue_events'],
   }),
+  cancel_batch: property({
+    list: (scene) => listOf(fc.oneof(scene.stoppedId, scene.jobId), 6),
+    shared: () => fc.record({ unless_started: rarely(true) }),
+    many: async (db, ids, shared) => {
+      const outcomes: string[] = [];
+      while (outcomes.length < ids.length) {
+        const job_ids = ids.slice(outcomes.length);
+        const [row] = await db.call('cancel_batch', { ...shared, job_ids });
+        outcomes.push(...row.cancel_batch.outcomes);
+      }
+      return outcomes;
+    },
+    one: async (db, job_id, shared) =>
+      (await db.call('cancel', { ...shared, job_id })).map((row) => row.cancel),
+  }),
   cancel_dead: property({
     list: (scene) => listOf(scene.stoppedId, 6),
     shared: () => fc.record({ skip_undos: fc.boolean() }),

@@ -35,6 +35,7 @@ const CHANGES: Record<string, [event: string, setUp: () => Promise<object>, args
   answer: ['answered', aQuestion, { name: 'approve', answer: 'yes' }],
   cancel: ['cancelled', aJob],
   cancel_at_commit: ['cancelled', aJob],
+  cancel_batch: ['cancelled', async () => ({ job_ids: [(await aJob()).job_id] })],
   cancel_dead: ['cancelled', aDeadJob],
   cancel_matching: ['cancelled', aJob, { queue }],
   claim_as_person: ['claimed', anEscalatedJob, { owner: 'maria', claim_id: uuidv7() }],

@@ -477,6 +477,7 @@ const COVERED_ELSEWHERE: Record<string, string> = {
     'It replaces a job as enqueue_batch does. deliveries.test.ts has the job that it adds as dead.',
   publish_deliveries:
     'It shares the code of enqueue_batch, but a delivery has no key to replace by.',
+  cancel_batch: 'It calls cancel for each job.',
   free_keys: 'It finishes a replacement that found the job locked.',
   move_jobs: 'It finishes a replacement when the key moves.',
   end_race: 'It cancels children and questions, as the cancel of a parent does.',

@@ -1,0 +1,96 @@
+/** Work on long lists grows with their length, and a list above the limits is refused early. */
+import { expect, onTestFinished, test } from 'vitest';
+import { z } from 'zod';
+
+import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
+import { leasehold } from '../../../functions/package/node.ts';
+import { runOnce } from '../../../functions/package/testing.ts';
+import { useDatabase } from '../../support/fixture.ts';
+import { RecordingLog } from '../../support/recording-log.ts';
+
+let checks = 0;
+const counted = z.string().refine(() => (checks += 1) > 0);
+const item = defineJob({ type: 'item', schema: unchecked<number>() });
+const large = defineJob({ type: 'large', schema: counted });
+const grown = defineEvent({ type: 'grown', schema: counted });
+const db = await useDatabase();
+const jobs = leasehold({ jobs: [item, large], database: db.pool, logger: new RecordingLog() });
+const QUEUED = { where: { state: 'queued' } } as const;
+const many = <One>(length: number, make: (at: number) => One) =>
+  Array.from({ length }, (_, at) => make(at));
+
+test.for([
+  { dedupKey: 'key', onDuplicate: 'replace' },
+  { debounce: { key: 'key', wait: '1 min' } },
+] as const)('a list with %j reads no index entry of the jobs that it replaced', async (options) => {
+  const tx = await db.pool.connect();
+  onTestFinished(() => tx.query('rollback').then(() => tx.release()));
+  const countReads = async () =>
+    Number(
+      (
+        await tx.query(
+          `select pg_stat_get_xact_tuples_returned('leasehold.job_state_dedup_key'::regclass) as n`,
+        )
+      ).rows[0].n,
+    );
+  await tx.query('begin');
+  const before = await countReads();
+  const added = await jobs.enqueue(
+    many(500, (at) => item.job(at, options)),
+    { tx },
+  );
+  expect((await countReads()) - before).toBeLessThan(2000);
+  const live = await tx.query(
+    'select job_id, dedup_key is not null as has_key from leasehold.job_state',
+  );
+  expect(live.rows).toEqual([{ job_id: added.at(-1)?.id, has_key: true }]);
+});
+
+test('cancelling 1,000 jobs by their state takes a few statements', async () => {
+  await jobs.enqueue(many(1000, (at) => item.job(at)));
+  let statements = 0;
+  const count = () => void (statements += 1);
+  db.pool.on('release', count);
+  onTestFinished(() => void db.pool.off('release', count));
+  expect(await jobs.cancelMany(QUEUED)).toMatchObject({ count: 1000 });
+  expect(statements).toBeLessThanOrEqual(20);
+  expect((await db.pool.query('select from leasehold.job_state')).rowCount).toBe(0);
+});
+
+test('a cancel of several jobs holds none of them while it waits for a locked one', async () => {
+  const ids = (await jobs.enqueue(many(3, (at) => item.job(at))))
+    .map(({ id }) => id)
+    .toSorted()
+    .toReversed();
+  const tx = await db.pool.connect();
+  onTestFinished(() => tx.query('rollback').then(() => tx.release()));
+  await tx.query('begin');
+  await tx.query('select from leasehold.job_state where job_id = $1 for update', [ids[1]]);
+  const cancelling = jobs.cancelMany(QUEUED);
+  await expect.poll(async () => (await jobs.get(ids[0]))?.state).toBe('cancelled');
+  expect((await jobs.get(ids[2]))?.state).toBe('queued');
+  await tx.query('rollback');
+  expect(await cancelling).toMatchObject({ count: 3 });
+});
+
+const MEGABYTE = '.'.repeat(1_000_000);
+const parent = defineJob({
+  type: 'parent',
+  run: (_, ctx) => ctx.spawn('all', Array(500).fill(large.job(MEGABYTE))),
+});
+
+test.for([
+  ['enqueue', () => jobs.enqueue(Array(500).fill(large.job(MEGABYTE)))],
+  ['publish', () => jobs.publish(Array(500).fill(grown.event(MEGABYTE)))],
+  ['spawn', () => runOnce(parent)],
+] as const)('%s refuses 500 MB before it has looked at most of it', async ([, add]) => {
+  checks = 0;
+  await expect(add()).rejects.toThrow('at most 32 MiB');
+  expect(checks).toBeLessThanOrEqual(50);
+  expect((await db.pool.query('select from leasehold.jobs')).rowCount).toBe(0);
+});
+
+test('one huge payload is not told to split, and a bad delay is not repeated whole', async () => {
+  await expect(jobs.enqueue(large, MEGABYTE.repeat(40))).rejects.toThrow('must be at most 1 MiB');
+  await expect(jobs.enqueue(item, 1, { delay: MEGABYTE })).rejects.toThrow(/^.{1,200}$/);
+});
