@@ -154,8 +154,9 @@ async function findFaults(
       if (result.ok && caller.queues === undefined) break;
     }
   }
-  // Rejections alone prove nothing. No single scope may store a schedule, and none may watch a job: that takes a watch token.
-  if (name === 'putSchedule' || name === 'watchJob' || results.some(({ ok }) => ok)) return faults;
+  // Rejections alone prove nothing. No single scope may store or run a schedule, and none may watch a job: that takes a watch token.
+  if (['putSchedule', 'runSchedule', 'watchJob'].includes(name) || results.some(({ ok }) => ok))
+    return faults;
   return [...new Set(results.map(({ text }) => text.replace(/"request_id.*/, '')))];
 }
 

@@ -76,22 +76,29 @@ test('a missing or unknown field is an error, and never counts all jobs', async 
   expect((await overHttp('limit=1')).status).toBe(400);
 });
 
-test('a count is exact up to 100,000 jobs, and then says so', { tags: 'slow' }, async () => {
-  const add = (count: number, tag: string) =>
-    pool.query(
-      `select count(*) from leasehold.enqueue_batch((
+test(
+  'a count is exact up to 100,000 jobs, and then says so',
+  { tags: 'slow', timeout: 300_000 },
+  async () => {
+    const add = (count: number, tag: string) =>
+      pool.query(
+        `select count(*) from leasehold.enqueue_batch((
         select jsonb_agg(jsonb_build_object(
           'id', leasehold.new_job_id(), 'queue', 'sms', 'type', 'sms', 'tags', array['all', $2]
         )) from generate_series(1, $1::int)
       ), 'test')`,
-      [count, tag],
-    );
-  const count = (filter: object) => callValue(sql, 'count_jobs', { filter });
-  await add(10_001, 'some');
-  await add(89_999, 'rest');
-  expect(await count({ tag: 'all' })).toMatchObject({ total: 100_000, capped: false });
-  expect(await count({ tag: 'some', type: 'sms' })).toMatchObject({ total: 10_001, capped: false });
-  await add(1, 'rest');
-  for (const filter of [{ tag: 'all' }, { type: 'sms' }])
-    expect(await count(filter)).toMatchObject({ total: 100_000, capped: true });
-});
+        [count, tag],
+      );
+    const count = (filter: object) => callValue(sql, 'count_jobs', { filter });
+    await add(10_001, 'some');
+    await add(89_999, 'rest');
+    expect(await count({ tag: 'all' })).toMatchObject({ total: 100_000, capped: false });
+    expect(await count({ tag: 'some', type: 'sms' })).toMatchObject({
+      total: 10_001,
+      capped: false,
+    });
+    await add(1, 'rest');
+    for (const filter of [{ tag: 'all' }, { type: 'sms' }])
+      expect(await count(filter)).toMatchObject({ total: 100_000, capped: true });
+  },
+);
