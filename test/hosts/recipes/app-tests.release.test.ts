@@ -94,6 +94,30 @@ test('the driver gets the values, errors and sessions that Neon would give it', 
   expect(fetch).toBe(outerFetch);
 });`;
 
+const MANAGING = `
+import { PGlite } from '@electric-sql/pglite';
+import { defineJob } from 'leasehold';
+import { leasehold } from 'leasehold/node';
+import { createTestQueue } from 'leasehold/pglite';
+import { expect, test } from 'vitest';
+
+test('a schedule runs for a past time, and its job is counted and rerun', { timeout: 60_000 }, async () => {
+  const bill = defineJob({ type: 'bill', cron: '0 0 1 1 *', tags: ['billing'], run: (job) => job.scheduledAt });
+  const jobs = leasehold({ jobs: [bill] });
+  const queue = await createTestQueue(jobs, new PGlite());
+  queue.skip('3 days');
+  const at = new Date(Date.now() - 86_400_000);
+  const { id } = await jobs.schedules.run('bill', { at });
+  expect(await jobs.schedules.run('bill', { at })).toEqual({ id, outcome: 'exists' });
+  await queue.runDue();
+  expect(await jobs.attempts(id)).toMatchObject([{ outcome: 'succeeded' }]);
+  const again = await jobs.rerun(id, { state: 'succeeded' });
+  expect(await jobs.count({ tag: 'billing' })).toMatchObject({ queued: 1, capped: false });
+  await queue.runDue();
+  expect(await jobs.result(again)).toEqual(at);
+  await queue.close();
+});`;
+
 test('a test adds jobs, skips time and runs what is due, without a server', LONG, async () => {
   const { files } = readRecipe('guides/testing.md', 'Test your app with its queue');
   const onNeon = readRecipe('guides/testing.md', 'Test an app on Neon').files;
@@ -106,6 +130,7 @@ test('a test adds jobs, skips time and runs what is due, without a server', LONG
       'src/jobs.js': jobs,
       'test/more.test.js': MORE,
       'test/neon.test.js': ON_NEON,
+      'test/managing.test.js': MANAGING,
     },
     [
       '@neondatabase/serverless@1.2.0',
@@ -114,5 +139,5 @@ test('a test adds jobs, skips time and runs what is due, without a server', LONG
       'drizzle-orm@0.45.4',
     ],
   );
-  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +4 passed/);
+  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +5 passed/);
 });
