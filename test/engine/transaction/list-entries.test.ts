@@ -37,7 +37,8 @@ const UNIQUE = { job: remind, uniqueKey: 'once' };
 const DEBOUNCED = { job: remind, debounceKey: 'typing' };
 const DEAD = { job: ship, dedupKey: 'dead' };
 const DAILY = { cron: '0 6 1 1 *' };
-const LATER = new Date(Date.now() + 86_400_000);
+/** No wait or delay in these tests can end at this time. */
+const LATER = new Date(Date.now() + 10 * 86_400_000);
 const UNKNOWN = '00000000-0000-7000-8000-000000000000';
 const TAGGED = { where: { tag: 'acme' } };
 
