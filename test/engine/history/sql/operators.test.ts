@@ -7,7 +7,7 @@ import { callRow, callSql, callValue } from '../../../../shared/database/call-sq
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addDead, addEscalated, addRetrying, BY_MARIA } from '../../../support/sql/job-states.ts';
-import { addJob } from '../../../support/sql/lease-core.ts';
+import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
 
 const db = await useDatabase();
@@ -52,6 +52,7 @@ const CHANGES: Record<string, [event: string, setUp: () => Promise<object>, args
   release: ['released', aTakenJob],
   replay_events: ['replayed', aRejectedEvent],
   rerun: ['rerun', aDeadJob],
+  rerun_succeeded: ['created', aSucceededJob, { id: uuidv7() }],
   resolve_step: ['step_resolved', anUncertainStep, { name: 'pay', happened: true, result: '1' }],
   retry: ['retried', aDeadJob],
   run_retries: ['edited', async () => ({ job_id: await addRetrying(sql, { queue }) }), { queue }],
@@ -180,6 +181,13 @@ async function aSchedule() {
 
 async function aJob() {
   return { job_id: await addJob(sql, { queue }) };
+}
+
+async function aSucceededJob() {
+  await addJob(sql, { queue });
+  const lease = await claimJob(sql, queue);
+  await callRow(sql, 'complete', lease);
+  return { job_id: lease.job_id };
 }
 
 async function aDeadJob() {
