@@ -22,19 +22,28 @@ export interface PGliteDatabase extends Queryable {
 }
 
 /**
+ * Builds the statements that bring back the session's settings after a reset. The test may have
+ * made some, and PGlite 0.3 sets its `search_path` that way.
+ */
+const RESTORE_SETTINGS = `select format('select pg_catalog.set_config(%L, %L, false)', name, setting) as text
+  from pg_catalog.pg_settings where source = 'session' and not starts_with(name, 'transaction_')`;
+
+/**
  * Sends the queries of every `neon(url)` in this process to PGlite, whatever its URL, so that no
  * test reaches a real database. Returns a function that undoes this.
  *
  * The driver's own `fetchFunction` keeps working if a test replaces `fetch`. We wrap `fetch` too,
  * because the app may have another copy of the driver than ours.
  */
-export function serveNeon(database: PGliteDatabase): () => void {
+export async function serveNeon(database: PGliteDatabase): Promise<() => void> {
+  const { rows } = await database.query(RESTORE_SETTINGS);
+  const reset = [RESET_SESSION, ...rows.map((row) => (row as { text: string }).text)].join('; ');
   const { fetch: outerFetch } = globalThis;
   const outerFunction: unknown = neonConfig.fetchFunction;
   let isOpen = true;
   const ours: typeof fetch = (input, init) =>
     isOpen && new Headers(init?.headers).has('neon-connection-string')
-      ? respond(database, new Request(input, init))
+      ? respond(database, reset, new Request(input, init))
       : outerFetch(input, init);
   neonConfig.fetchFunction = globalThis.fetch = ours;
   return () => {
@@ -45,7 +54,11 @@ export function serveNeon(database: PGliteDatabase): () => void {
   };
 }
 
-async function respond(database: PGliteDatabase, request: Request): Promise<Response> {
+async function respond(
+  database: PGliteDatabase,
+  reset: string,
+  request: Request,
+): Promise<Response> {
   try {
     const body = [new Uint8Array(await request.arrayBuffer())];
     const { begin, payload } = await readRequest(Object.fromEntries(request.headers), body);
@@ -59,7 +72,7 @@ async function respond(database: PGliteDatabase, request: Request): Promise<Resp
         }),
     });
     await Promise.allSettled([running]);
-    await database.exec(RESET_SESSION);
+    await database.exec(reset);
     return new Response(await running);
   } catch (error) {
     const { status, body } = error instanceof EndpointError ? error : statementError(error);

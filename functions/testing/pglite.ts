@@ -66,7 +66,7 @@ export async function createTestQueue(
   // This runs no jobs, but stores the schedules and limits that the code declares.
   await jobs.runDue({ stopAfter: '0 s' });
 
-  const restoreNeon = serveNeon(database);
+  const restoreNeon = await serveNeon(database);
   let resetDate: (() => void) | undefined;
   let skippedMs = 0;
   const realNow = Date.now;
