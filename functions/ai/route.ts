@@ -15,7 +15,7 @@ import { maskJson } from '../../shared/lib/mask.ts';
 import { isUuid } from '../../shared/lib/names.ts';
 import { takePermit } from '../../shared/lib/permits.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
-import type { Jobs } from '../app/jobs.ts';
+import type { Jobs } from '../app/jobs-types.ts';
 import { ID, readPost, Rejection } from './input.ts';
 import type { InputOptions, Post } from './input.ts';
 import { addAnswer, addInput, getMessageId, VERSION } from './messages.ts';

@@ -2,6 +2,7 @@ import { maySeeTokens } from '../../shared/api/access.ts';
 import { callRow, callSql, callValue } from '../../shared/database/call-sql.ts';
 import { PROBLEMS } from '../../shared/lib/error-codes.ts';
 import { errorFields, invalidRequest, LeaseholdError } from '../../shared/lib/errors.ts';
+import { sha256 } from '../../shared/lib/hex.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
@@ -154,8 +155,7 @@ async function fingerprint(context: RouteContext): Promise<string> {
   const bytes = new Uint8Array(head.length + body.length);
   bytes.set(head);
   bytes.set(body, head.length);
-  const digest = new Uint8Array(await crypto.subtle.digest('SHA-256', bytes));
-  return [...digest].map((byte) => byte.toString(16).padStart(2, '0')).join('');
+  return await sha256(bytes);
 }
 
 export const IDEMPOTENCY_KEY_RULE =

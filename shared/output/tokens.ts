@@ -9,6 +9,7 @@ import { getAppId } from '../database/app-id.ts';
 import type { AppIdDeps } from '../database/app-id.ts';
 import type { Config } from '../lib/config.ts';
 import { LeaseholdError } from '../lib/errors.ts';
+import { toHex } from '../lib/hex.ts';
 import { plainUrl } from '../lib/http.ts';
 import { decodePart, encodePart, hmac, isSameSecret } from '../lib/jwt.ts';
 import { MAX_TAG_CHARS, MAX_TOKEN_CHARS } from '../lib/limits.ts';
@@ -148,8 +149,8 @@ async function sign<Purpose extends keyof Claims>(
 
 /** Signs and formats a token. We don't use a JWT, because lib/mask.ts has to recognize the signature even in a partial token. */
 async function toToken(purpose: keyof Claims, claims: string, key: string): Promise<string> {
-  const digits = Array.from(await hmac(claims, key), (byte) => byte.toString(16).padStart(2, '0'));
-  return `lh_${purpose}_${digits.join('').slice(0, SIGNATURE_DIGITS)}.${claims}`;
+  const digits = toHex(await hmac(claims, key));
+  return `lh_${purpose}_${digits.slice(0, SIGNATURE_DIGITS)}.${claims}`;
 }
 
 function getKey({ config, devToken }: TokenDeps, purpose: keyof Claims): string | undefined {

@@ -9,7 +9,8 @@ import { EXIT, rejected, usageError } from '../errors.ts';
 import { printable } from '../terminal.ts';
 import type { Formatter } from './app.ts';
 import { planInit } from './plan.ts';
-import type { Change, SetUp } from './plan.ts';
+import type { Change } from './draft-files.ts';
+import type { SetUp } from './plan.ts';
 import { HOST_NAMES } from './recipes.ts';
 import type { Host, UnknownHost } from './recipes.ts';
 

@@ -9,7 +9,7 @@ import { leasehold as onLambda, type LambdaExtension, type LambdaJobs } from 'le
 import { neonOverHttp } from 'leasehold/neon';
 import pg from 'pg';
 
-import type { Jobs } from '../../../functions/app/jobs.ts';
+import type { Jobs } from '../../../functions/app/jobs-types.ts';
 import type { AlarmStorage } from '../../../shared/dispatch/alarm-timer.ts';
 import * as workers from '../../support/cloudflare-workers.ts';
 import { serveCommands } from '../support/app-process.ts';

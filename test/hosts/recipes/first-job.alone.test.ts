@@ -2,7 +2,7 @@
 import { globSync, readFileSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { expect, test, vi, type TestContext } from 'vitest';
-import type { Change } from '../../../infra/cli/init/plan.ts';
+import type { Change } from '../../../infra/cli/init/draft-files.ts';
 import { localToken } from '../../../infra/dev/secrets.ts';
 import { startDatabaseProxy } from '../support/database-proxy.ts';
 import { CRON_SECRET, startFunctions } from '../support/functions/host.ts';

@@ -1,7 +1,7 @@
 /** Due times that are days or years away. No host sweeps here, so only the chain of wake-ups can start such a job. */
 import { beforeEach, describe, expect, test, vi } from 'vitest';
 
-import type { Jobs } from '../../../../functions/app/jobs.ts';
+import type { Jobs } from '../../../../functions/app/jobs-types.ts';
 import { defineJob, unchecked } from '../../../../functions/package/index.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { deployLambdaContainers, HOSTS } from './hosts.ts';

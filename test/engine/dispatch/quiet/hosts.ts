@@ -7,7 +7,7 @@ import type { InvokeCommand } from '@aws-sdk/client-lambda';
 import { vi } from 'vitest';
 
 import type { MessageQueue } from '../../../../functions/app/extension.ts';
-import type { Jobs } from '../../../../functions/app/jobs.ts';
+import type { Jobs } from '../../../../functions/app/jobs-types.ts';
 import type { LeaseholdOptions } from '../../../../functions/app/options.ts';
 import { leasehold as onLambda } from '../../../../functions/platforms/aws/leasehold.ts';
 import type { LambdaJobs } from '../../../../functions/platforms/aws/leasehold.ts';

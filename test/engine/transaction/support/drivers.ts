@@ -7,7 +7,7 @@ import type { Kysely as KyselyClient, KyselyPlugin } from 'kysely';
 import pg from 'pg';
 import postgres from 'postgres';
 
-import type { Jobs } from '../../../../functions/app/jobs.ts';
+import type { Jobs } from '../../../../functions/app/jobs-types.ts';
 import { processOnce } from '../../../../functions/package/inbox.ts';
 import { createOpener } from '../../../../shared/database/adapters.ts';
 import type {
