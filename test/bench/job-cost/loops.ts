@@ -7,20 +7,19 @@ import {
   BATCH_LEASE_SECONDS,
   type Calls,
   type HeldJob,
-  type SingleCalls,
 } from '../support/systems/leasehold-calls.ts';
 
 export const OWNER = 'bench';
 
-export interface Loop<C> {
+export interface Loop {
   readonly name: string;
   readonly jobsPerClaim: number;
   /** PL/pgSQL that makes one claim per id in `p_ids`, and commits after each call. */
   readonly inServer: string;
-  inClient(calls: C, claims: number): Promise<void>;
+  inClient(calls: Calls, claims: number): Promise<void>;
 }
 
-export const TWO_CALLS: Loop<SingleCalls> = {
+export const TWO_CALLS: Loop = {
   name: 'claim, complete',
   jobsPerClaim: 1,
   inServer: `
@@ -36,7 +35,7 @@ export const TWO_CALLS: Loop<SingleCalls> = {
   },
 };
 
-export const BATCHES: Loop<Calls> = {
+export const BATCHES: Loop = {
   name: `batches of ${BATCH_SIZE}`,
   jobsPerClaim: BATCH_SIZE,
   inServer: `
@@ -56,7 +55,7 @@ export const BATCHES: Loop<Calls> = {
 /** Stores the loop as a procedure, so that its plans last between rounds. Gives a function that calls it. */
 export async function createServerLoop(
   client: pg.Client,
-  { name, inServer }: Loop<never>,
+  { name, inServer }: Loop,
 ): Promise<(claims: number) => Promise<unknown>> {
   await client.query(`
     create procedure public."${name}"(p_ids uuid[]) language plpgsql as $$

@@ -47,7 +47,6 @@ export async function openMeter(
   };
 }
 
-/** Works on both schemas. */
 async function addJobs(pool: pg.Pool, count: number): Promise<void> {
   for (let left = count; left > 0; left -= JOBS_PER_ENQUEUE) {
     const jobs = Array.from({ length: Math.min(left, JOBS_PER_ENQUEUE) }, () => ({

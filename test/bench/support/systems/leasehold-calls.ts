@@ -18,7 +18,7 @@ const types = createTypeParsers(pg.types);
 
 export type HeldJob = Pick<Lease, 'job_id' | 'fencing_token'>;
 
-export interface SingleCalls {
+interface SingleCalls {
   claim(): Promise<HeldJob | undefined>;
   complete(job: HeldJob): Promise<void>;
 }
