@@ -18,7 +18,7 @@ const PRICES = {
   vercelInvocation: [
     'Vercel: invocations',
     0.6,
-    '[Vercel](https://vercel.com/docs/fluid-compute/pricing), from a mirror',
+    '[Vercel](https://vercel.com/docs/fluid-compute/pricing), second hand',
   ],
   // $0.0106 per GB-hour. CPU time is billed separately, and an idle function doesn't use any.
   vercelSecond: ['Vercel: idle seconds with 2 GB', 5.89, SECOND_HAND],

@@ -39,7 +39,6 @@ export function referencePages(): readonly ReferencePage[] {
   return readdirSync(FOLDER)
     .filter((name) => name.endsWith('.md'))
     .concat(
-      '../guides/manage-jobs-in-code.md',
       '../run/costs.md',
       '../run/standalone-service.md',
       '../benchmarks/README.md',
