@@ -1,4 +1,4 @@
-/** Workers on workerd whose default export stands in front of `jobs.worker`. */
+/** Workers on workerd whose default export is `jobs.worker`, or stands in front of it. */
 import { expect, onTestFinished, test } from 'vitest';
 
 import { signJwt } from '../../../shared/lib/jwt.ts';
@@ -28,6 +28,15 @@ test("the guide's WorkerEntrypoint keeps its routes, crons and RPC methods, and 
   await expect.poll(() => logs, POLLING).toContain('job ran');
   await worker.runCron();
   await expect.poll(() => logs, POLLING).toContain('cron ran');
+}, 60_000);
+
+test("the guide's standalone service serves the dashboard and the API at its root", async () => {
+  const { worker } = await start({
+    'main.ts': readSample('run/standalone-service.md', '// src/service.ts'),
+  });
+  const paths = ['/dashboard', '/v1/health', '/v1/jobs'];
+  const responses = await Promise.all(paths.map((path) => fetch(`${worker.url}${path}`)));
+  expect(responses.map(({ status }) => status)).toEqual([200, 200, 401]);
 }, 60_000);
 
 test('a changed secret takes effect in a warm isolate', async () => {
