@@ -110,6 +110,7 @@ export class UnawaitedCalls {
   }
 
   #awaitOwn(): Promise<unknown> | undefined {
+    if (!this.#calls?.size && !this.#winners) return undefined;
     const waits = this.#listForgotten().map((watched) =>
       watched.call.catch((error: unknown) => {
         // Code that is still running may have awaited the call in the meantime.

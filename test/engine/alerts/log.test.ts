@@ -49,3 +49,20 @@ test('an app that calls runDue now and then logs no problem for the time in betw
   }
   expect(log.events).not.toContain('problem');
 });
+
+test('a server that starts logs no problem for the backlog that it is about to run', async () => {
+  const mail = defineJob({ type: 'mail', run: () => undefined });
+  const log = new RecordingLog();
+  const jobs = leasehold({ jobs: [mail], database: db.pool, logger: log });
+  await jobs.enqueue(mail);
+  await advanceAllClocks(db.pool, '10 min');
+  // While this lock is held, no claim gets the job.
+  const tx = await db.pool.connect();
+  await tx.query('begin; select from leasehold.job_state for update');
+  const running = await jobs.start();
+  const ticks = `select from leasehold.maintenance where kind = 'run' and name = 'tick'`;
+  await expect.poll(() => db.select(ticks)).toHaveLength(1);
+  await tx.query('rollback').finally(() => tx.release());
+  await running.stop();
+  expect(log.events).not.toContain('problem');
+});

@@ -1,5 +1,5 @@
 /** Leasehold's side of `npm run bench -- functions`. The benchmark bundles it with the packed package, and sets `OPTIONS`. */
-import { neon } from '@neondatabase/serverless';
+import { neon, neonConfig } from '@neondatabase/serverless';
 import { env } from 'cloudflare:workers';
 import { defineJob, unchecked } from 'leasehold';
 import type { Job } from 'leasehold';
@@ -7,6 +7,9 @@ import { leasehold, LeaseholdTimer as Timer } from 'leasehold/cloudflare';
 
 import { ADD_RECEIPT, count, serve, work, type Payload } from './race.ts';
 
+const { DATABASE_URL } = env as { DATABASE_URL: string };
+neonConfig.fetchEndpoint = `http://${new URL(DATABASE_URL).host}/sql`;
+const sql = neon(DATABASE_URL);
 const schema = unchecked<Payload>();
 const plain = defineJob({ type: 'plain', schema, run: ({ payload }) => work(payload) });
 const ordered = defineJob({
@@ -38,7 +41,6 @@ const kinds = {
     schema,
     run: async ({ payload }, ctx) => {
       await work(payload);
-      const sql = neon((env as { DATABASE_URL: string }).DATABASE_URL);
       return await ctx.finish(sql, [sql.query(ADD_RECEIPT, [payload.addedAt])]);
     },
   }),
