@@ -21,5 +21,6 @@ test('no routine stores or compares the transaction ids of the server itself', (
   const names = [...readRoutines()]
     .filter(([, text]) => raw.test(text) && stored.test(text))
     .map(([name]) => name);
-  expect(names).toEqual(['log_xact_id']);
+  // `is_copy` asks about the server's own counter on purpose.
+  expect(names).toEqual(['is_copy', 'log_xact_id']);
 });

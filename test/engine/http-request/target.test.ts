@@ -25,6 +25,12 @@ describe('requests cannot reach private networks', () => {
     expect(checkTarget(url, STRICT)).toMatchObject({ ok: true, listed: false });
   });
 
+  test("allowedHosts: 'public' is the same as no list", () => {
+    const policy = { ...STRICT, allowedHosts: 'public' } as const;
+    expect(checkTarget('https://example.com/', policy)).toMatchObject({ ok: true, listed: false });
+    expect(checkTarget('https://10.0.0.5/', policy).ok).toBe(false);
+  });
+
   test.each(HOSTILE_HOSTS)('%s is refused', (_name, host) => {
     expect(checkTarget(`https://${host}/`, STRICT).ok).toBe(false);
     expect(checkTarget(`http://${host}/`, HTTP).ok).toBe(false);

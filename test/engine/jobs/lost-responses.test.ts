@@ -143,8 +143,8 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ],
 ];
 
-/** These only read, or run the app's code. If the app's own commit gets no response, its driver throws. */
-const OTHERS = /^(?:~|get|list|count|watch|result$|wake$|runDue$|transaction$)/;
+/** These only read, build an entry of the app's list, or run the app's code. If the app's own commit gets no response, its driver throws. */
+const OTHERS = /^(?:~|get|list|count|attempts$|\w+Query$|watch|result$|wake$|runDue$|transaction$)/;
 
 test('the table has every call that writes', () => {
   const missing = Object.keys(jobs).filter(

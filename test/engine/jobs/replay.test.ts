@@ -207,3 +207,13 @@ test('a rerun of a dead job takes an id too', async () => {
   for (const _ of [1, 2]) expect(await jobs.rerun(dead, { id })).toMatchObject({ id });
   expect(await countJobs()).toBe(2);
 });
+
+test('a dead job names its rerun, and a count takes a definition as a list does', async () => {
+  errors.push(new PermanentError('Gone.'));
+  const dead = await jobs.enqueue(send, { to: 'acme' });
+  await jobs.runDue();
+  const { id } = await jobs.rerun(dead);
+  expect(await jobs.get(dead)).toMatchObject({ state: 'cancelled', replacedBy: id });
+  expect(await jobs.count(send, { tag: 'tenant:acme' })).toMatchObject({ cancelled: 1, total: 2 });
+  expect(await jobs.count(flow, { tag: 'tenant:acme' })).toMatchObject({ total: 0 });
+});

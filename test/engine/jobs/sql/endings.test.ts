@@ -478,6 +478,7 @@ const COVERED_ELSEWHERE: Record<string, string> = {
   publish_deliveries:
     'It shares the code of enqueue_batch, but a delivery has no key to replace by.',
   cancel_batch: 'It calls cancel for each job.',
+  rerun_succeeded: 'It adds a job as enqueue_batch does, and leaves the old one as it is.',
   free_keys: 'It finishes a replacement that found the job locked.',
   move_jobs: 'It finishes a replacement when the key moves.',
   end_race: 'It cancels children and questions, as the cancel of a parent does.',
