@@ -272,6 +272,7 @@ const jobOutcome = z.object({
     'internal',
     'rescheduled',
     'not_pending',
+    'waiting',
     'woken',
     'buffered',
     'ended',
@@ -435,7 +436,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/reschedule',
       summary: "Change a job's due time or priority",
       description:
-        'The outcome is `rescheduled`, or `not_pending` if the job is running or has ended.',
+        'The outcome is `rescheduled`, `not_pending` if the job is running or has ended, or `waiting` if you postpone a job that waits for a signal, an answer or children.',
       access: 'operate',
       queueCheck: 'handler',
       body: rescheduleRequest,

@@ -28,7 +28,7 @@ import {
 import { noSuchJob as noJobWithKey } from '../jobs/keys.ts';
 import { listedQueue, noSuchJob, requireQueue, requireScope } from './access.ts';
 import { jobKey, toRef } from './actions.ts';
-import { checkNewJob } from './new-job.ts';
+import { getDecidedKeys, checkNewJob } from './new-job.ts';
 import { operation, waitForCaller } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
@@ -198,7 +198,18 @@ const params = { id: jobId };
 
 const jobTypes = named(
   'JobTypes',
-  z.object({ types: z.array(z.object({ type: z.string(), queue: z.string() })) }),
+  z.object({
+    types: z.array(
+      z.object({
+        type: z.string(),
+        queue: z.string(),
+        own_keys: z.array(z.string()).describe('lists the key fields that the definition computes'),
+        own_settings: z
+          .array(z.string())
+          .describe("lists the queue's settings that the definition overrides"),
+      }),
+    ),
+  }),
 );
 
 const STATE = `(${JOB_STATES.join('|')})`;
@@ -351,7 +362,20 @@ export const JOB_API = {
       body: {
         types: call.handlers.jobs
           .filter((job) => !job.type.startsWith('leasehold.') && allowsQueue(call, job.queue))
-          .map(({ type, queue }) => ({ type, queue }))
+          .map((job) => ({
+            type: job.type,
+            queue: job.queue,
+            own_keys: getDecidedKeys(job),
+            own_settings: Object.keys(
+              defined({
+                max_attempts: job['~options'].maxAttempts,
+                max_errors: job['~options'].maxErrors,
+                max_crashes: job['~options'].maxCrashes,
+                timeout_seconds: job['~options'].timeout,
+                lease_seconds: job['~options'].lease,
+              }),
+            ),
+          }))
           .toSorted((one, other) => (one.type < other.type ? -1 : 1)),
       },
     }),

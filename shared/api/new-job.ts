@@ -30,8 +30,15 @@ const DECIDED_BY = {
   max_wait_seconds: ['debounce'],
 } as const;
 
+type Job = CallContext['handlers']['jobs'][number];
 type KeyField = keyof typeof DECIDED_BY;
 export const KEY_FIELDS = Object.keys(DECIDED_BY) as KeyField[];
+
+/** Returns the key fields that the job's definition computes, and that a caller can't choose. */
+export function getDecidedKeys(definition: Job | undefined): KeyField[] {
+  const rules = definition?.['~options'];
+  return KEY_FIELDS.filter((field) => DECIDED_BY[field].some((option) => rules?.[option]));
+}
 
 export type RequestedJob = Parameters<typeof applyDefinition>[1] &
   Partial<Record<KeyField, unknown>> & {
@@ -73,7 +80,7 @@ export async function checkNewJob(
     if (queue !== definition.queue) throw differs('queue');
     if ((job.schema_version ?? 1) > (newestVersion(rules) ?? 1)) throw differs('schema_version');
   }
-  const decided = KEY_FIELDS.filter((field) => DECIDED_BY[field].some((option) => rules?.[option]));
+  const decided = getDecidedKeys(definition);
   const checked = await applyDefinition(definition, job, inside, {
     ...fields,
     ...Object.fromEntries(decided.map((field) => [field, undefined])),

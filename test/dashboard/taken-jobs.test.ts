@@ -15,7 +15,6 @@ const { sql, pool } = app.database;
 const queue = 'tickets';
 const authorization = `Bearer ${await signToken('read work', { subject: 'anna' })}`;
 
-const stored = new Map<string, string>();
 /** The page's timers. The first keeps its clock, and the second renews its leases. */
 const timers: (() => void)[] = [];
 const requests: Promise<unknown>[] = [];
@@ -35,7 +34,6 @@ const BROWSER = {
   document: { hidden: true, getElementById: () => ({ dataset: { depth: '0' } }) },
   location: new URL('https://leasehold.test/'),
   addEventListener: () => undefined,
-  sessionStorage: { getItem: stored.get.bind(stored), setItem: stored.set.bind(stored) },
   localStorage: undefined,
   BroadcastChannel: class extends EventTarget {
     postMessage(): void {}
@@ -56,12 +54,13 @@ const { generation, startDashboard } = (await import(`${client}/dashboard-state.
   generation: { value: number };
   startDashboard: () => Promise<void>;
 };
-const { keepTakenJobs, takeNextJob, takenJobs } = (await import(
+const { dismissJob, getTakenJobs, keepTakenJobs, takeNextJob } = (await import(
   `${client}/views/queue/taken-jobs.ts`
 )) as {
   keepTakenJobs: () => void;
   takeNextJob: (queue: string) => Promise<boolean>;
-  takenJobs: { value: { state: string }[] };
+  getTakenJobs: () => { job: object; state: string }[];
+  dismissJob: (job: object) => void;
 };
 
 /** Starts a part of the page, and keeps its timer for the test to fire. */
@@ -79,7 +78,7 @@ await withTimer(startDashboard);
 let jobId: string;
 beforeEach(async () => {
   [heartbeats, isOffline, timers.length] = [0, false, 1];
-  stored.clear();
+  for (const { job } of getTakenJobs()) dismissJob(job);
   await withTimer(keepTakenJobs);
   const settings = { timeout_seconds: 600 };
   await callValue(sql, 'configure_queue', { queue, settings, actor: 'test' });
@@ -102,7 +101,7 @@ async function pass(seconds: number): Promise<string | undefined> {
   await advanceAllClocks(pool, seconds * 1000);
   for (const fire of timers) fire();
   await settle();
-  return takenJobs.value[0]?.state;
+  return getTakenJobs()[0]?.state;
 }
 
 test('S1.5 with one timer a minute, a tab keeps its lease until the timeout of the queue', async () => {
@@ -112,10 +111,9 @@ test('S1.5 with one timer a minute, a tab keeps its lease until the timeout of t
 
 test('a tab sends a heartbeat every 30 seconds, and one as soon as it is reloaded', async () => {
   expect([await pass(29), heartbeats, await pass(2), heartbeats]).toEqual(['held', 0, 'held', 1]);
-  takenJobs.value.length = 0;
   await withTimer(keepTakenJobs);
   await settle();
-  expect([takenJobs.value[0]?.state, heartbeats]).toEqual(['held', 2]);
+  expect([getTakenJobs()[0]?.state, heartbeats]).toEqual(['held', 2]);
 });
 
 test('a heartbeat without a response loses nothing', async () => {

@@ -50,22 +50,14 @@ export const browserStorage = {
         ? localStorage.setItem(`leasehold_${name}`, text)
         : localStorage.removeItem(`leasehold_${name}`),
     ),
+  /** Returns the names that begin with `start`. */
+  list: (start: string) =>
+    (ifAllowed(() => Object.keys(localStorage)) ?? [])
+      .filter((key) => key.startsWith(`leasehold_${start}`))
+      .map((key) => key.slice('leasehold_'.length)),
   /** Calls the listener when another tab changes the entry. */
   watch: (name: string, listener: () => void) =>
     addEventListener('storage', ({ key }) => key === `leasehold_${name}` && listener()),
-};
-
-/** Text that lasts as long as this tab, even across reloads. If storage is blocked or full, nothing is kept. */
-export const tabStorage = {
-  read: (name: string) => ifAllowed(() => sessionStorage.getItem(`leasehold_${name}`)),
-  write: (name: string, text: string) =>
-    ifAllowed(() => sessionStorage.setItem(`leasehold_${name}`, text)),
-  /** Removes only our entries, because the dashboard shares its origin with the app. */
-  clear: () =>
-    ifAllowed(() => {
-      for (const key of Object.keys(sessionStorage))
-        if (key.startsWith('leasehold_')) sessionStorage.removeItem(key);
-    }),
 };
 
 function ifAllowed<T>(use: () => T): T | undefined {

@@ -61,7 +61,8 @@ export const clock = signal(nowMs());
 /** The last 1,000 events received since the page opened, newest first. */
 export const latestEvents = signal<readonly LogEvent[]>([]);
 
-const snapshot = signal<Overview>();
+/** The latest overview. The stream sends one after every kind of change, also of the outbox. */
+export const snapshot = signal<Overview>();
 export const overview = computed(() => {
   const seen = snapshot.value;
   if (seen === undefined) return undefined;
@@ -82,15 +83,15 @@ export const theme = stored('theme');
 const listeners = new Set<(change: FreshChange) => void>();
 /** How far the server's clock is ahead of the browser's. */
 let aheadMs = 0;
-/** True if this page has sent a write request during the current second. */
-let hasSent = false;
+/** True if this tab has not been listening, so it may have missed an overview. */
+let wasAway = false;
 
 const client = connect({
   url: apiUrl,
   async fetch(request) {
     // Someone else may have signed in since this page loaded, and must not be recorded as the author of what it sends.
     if (request.method !== 'GET') await requireSameUser(mount, session);
-    const response = await fetch(request).finally(() => (hasSent ||= request.method !== 'GET'));
+    const response = await fetch(request);
     if (response.status === 401) goToSignIn(mount);
     return response;
   },
@@ -109,6 +110,7 @@ export async function startDashboard(): Promise<void> {
     asked.value = undefined;
     overlay.value = undefined;
     currentPlace.value = readPlace();
+    loadOverview();
   });
   session = await readSession(mount);
   followSession(mount, session);
@@ -120,11 +122,18 @@ export async function startDashboard(): Promise<void> {
       else if (message.kind === 'change') applyChange(message);
       else if (message.kind === 'overview') takeOverview(message.overview);
     },
-    state: (state) => void (connection.value = state),
+    state(state) {
+      connection.value = state;
+      if (state === 'live' && wasAway) loadOverview();
+      if (state !== 'connecting') wasAway = state !== 'live';
+    },
     broadcast: channel.postMessage.bind(channel),
   });
   channel.addEventListener('message', ({ data }) => stream.receive(data as Broadcast));
-  const showOrHide = (): void => stream.setVisible(document.visibilityState === 'visible');
+  const showOrHide = (): void => {
+    stream.setVisible(document.visibilityState === 'visible');
+    wasAway ||= document.hidden;
+  };
   for (const name of ['visibilitychange', 'pageshow']) addEventListener(name, showOrHide);
   addEventListener('pagehide', () => stream.setVisible(false));
   for (const name of SIGNS_OF_USE)
@@ -137,10 +146,6 @@ export async function startDashboard(): Promise<void> {
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
-    // If the overview shows an outbox problem, reload the overview whenever this page has sent a write request, which may have
-    // fixed the problem. The event stream wouldn't tell us, because it doesn't cover the outbox.
-    if (hasSent && overview.peek()?.problems.some(({ queue }) => queue === null)) loadOverview();
-    hasSent = false;
     // Poll for problems that the event stream can't report. The stream only sends a new overview after an event, so it goes quiet
     // if the workers stop.
     const seen = overview.peek();
@@ -192,6 +197,8 @@ export function may(scope: string): boolean {
 export function go(path: string, how: 'push' | 'replace' = 'push'): void {
   history[`${how}State`](null, '', toHref(mount, path));
   currentPlace.value = readPlace();
+  // No page opens with an old verdict, even if a change has gone unannounced.
+  if (how === 'push') loadOverview();
 }
 
 function readPlace(): Place {
@@ -229,6 +236,8 @@ export interface ActionField {
 /** An action that the user must confirm in a dialog, which explains what will happen. */
 export interface AskedAction {
   readonly title: string;
+  /** Tells the drafts of dialogs with the same title apart. Usually a job's id. */
+  readonly subject?: string;
   /** A sentence describing what the action will do. */
   readonly effect: string;
   /** Items for the user to review before confirming. */

@@ -7,7 +7,14 @@ import type { CallName } from '../../../shared/api/calls.ts';
 import type { ApiInput, ApiResult } from '../../../shared/client/connection.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { nowMs } from './browser-ports.ts';
-import { call, clock, generation, onChange, type FreshChange } from './dashboard-state.ts';
+import {
+  call,
+  clock,
+  generation,
+  onChange,
+  snapshot,
+  type FreshChange,
+} from './dashboard-state.ts';
 
 /** Calls the listener for each change while the view is mounted. Always uses the listener from the latest render. */
 export function useChanges(listener: (change: FreshChange) => void): void {
@@ -132,11 +139,14 @@ const RELOAD_GAP_MS = 5000;
 /** Whether events reload the views inside. Each viewer pays for its own reloads, so a page that a team keeps open turns them off. */
 export const FollowsEvents = createContext(true);
 
-/** Loads data with an API call, and reloads it after any event for which `matters` returns true. */
+/** The events that make a view stale. `any_change` is for data that has no events, such as the outbox. */
+type Matters = ((event: LogEvent) => boolean) | 'any_change';
+
+/** Loads data with an API call, and reloads it after each change that `matters`. */
 export function useLive<Name extends CallName>(
   name: Name,
   input: ApiInput<Name>,
-  matters: (event: LogEvent) => boolean,
+  matters: Matters,
 ): Loaded<ApiResult<Name>> {
   const loaded = useLoaded(name, input);
   useReloads(loaded, matters);
@@ -149,18 +159,20 @@ export function useLive<Name extends CallName>(
  */
 export function useReloads(
   { reload, isBusy }: Pick<Loaded<unknown>, 'reload' | 'isBusy'>,
-  matters: (event: LogEvent) => boolean,
+  matters: Matters,
 ): void {
-  const state = useRef({ stale: false, at: 0 }).current;
+  const state = useRef({ stale: false, at: 0, overview: snapshot.peek() }).current;
   const follows = useContext(FollowsEvents);
   const refresh = (): void => {
+    state.stale ||= matters === 'any_change' && state.overview !== snapshot.peek();
+    state.overview = snapshot.peek();
     if (!state.stale || document.hidden || isBusy() || nowMs() - state.at < RELOAD_GAP_MS) return;
     state.stale = false;
     state.at = nowMs();
     reload();
   };
   useChanges(({ events }) => {
-    state.stale ||= follows && events.some(matters);
+    state.stale ||= follows && matters !== 'any_change' && events.some(matters);
     refresh();
   });
   useTicks(refresh);

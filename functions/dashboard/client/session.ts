@@ -1,5 +1,6 @@
 import type { Mount } from '../../http/mount.ts';
-import { browserStorage, newUuid, tabStorage } from './browser-ports.ts';
+import { browserStorage, newUuid } from './browser-ports.ts';
+import { closeDrafts, openDrafts } from './drafts.ts';
 
 /** The session returned by `GET /dashboard/session`. */
 export interface Session {
@@ -47,14 +48,17 @@ export async function readSession(mount: Mount): Promise<Session> {
 }
 
 /** Redirects to the sign-in page, which sends the user back to the current URL afterward. */
-export function goToSignIn({ dashboard }: Mount): void {
+export function goToSignIn(mount: Mount): void {
+  const { dashboard } = mount;
   // Leaving now would interrupt the sign-out before it has cleared the tabs.
   if (tab === 'signing_out') return;
   const here = `.${location.pathname.slice(dashboard.length) || '/'}${location.search}`;
-  location.assign(`${dashboard}/sign-in?next=${encodeURIComponent(here)}`);
+  // Signing out removes the name, so if it is still there, the session has ended by itself.
+  const notice = tab === 'open' && browserStorage.read(getActorName(mount)) ? '&notice=expired' : '';
+  location.assign(`${dashboard}/sign-in?next=${encodeURIComponent(here)}${notice}`);
 }
 
-// All tabs share the cookie, but each has its own `sessionStorage`. So they tell each other through two entries in `localStorage`:
+// All tabs share the cookie, but don't learn when it changes. So they tell each other through two entries in `localStorage`:
 // who signed in last, and a random id of the last sign-out. Unlike a message, these also reach a tab that was frozen or closed.
 const getActorName = ({ api }: Mount): string => JSON.stringify(['actor', api]);
 const getSignOutName = ({ api }: Mount): string => JSON.stringify(['sign_out', api]);
@@ -63,15 +67,12 @@ const getSignOutName = ({ api }: Mount): string => JSON.stringify(['sign_out', a
 export function followSession(mount: Mount, session: Session): void {
   const name = getSignOutName(mount);
   const last = browserStorage.read(name);
-  if (last && last !== tabStorage.read(name)) {
-    tabStorage.clear();
-    tabStorage.write(name, last);
-  }
+  openDrafts(mount.api, session.actor);
   const check = (): void => {
     if (tab !== 'open') return;
     if ([last, ''].includes(browserStorage.read(name)))
       return void requireSameUser(mount, session).catch(() => undefined);
-    leave();
+    leave(mount, browserStorage.read(getActorName(mount)));
     goToSignIn(mount);
   };
   browserStorage.write(getActorName(mount), session.actor);
@@ -91,8 +92,9 @@ export function followSession(mount: Mount, session: Session): void {
  * @throws if the session can't be read
  */
 export async function requireSameUser(mount: Mount, { actor }: Session): Promise<void> {
-  if ((await readSession(mount)).actor === actor) return;
-  leave();
+  const now = (await readSession(mount)).actor;
+  if (now === actor) return;
+  leave(mount, now);
   location.reload();
   await new Promise(() => undefined);
 }
@@ -100,12 +102,12 @@ export async function requireSameUser(mount: Mount, { actor }: Session): Promise
 /**
  * Ends the session in all tabs, and redirects to the sign-in page. Throws if the request fails.
  *
- * @param release gives back the user's jobs, which is only possible while the session lasts
+ * @param release gives back the user's jobs, which is only possible while the session lasts. Resolves to false if that failed
  */
-export async function signOut(mount: Mount, release: () => Promise<unknown>): Promise<void> {
+export async function signOut(mount: Mount, release: () => Promise<boolean>): Promise<void> {
   if (tab !== 'open') return;
   tab = 'signing_out';
-  await release();
+  const isReleased = await release();
   // Tell the other tabs first. Without the cookie, a 401 could send them away before they have cleared their storage.
   const before = browserStorage.read(getSignOutName(mount));
   browserStorage.write(getSignOutName(mount), newUuid());
@@ -116,17 +118,19 @@ export async function signOut(mount: Mount, release: () => Promise<unknown>): Pr
     throw new Error('Could not end the session.');
   }
   browserStorage.write(getActorName(mount), '');
-  leave();
-  location.assign(`${mount.dashboard}/sign-in`);
+  leave(mount, '');
+  location.assign(`${mount.dashboard}/sign-in${isReleased ? '' : '?notice=unreleased'}`);
 }
 
-/** Removes the user's data from this tab, because a taken job's payload must not stay behind for the next person. */
-function leave(): void {
+/**
+ * Removes the user's data, because a taken job's payload must not stay behind for the next person.
+ *
+ * @param actor who is signed in now, if anyone
+ */
+function leave({ api }: Mount, actor: string): void {
   tab = 'left';
   document.getElementById('dashboard')?.remove();
-  tabStorage.clear();
-  // A response that arrives while the next page loads may store a job again.
-  addEventListener('pagehide', tabStorage.clear);
+  closeDrafts(api, actor);
 }
 
 // The dashboard and API paths as the browser sees them. Behind a proxy, they can differ from the paths that the app serves.

@@ -6,7 +6,7 @@
 
 -- leasehold.read_backlog: returns the backlog over a time range. The parameters are the same as for leasehold.read_stats.
 -- Returns {"count", "oldest_at"} for the current backlog, plus a "series" with one value per time bucket: the sum of each queue's
--- peak backlog. Buckets shorter than a minute get the value for the whole minute.
+-- peak backlog. Buckets shorter than a minute get the value for the whole minute, without the jobs that didn't exist yet.
 -- Example: select leasehold.read_backlog(60, date_trunc('hour', now()), 60, null);
 create or replace function leasehold.read_backlog(p_step_seconds int, p_from timestamptz, p_steps int, p_queues jsonb) returns jsonb
 language sql
@@ -24,14 +24,35 @@ as $$
     ) b
     group by b.at, b.queue
   ),
-  summed as materialized (select s.at, sum(s.jobs) as jobs from seen s group by 1)
+  summed as materialized (select s.at, sum(s.jobs) as jobs from seen s group by 1),
+  added as materialized (
+    select date_bin(make_interval(secs => p_step_seconds), j.created_at, p_from) as at, count(*) as jobs
+    from (
+      select x.queue, x.created_at from leasehold.jobs x
+      where p_step_seconds < 60 and x.id >= leasehold.min_job_id(p_from - interval '1 minute')
+      order by x.id desc
+      limit 10000
+    ) j
+    where p_queues is null or p_queues ? j.queue
+    group by 1
+  )
   select jsonb_build_object(
     'count', (select coalesce(sum(n), 0) from waiting w, unnest(w.jobs) n),
     'oldest_at', (select leasehold.iso(min(t)) from waiting w, unnest(w.since) t),
     'series', array(
-      select coalesce(s.jobs, 0)
+      -- We don't know when in its minute a sample was taken. Under steady traffic, later jobs have
+      -- only replaced earlier ones, so don't go below the previous sample plus the jobs added since.
+      select least(coalesce(s.jobs, 0), greatest(coalesce(s.jobs, 0) - a.later, coalesce(p.jobs, 0) + a.so_far))
       from generate_series(0, p_steps - 1) i
-      left join summed s on s.at = date_bin('1 minute', p_from + make_interval(secs => i * p_step_seconds), 'epoch')
+      cross join lateral (select p_from + make_interval(secs => i * p_step_seconds)) b (at)
+      cross join lateral date_bin('1 minute', b.at, 'epoch') m (at)
+      left join summed s on s.at = m.at
+      left join summed p on p.at = m.at - interval '1 minute'
+      cross join lateral (
+        select coalesce(sum(x.jobs) filter (where x.at > b.at), 0) as later, coalesce(sum(x.jobs) filter (where x.at <= b.at), 0) as so_far
+        from added x
+        where x.at >= m.at and x.at < m.at + interval '1 minute'
+      ) a
       order by i
     )
   )

@@ -14,7 +14,9 @@ const app = await useApp({
 
 test('a caller sees only the types of its queues', async () => {
   const { body } = await app.call('GET', '/v1/job-types', { queues: ['emails'] });
-  expect(body).toEqual({ types: [{ type: 'email.receipt', queue: 'emails' }] });
+  expect(body).toEqual({
+    types: [{ type: 'email.receipt', queue: 'emails', own_keys: [], own_settings: [] }],
+  });
 });
 
 test('a schedule says that it comes from the code', async () => {

@@ -164,7 +164,7 @@ withBrowser('the task board', () => {
     expect(await field(page).inputValue()).toBe('Half done');
     expect((await read(id)).lease).toMatchObject({ owner: 'anna', fencing_token: '1' });
     await signOut(page);
-    expect(await page.evaluate(() => sessionStorage.length)).toBe(0);
+    expect(await page.evaluate(() => JSON.stringify(localStorage))).not.toMatch(/task-0|Half done/);
   });
 
   test('S1.5 a hidden tab on another page keeps its lease with one timer a minute, until the timeout of the queue', async () => {
@@ -192,17 +192,13 @@ withBrowser('the task board', () => {
 
   test('S2.2 the task of a closed tab returns to the agents, and a late report changes nothing', async () => {
     const { id, page } = await begin();
-    const storage = await page.evaluate(() => Object.entries<string>(sessionStorage));
     await page.close();
     await expect(agent.claim(queue)).rejects.toThrow('no job to claim');
     await passMinutes(5);
     const held = await agent.claim(queue, 600);
-    // Anna reopens the closed tab, which restores its storage, and presses Complete before a heartbeat can warn her.
+    // Anna opens a new tab, and presses Complete before a heartbeat can warn her.
     const again = await page.context().newPage();
     await again.route('**/heartbeat', () => undefined);
-    await again.addInitScript((entries) => {
-      for (const [key, value] of entries) sessionStorage.setItem(key, value);
-    }, storage);
     await again.goto(`/dashboard/queues/${queue}`);
     await button(again, 'Complete').click();
     await again.getByText(LOST).waitFor();
@@ -213,6 +209,36 @@ withBrowser('the task board', () => {
     expect(await read(id)).toMatchObject({ finished_by: 'agent-1', result: 'by the agent' });
     await button(again, 'Dismiss').click();
     await button(again, TAKE).waitFor();
+  });
+
+  test('a task follows its holder to a new tab, two tabs report it once, and nobody else gets it', async () => {
+    const { id, page } = await begin();
+    const context = page.context();
+    await page.close();
+    const tabs = [await context.newPage(), await context.newPage()] as const;
+    for (const tab of tabs) {
+      await tab.goto(`/dashboard/queues/${queue}`);
+      expect(await field(tab).inputValue()).toBe('Half done');
+    }
+    const ben = await open('ben');
+    await button(ben, TAKE).waitFor();
+    await field(tabs[0]).fill(' ');
+    await button(tabs[0], 'Complete').click();
+    await tabs[0].getByText('Enter the result first').waitFor();
+    await field(tabs[0]).fill('[done] Replied');
+    await expect.poll(() => field(tabs[1]).inputValue()).toBe('[done] Replied');
+
+    // The second tab tries another report while the first one's is on its way.
+    const gate = Promise.withResolvers<void>();
+    await context.route('**/v1/leases/*/{complete,fail}', (route) => gate.promise.then(() => route.continue()));
+    await button(tabs[0], 'Complete').click();
+    await expect.poll(() => field(tabs[1]).isEditable()).toBe(false);
+    await button(tabs[1], 'Fail').click();
+    gate.resolve();
+    for (const tab of tabs) await button(tab, TAKE).waitFor();
+    const { events } = (await agent.call('GET', `/v1/jobs/${id}/events`)) as JobHistory;
+    expect(events.map(({ type }) => type).filter((type) => type !== 'heartbeat')).toEqual(['created', 'claimed', 'completed']);
+    expect((await read(id)).result).toBe('[done] Replied');
   });
 
   test('a claim whose response was lost takes no second job, even after a reload, and a failed heartbeat loses nothing', async () => {

@@ -133,7 +133,7 @@ withBrowser('a person’s task', () => {
     expect(await faultsOf(page)).toEqual([]);
   });
 
-  test('the card says when its history is cut short, or was stored without one', async () => {
+  test('the card says when its history is cut short', async () => {
     const id = await add();
     for (let at = 0; at < 11; at++) {
       const { fencingToken: fencing_token } = await agent.claim(queue);
@@ -143,19 +143,6 @@ withBrowser('a person’s task', () => {
     await button(page, TAKE).click();
     await page.getByText('Older entries were left out').waitFor();
     expect(await region(page, 'What happened before').getByRole('listitem').count()).toBe(10);
-    await page.addInitScript(() => {
-      for (const [key, text] of Object.entries<string>(sessionStorage))
-        if (key.includes('taken'))
-          sessionStorage.setItem(
-            key,
-            JSON.stringify(JSON.parse(text), (name, value: unknown) =>
-              name === 'history' ? undefined : value,
-            ),
-          );
-    });
-    await page.reload();
-    await page.getByText('The history could not be read').waitFor();
-    await button(page, 'Complete').waitFor();
   });
 
   test.for([
@@ -278,13 +265,17 @@ withBrowser('a person’s task', () => {
     await button(page, 'Take it').click();
     await button(page, 'Keep longer').waitFor();
     const [other, away] = [await page.context().newPage(), await page.context().newPage()];
-    const ids = [await begin(page), await begin(other), await begin(away)];
+    const id = await begin(page);
+    for (const tab of [other, away]) {
+      await tab.goto(`/dashboard/queues/${queue}`);
+      await field(tab).waitFor();
+    }
     // This tab runs none of our code during the sign-out, like one that the browser has frozen.
     await away.goto('/dashboard/sign-in');
     await signOut(page);
     await button(other, 'Sign in').waitFor();
-    for (const id of [...ids, escalated])
-      expect((await listEvents(id)).at(-1)).toBe('released maria');
+    for (const one of [id, escalated])
+      expect((await listEvents(one)).at(-1)).toBe('released maria');
     await signIn(away, await tokenOf('maria'));
     await button(away, 'Sign out').waitFor();
     for (const tab of [page, other, away])
@@ -296,6 +287,7 @@ withBrowser('a person’s task', () => {
     const id = await begin(page);
     await page.route('**/release', (route) => (fault === 'fails' ? route.abort() : undefined));
     await Promise.all([page.waitForRequest('**/release'), signOut(page)]);
+    await page.getByText('may not have been released').waitFor();
     expect(await page.context().cookies()).toEqual([]);
     expect(await readStorage(page)).not.toMatch(/teapot|Half done|maria/);
     expect((await read(id)).state).toBe('running');

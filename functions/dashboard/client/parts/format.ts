@@ -87,6 +87,9 @@ function two(value: number): string {
   return String(value).padStart(2, '0');
 }
 
+/** Without a `max`, a `datetime-local` input accepts years of six digits. */
+export const MAX_LOCAL_INPUT = '9999-12-31T23:59:59';
+
 /** Formats a timestamp for a `datetime-local` input, including seconds, in the viewer's time zone. */
 export function localInput(ms: number): string {
   const at = new Date(ms);

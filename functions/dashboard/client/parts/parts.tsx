@@ -17,6 +17,8 @@ export function Link(props: {
   readonly current?: boolean;
   readonly label?: string;
   readonly tabindex?: number | undefined;
+  /** Called before a click opens the link in this tab. */
+  readonly onLeave?: () => void;
 }) {
   return (
     <a
@@ -28,6 +30,7 @@ export function Link(props: {
       onClick={(event: MouseEvent) => {
         if (event.metaKey || event.ctrlKey || event.shiftKey || event.button !== 0) return;
         event.preventDefault();
+        props.onLeave?.();
         go(props.to);
       }}
     >

@@ -120,6 +120,11 @@ export function waitsForTime({ waiting_for, state }: JobSummary): boolean {
   return state === 'retrying' || waiting_for === 'time' || waiting_for === 'snooze';
 }
 
+/** Whether a new due time would hold. The end of a wait for someone else starts a job at once. */
+export function canReschedule({ waiting_for, state }: JobSummary): boolean {
+  return isPending(state) && !['signal', 'join', 'question'].includes(waiting_for ?? '');
+}
+
 /**
  * Whether the handler has suspended the job, for example to sleep or wait for a signal. If so, the last error no longer matters.
  */

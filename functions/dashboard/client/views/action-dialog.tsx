@@ -2,6 +2,7 @@ import { useMemo, useState } from 'preact/hooks';
 
 import { newUuid } from '../browser-ports.ts';
 import { asked, notify, type ActionField, type AskedAction } from '../dashboard-state.ts';
+import { getDraft } from '../drafts.ts';
 import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/page.tsx';
@@ -17,14 +18,19 @@ export function ActionDialog() {
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
   const { fields = [], instead = [] } = action;
-  const [values, setValues] = useState(
-    Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial])),
-  );
+  const initials = Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial]));
+  const draft = getDraft<typeof initials>('dialog', action.subject, action.title, initials);
+  const values = { ...initials, ...draft.value };
   const [progress, setProgress] = useState('');
   const [missing, setMissing] = useState<ActionField | undefined>(undefined);
   const [problem, setProblem] = useState('');
   const close = (): void => {
     if (asked.peek() === action) asked.value = undefined;
+  };
+  // Escape and Back keep the draft, because they are easy to press by mistake.
+  const discard = (): void => {
+    draft.set(undefined);
+    close();
   };
 
   const confirm = async (run: AskedAction['run']): Promise<void> => {
@@ -36,7 +42,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
         return [name, text === initial ? text : text.trim()];
       }),
     );
-    const empty = fields.find(({ name, required }) => required === true && trimmed[name] === '');
+    const empty = fields.find(({ name, required }) => required === true && trimmed[name]?.trim() === '');
     setMissing(empty);
     setProblem('');
     if (empty !== undefined) {
@@ -46,6 +52,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
     setProgress('One moment …');
     try {
       const message = await run(trimmed, setProgress);
+      draft.set(undefined);
       close();
       if (message !== '') notify(message);
     } catch (error) {
@@ -95,14 +102,14 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
                 field={field}
                 value={values[field.name] ?? ''}
                 missing={field === missing}
-                onInput={(text) => setValues((was) => ({ ...was, [field.name]: text }))}
+                onInput={(text) => draft.set({ ...draft.peek(), [field.name]: text })}
               />
             );
           })}
           {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
         </div>
         <div class="dialog-foot">
-          <Button onClick={close}>{action.dismiss ?? 'Cancel'}</Button>
+          <Button onClick={discard}>{action.dismiss ?? 'Cancel'}</Button>
           {instead.map(({ label, run }) => (
             <Button key={label} onClick={() => void confirm(run)}>
               {label}

@@ -240,7 +240,7 @@ export function Group(props: {
         <p class="group-count">
           <b>{count}</b>
           <small>
-            {others[0] ?? (dead > 0 || retrying + retried === 0 ? 'none retried' : 'none dead')}
+            {others[0] ?? (dead > 0 || retrying + retried === 0 ? 'none retrying' : 'none dead')}
           </small>
         </p>
         <p class="group-seen">

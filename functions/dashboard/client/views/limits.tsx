@@ -233,7 +233,7 @@ function Budget({
 
 function OtherKeys({ name }: { readonly name: string }) {
   const [key, setKey] = useState('');
-  const { submit } = useSubmit(async () => go(pathTo('limits', { name, key })));
+  const { submit } = useSubmit(async () => go(pathTo('limits', { name, key: key.trim() })));
   const own = useResource<ApiResult<'listLimitKeys'>>([name], {
     async load(signal, cursor, before) {
       const page = await call('listLimitKeys', { name, cursor }, { signal });
@@ -279,10 +279,11 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
   };
   const form = useForm(LIMIT_FIELDS, {
     prefix: 'limit-',
+    subject: of,
     saved: value?.own ?? {},
     send: (values) => save(value ? toOwnValues(value, values) : values),
   });
-  const reset = useSubmit(() => save({}));
+  const reset = useSubmit(() => save({}).then(form.reset));
   const problem = form.problem || reset.problem;
   const { concurrency: _, ...rateFields } = LIMIT_FIELDS;
   return (
@@ -321,7 +322,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
                 Save
               </button>
             )}
-            <Link to={pathTo('limits')} class="button plain">
+            <Link to={pathTo('limits')} class="button plain" onLeave={form.reset}>
               Close
             </Link>
             {may('operate') && (value.own || value.debt > 0) && (

@@ -1,4 +1,4 @@
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 
 import { LeaseholdApiError, orOn, type ApiInput } from '../../../../shared/client/connection.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
@@ -6,6 +6,7 @@ import { createIds } from '../../../../shared/lib/web-ports.ts';
 import type { QueueOverview } from '../../../../shared/queues/schemas.ts';
 import { nameOfJob } from '../actions.ts';
 import { call, clock, go, may, notify, overview } from '../dashboard-state.ts';
+import { getDraft } from '../drafts.ts';
 import { useLoaded } from '../hooks.ts';
 import { Choice } from '../parts/filters.tsx';
 import {
@@ -47,10 +48,11 @@ const JOB_HEAD = { title: 'New job', crumb: { name: 'Jobs', to: pathTo('jobs') }
 /** People read a pull queue's tasks, so its form asks for a title and a text, until the user switches to JSON. */
 function InQueue({ queue }: { readonly queue: string }) {
   const { value, error } = useLoaded('getQueue', { queue });
-  const [draft, setDraft] = useState<object>();
+  const asJson = getDraft<object>('task as JSON', queue);
+  const draft = asJson.value;
   const isPull = value?.delivery === 'pull';
   // The switch removes the button that had the focus.
-  useLayoutEffect(() => draft && document.getElementById('job-payload')?.focus(), [draft]);
+  useLayoutEffect(() => draft && document.getElementById('job-payload')?.focus(), [Boolean(draft)]);
   return (
     <>
       <Head
@@ -61,9 +63,9 @@ function InQueue({ queue }: { readonly queue: string }) {
       {(value ?? error) === undefined ? (
         <Loading />
       ) : isPull && !draft ? (
-        <TaskForm queue={queue} switchToJson={setDraft} />
+        <TaskForm queue={queue} switchToJson={(job) => asJson.set(job)} />
       ) : (
-        <JobForm initial={{ queue, ...draft }} />
+        <JobForm initial={{ queue, ...draft }} onDone={() => asJson.set(undefined)} />
       )}
     </>
   );
@@ -98,8 +100,9 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
       ...Object.fromEntries(blanks.map((name) => [name, null])),
     },
   });
-  const { field, text, values, problem, submit } = useForm(TASK_FIELDS, {
+  const { field, text, values, problem, submit, reset } = useForm(TASK_FIELDS, {
     prefix: 'task-',
+    subject: queue,
     initial: { type: latest.value?.jobs[0]?.type ?? 'task' },
     send: (task) =>
       add(toJob(task) as ApiInput<'enqueueJob'>).catch((error: unknown) => {
@@ -134,12 +137,15 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
           <button type="submit" class="button primary">
             Add task
           </button>
-          <Link class="button plain" to={queuePath(queue)}>
+          <Link class="button plain" to={queuePath(queue)} onLeave={reset}>
             Cancel
           </Link>
           <Button
             class="plain end"
-            onClick={() => props.switchToJson(toJob(values, lacking.get(values['type'])))}
+            onClick={() => {
+ props.switchToJson(toJob(values, lacking.get(values['type'])));
+ reset();
+ }}
           >
             Edit as JSON
           </Button>
@@ -166,10 +172,18 @@ const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true
 /** Trace headers aren't copied, because the new job isn't part of the original job's trace. */
 const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate']);
 
-function JobForm(props: { readonly source?: Job; readonly initial?: object }) {
+function JobForm(props: { readonly source?: Job; readonly initial?: { readonly queue: string };
+ /** Called when the job is added, or the form is discarded. */
+ readonly onDone?: () => void }) {
   const { source, initial } = props;
+  const subject = [source?.id, initial?.queue];
   const queues = overview.value?.queues;
-  const [when, setWhen] = useState('0');
+  const start = getDraft<string>('job start', subject);
+  const when = start.value ?? '0';
+  const done = (): void => {
+ start.set(undefined);
+ props.onDone?.();
+ };
   const add = useAddJob();
   const toRequest = (values: object) =>
     ({
@@ -179,8 +193,9 @@ function JobForm(props: { readonly source?: Job; readonly initial?: object }) {
     }) as ApiInput<'enqueueJob'>;
   const form = useForm(when === 'at' ? { ...JOB_FIELDS, ...RUN_AT } : JOB_FIELDS, {
     prefix: 'job-',
+    subject,
     initial: source ? toCopy(source) : { payload: {}, ...initial },
-    send: (values) => add(toRequest(values)),
+    send: (values) => add(toRequest(values)).then(done),
   });
   const { field, problem, submit } = form;
   const code = curlCommand(jsonText(toRequest(form.values)));
@@ -208,7 +223,7 @@ function JobForm(props: { readonly source?: Job; readonly initial?: object }) {
           <JsonField {...field('payload')} rows={12} />
           <fieldset class="field">
             <legend>When</legend>
-            <Choice class="presets" label="Start" options={WHEN} value={when} onChange={setWhen} />
+            <Choice class="presets" label="Start" options={WHEN} value={when} onChange={(next) => start.set(next)} />
             {when === 'at' && <Field {...field('run_at')} input={{ type: 'datetime-local' }} />}
           </fieldset>
           <details class="fold">
@@ -230,7 +245,7 @@ function JobForm(props: { readonly source?: Job; readonly initial?: object }) {
             <button type="submit" class="button primary">
               Add job
             </button>
-            <Link class="button plain" to={source ? jobPath(source.id) : pathTo('jobs')}>
+            <Link class="button plain" to={source ? jobPath(source.id) : pathTo('jobs')} onLeave={() => { form.reset(); done(); }}>
               Cancel
             </Link>
           </div>

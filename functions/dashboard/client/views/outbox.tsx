@@ -1,18 +1,20 @@
 import { useEffect, useState } from 'preact/hooks';
 
+import { PROBLEM_ADVICE, describeProblem } from '../../../../shared/health/problems.ts';
 import type { OutboxEventSummary, OutboxMetrics } from '../../../../shared/api/outbox.ts';
 import { MAX_CHOSEN_EVENTS, MAX_PAGE_SIZE } from '../../../../shared/lib/limits.ts';
 import { REASON } from '../actions.ts';
-import { ask, call, may, notifyError } from '../dashboard-state.ts';
+import { ask, call, clock, may, notifyError, overview } from '../dashboard-state.ts';
 import { total } from '../health.ts';
-import { useLoaded } from '../hooks.ts';
+import { useLive, useLoaded } from '../hooks.ts';
 import { counted, plural, span, wholeNumber } from '../parts/format.ts';
-import { JsonSection } from '../parts/json-tree.tsx';
 import { Answer, Head, Terms } from '../parts/page.tsx';
-import { Ago, Button, errorText, Failure, Loading, Moment } from '../parts/parts.tsx';
+import { Ago, Button, errorText, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { Check, MAX_SELECTED, SelectionBar, SkipToBar } from '../parts/selection.tsx';
 import { State, type Look } from '../parts/state.tsx';
+import { pathTo, type Filters } from '../router.ts';
 import { inParts } from './job/actions.ts';
+import { EventDetails, EventView } from './outbox-event.tsx';
 
 const LOOKS: Readonly<Record<string, Look>> = {
   published: 'done',
@@ -20,31 +22,34 @@ const LOOKS: Readonly<Record<string, Look>> = {
   quarantined: 'dead',
 };
 
-/** The Outbox page. It only loads when it is opened or refreshed, because the event stream doesn't cover the outbox. */
-export function OutboxView() {
-  const metrics = useLoaded('readOutboxMetrics', {});
-  const stopped = useLoaded('listEvents', { state: 'quarantined', limit: 20 });
-  const held = useLoaded('listEvents', { state: 'held', limit: 200 });
-  const latest = useLoaded('listEvents', { limit: 12 });
-  const all = [metrics, stopped, held, latest];
+export function OutboxView({ query: { event } }: { readonly query: Filters }) {
+  return event ? <EventView key={event} id={event} /> : <Outbox />;
+}
+
+function Outbox() {
+  const metrics = useLive('readOutboxMetrics', {}, 'any_change');
+  const stopped = useLive('listEvents', { state: 'quarantined', limit: 20 }, 'any_change');
+  const held = useLive('listEvents', { state: 'held', limit: 200 }, 'any_change');
+  const skipped = useLive('listEvents', { state: 'skipped', limit: 12 }, 'any_change');
+  const latest = useLive('listEvents', { limit: 12 }, 'any_change');
+  const all = [metrics, stopped, held, skipped, latest];
   const reload = (): void => all.forEach((part) => part.reload());
   const error = all.find((part) => part.error !== undefined)?.error;
   const waiting = held.value;
   return (
     <>
-      <Head title="Outbox">
-        <Button onClick={reload}>Refresh</Button>
-      </Head>
+      <Head title="Outbox" />
       <Failure error={error} retry={reload} />
       {metrics.value && stopped.value && waiting && latest.value ? (
         <div class="split outbox">
           <div>
+            <Problems />
             <Summary metrics={metrics.value} />
             {stopped.value.events.length > 0 && (
               <Quarantine
                 key="quarantined"
                 events={stopped.value.events}
-                all={metrics.value.quarantined}
+                metrics={metrics.value}
                 changed={reload}
               />
             )}
@@ -53,6 +58,7 @@ export function OutboxView() {
               title="Waiting for a retry"
               events={waiting.events.filter((event) => event.held_by === null)}
             />
+            <Feed title="Skipped" events={skipped.value?.events ?? []} />
           </div>
           <Feed title="Latest events" events={latest.value.events} />
         </div>
@@ -63,11 +69,27 @@ export function OutboxView() {
   );
 }
 
+/** Shows the problems that link to this page. A quarantine has its own section. */
+function Problems() {
+  return overview.value?.problems
+    .filter(
+      ({ kind, cause }) =>
+        kind === 'inbox_gap' || (kind === 'stuck_relay' && cause !== 'quarantine'),
+    )
+    .map((problem) => (
+      <div key={`${problem.kind} ${problem.cause}`} class="note watch">
+        <p>
+          <b>{describeProblem(problem, clock.value)}.</b> {PROBLEM_ADVICE[problem.kind]}.
+        </p>
+      </div>
+    ));
+}
+
 function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
   const { count, capped } = metrics.quarantined;
   const oldest = metrics.oldest_unpublished_seconds;
   const calm = metrics.retention.oldest_event_at
-    ? 'None are waiting.'
+    ? 'None are waiting to be published.'
     : 'Events that your app adds to the outbox appear here.';
   return (
     <Answer>
@@ -109,7 +131,9 @@ function Feed(props: { readonly title: string; readonly events: readonly OutboxE
               {''}
             </State>
             <p>
-              <b>{event.type}</b>
+              <Link to={pathTo('outbox', { event: event.id })}>
+                <b>{event.type}</b>
+              </Link>
               <small>
                 {event.aggregate_type} {event.aggregate_id},{' '}
                 {event.state === 'pending' ? 'waiting' : event.state}
@@ -132,10 +156,11 @@ function Feed(props: { readonly title: string; readonly events: readonly OutboxE
 /** Lists the oldest quarantined events. An operator can select some of them, or all that there are, and decide once. */
 function Quarantine(props: {
   readonly events: readonly OutboxEventSummary[];
-  readonly all: OutboxMetrics['quarantined'];
+  readonly metrics: OutboxMetrics;
   readonly changed: () => void;
 }) {
-  const { events, all } = props;
+  const { events, metrics } = props;
+  const all = metrics.quarantined;
   const [selected, setSelected] = useState<ReadonlySet<string>>(new Set());
   const [loading, setLoading] = useState(false);
   const hasAllRows = events.every(({ id }) => selected.has(id));
@@ -179,6 +204,7 @@ function Quarantine(props: {
           <Quarantined
             key={event.id}
             event={event}
+            unpublished={metrics.pending.count + metrics.held.count}
             isFirst={at === 0}
             isSelected={selected.has(event.id)}
             toggle={() => toggle(event.id)}
@@ -222,6 +248,8 @@ const SHOWN_BEHIND = 5;
 /** Shows a quarantined event and the later events that it is blocking. */
 function Quarantined(props: {
   readonly event: OutboxEventSummary;
+  /** The line behind the event is read again when this number changes. */
+  readonly unpublished: number;
   readonly isFirst: boolean;
   readonly isSelected: boolean;
   readonly toggle: () => void;
@@ -233,7 +261,7 @@ function Quarantined(props: {
   const line = useLoaded('listEvents', { aggregate_type, aggregate_id, limit: 200 });
   useEffect(() => {
     if (line.value ?? line.error) line.reload();
-  }, [event]);
+  }, [props.unpublished]);
   const newest = line.value?.events ?? [];
   const behind = newest.filter((other) => other.held_by === event.id).toReversed();
   const isWhole = newest.some(({ id }) => id === event.id);
@@ -292,7 +320,7 @@ function Quarantined(props: {
               </ul>
             </section>
           )}
-          <Payload id={event.id} />
+          <EventDetails id={event.id} />
           {may('operate') && (
             <p class="group-more">
               <Button class="link" onClick={() => resolve('skip')}>
@@ -304,12 +332,6 @@ function Quarantined(props: {
       )}
     </li>
   );
-}
-
-function Payload({ id }: { readonly id: string }) {
-  const { value, error, reload } = useLoaded('getEvent', { id });
-  if (error !== undefined) return <Failure error={error} retry={reload} />;
-  return value ? <JsonSection title="Payload" value={value.payload} personal /> : <Loading />;
 }
 
 type Verb = 'replay' | 'skip';

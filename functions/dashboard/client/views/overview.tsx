@@ -8,6 +8,7 @@ import type { Stats } from '../../../../shared/api/stats.ts';
 import { fitToData } from '../../../../shared/stats/fit.ts';
 import {
   clock,
+  connection,
   go,
   latestEvents,
   may,
@@ -137,7 +138,8 @@ function Activity(props: {
  */
 const OUTAGES = ['no_worker', 'failing', 'missed_schedule'] as const;
 
-function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Overview }) {
+function Summary({ seen }: { readonly seen: Overview }) {
+  const { queues, problems, left_out } = seen;
   const needy = new Set(problems.flatMap(({ queue }) => queue ?? [])).size;
   // Mention the most severe problem overall, and the most severe problem that has no row in the queue table.
   const unlisted = problems.find(({ queue }) => !queues.some(({ name }) => name === queue));
@@ -175,6 +177,12 @@ function Summary({ seen: { queues, problems, left_out } }: { readonly seen: Over
         ` ${plural(throttled.count, 'job is', 'jobs are', throttled.capped)} waiting for a limit.`}
       {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
       {may('work') && <JobsToTake queues={queues} also={count > 0} />}
+      {(connection.value === 'paused' || connection.value === 'lost') && (
+        <span class="quiet">
+          {' '}
+          As of <Moment at={seen.at} />.
+        </span>
+      )}
     </Answer>
   );
 }
@@ -254,7 +262,8 @@ function QueueTable(props: {
     const status = trouble ?? calmStatus(queue, hour, now);
     const isUnserved = status.look === 'waiting' && queue.due.count > 0;
     const isHealthy = !trouble && !isUnserved && !hasDoubt(queue, hour, now);
-    const canFold = isHealthy && at >= FIRST_ROWS && queues.length > MOST_UNFOLDED;
+    const canFold =
+      isHealthy && queue.delivery !== 'pull' && at >= FIRST_ROWS && queues.length > MOST_UNFOLDED;
     return { queue, status, canFold };
   });
   const shown = rows.filter(

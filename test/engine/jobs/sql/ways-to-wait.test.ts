@@ -253,13 +253,13 @@ describe.for(TABLE)('a job that waits for %s', (row) => {
     expect(await isClaimed(id)).toBe(runNow === 'starts');
   });
 
-  test('waits longer if it is postponed, unless its handler gets what it waits for', async () => {
+  test('waits longer if it is postponed, or refuses if the end of its wait would start it', async () => {
     const { id, end } = await wait();
-    await reschedule(id, 1.5 * WAIT_MS);
+    const isWoken = hasBegun && wakeUp === 'commit';
+    await reschedule(id, 1.5 * WAIT_MS, isWoken ? 'waiting' : 'edited');
     await end?.();
     await advanceClock(pool, WAIT_MS);
     await dispatch();
-    const isWoken = hasBegun && wakeUp === 'commit';
     expect(await isClaimed(id)).toBe(isWoken);
     await advanceClock(pool, WAIT_MS / 2);
     expect(await isClaimed(id)).toBe(!isWoken);
@@ -492,9 +492,9 @@ async function claimAll(): Promise<Lease[]> {
   return jobs.map((job) => ({ ...job, owner: 'w' }));
 }
 
-async function reschedule(job_id: string, delayMs: number): Promise<void> {
+async function reschedule(job_id: string, delayMs: number, outcome = 'edited'): Promise<void> {
   const edit = { job_id, run_at: await inMs(delayMs), priority: null, actor: 'maria' };
-  expect(await callValue(sql, 'edit_job', edit)).toBe('edited');
+  expect(await callValue(sql, 'edit_job', edit)).toBe(outcome);
 }
 
 async function expectCancelled(id: string, reason: string): Promise<void> {

@@ -1,7 +1,7 @@
 /** Dialogs for decisions that only a person can make. */
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import type { JsonValue } from '../../../../../shared/lib/json.ts';
-import { askAssign, askCancel, nameOfJob, stepsAfterRetry } from '../../actions.ts';
+import { askAssign, askCancel, isPullQueue, nameOfJob, stepsAfterRetry } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import {
   ask,
@@ -50,6 +50,7 @@ function hasAsked({ escalated }: JobSummary): boolean {
 function askAnswer(id: string, question: string, choice?: string): void {
   ask({
     title: choice === undefined ? 'Answer' : `Answer “${choice}”?`,
+    subject: id,
     effect: question,
     confirm: 'Send the answer',
     fields:
@@ -65,15 +66,18 @@ function askAnswer(id: string, question: string, choice?: string): void {
   });
 }
 
-export function askComplete(job: JobSummary): void {
+/** @param typed what the user already typed in the previous form */
+export function askComplete(job: JobSummary, typed = ''): void {
   ask({
+    subject: job.id,
     title: `Complete ${nameOfJob(job)}?`,
     effect: 'Use this if you did the work yourself. The job counts as done and does not run again.',
     warning: hasAsked(job)
       ? 'This does not answer the question. To give a worker your answer, send the job back instead.'
       : undefined,
     confirm: 'Complete the job',
-    fields: [RESULT],
+    // Whoever added a task expects an answer.
+    fields: [{ ...RESULT, initial: typed, required: isPullQueue(job.queue) }],
     async run({ result }) {
       await report(me(), job, 'complete', { result: jsonOrText(result) });
       return 'The job is complete.';
@@ -88,6 +92,7 @@ export function askSendBack(
 ): void {
   const createAction = (from?: string, anyway?: true): AskedAction => ({
     title: `Send ${nameOfJob(job)} back?`,
+    subject: job.id,
     effect: `The job goes back to “${job.queue}” with a full set of attempts. ${stepsAfterRetry(from)}`,
     confirm: 'Send it back',
     fields: [
@@ -115,6 +120,7 @@ export function askResolveStep({ id, undos }: Job, name: string, happened: boole
   const final = undos.some((one) => one.step === name && !one.is_pivot) ? '' : ' This is final.';
   ask({
     title: `Record that “${name}” ${outcome}?`,
+    subject: id,
     effect: happened
       ? `First check that it really happened. The next attempt will not run the step again.${final}`
       : `First check that it did not happen. The next attempt will run the step, so if you are wrong, it will happen twice.${final}`,
@@ -128,13 +134,16 @@ export function askResolveStep({ id, undos }: Job, name: string, happened: boole
   });
 }
 
+/** Matches `{"a"`, `{a:`, `["a"` and `[1, `, but not `[done] Replied` or `[1] See below`. */
+const STARTS_LIKE_JSON = /^\s*(?:\{\s*(?:["']|\w+\s*:)|\[\s*(?:["{[]|[\d.]+\s*,))/;
+
 /**
  * Parses a field as JSON, falling back to plain text. A number that would be rounded also stays text, and an empty field gives
  * undefined. Throws a `Problem` if the text looks like a malformed object or array.
  */
 export function jsonOrText(text = ''): JsonValue | undefined {
   const { value, problem } = readJson(text);
-  if (problem && /^\s*[{[]/.test(text))
+  if (problem && STARTS_LIKE_JSON.test(text))
     throw new Problem(`${problem} Plain text that begins with a bracket needs quotes around it.`);
   return problem ? text || undefined : value;
 }

@@ -1,4 +1,4 @@
-import { useMemo, useState } from 'preact/hooks';
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { PastDashboard } from '../../../../../shared/api/history.ts';
@@ -20,6 +20,7 @@ import { FilterSelect, QueueSelect } from '../../parts/filters.tsx';
 import {
   clockTime,
   localInput,
+  MAX_LOCAL_INPUT,
   parseLocalInput,
   sentence,
   shortId,
@@ -72,25 +73,11 @@ const STEPS = [
 function PastJobs({ query, change }: TabProps) {
   const [anHourAgo] = useState(new Date(clock.peek() - HOUR_MS).toISOString());
   const { at = anHourAgo, queue, state } = query;
-  const now = clock.peek();
   const choose = (ms: number): void => change({ at: new Date(ms).toISOString() });
   return (
     <>
       <div class="filters">
-        <label>
-          Time
-          <input
-            type="datetime-local"
-            class="input"
-            step={1}
-            max={localInput(now)}
-            value={localInput(Date.parse(at))}
-            onChange={(event) => {
-              const chosen = parseLocalInput(event.currentTarget.value, Date.parse(at));
-              if (!Number.isNaN(chosen)) choose(chosen);
-            }}
-          />
-        </label>
+        <TimeFilter at={at} choose={choose} />
         <QueueSelect value={queue} change={change} />
         <FilterSelect
           name="state"
@@ -111,6 +98,31 @@ function PastJobs({ query, change }: TabProps) {
   );
 }
 
+/** The browser forgets a half-typed number whenever we set this field, so we leave it alone while it has the focus. */
+function TimeFilter({ at, choose }: { readonly at: string; readonly choose: (ms: number) => void }) {
+  const input = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => {
+    if (input.current && input.current !== document.activeElement)
+      input.current.value = localInput(Date.parse(at));
+  }, [at]);
+  return (
+    <label>
+      Time
+      <input
+        ref={input}
+        type="datetime-local"
+        class="input"
+        step={1}
+        max={MAX_LOCAL_INPUT}
+        onChange={(event) => {
+          const chosen = parseLocalInput(event.currentTarget.value, Date.parse(at));
+          if (!Number.isNaN(chosen)) choose(chosen);
+        }}
+      />
+    </label>
+  );
+}
+
 function Past(filter: {
   readonly at: string;
   readonly queue: string | undefined;
@@ -119,10 +131,18 @@ function Past(filter: {
   const input = { ...filter, limit: 100 } as ApiInput<'readPastDashboard'>;
   const { value, error, reload, loadMore } = useResource<PastDashboard>([input], {
     async load(signal, before, first) {
-      const page = await call('readPastDashboard', { ...input, before }, { signal });
-      return first
-        ? { ...first, jobs: [...first.jobs, ...page.jobs], next_before: page.next_before }
-        : page;
+      const read = (from?: string) =>
+        call('readPastDashboard', { ...input, before: from }, { signal });
+      let page = await read(before);
+      const head = first ?? page;
+      // An empty page only means that none of the jobs that it examined match.
+      for (let pages = 1; page.jobs.length === 0 && page.next_before && pages < MAX_PAGES; pages++)
+        page = await read(page.next_before);
+      return {
+        ...head,
+        jobs: [...(first?.jobs ?? []), ...page.jobs],
+        next_before: page.next_before,
+      };
     },
     next: (page) => page.next_before,
   });
@@ -140,6 +160,9 @@ function Past(filter: {
           There were no jobs yet, or none match the filters.
         </Empty>
       ) : null}
+      {jobs.length === 0 && next !== null && (
+        <Empty title="No recent matches">Load more to search older jobs.</Empty>
+      )}
       {jobs.length === 0 ? null : (
         <table class="table past">
           <caption class="unseen">Jobs as they were</caption>
@@ -202,7 +225,7 @@ function Then({ first }: { readonly first: PastDashboard }) {
   return (
     <p class="then">
       {counts}
-      {first.capped === true && <span class="quiet">among the newest 2,000 jobs</span>}
+      {first.capped === true && <span class="quiet">counted among the newest jobs only</span>}
       {pauses?.join('')}
     </p>
   );

@@ -132,6 +132,10 @@ export async function askResolveGroup(
       `This group has more than ${plural(count, 'job')}. Select some of them in Jobs.`,
       true,
     );
+  // The dry run only counts. A job's own dialog knows whether a retry is possible, and what else is.
+  const [sample] = decision === 'retry' ? found.sample : [];
+  const job = sample ? await call('getJob', { id: sample }).catch(() => undefined) : undefined;
+  if (job?.retry?.refused && count === 1) return await askRetry(job);
   const words = wording(decision, count);
   const once = idempotent<ActionResponse>();
   const total: ActionResponse = { count: 0, results: [] };
@@ -141,8 +145,11 @@ export async function askResolveGroup(
     dismiss: decision === 'cancel' ? 'Go back' : undefined,
     effect: `${type ? `${onlyType(type, queue)}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
     list: fingerprint ? listMessages(found) : undefined,
-    warning:
-      typed && 'The number has changed, so nothing has happened yet. Confirm the new number.',
+    warning: typed
+      ? 'The number has changed, so nothing has happened yet. Confirm the new number.'
+      : job?.retry?.refused
+        ? 'At least one of these jobs cannot be retried here. Its page says what you can do.'
+        : undefined,
     fields: [{ ...words.fields[0], initial: typed ?? '' }],
     instead:
       decision === 'retry' && count > 1 ? [{ label: 'Try one first', run: tryOne(found) }] : [],
@@ -261,7 +268,7 @@ function wording(decision: Decision, count: number, fromStep?: string) {
   const subject = count === 1 ? 'The job' : 'The jobs';
   return {
     effect: isRetry
-      ? `${subject} will run again with a full set of attempts. ${stepsAfterRetry(fromStep)}`
+      ? `${subject} will run again with a full set of attempts. ${stepsAfterRetry(fromStep)}${count === 1 ? '' : ' A job is skipped if a retry would repeat work that was not undone.'}`
       : `${subject} will never run again. The history is kept.`,
     confirm: `${sentence(decision)} ${theJobs(count)}`,
     danger: !isRetry,
@@ -326,7 +333,9 @@ export function runNowAction(jobs: Jobs): AskedAction {
 export function rescheduleAction(jobs: Jobs): AskedAction {
   const due = jobs[0]?.run_at ?? '';
   const now = clock.peek();
-  const shown = Date.parse(due) > now ? due : new Date(now + HOUR_MS).toISOString();
+  // A job that waits in a step is only due when that wait times out, which may be in a year.
+  const shown =
+    Date.parse(due) > now && !jobs.some(waitsInStep) ? due : new Date(now + HOUR_MS).toISOString();
   const initial = localInput(Date.parse(shown)).slice(0, 16);
   return {
     title: `Reschedule ${nameOfJobs(jobs)}?`,
@@ -336,10 +345,11 @@ export function rescheduleAction(jobs: Jobs): AskedAction {
       : undefined,
     confirm: `Reschedule ${theJobs(jobs.length)}`,
     fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
-    run: edit(jobs, 'rescheduled', ({ at = '' }) => ({
-      run_at:
-        at === initial ? shown : new Date(parseLocalInput(at, Date.parse(shown))).toISOString(),
-    })),
+    run: edit(jobs, 'rescheduled', ({ at = '' }) => {
+      const chosen = new Date(parseLocalInput(at, Date.parse(shown))).toJSON() as string | null;
+      if (chosen === null) throw new Problem('Enter a date and a time.');
+      return { run_at: at === initial ? shown : chosen };
+    }),
   };
 }
 
@@ -366,19 +376,26 @@ function edit(
   done: string,
   bodyOf: (values: Readonly<Record<string, string>>) => object,
 ): AskedAction['run'] {
-  const run = inParts<boolean>(jobs, CALLS_AT_ONCE);
+  const run = inParts<string | undefined>(jobs, CALLS_AT_ONCE);
   return async (values, progress) => {
     const body = bodyOf(values);
     const differs = (job: JobSummary): boolean =>
       Object.entries(body).some(([name, value]) => job[name as keyof JobSummary] !== value);
     const ids = new Set(jobs.filter(differs).map(({ id }) => id));
     if (ids.size === 0) return 'Nothing was changed.';
-    const send = async ({ id }: NamedJob): Promise<boolean> => {
-      if (!ids.has(id)) return true;
+    const send = async ({ id }: NamedJob): Promise<string | undefined> => {
+      if (!ids.has(id)) return 'rescheduled';
       const result = await call('rescheduleJob', { job: id, ...body });
-      return (jobs.length === 1 ? requireChange(result) : result).count > 0;
+      return (jobs.length === 1 ? requireChange(result) : result).outcome;
     };
-    return changedText(await run((part) => Promise.all(part.map(send)), progress), done);
+    const outcomes = await run((part) => Promise.all(part.map(send)), progress);
+    const others = outcomes.filter((outcome) => outcome !== 'waiting');
+    return (
+      changedText(
+        others.map((outcome) => outcome === 'rescheduled'),
+        done,
+      ) + skipped(outcomes.length - others.length, 'waiting for a signal, an answer or children')
+    );
   };
 }
 

@@ -36,7 +36,14 @@ import {
   LoadStatus,
   Moment,
 } from '../../parts/parts.tsx';
-import { getLook, setbackText, waitingFor, waitsForTime, waitsInStep } from '../../parts/state.tsx';
+import {
+  canReschedule,
+  getLook,
+  setbackText,
+  waitingFor,
+  waitsForTime,
+  waitsInStep,
+} from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../escalation/decisions.tsx';
@@ -486,7 +493,9 @@ function JobActions({ job }: { readonly job: Job }) {
           Rerun
         </Button>
       )}
-      {mayEdit && <Button onClick={() => ask(rescheduleAction([job]))}>Reschedule</Button>}
+      {mayEdit && canReschedule(job) && (
+        <Button onClick={() => ask(rescheduleAction([job]))}>Reschedule</Button>
+      )}
       {state && waitsForTime(job) && (
         <Button class="primary" onClick={() => ask(runNowAction([job]))}>
           Run now

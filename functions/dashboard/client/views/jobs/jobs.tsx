@@ -11,7 +11,7 @@ import { Icon } from '../../parts/icon.tsx';
 import { Fresh, Head, PinButton } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
 import { SelectionBar } from '../../parts/selection.tsx';
-import { waitsForTime } from '../../parts/state.tsx';
+import { canReschedule, waitsForTime } from '../../parts/state.tsx';
 import { Problem } from '../../problem.ts';
 import { pathTo, type Filters, type Query } from '../../router.ts';
 import {
@@ -232,7 +232,7 @@ const ACTIONS: readonly BulkAction[] = [
   },
   { name: 'Cancel dead jobs', applies: isDead, dialog: (jobs) => resolveAction('cancel', jobs) },
   { name: 'Run now', applies: waitsForTime, dialog: runNowAction },
-  { name: 'Run later', applies: isPendingJob, dialog: rescheduleAction },
+  { name: 'Run later', applies: canReschedule, dialog: rescheduleAction },
   { name: 'Priority', applies: isPendingJob, dialog: priorityAction },
   {
     name: 'Cancel jobs',

@@ -1,6 +1,7 @@
 import type { QueueDocument } from '../../../../../shared/queues/schemas.ts';
 import type { QueueSettings } from '../../../../../shared/queues/settings.ts';
 import { call, may, notify } from '../../dashboard-state.ts';
+import { useLoaded } from '../../hooks.ts';
 import {
   describeValue,
   FormChanges,
@@ -106,19 +107,36 @@ const COMMON_SETTINGS = 7;
 
 export function Settings(props: { readonly queue: QueueDocument; readonly onSaved: () => void }) {
   const { queue, onSaved } = props;
+  const types = useLoaded('listJobTypes', {}).value?.types ?? [];
+  /** Names the job types whose definitions override any of these settings. */
+  const describeExceptions = (names: readonly string[]): string => {
+    const own = types
+      .filter(
+        (one) => one.queue === queue.name && names.some((name) => one.own_settings.includes(name)),
+      )
+      .map(({ type }) => type);
+    return own.length === 0 ? '' : `The code sets its own value for ${own.join(', ')}`;
+  };
+  // The focused button is about to disappear. A field in which the user is typing keeps the focus.
+  const focusTitle = (): void => {
+    if (!document.activeElement?.matches('input, select'))
+      document.getElementById('settings-title')?.focus({ preventScroll: true });
+  };
   const reset = (): void => {
     form.reset();
-    document.getElementById('settings-title')?.focus({ preventScroll: true }); // The focused button is about to disappear.
+    focusTitle();
   };
   const form: Form = useForm(SETTINGS, {
     prefix: '',
+    subject: queue.name,
     saved: queue,
     async send(values) {
       if (changes.length === 0) return;
       await call('putQueue', { ...values, queue: queue.name });
-      notify(`${queue.name} saved. The change is in History.`);
+      const exceptions = describeExceptions(Object.keys(values));
+      notify(`${queue.name} saved. ${exceptions || 'The change is in History'}.`);
       onSaved();
-      reset();
+      focusTitle();
     },
   });
   const { changes, wrong, submit } = form;
@@ -130,7 +148,7 @@ export function Settings(props: { readonly queue: QueueDocument; readonly onSave
         form.problem,
       );
   const rows = (Object.keys(SETTINGS) as (keyof QueueSettings)[]).map((name) => (
-    <Row key={name} name={name} queue={queue} form={form} />
+    <Row key={name} name={name} queue={queue} form={form} exceptions={describeExceptions([name])} />
   ));
   return (
     <form class="settings" aria-labelledby="settings-title" onSubmit={submit}>
@@ -173,16 +191,18 @@ function Row(props: {
   readonly name: keyof QueueSettings;
   readonly queue: QueueDocument;
   readonly form: Form;
+  readonly exceptions: string;
 }) {
   const { name, form } = props;
   const text = form.text(name);
   const setting = SETTINGS[name];
   const { label, options } = setting;
   const { on_exhausted, escalate_after, max_attempts } = props.queue;
-  const caveat =
+  const takeover =
     name === 'max_attempts' && on_exhausted === 'escalate' && escalate_after < max_attempts
       ? `But a person takes over after ${plural(escalate_after, 'failed attempt')}`
       : undefined;
+  const caveat = [props.exceptions, takeover].filter(Boolean).join('. ');
   const hint = [setting.hint, caveat].filter(Boolean).join('. ');
   if (!may('operate'))
     return (

@@ -1,31 +1,28 @@
 /**
- * The jobs that the user has taken from pull queues in this tab, at most one per queue. The tab is a worker like any other: it
- * claims a job, renews the lease with heartbeats, and ends it with a report.
+ * The tasks that the user has taken from boards. The browser is a worker like any other: it claims a
+ * job, renews the lease with heartbeats, and ends it with a report.
  *
- * The leases and the user's text are kept in `sessionStorage`, so they survive a reload and end with the tab. We can't find them
- * again by their owner, as we do for escalated jobs, because a script may be working under the same name. A page can't tell a
- * reload from a closing tab, so it never releases a job by itself. The lease of a closed tab simply expires.
- *
- * Signing out releases the jobs of all tabs. A hidden tab may be frozen, so `localStorage` lists each lease's id and fencing token.
+ * The leases and the user's text are a draft, so each of her tabs shows them, renews them and can
+ * report. We can't find them again by their owner, as we do for escalated jobs, because a script may
+ * be working under the same name. A page can't tell a reload from a closing tab, so it never releases
+ * a job by itself. If no tab is open, the lease expires.
  */
-import { signal } from '@preact/signals';
-
 import type { LeasedJob } from '../../../../../shared/api/claims.ts';
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import { waitAtMost } from '../../../../../shared/lib/async.ts';
 import { MAX_PAGE_SIZE } from '../../../../../shared/lib/limits.ts';
 import { webTimer } from '../../../../../shared/lib/web-ports.ts';
-import { browserStorage, everySecond, newUuid, nowMs, tabStorage } from '../../browser-ports.ts';
+import { everySecond, newUuid, nowMs } from '../../browser-ports.ts';
 import {
   call,
   clock,
   loadOverview,
   may,
-  mount,
   notify,
   onChange,
   session,
 } from '../../dashboard-state.ts';
+import { getDraft } from '../../drafts.ts';
 import { describe, isRejected } from '../../problem.ts';
 
 /**
@@ -38,8 +35,6 @@ const RENEW_MS = 30_000;
 const OVERDUE_MS = 3000;
 /** How long signing out waits for its releases. */
 const RELEASE_WAIT_MS = 3000;
-/** A closed tab never removes its lease from the list, so we keep only the latest ones. */
-const MAX_LISTED_LEASES = 50;
 
 export interface TakenJob {
   readonly job: LeasedJob;
@@ -65,29 +60,39 @@ export type Report = {
   [Name in Verb]: { name: Name; body: Omit<ApiInput<Name>, 'id' | 'fencing_token'> };
 }[Verb];
 
-export const takenJobs = signal<readonly TakenJob[]>([]);
+const getTakenDraft = () => getDraft<readonly TakenJob[]>('taken');
 
-/** The jobs whose report is on its way, so that we don't repeat it yet. */
-const reporting = new Set<LeasedJob>();
+/** A component that calls this renders again when the tasks change. */
+export function getTakenJobs(): readonly TakenJob[] {
+  return getTakenDraft().value ?? [];
+}
 
-/** Restores this tab's jobs, and renews their leases on every page of the dashboard. Call it once the session has loaded. */
+function setTakenJobs(all: readonly TakenJob[]): void {
+  getTakenDraft().set(all.length > 0 ? all : undefined);
+}
+
+function findTaken(job: LeasedJob): TakenJob | undefined {
+  return getTakenJobs().find((taken) => getLeaseKey(taken.job) === getLeaseKey(job));
+}
+
+/** Identifies a lease. Its object is replaced whenever another tab changes the draft. */
+export function getLeaseKey({ id, fencing_token }: LeasedJob): string {
+  return `${id} ${fencing_token}`;
+}
+
+/** The leases whose report is on its way, so that we don't repeat it yet. */
+const reporting = new Set<string>();
+
+/** Renews the user's leases on every page of the dashboard. Call it once the session has loaded. */
 export function keepTakenJobs(): void {
-  const name = JSON.stringify(['taken', mount.api, session.actor]);
-  const kept = JSON.parse(tabStorage.read(name) ?? '[]') as TakenJob[];
-  // An earlier release of the dashboard stored its jobs without a history.
-  for (const { job } of kept)
-    (job as Partial<LeasedJob>).history ??= { status: 'missing', entries: [] };
-  takenJobs.value = kept;
-  takenJobs.subscribe((all) => tabStorage.write(name, JSON.stringify(all)));
   let renewedAt = 0;
   const renewAll = (): void => {
     renewedAt = nowMs();
-    for (const taken of takenJobs.peek()) void renew(taken);
+    for (const taken of getTakenJobs()) void renew(taken);
   };
   renewAll();
   everySecond(() => {
-    const isOverdue = takenJobs
-      .peek()
+    const isOverdue = getTakenJobs()
       .some(
         ({ job, state }) => state !== 'lost' && Date.parse(job.run_deadline_at) <= clock.peek(),
       );
@@ -96,13 +101,13 @@ export function keepTakenJobs(): void {
   // If someone else touched a job, ask now whether we still hold it, so that the user doesn't work on in vain.
   onChange(({ events }) => {
     const news = events.filter(({ type }) => !['created', 'claimed', 'heartbeat'].includes(type));
-    for (const taken of takenJobs.peek())
+    for (const taken of getTakenJobs())
       if (news.some(({ job_id }) => job_id === taken.job.id)) void renew(taken);
   });
 }
 
 async function renew({ job, state, report }: TakenJob): Promise<void> {
-  if (state === 'lost' || reporting.has(job)) return;
+  if (state === 'lost' || reporting.has(getLeaseKey(job))) return;
   if (report)
     return await reportJob(job, report).catch((error: unknown) => notify(describe(error).what));
   // A heartbeat only renews the lease if its `step` is higher than the last one. The time still is after a reload.
@@ -112,33 +117,31 @@ async function renew({ job, state, report }: TakenJob): Promise<void> {
     (error: unknown) => (isLost(error) ? 'lost' : 'unreachable'),
   );
   // If a report was sent meanwhile, this heartbeat may have come after it, and wrongly found the lease lost.
-  if (!takenJobs.peek().some((taken) => taken.job === job && taken.report))
-    change(job, { state: next });
+  const taken = findTaken(job);
+  if (taken && !taken.report && taken.state !== next) change(job, { state: next });
 }
 
 /** Claims the queue's next job. Returns false if no job can start now. */
 export async function takeNextJob(queue: string): Promise<boolean> {
   // Keep the claim's id until it is answered, also across a reload. Repeating it returns the same job, instead of a second one.
-  const name = JSON.stringify(['claim', mount.api, session.actor, queue]);
-  const claim_id = tabStorage.read(name) || newUuid();
-  tabStorage.write(name, claim_id);
+  const unanswered = getDraft<string>('claim', queue);
+  const claim_id = unanswered.peek() ?? newUuid();
+  unanswered.set(claim_id);
   const claim = { queue, claim_id, lease_seconds: TAB_LEASE_SECONDS };
   const [job] = (await call('claimFromQueue', claim)).jobs;
-  tabStorage.write(name, '');
+  unanswered.set(undefined);
   if (job === undefined) return false;
-  const others = takenJobs.peek().filter((taken) => taken.job.queue !== queue);
-  takenJobs.value = [...others, { job, state: 'held', text: '' }];
-  listLeases([...readLeases(), { id: job.id, fencing_token: job.fencing_token }]);
+  if (!findTaken(job)) setTakenJobs([...getTakenJobs(), { job, state: 'held', text: '' }]);
   loadOverview();
   return true;
 }
 
 const OUTCOMES: Readonly<Record<string, string>> = {
-  succeeded: 'The job is complete.',
-  retrying: 'The failure was recorded. The job will be retried.',
-  dead: 'The failure was recorded. The job is dead.',
-  escalated: 'The job now needs a person’s decision.',
-  cancelled: 'The job was cancelled.',
+  succeeded: 'The task is complete.',
+  retrying: 'The failure was recorded. The task will be tried again.',
+  dead: 'The failure was recorded. The task has failed for good.',
+  escalated: 'The task now needs a person’s decision.',
+  cancelled: 'The task was cancelled.',
 };
 
 /**
@@ -147,8 +150,12 @@ const OUTCOMES: Readonly<Record<string, string>> = {
  *
  * @throws {LeaseholdApiError} if the report is invalid. The user then still has the job, and can change their text
  */
-export async function reportJob(job: LeasedJob, report: Report): Promise<void> {
-  reporting.add(job);
+export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
+  // Another tab may have reported in the meantime.
+  const taken = findTaken(job);
+  if (taken === undefined) return;
+  const report = taken.report ?? wanted;
+  reporting.add(getLeaseKey(job));
   change(job, { report });
   try {
     const end = await call(report.name, {
@@ -166,7 +173,7 @@ export async function reportJob(job: LeasedJob, report: Report): Promise<void> {
     }
     change(job, { state: isLost(error) ? 'lost' : 'unconfirmed' });
   } finally {
-    reporting.delete(job);
+    reporting.delete(getLeaseKey(job));
   }
 }
 
@@ -175,35 +182,37 @@ export function saveText(job: LeasedJob, text: string): void {
 }
 
 export function dismissJob(job: LeasedJob): void {
-  takenJobs.value = takenJobs.peek().filter((taken) => taken.job !== job);
-  listLeases(readLeases().filter((lease) => !isSameLease(lease, job)));
+  const gone = findTaken(job);
+  setTakenJobs(getTakenJobs().filter((taken) => taken !== gone));
 }
 
 /**
- * Gives back the jobs that the user holds in any tab, and the escalated jobs that they have taken. It never rejects and waits only
- * briefly, because a lease that we can't release just expires.
+ * Gives back the user's tasks, and the escalated jobs that she has taken. It never rejects and waits
+ * only briefly, because a lease that we can't release just expires. Returns false in that case.
  */
-export async function releaseAll(): Promise<void> {
-  const own = takenJobs.peek();
-  const others = readLeases().filter((lease) => !own.some(({ job }) => isSameLease(lease, job)));
-  listLeases([]);
+export async function releaseAll(): Promise<boolean> {
   // The user never chose to publish their draft, so it isn't the reason.
   const signedOut: Report = { name: 'releaseLease', body: { reason: 'Signed out.' } };
-  const end = ({ id, fencing_token }: Lease, { name, body }: Report = signedOut) =>
-    call(name, { ...body, id, fencing_token });
-  await waitAtMost(webTimer, RELEASE_WAIT_MS, () =>
-    Promise.allSettled([
-      ...own.map(({ job, report }) => end(job, report)),
-      ...others.map((lease) => end(lease)),
-      releaseEscalated(),
-    ]),
+  const ends = getTakenJobs()
+    .filter(({ state }) => state !== 'lost')
+    .map(({ job: { id, fencing_token }, report: { name, body } = signedOut }) =>
+      call(name, { ...body, id, fencing_token }),
+    );
+  const waited = await waitAtMost(webTimer, RELEASE_WAIT_MS, () =>
+    Promise.all([haveEnded(ends), releaseEscalated().catch(() => false)]),
   );
+  return waited.kind === 'value' && waited.value.every(Boolean);
 }
 
-async function releaseEscalated(): Promise<void> {
-  if (!may('human')) return;
+async function haveEnded(releases: readonly Promise<unknown>[]): Promise<boolean> {
+  const results = await Promise.allSettled(releases);
+  return results.every((result) => result.status === 'fulfilled' || isLost(result.reason));
+}
+
+async function releaseEscalated(): Promise<boolean> {
+  if (!may('human')) return true;
   const { jobs } = await call('listEscalations', { limit: MAX_PAGE_SIZE });
-  await Promise.allSettled(
+  return await haveEnded(
     jobs.map(async ({ id, lease }) => {
       if (lease?.owner === session.actor)
         await call('releaseLease', { id, fencing_token: lease.fencing_token });
@@ -211,30 +220,11 @@ async function releaseEscalated(): Promise<void> {
   );
 }
 
-type Lease = Pick<LeasedJob, 'id' | 'fencing_token'>;
-
-const getLeasesName = (): string => JSON.stringify(['leases', mount.api, session.actor]);
-
-function readLeases(): Lease[] {
-  return JSON.parse(browserStorage.read(getLeasesName()) || '[]') as Lease[];
-}
-
-function listLeases(leases: readonly Lease[]): void {
-  const latest = leases.slice(-MAX_LISTED_LEASES);
-  browserStorage.write(getLeasesName(), latest.length > 0 ? JSON.stringify(latest) : '');
-}
-
-function isSameLease(left: Lease, right: Lease): boolean {
-  return left.id === right.id && left.fencing_token === right.fencing_token;
-}
-
 /** A lost job never changes, so a slow answer to an earlier heartbeat can't bring it back. */
 function change(job: LeasedJob, fields: Partial<TakenJob>): void {
-  takenJobs.value = takenJobs
-    .peek()
-    .map((taken) =>
-      taken.job === job && taken.state !== 'lost' ? { ...taken, ...fields } : taken,
-    );
+  const old = findTaken(job);
+  if (old === undefined || old.state === 'lost') return;
+  setTakenJobs(getTakenJobs().map((taken) => (taken === old ? { ...old, ...fields } : taken)));
 }
 
 function isLost(error: unknown): boolean {

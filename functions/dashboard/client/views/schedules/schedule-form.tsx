@@ -1,5 +1,5 @@
 import cronstrue from 'cronstrue';
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 
 import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts';
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
@@ -48,13 +48,14 @@ export function EditSchedule({ name, changed }: Props & { readonly name: string 
 }
 
 export function ScheduleForm({ schedule, changed }: Props) {
-  const [name, setName] = useState(schedule?.name ?? '');
-  const form = useForm(SCHEDULE_FIELDS, {
+  const form = useForm(schedule ? SCHEDULE_FIELDS : { ...NAME_FIELD, ...SCHEDULE_FIELDS }, {
     prefix: 'schedule-',
+    subject: schedule?.name,
     saved: schedule,
     initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {} },
     async send(values) {
-      if (!schedule) await create(name.trim(), { payload: null, ...values });
+      const name = schedule?.name ?? (values['name'] as string);
+      if (!schedule) await create(name, { payload: null, ...values });
       else if (Object.keys(values).length > 0) await call('editSchedule', { ...values, name });
       notify(`${name} saved.`);
       go(pathTo('schedules'));
@@ -75,14 +76,10 @@ export function ScheduleForm({ schedule, changed }: Props) {
       )}
       {!schedule && (
         <Field
-          id="schedule-name"
-          label="Name"
-          value={name}
-          onInput={setName}
-          input={{ required: true, pattern: '.*\\S.*', placeholder: 'For example: daily-export' }}
+          {...form.field('name', { required: true, placeholder: 'For example: daily-export' })}
         />
       )}
-      <ScheduleFields form={form} />
+      <ScheduleFields form={form} isPaused={Boolean(schedule?.paused)} />
       {schedule && form.changes.length > 0 && (
         <p class="said">
           <FormChanges form={form} />
@@ -94,11 +91,11 @@ export function ScheduleForm({ schedule, changed }: Props) {
           <button type="submit" class="button primary">
             {schedule ? 'Save' : 'Create schedule'}
           </button>
-          <Link to={pathTo('schedules')} class="button plain">
+          <Link to={pathTo('schedules')} class="button plain" onLeave={form.reset}>
             Cancel
           </Link>
           {schedule && (
-            <Button class="plain" onClick={() => askDelete(schedule, changed)}>
+            <Button class="plain" onClick={() => askDelete(schedule, () => { form.reset(); changed(); })}>
               Delete…
             </Button>
           )}
@@ -196,6 +193,8 @@ function askDelete({ name }: ScheduleAnswer, done: () => void): void {
   });
 }
 
+const NAME_FIELD: Fields = { name: { label: 'Name', required: true } };
+
 const MORE_FIELDS: Fields = {
   overlap: {
     label: 'If the last job is still running',
@@ -223,7 +222,7 @@ const PRESETS = {
   '30 7 * * 1': 'Weekly',
 };
 
-function ScheduleFields({ form }: { readonly form: Form }) {
+function ScheduleFields({ form, isPaused }: { readonly form: Form; readonly isPaused: boolean }) {
   const disabled = !may('operate');
   const { field } = form;
   const code = { class: 'input mono', required: true };
@@ -239,7 +238,7 @@ function ScheduleFields({ form }: { readonly form: Form }) {
           onChange={(cron) => form.set('cron', cron)}
         />
       )}
-      <Preview cron={form.text('cron')} timeZone={form.text('time_zone')} />
+      <Preview cron={form.text('cron')} timeZone={form.text('time_zone')} isPaused={isPaused} />
       <div class="pair">
         <Field {...field('time_zone', { list: 'zones', required: true })} />
         <Field {...field('queue', { list: 'queues' })} />
@@ -258,7 +257,12 @@ function ScheduleFields({ form }: { readonly form: Form }) {
   );
 }
 
-function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone: string }) {
+function Preview(props: {
+  readonly cron: string;
+  readonly timeZone: string;
+  readonly isPaused: boolean;
+}) {
+  const { cron, timeZone, isPaused } = props;
   const runs = nextRuns({ cron, time_zone: timeZone }, clock.peek(), { count: 5 });
   const inZone = zoneProblem(timeZone);
   return (
@@ -275,8 +279,9 @@ function Preview({ cron, timeZone }: { readonly cron: string; readonly timeZone:
           `The cron expression ${cronProblem(cron) ?? 'has no more runs'}.`
         )}
       </p>
+      {isPaused && <p>Paused. It does not run until you resume it.</p>}
       <ol aria-label="Next runs">
-        {runs.map((run) => (
+        {(isPaused ? [] : runs).map((run) => (
           <li key={run}>
             <span>{dayText(run, timeZone)}</span> {minuteText(run, timeZone)}
           </li>
