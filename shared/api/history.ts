@@ -307,7 +307,7 @@ export const CHANGE_API = {
       internal: true,
       summary: 'See what people changed',
       description:
-        'Lists pauses, actions on jobs, and changes to settings, schedules and limits, newest first. A bulk retry or cancel is one entry per call and queue. Actions on jobs are kept for the `retention_days` of their queue, and changes to limits for 7 days. A page can be short or empty even if more pages follow, so continue until `next_cursor` is null.',
+        'Lists pauses, actions on jobs, and changes to settings, schedules and limits, newest first. A bulk retry, cancel or edit is one entry per queue, so a page can exceed `limit`. Actions on jobs are kept for the `retention_days` of their queue, and changes to limits for 7 days. A page can be short or empty even if more pages follow, so continue until `next_cursor` is null.',
       access: 'read',
       queueCheck: 'handler',
       query: z.strictObject({
@@ -347,10 +347,7 @@ export async function listChanges(
     'list_changes',
     { filter, limit, cursor },
   );
-  const changes: Change[] = [];
-  for (const row of rows) {
-    if (row.change !== null) changes.push(row.change);
-    if (row.is_last || changes.length === limit) return { changes, next_cursor: row.cursor };
-  }
-  return { changes, next_cursor: null };
+  const changes = rows.flatMap(({ change: one }) => one ?? []);
+  const last = rows.at(-1);
+  return { changes, next_cursor: last && (last.is_last || changes.length >= (limit ?? 0)) ? last.cursor : null };
 }

@@ -8,6 +8,7 @@ export const PAGE_NAMES = {
   errors: 'Errors',
   jobs: 'Jobs',
   'needs-a-person': 'Needs a person',
+  boards: 'Boards',
   schedules: 'Schedules',
   limits: 'Limits',
   workers: 'Workers',

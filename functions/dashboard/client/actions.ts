@@ -23,6 +23,12 @@ export function titleOfJob({ queue, title, payload }: NamedJob): string | undefi
   return title ?? (isPullQueue(queue) ? getTaskTitle(payload) : undefined);
 }
 
+/** Returns a listed job's title, or the start of its payload, unless the user hides payloads. */
+export function previewOfJob({ title, payload_preview }: JobSummary): string | undefined {
+  if (stored('hide_payload').value !== '') return undefined;
+  return title ?? payload_preview?.replace(/^\{|\}$|^null$|"/g, '');
+}
+
 export function isPullQueue(queue: string | undefined): boolean {
   return overview.value?.queues.find(({ name }) => name === queue)?.delivery === 'pull';
 }

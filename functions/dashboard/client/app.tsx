@@ -6,6 +6,7 @@ import { Head } from './parts/page.tsx';
 import { Button, Empty, Link } from './parts/parts.tsx';
 import { PAGE_NAMES, pathTo, type Page, type Place } from './router.ts';
 import { ActionDialog } from './views/action-dialog.tsx';
+import { BoardsView } from './views/boards.tsx';
 import { ErrorsView } from './views/errors.tsx';
 import { EscalationsView } from './views/escalation/escalations.tsx';
 import { HistoryView } from './views/history/history.tsx';
@@ -73,6 +74,7 @@ const VIEWS: Readonly<Record<Page, typeof JobsView>> = {
   errors: ErrorsView,
   jobs: JobsView,
   'needs-a-person': EscalationsView,
+  boards: BoardsView,
   schedules: SchedulesView,
   limits: LimitsView,
   workers: WorkersView,

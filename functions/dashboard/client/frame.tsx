@@ -1,6 +1,7 @@
 /** The frame shared by all pages: the sidebar, its menu and the keyboard shortcuts. */
 import { useLayoutEffect } from 'preact/hooks';
 
+import { isPullQueue } from './actions.ts';
 import { stored } from './browser-ports.ts';
 import {
   connection,
@@ -129,7 +130,8 @@ function Apps() {
 }
 
 function PageLink({ page, icon, count }: MenuEntry) {
-  const here = currentPlace.value.page;
+  const place = currentPlace.value;
+  const here = place.page === 'queue' && isPullQueue(place.id) ? 'boards' : place.page;
   const queues = overview.value?.queues ?? [];
   const jobs = count && total(queues.map((queue) => queue[count]));
   const isCritical =
@@ -212,6 +214,7 @@ const MENU: readonly MenuEntry[] = [
   { page: 'errors', icon: 'errors', letter: 'e', count: 'dead' },
   { page: 'jobs', icon: 'jobs', letter: 'j' },
   { page: 'needs-a-person', icon: 'person', letter: 'p', count: 'escalated' },
+  { page: 'boards', icon: 'board', letter: 'b' },
   { page: 'schedules', icon: 'schedules', letter: 's' },
   { page: 'limits', icon: 'limits', letter: 'l' },
   { page: 'workers', icon: 'workers', letter: 'w' },

@@ -5,6 +5,7 @@ import { createAgent, type Agent } from './support/agent.ts';
 import { axeFaults } from './support/axe.ts';
 import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
+import { faultsOf } from './support/windows.ts';
 
 withBrowser('the search box', () => {
   let dashboard: DashboardHarness;
@@ -85,6 +86,20 @@ withBrowser('the search box', () => {
     expect(await agent.call('GET', '/v1/queues/payments')).toMatchObject({
       paused: { by: 'anna', reason: 'bank is down' },
     });
+  });
+
+  test('it finds the boards, and takes the prefixes of the Jobs page', async () => {
+    await agent.call('PUT', '/v1/queues/inbox', { delivery: 'pull' });
+    await agent.call('POST', '/v1/jobs', { queue: 'inbox', type: 'reply', payload: { to: 'Maria Müller' } });
+    await page.getByRole('link', { name: 'Boards' }).first().click();
+    await page.getByRole('link', { name: 'inbox', exact: true }).waitFor();
+    expect(await faultsOf(page, 'boards')).toEqual([]);
+    await search('task');
+    await page.getByRole('option', { name: 'inbox', exact: true }).waitFor();
+    await search('queue:inbox müller');
+    await page.getByRole('option', { name: 'to: Maria Müller' }).waitFor();
+    await page.getByRole('option', { name: 'Show all jobs that match' }).click();
+    await page.waitForURL('**/jobs?queue=inbox&search=*');
   });
 
   test('a reader finds queues, but no actions', async () => {

@@ -91,8 +91,8 @@ withBrowser('a person’s task', () => {
     await (await agent.claim(queue)).ask('May I refund card 2?');
     const page = await open();
     await page.goto('/dashboard/needs-a-person');
-    await page.getByLabel('Note for the next worker').fill('Yes, up to 20 euros.');
-    await button(page, 'Send it back').click();
+    await page.getByLabel('Your answer', { exact: true }).fill('Yes, up to 20 euros.');
+    await button(page, 'Send the answer').click();
     await page.getByText('No job needs a person').waitFor();
     await page.goto(`/dashboard/queues/${queue}`);
     await button(page, TAKE).click();
@@ -220,8 +220,7 @@ withBrowser('a person’s task', () => {
     await button(page, 'Add task').click();
     await page.getByText('This field is required.').waitFor();
     expect(await faultsOf(page)).toEqual([]);
-    await page.getByText('type: task').click();
-    await page.getByLabel('Job type').fill('review');
+    await page.getByLabel('Type of task').fill('review');
     await page.getByLabel('Title').fill('Wrong tea');
     await page.keyboard.press('Enter');
     await button(page, TAKE).waitFor();
@@ -236,7 +235,7 @@ withBrowser('a person’s task', () => {
     await button(page, 'Add job').click();
     await region(page, 'Timeline').waitFor();
     expect(await readLatest()).toMatchObject({
-      type: 'review',
+      type: 'task',
       payload: { title: 'Cold tea', text },
     });
   });
@@ -307,11 +306,11 @@ withBrowser('a person’s task', () => {
     await (await agent.claim(queue)).ask('Refund?');
     const page = await open();
     await page.goto('/dashboard/needs-a-person');
-    await page.getByLabel('Note for the next worker').fill('Yes, says maria.');
+    await page.getByLabel('Your answer', { exact: true }).fill('Yes, says maria.');
     const bob = await dashboard.person({ subject: 'bob' });
     onTestFinished(bob.close);
     await page.context().addCookies(await bob.context.cookies());
-    await button(page, 'Send it back').click();
+    await button(page, 'Send the answer').click();
     await page.locator('.who').getByText('bob').waitFor();
     expect((await listEvents(id)).at(-1)).toBe('escalated agent-1');
   });

@@ -8,7 +8,7 @@ import { createServiceHarness, type ServiceHarness } from './support/dashboard-h
 import { faultsOf } from './support/windows.ts';
 
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
-const note = (page: Page) => page.getByLabel('Note for the next worker');
+const note = (page: Page) => page.getByLabel('Your answer', { exact: true });
 
 withBrowser('a task’s question', () => {
   let dashboard: ServiceHarness;
@@ -50,7 +50,7 @@ withBrowser('a task’s question', () => {
     const selected = page.locator('.asks [aria-current]');
     await expect.poll(async () => (await selected.boundingBox())?.x).toBeLessThan(195);
     await note(page).fill('The first.');
-    await button(page, 'Send it back').click();
+    await button(page, 'Send the answer').click();
     await page.getByRole('heading', { name: 'Refund?' }).waitFor();
     expect(await agent.claim(queue)).toMatchObject({ id, note: 'The first.' });
   });
@@ -70,7 +70,7 @@ withBrowser('a task’s question', () => {
     await button(page, 'Take it').waitFor();
     await primary.click();
     await note(page).fill('Yes.');
-    await button(page, 'Send it back').click();
+    await button(page, 'Send the answer').click();
     await page.getByText('The job is back in its queue.').waitFor();
     expect(await agent.claim(queue)).toMatchObject({ id, note: 'Yes.' });
   });
@@ -93,9 +93,9 @@ withBrowser('a task’s question', () => {
       await button(first, 'Take it').waitFor();
       const gate = Promise.withResolvers<void>();
       await page.route('**/claims', (route) => gate.promise.then(() => route.continue()));
-      if (sends) await button(page, 'Send it back').click();
+      if (sends) await button(page, 'Send the answer').click();
       await note(first).fill('Yes.');
-      await button(first, 'Send it back').click();
+      await button(first, 'Send the answer').click();
       await page.locator(`.asks a[href$="${id}"]`).waitFor({ state: 'detached' });
       gate.resolve();
 
@@ -128,7 +128,7 @@ withBrowser('a task’s question', () => {
       await route.abort();
     });
     await note(page).fill('Yes.');
-    await button(page, 'Send it back').click();
+    await button(page, 'Send the answer').click();
     const draft = page.getByLabel('Your answer may not have been sent');
     expect(await draft.inputValue({ timeout: 8000 })).toBe('Yes.');
   });

@@ -75,7 +75,7 @@ const TASK_FIELDS: Fields = {
   title: { label: 'Title', required: true },
   text: { label: 'Text', hint: 'What should be done? People and agents will read this.' },
   type: {
-    label: 'Job type',
+    label: 'Type of task',
     required: true,
     hint: 'Agents may use it to tell kinds of tasks apart.',
   },
@@ -83,8 +83,11 @@ const TASK_FIELDS: Fields = {
 
 function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: object) => void }) {
   const { queue } = props;
-  // The queue's agents already know the type of its latest task.
-  const latest = useLoaded('listJobs', { queue, limit: 1 });
+  const latest = useLoaded('listJobs', { queue, limit: 20 });
+  const known = useLoaded('listJobTypes', {});
+  // Never guess from other tasks, whose type may tell an agent to do something else entirely.
+  const defined = (known.value?.types ?? []).filter((one) => one.queue === queue);
+  const offered = new Set([...defined, ...(latest.value?.jobs ?? [])].map(({ type }) => type));
   const add = useAddJob(queuePath(queue));
   // The fields that each type's schema has asked for. Only the server knows the schemas.
   const lacking = useRef(new Map<unknown, readonly string[]>()).current;
@@ -100,10 +103,10 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
       ...Object.fromEntries(blanks.map((name) => [name, null])),
     },
   });
-  const { field, text, values, problem, submit, reset } = useForm(TASK_FIELDS, {
+  const { field, values, problem, submit, reset } = useForm(TASK_FIELDS, {
     prefix: 'task-',
     subject: queue,
-    initial: { type: latest.value?.jobs[0]?.type ?? 'task' },
+    initial: { type: defined.length === 1 ? defined[0]?.type : 'task' },
     send: (task) =>
       add(toJob(task) as ApiInput<'enqueueJob'>).catch((error: unknown) => {
         const names = getLackingFields(error);
@@ -115,7 +118,7 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
         );
       }),
   });
-  if ((latest.value ?? latest.error) === undefined) return <Loading />;
+  if ((known.value ?? known.error) === undefined) return <Loading />;
   return (
     <form noValidate onSubmit={submit}>
       <Answer>
@@ -124,14 +127,8 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
       <div class="write">
         <Field {...field('title', { spellcheck: true, required: true })} />
         <Field {...field('text', { spellcheck: true })} rows={8} />
-        <details class="fold">
-          <summary>
-            More options <span class="quiet">type: {text('type')}</span>
-          </summary>
-          <div class="pair">
-            <Field {...field('type')} />
-          </div>
-        </details>
+        <Field {...field('type', { list: 'task-types' })} />
+        <Suggestions id="task-types" values={[...offered]} />
         {problem && <ProblemLine>{problem}</ProblemLine>}
         <div class="send">
           <button type="submit" class="button primary">
@@ -293,7 +290,7 @@ function useAddJob(next?: string) {
       throw new Problem(
         `Not added: job ${shortId(added.id)} has the same dedup key or unique key. Change the key under “More options”.`,
       );
-    notify('Job added.');
+    notify(next ? 'Task added.' : 'Job added.');
     go(next ?? jobPath(added.id), 'replace');
   };
 }

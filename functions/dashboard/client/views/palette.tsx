@@ -2,6 +2,7 @@ import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 
 import type { JobSummary } from '../../../../shared/jobs/schemas.ts';
 import { webTimer } from '../../../../shared/lib/web-ports.ts';
+import { previewOfJob } from '../actions.ts';
 import { call, clock, go, may, mount, overlay, overview } from '../dashboard-state.ts';
 import { getMenu } from '../frame.tsx';
 import { clockTime, shortId } from '../parts/format.ts';
@@ -13,7 +14,7 @@ import { describe } from '../problem.ts';
 import { jobPath, PAGE_NAMES, pathTo, queuePath } from '../router.ts';
 import { toHref } from '../session.ts';
 import { askResolveGroup } from './job/actions.ts';
-import { findJobs, SEARCH_HELP, type FoundJobs } from './jobs/search.ts';
+import { findJobs, SEARCH_HELP, withTyped, type FoundJobs } from './jobs/search.ts';
 import { askPause, askResume } from './queue/status.tsx';
 
 const TYPING_PAUSE_MS = 200;
@@ -75,7 +76,7 @@ export function Palette() {
           aria-controls="found"
           aria-expanded={chosen !== undefined}
           aria-activedescendant={chosen && `found-${at}`}
-          placeholder="Id, type, tag or payload value"
+          placeholder="Name, id, type, tag or error"
           autocomplete="off"
           autocapitalize="off"
           onInput={onInput}
@@ -121,7 +122,7 @@ function useSearch(text: string): Search {
     const gone = new AbortController();
     const run = async (): Promise<void> => {
       await webTimer.sleep(TYPING_PAUSE_MS, gone.signal);
-      await findJobs(call, text, gone.signal, (found) => setSearch({ text, ...found }));
+      await findJobs(call, withTyped({}, text, clock.peek()), gone.signal, (found) => setSearch({ text, ...found }));
     };
     const failed = (error: unknown): void => {
       if (!gone.signal.aborted) setSearch({ ...nothing, done: true, error });
@@ -135,7 +136,7 @@ function useSearch(text: string): Search {
 /** Groups the search results. Jobs are listed last because they load asynchronously and would otherwise shift the other rows. */
 function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Option[]][] {
   const [pins, togglePin] = usePins();
-  const to = pathTo('jobs', { search: text });
+  const to = pathTo('jobs', withTyped({}, text, clock.peek()));
   const found = jobs.map((job): Option => ({
     name: job.type,
     icon: 'jobs',
@@ -203,11 +204,13 @@ function Row(props: {
 
 function FoundJob({ job }: { readonly job: JobSummary }) {
   const error = job.last_error;
+  const preview = previewOfJob(job);
   return (
     <>
       <State look={getLook(job, clock.peek())} bare />
       <span class="clip">
         {job.type} <code class="quiet">{shortId(job.id)}</code>
+        {preview && <small class="clip">{preview}</small>}
         {error && <small class="clip">{errorText(error)}</small>}
       </span>
       <span class="end quiet">
@@ -221,19 +224,22 @@ function FoundJob({ job }: { readonly job: JobSummary }) {
 interface Option {
   readonly name: string;
   readonly icon: IconName;
+  /** Other words that find this entry. */
+  readonly keywords?: string | undefined;
   readonly to?: string;
   readonly run?: () => void;
   readonly job?: JobSummary;
 }
 
 const MAX_PER_GROUP = 8;
+const BOARD_WORDS = 'boards tasks';
 
 /** Returns the options whose names contain every word in `text`, with exact matches first. */
 function matching(options: readonly Option[], text: string): readonly Option[] {
   const wanted = text.toLowerCase();
   const isExact = ({ name }: Option): number => Number(name.toLowerCase() === wanted);
   return options
-    .filter(({ name }) => wanted.split(/\s+/).every((word) => name.toLowerCase().includes(word)))
+    .filter(({ name, keywords = '' }) => wanted.split(/\s+/).every((word) => name.toLowerCase().includes(word) || keywords.split(' ').some((one) => one.startsWith(word))))
     .toSorted((left, right) => isExact(right) - isExact(left))
     .slice(0, MAX_PER_GROUP);
 }
@@ -243,6 +249,7 @@ function pageOptions(): readonly Option[] {
     ...getMenu().map(({ page, icon }) => ({
       name: PAGE_NAMES[page],
       icon,
+      keywords: page === 'boards' ? BOARD_WORDS : undefined,
       to: pathTo(page),
     })),
     { name: 'Dead jobs', icon: 'dead', to: pathTo('jobs', { state: 'dead' }) },
@@ -250,9 +257,9 @@ function pageOptions(): readonly Option[] {
 }
 
 function queueOptions(): readonly Option[] {
-  return (overview.value?.queues ?? []).map(({ name }) => ({
+  return (overview.value?.queues ?? []).map(({ name, delivery }) => ({
     name,
-    icon: 'overview',
+    ...(delivery === 'pull' ? { icon: 'board', keywords: BOARD_WORDS } : { icon: 'overview' }),
     to: queuePath(name),
   }));
 }

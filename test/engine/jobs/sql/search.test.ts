@@ -40,8 +40,18 @@ test.for(['title', 'subject'])('finds the whole words of a %s, in any case', asy
   const hits = String.raw`call NOVAK kettle 1027 #1027 c++ a\b Müller key_12-34`.split(' ');
   for (const search of [...hits, 'kettle novak', '"mrs novak"'])
     expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
-  for (const search of String.raw`Nova ovak key_12 34 N.vak .* ( [a- \w+ teapot`.split(' '))
+  for (const search of String.raw`Nova ovak key_12 34 N.vak .* ( [a- \w+ teapo`.split(' '))
     expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
+});
+
+test('finds a name anywhere in a payload as people type it, and the code of an error', async () => {
+  const payload = { to: [{ name: 'Maria Müller', email: 'j.robinson@tea.test' }], age: 3 };
+  const id = await addJob(db.sql, { payload });
+  for (const search of ['Maria Müller', '"maria müller"', 'Müller', 'Robinson', 'J.Robinson@tea.test'])
+    expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
+  for (const search of ['Mül', 'ller', 'Robin', 'email'])
+    expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
+  expect(await pages({ search: 'transient' })).toEqual([[retrying]]);
 });
 
 test('a very large payload is searched at the top level and by whole paths', async () => {

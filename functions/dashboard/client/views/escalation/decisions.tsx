@@ -94,11 +94,11 @@ export function askSendBack(
     title: `Send ${nameOfJob(job)} back?`,
     subject: job.id,
     effect: `The job goes back to “${job.queue}” with a full set of attempts. ${stepsAfterRetry(from)}`,
-    confirm: 'Send it back',
+    confirm: hasAsked(job) ? 'Send the answer' : 'Send it back',
     fields: [
       {
         name: 'note',
-        label: 'Note for the next worker',
+        label: hasAsked(job) ? 'Your answer' : 'Note for the next worker',
         required: true,
         lines: 4,
         max: 4000,

@@ -169,6 +169,13 @@ function ChangeLine(props: { readonly change: Change; readonly changed: () => vo
         {change.type === 'answered' && change.job_id !== null && <GivenAnswer id={change.job_id} />}
         {fields.map((field) => {
           const texts = describeField(change, field);
+          // The jobs of a bulk edit may have had different values, or have been given different ones.
+          if (change.count !== null && (field.old === null || field.new === null))
+            return (
+              <span key={field.name} class="was">
+                {texts.label} <b>{field.new === null ? 'changed' : texts.new}</b>
+              </span>
+            );
           return (
             <OldAndNew key={field.name} {...texts} old={isLogged(field) ? texts.old : undefined} />
           );

@@ -10,7 +10,7 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { describeAttempts, describeStop, isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
-import { askAssign, askCancel, canRetry, titleOfJob, warnOfCancel } from '../../actions.ts';
+import { askAssign, askCancel, canRetry, isPullQueue, titleOfJob, warnOfCancel } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import {
@@ -95,8 +95,9 @@ export function JobView({ id }: { readonly id: string }) {
           <JobAnswer job={job} />
           <Facts job={job} />
           <SagaOf job={job} only="correction" />
-          <Undos job={job} />
+          {job.state !== 'succeeded' && <Undos job={job} />}
           <Timeline key={job.id} job={job} />
+          {job.state === 'succeeded' && <Undos job={job} />}
           <Data job={job} />
         </>
       )}
@@ -214,7 +215,7 @@ function Data({ job }: { readonly job: Job }) {
         <JsonSection key="result" title="Result" value={job.result} personal />
       )}
       <SagaOf job={job} only="payload" />
-      <JsonSection key="payload" title="Payload" value={job.payload} personal searchable />
+      <JsonSection key="payload" title="Payload" value={job.payload} personal searchable prose={isPullQueue(job.queue)} />
       {Object.keys(job.headers).length > 0 && (
         <JsonSection key="headers" title="Headers" value={job.headers} personal />
       )}

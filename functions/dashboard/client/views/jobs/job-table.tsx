@@ -2,7 +2,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
 import { describeAttempts, isPending, withoutStep } from '../../../../../shared/jobs/states.ts';
-import { stored } from '../../browser-ports.ts';
+import { previewOfJob } from '../../actions.ts';
 import { clock, go, may, overview } from '../../dashboard-state.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
 import { clockTime, millis, secondsSince, shortId, span } from '../../parts/format.ts';
@@ -192,9 +192,7 @@ function JobCells({ job }: { readonly job: JobSummary }) {
     !['no_handler', 'other_code'].includes(queue?.wait_reason?.cause ?? '');
   const setback = setbackText(job, now);
   const text = setback ?? latest(job, now, isShared ? queue?.wait_reason : null);
-  const preview =
-    stored('hide_payload').value === '' &&
-    (job.title ?? job.payload_preview?.replace(/^\{|\}$|^null$|"/g, ''));
+  const preview = previewOfJob(job);
   return (
     <>
       <td class="j-state">

@@ -42,7 +42,7 @@ import { Ago, Button, Empty, Failure, Link, Loading, LoadStatus } from '../../pa
 import { getStateLook, Ring, State } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { readJobs } from '../../read-jobs.ts';
-import { jobPath, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
+import { jobPath, PAGE_NAMES, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
 import { Group, toJobFilter } from '../errors.tsx';
 import { Board } from './board.tsx';
 import { Settings } from './settings.tsx';
@@ -67,9 +67,10 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
   const isPull = queue?.delivery === 'pull';
   const isMissing = isRejected(error, 404);
   const current = health ?? queue;
+  const parent = isPull ? 'boards' : 'overview';
   return (
     <>
-      <Head title={name} crumb={{ name: 'Overview', to: pathTo('overview') }}>
+      <Head title={name} crumb={{ name: PAGE_NAMES[parent], to: pathTo(parent) }}>
         {queue && (
           <a class="button plain not-phone" href="#settings-title">
             Settings
