@@ -349,5 +349,8 @@ export async function listChanges(
   );
   const changes = rows.flatMap(({ change: one }) => one ?? []);
   const last = rows.at(-1);
-  return { changes, next_cursor: last && (last.is_last || changes.length >= (limit ?? 0)) ? last.cursor : null };
+  return {
+    changes,
+    next_cursor: last && (last.is_last || changes.length >= (limit ?? 0)) ? last.cursor : null,
+  };
 }

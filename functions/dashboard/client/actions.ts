@@ -49,7 +49,7 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
   const cancel =
     (skip_undos?: true): AskedAction['run'] =>
     async ({ reason }) => {
-      if (skip_undos && !reason) throw new Problem('Enter a reason to skip the undos.');
+      if (skip_undos && !reason) throw new Problem('Enter a reason to skip the undos.', 'reason');
       const done = requireChange(
         await call('cancelJobs', { job: job.id, reason: reason || undefined, skip_undos }),
       );

@@ -5,6 +5,8 @@ import {
   type ApiResult,
   type SendOptions,
 } from '../../../shared/client/connection.ts';
+import type { FieldProblem } from '../../../shared/lib/errors.ts';
+import { sentence } from './parts/format.ts';
 
 /** Calls the API with the session cookie, without retrying. Throws a `LeaseholdApiError` if the request is rejected. */
 export type ApiCaller = <Name extends CallName>(
@@ -14,7 +16,15 @@ export type ApiCaller = <Name extends CallName>(
 ) => Promise<ApiResult<Name>>;
 
 /** Thrown when the dashboard, rather than the API, rejects an action. The message is shown to the user. */
-export class Problem extends Error {}
+export class Problem extends Error {
+  /** The name of the form's field that the message belongs to, if any. */
+  readonly field: string | undefined;
+
+  constructor(message: string, field?: string) {
+    super(message);
+    this.field = field;
+  }
+}
 
 /** Whether the error is an API error with one of the given error codes or HTTP statuses. */
 export function isRejected(error: unknown, ...reasons: readonly (string | number)[]): boolean {
@@ -24,17 +34,75 @@ export function isRejected(error: unknown, ...reasons: readonly (string | number
   );
 }
 
-/** Turns any thrown value into a user-facing message and a suggested remedy. */
-export function describe(error: unknown): { readonly what: string; readonly remedy: string } {
-  if (error instanceof Problem) return { what: error.message, remedy: '' };
+/** A form's fields by their API names. `unit` is the API's, if the form takes other units too. */
+export type Labels = Readonly<
+  Record<string, { readonly label: string; readonly unit?: string | undefined }>
+>;
+
+export interface Described {
+  /** What is wrong with each of the form's fields, to be shown beside it. */
+  readonly fields: Readonly<Record<string, string>>;
+  /** What is wrong apart from that. Empty if `fields` says it all. */
+  readonly what: string;
+  readonly remedy: string;
+}
+
+/** Turns any thrown value into words for the user. It says each thing once, and calls a field by its label. */
+export function describe(error: unknown, labels: Labels = {}): Described {
+  if (error instanceof Problem)
+    return error.field && Object.hasOwn(labels, error.field)
+      ? { fields: { [error.field]: error.message }, what: '', remedy: '' }
+      : { fields: {}, what: error.message, remedy: '' };
   if (!(error instanceof LeaseholdApiError))
-    return { what: 'Something went wrong on this page.', remedy: 'Reload the page.' };
-  const { code, message, problems, remedy = 'Try again in a moment.' } = error;
+    return { fields: {}, what: 'Something went wrong on this page.', remedy: 'Reload the page.' };
+  const { code, message, remedy = 'Try again in a moment.' } = error;
   const isCutOff = code === 'unexpected_response' && error.status === 200;
-  if (code === 'no_response' || isCutOff) return { what: 'The server cannot be reached.', remedy };
-  // Some messages list their problems already.
-  const fields = problems
-    .filter((field) => !message.includes(`${field.path}: ${field.message}`))
-    .map((field) => `${field.path} ${field.message}.`.trim());
-  return { what: [message, ...fields].join(' '), remedy };
+  if (code === 'no_response' || isCutOff)
+    return { fields: {}, what: 'The server cannot be reached.', remedy };
+  const problems = getFieldProblems(error);
+  // The remedy of an invalid request points to the list of problems, which only programs see.
+  if (problems.length === 0)
+    return { fields: {}, what: message, remedy: error.status === 400 ? '' : remedy };
+  const texts = Map.groupBy(
+    problems.map((problem) => toSentence(problem, labels)),
+    ({ field }) => field,
+  );
+  const { '': what = '', ...fields } = Object.fromEntries(
+    [...texts].map(([field, all]) => [field, all.map(({ text }) => text).join(' ')]),
+  );
+  return { fields, what, remedy: '' };
+}
+
+/** The database and the check of a job's keys name their field only in the message, as `field: problem`. */
+function getFieldProblems({ problems, message }: LeaseholdApiError): readonly FieldProblem[] {
+  if (problems.length > 0) return problems;
+  const [, path, rest] = /^([a-z_]+(?:[.[]\S+)?): (.+)$/s.exec(message) ?? [];
+  return path && rest ? [{ path, message: rest }] : [];
+}
+
+/** Returns a sentence about the problem, and the form's field for it, which is empty if there is none. */
+function toSentence(
+  { path, message }: FieldProblem,
+  labels: Labels,
+): { field: string; text: string } {
+  const find = (name: string) => (Object.hasOwn(labels, name) ? labels[name] : undefined);
+  // A form without a field for the whole payload may have fields for its parts.
+  const [, name = '', inside = ''] =
+    /^(\w*)\.?(.*)$/s.exec(find('payload') ? path : path.replace(/^payload\./, '')) ?? [];
+  const spec = find(name);
+  const label = spec
+    ? spec.label + (spec.unit ? ` (in ${spec.unit})` : '')
+    : sentence(name) || 'The request';
+  const subject =
+    inside && name ? `${label} ${inside.startsWith('[') ? inside : `“${inside}”`}` : label;
+  const rule = message
+    .replace(/"?\b([a-z]+(?:_[a-z]+)+)\b"?/g, (text, other: string) =>
+      find(other) ? `“${find(other)?.label}”` : text,
+    )
+    .replace(
+      'Leave this field out',
+      name === 'queue' ? 'Choose the queue of that type' : 'Empty this field',
+    )
+    .replace(/[^.!?]$/, '$&.');
+  return { field: spec ? name : '', text: `${subject}${/^[a-z]/.test(rule) ? '' : ':'} ${rule}` };
 }

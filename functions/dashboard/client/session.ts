@@ -54,7 +54,8 @@ export function goToSignIn(mount: Mount): void {
   if (tab === 'signing_out') return;
   const here = `.${location.pathname.slice(dashboard.length) || '/'}${location.search}`;
   // Signing out removes the name, so if it is still there, the session has ended by itself.
-  const notice = tab === 'open' && browserStorage.read(getActorName(mount)) ? '&notice=expired' : '';
+  const notice =
+    tab === 'open' && browserStorage.read(getActorName(mount)) ? '&notice=expired' : '';
   location.assign(`${dashboard}/sign-in?next=${encodeURIComponent(here)}${notice}`);
 }
 

@@ -230,14 +230,20 @@ withBrowser('the task board', () => {
 
     // The second tab tries another report while the first one's is on its way.
     const gate = Promise.withResolvers<void>();
-    await context.route('**/v1/leases/*/{complete,fail}', (route) => gate.promise.then(() => route.continue()));
+    await context.route('**/v1/leases/*/{complete,fail}', (route) =>
+      gate.promise.then(() => route.continue()),
+    );
     await button(tabs[0], 'Complete').click();
     await expect.poll(() => field(tabs[1]).isEditable()).toBe(false);
     await button(tabs[1], 'Fail').click();
     gate.resolve();
     for (const tab of tabs) await button(tab, TAKE).waitFor();
     const { events } = (await agent.call('GET', `/v1/jobs/${id}/events`)) as JobHistory;
-    expect(events.map(({ type }) => type).filter((type) => type !== 'heartbeat')).toEqual(['created', 'claimed', 'completed']);
+    expect(events.map(({ type }) => type).filter((type) => type !== 'heartbeat')).toEqual([
+      'created',
+      'claimed',
+      'completed',
+    ]);
     expect((await read(id)).result).toBe('[done] Replied');
   });
 

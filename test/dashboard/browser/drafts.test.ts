@@ -5,7 +5,11 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { createAgent, type Agent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
-import { createDashboardHarness, signIn, type DashboardHarness } from './support/dashboard-harness.ts';
+import {
+  createDashboardHarness,
+  signIn,
+  type DashboardHarness,
+} from './support/dashboard-harness.ts';
 
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true });
 
@@ -93,7 +97,10 @@ withBrowser('drafts', () => {
     await time.focus();
     // Month, day, year, hour and minute.
     for (let part = 0; part < 4; part++) await page.keyboard.press('ArrowRight');
-    for (const [key, minute] of [['3', '03'], ['6', '36']] as const) {
+    for (const [key, minute] of [
+      ['3', '03'],
+      ['6', '36'],
+    ] as const) {
       await page.keyboard.press(key);
       await page.getByText(`As of 4 Mar 2020 10:${minute}`).waitFor();
     }

@@ -45,12 +45,12 @@ withBrowser('an operator in a hurry, on a busy dashboard', () => {
     await page.getByRole('heading', { name: 'Refund Ada?' }).waitFor();
     const ben = await dashboard.person({ subject: 'ben' });
     await openLive(ben.page, '/needs-a-person?queue=swap');
-    await ben.page.getByLabel('Note for the next worker').fill('Yes');
-    await press(ben.page, 'Send it back');
+    await ben.page.getByLabel('Your answer', { exact: true }).fill('Yes');
+    await press(ben.page, 'Send the answer');
     await ben.page.getByRole('heading', { name: 'Refund Bob?' }).waitFor();
     await ben.close();
     await page.getByText('1 job, longest wait first').waitFor();
-    expect(await page.getByLabel('Note for the next worker').count()).toBe(0);
+    expect(await page.getByLabel('Your answer', { exact: true }).count()).toBe(0);
     await page.getByRole('link', { name: 'Open the next one' }).click();
     await page.getByRole('heading', { name: 'Refund Bob?' }).waitFor();
   });

@@ -101,6 +101,8 @@ async function rejectReplayAndSkip(receiver: Receiver, picture?: string): Promis
   await decide(page, 'Send again', 'Send again', 'The receiver is fixed');
   await expectNone();
   expect(await receiver.countReceived()).toBe(1);
+  // The button that had the focus is gone with the last event.
+  await page.locator('h1:focus').waitFor();
 
   await page.getByRole('region', { name: 'Skipped' }).getByRole('link').click();
   await page.getByText(skipped).waitFor();

@@ -153,10 +153,10 @@ withBrowser('schedules and history', () => {
     );
     await open('needs-a-person');
     await see(/Yours for 1\d\smin/);
-    await field('Note for the next worker').fill('Matte');
+    await field('Your answer').fill('Matte');
     await press('Keep longer');
     await see(/Yours for (5\d\smin|1\sh)/);
-    expect(await field('Note for the next worker').inputValue()).toBe('Matte');
+    expect(await field('Your answer').inputValue()).toBe('Matte');
   });
 
   test('a person who may only read sees no action', async () => {

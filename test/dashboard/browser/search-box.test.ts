@@ -90,7 +90,11 @@ withBrowser('the search box', () => {
 
   test('it finds the boards, and takes the prefixes of the Jobs page', async () => {
     await agent.call('PUT', '/v1/queues/inbox', { delivery: 'pull' });
-    await agent.call('POST', '/v1/jobs', { queue: 'inbox', type: 'reply', payload: { to: 'Maria Müller' } });
+    await agent.call('POST', '/v1/jobs', {
+      queue: 'inbox',
+      type: 'reply',
+      payload: { to: 'Maria Müller' },
+    });
     await page.getByRole('link', { name: 'Boards' }).first().click();
     await page.getByRole('link', { name: 'inbox', exact: true }).waitFor();
     expect(await faultsOf(page, 'boards')).toEqual([]);

@@ -218,7 +218,7 @@ withBrowser('steps on the dashboard', () => {
 
   test.each([
     ['dead', 'Retry the job'],
-    ['escalated', 'Send it back'],
+    ['escalated', 'Send the answer'],
   ])('a job that is %s is retried from a step', async (state, button) => {
     const job = await start(state);
     for (const name of ['load', 'render', 'upload']) await job.step(name);

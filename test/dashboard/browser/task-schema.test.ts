@@ -43,10 +43,13 @@ withBrowser('a task with a schema', () => {
     const draft = { title: 'Cold kettle', text: 'She phoned.', order: null, message: null };
     expect(JSON.parse(await json.inputValue())).toEqual(draft);
     await press('Add job');
-    expect((await readProblem()).match(/payload\.\w+/g)).toEqual([
-      'payload.order',
-      'payload.message',
+    const problem = page.locator('#job-payload-problem');
+    await problem.getByText('order').waitFor();
+    expect((await problem.innerText()).match(/Payload “\w+”/g)).toEqual([
+      'Payload “order”',
+      'Payload “message”',
     ]);
+    expect(await page.locator('form').getByRole('alert').count()).toBe(0);
     await json.fill(JSON.stringify({ ...draft, order: 2, message: 'Call her.' }));
     await press('Add job');
     await page.getByRole('region', { name: 'Timeline' }).waitFor();

@@ -22,7 +22,9 @@ test('an action on many jobs is one change per queue, and pages neither split no
   let cursor: string | null = null;
   do {
     const page = await listChanges(sql, { filter: { actor: 'maria' }, limit: 1, cursor });
-    pages.push(page.changes.map(({ type, count, queue }) => `${type} ${count} ${queue}`).toSorted());
+    pages.push(
+      page.changes.map(({ type, count, queue }) => `${type} ${count} ${queue}`).toSorted(),
+    );
     cursor = page.next_cursor;
   } while (cursor !== null);
   expect(pages).toEqual([['cancelled 1 b'], ['cancelled 1 a'], ['edited 2 b', 'edited 3 a'], []]);

@@ -1,9 +1,12 @@
 /** The job fields that are shared by the job and schedule forms. */
 import type { ComponentProps } from 'preact';
 
+import type { ApiResult } from '../../../../shared/client/connection.ts';
 import { PRIORITIES, type JobOptionName } from '../../../../shared/jobs/options.ts';
 import { getTypeWarning } from '../../../../shared/lib/suggest.ts';
+import { isPullQueue } from '../actions.ts';
 import { useLoaded } from '../hooks.ts';
+import { Problem } from '../problem.ts';
 import { Field, Suggestions, type Fields } from './form.tsx';
 import { sentence } from './format.ts';
 
@@ -63,6 +66,27 @@ export const JOB_FIELDS = {
   payload: { label: 'Payload', kind: 'json', required: true },
   ...JOB_OPTIONS,
 } satisfies Fields;
+
+export type JobTypes = ApiResult<'listJobTypes'>['types'];
+
+/**
+ * Returns the queue for a job or a schedule, which is that of its type if the field is empty.
+ *
+ * @throws {Problem} if the app defines the type for another queue, so that the job would never run
+ */
+export function chooseQueue(known: JobTypes, typeText: string, queueText: string): string {
+  const [type, queue] = [typeText.trim(), queueText.trim()];
+  const own = known.filter((one) => one.type === type).map((one) => one.queue);
+  if (queue === '') return own[0] ?? type;
+  if (own.length === 0 || own.includes(queue) || isPullQueue(queue)) return queue;
+  throw new Problem(`${type} never runs in this queue. Choose ${own.join(' or ')}.`, 'queue');
+}
+
+/** Returns empty values for the keys that a type computes itself, because a copied key may not fit another payload. */
+export function withoutOwnKeys(known: JobTypes, type: string): Record<string, null> {
+  const keys = known.find((one) => one.type === type)?.own_keys ?? [];
+  return Object.fromEntries(keys.map((name) => [name, null]));
+}
 
 /** The job type input. It suggests the app's types and warns about any other type, which only an external worker could run. */
 export function TypeField(props: Omit<ComponentProps<typeof Field>, 'label'>) {

@@ -122,7 +122,7 @@ export function Modal(props: {
     });
     return () => {
       element?.close(); // Close first, because an open dialog traps focus.
-      if (before instanceof HTMLElement && before.isConnected) before.focus();
+      if (before instanceof HTMLElement) returnFocus(before);
     };
   }, []);
   return (
@@ -139,6 +139,22 @@ export function Modal(props: {
       {props.children}
     </dialog>
   );
+}
+
+/**
+ * Gives the focus back to the button that opened a dialog. The dialog's action may remove that button,
+ * at once or after a reload. The page's title then takes the focus, so that the keyboard isn't lost.
+ */
+function returnFocus(opener: HTMLElement): void {
+  opener.focus();
+  const check = (): void => {
+    if (document.activeElement === opener && opener !== document.body) return;
+    observer.disconnect();
+    if (!opener.isConnected && document.activeElement === document.body)
+      document.querySelector('h1')?.focus({ preventScroll: true });
+  };
+  const observer = new MutationObserver(check);
+  observer.observe(document.body, { childList: true, subtree: true });
 }
 
 /** A button that announces new rows, such as "12 new jobs". It is always rendered, so that the rows below it never shift. */

@@ -1,13 +1,19 @@
-import { useMemo, useState } from 'preact/hooks';
+import { useLayoutEffect, useMemo, useState } from 'preact/hooks';
 
 import { newUuid } from '../browser-ports.ts';
-import { asked, notify, type ActionField, type AskedAction } from '../dashboard-state.ts';
+import {
+  asked,
+  notify,
+  notifyError,
+  type ActionField,
+  type AskedAction,
+} from '../dashboard-state.ts';
 import { getDraft } from '../drafts.ts';
 import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/page.tsx';
 import { Button } from '../parts/parts.tsx';
-import { describe } from '../problem.ts';
+import { describe, Problem } from '../problem.ts';
 
 /** Shows the dialog for the current action. Only one dialog can be open at a time. */
 export function ActionDialog() {
@@ -22,8 +28,13 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   const draft = getDraft<typeof initials>('dialog', action.subject, action.title, initials);
   const values = { ...initials, ...draft.value };
   const [progress, setProgress] = useState('');
-  const [missing, setMissing] = useState<ActionField | undefined>(undefined);
-  const [problem, setProblem] = useState('');
+  const [error, setError] = useState<unknown>();
+  const labels = Object.fromEntries(fields.map(({ name, label }) => [name, { label }]));
+  const rejected = error === undefined ? undefined : describe(error, labels);
+  useLayoutEffect(() => {
+    const [first] = Object.keys(rejected?.fields ?? {});
+    if (first) document.getElementById(`field-${first}`)?.focus();
+  }, [error]);
   const close = (): void => {
     if (asked.peek() === action) asked.value = undefined;
   };
@@ -42,24 +53,21 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
         return [name, text === initial ? text : text.trim()];
       }),
     );
-    const empty = fields.find(({ name, required }) => required === true && trimmed[name]?.trim() === '');
-    setMissing(empty);
-    setProblem('');
-    if (empty !== undefined) {
-      document.getElementById(`field-${empty.name}`)?.focus();
-      return;
-    }
+    const empty = fields.find(
+      ({ name, required }) => required === true && trimmed[name]?.trim() === '',
+    );
+    setError(empty && new Problem(getDemand(empty), empty.name));
+    if (empty) return;
     setProgress('One moment …');
     try {
       const message = await run(trimmed, setProgress);
       draft.set(undefined);
       close();
       if (message !== '') notify(message);
-    } catch (error) {
-      const { what, remedy } = describe(error);
+    } catch (thrown) {
       // Show the error as a notification if the user closed the dialog while the request was in flight.
-      if (asked.peek() !== action) notify(what, true);
-      setProblem(`${what} ${remedy}`);
+      if (asked.peek() !== action) notifyError(thrown);
+      setError(thrown);
       setProgress('');
     }
   };
@@ -101,12 +109,12 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
                 key={field.name}
                 field={field}
                 value={values[field.name] ?? ''}
-                missing={field === missing}
+                problem={rejected?.fields[field.name]}
                 onInput={(text) => draft.set({ ...draft.peek(), [field.name]: text })}
               />
             );
           })}
-          {problem === '' ? null : <ProblemLine>{problem}</ProblemLine>}
+          {rejected?.what && <ProblemLine>{`${rejected.what} ${rejected.remedy}`}</ProblemLine>}
         </div>
         <div class="dialog-foot">
           <Button onClick={discard}>{action.dismiss ?? 'Cancel'}</Button>
@@ -129,16 +137,20 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   );
 }
 
+function getDemand({ name, choices }: ActionField): string {
+  if (choices) return 'Choose one.';
+  return name === 'reason' ? 'Enter a reason.' : 'This field is required.';
+}
+
 interface InputProps {
   readonly field: ActionField;
   readonly value: string;
-  readonly missing: boolean;
+  readonly problem: string | undefined;
   readonly onInput: (text: string) => void;
 }
 
-function Text({ field, value, missing, onInput }: InputProps) {
+function Text({ field, value, problem, onInput }: InputProps) {
   const { name, label, required = false } = field;
-  const demand = name === 'reason' ? 'Enter a reason.' : 'This field is required.';
   return (
     <Field
       id={`field-${name}`}
@@ -152,7 +164,7 @@ function Text({ field, value, missing, onInput }: InputProps) {
       onInput={onInput}
       hint={field.hint}
       rows={field.lines}
-      problem={missing ? demand : undefined}
+      problem={problem}
       input={{
         type: field.type,
         required,
@@ -172,7 +184,7 @@ function confirmOnEnter(event: KeyboardEvent): void {
   target.form?.requestSubmit();
 }
 
-function Radios({ field, value, missing, onInput }: InputProps) {
+function Radios({ field, value, problem, onInput }: InputProps) {
   return (
     <fieldset class="field">
       <legend>{field.label}</legend>
@@ -188,7 +200,7 @@ function Radios({ field, value, missing, onInput }: InputProps) {
         </label>
       ))}
       {field.hint && <p class="hint">{field.hint}</p>}
-      {missing ? <ProblemLine>Choose one.</ProblemLine> : null}
+      {problem && <ProblemLine>{problem}</ProblemLine>}
     </fieldset>
   );
 }

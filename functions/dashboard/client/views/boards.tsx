@@ -35,7 +35,9 @@ export function BoardsView() {
                   <Link to={queuePath(queue.name)} class="name clip">
                     {queue.name}
                   </Link>
-                  <span class="watch">{stuck.count > 0 && `Needs a person: ${counted(stuck)}`}</span>
+                  <span class="watch">
+                    {stuck.count > 0 && `Needs a person: ${counted(stuck)}`}
+                  </span>
                   <small>
                     {counted(waiting)} waiting, {counted(queue.running)} in progress
                     {queue.paused && ', paused'}

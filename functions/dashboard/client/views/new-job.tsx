@@ -20,7 +20,13 @@ import {
   type Form,
 } from '../parts/form.tsx';
 import { jsonText, shortId } from '../parts/format.ts';
-import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../parts/job-fields.tsx';
+import {
+  chooseQueue,
+  JOB_FIELDS,
+  JOB_OPTIONS,
+  TypeField,
+  withoutOwnKeys,
+} from '../parts/job-fields.tsx';
 import { Answer, Head } from '../parts/page.tsx';
 import { Button, CopyButton, Empty, Link, Loading, LoadStatus } from '../parts/parts.tsx';
 import { Problem } from '../problem.ts';
@@ -140,9 +146,9 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
           <Button
             class="plain end"
             onClick={() => {
- props.switchToJson(toJob(values, lacking.get(values['type'])));
- reset();
- }}
+              props.switchToJson(toJob(values, lacking.get(values['type'])));
+              reset();
+            }}
           >
             Edit as JSON
           </Button>
@@ -169,30 +175,39 @@ const RUN_AT: Fields = { run_at: { label: 'Run at', kind: 'time', required: true
 /** Trace headers aren't copied, because the new job isn't part of the original job's trace. */
 const UNCOPIED_HEADERS = new Set(['traceparent', 'tracestate']);
 
-function JobForm(props: { readonly source?: Job; readonly initial?: { readonly queue: string };
- /** Called when the job is added, or the form is discarded. */
- readonly onDone?: () => void }) {
+function JobForm(props: {
+  readonly source?: Job;
+  readonly initial?: { readonly queue: string };
+  /** Called when the job is added, or the form is discarded. */
+  readonly onDone?: () => void;
+}) {
   const { source, initial } = props;
   const subject = [source?.id, initial?.queue];
   const queues = overview.value?.queues;
   const start = getDraft<string>('job start', subject);
   const when = start.value ?? '0';
   const done = (): void => {
- start.set(undefined);
- props.onDone?.();
- };
+    start.set(undefined);
+    props.onDone?.();
+  };
   const add = useAddJob();
+  const known = useLoaded('listJobTypes', {}).value?.types ?? [];
+  const ownKeys = source ? withoutOwnKeys(known, source.type) : {};
   const toRequest = (values: object) =>
     ({
       payload: null,
       ...values,
       delay_seconds: Number(when) || undefined,
     }) as ApiInput<'enqueueJob'>;
-  const form = useForm(when === 'at' ? { ...JOB_FIELDS, ...RUN_AT } : JOB_FIELDS, {
+  const form: Form = useForm(when === 'at' ? { ...JOB_FIELDS, ...RUN_AT } : JOB_FIELDS, {
     prefix: 'job-',
     subject,
-    initial: source ? toCopy(source) : { payload: {}, ...initial },
-    send: (values) => add(toRequest(values)).then(done),
+    initial: source ? { ...toCopy(source), ...ownKeys } : { payload: {}, ...initial },
+    async send(values) {
+      chooseQueue(known, form.text('type'), form.text('queue'));
+      await add(toRequest(values));
+      done();
+    },
   });
   const { field, problem, submit } = form;
   const code = curlCommand(jsonText(toRequest(form.values)));
@@ -220,7 +235,13 @@ function JobForm(props: { readonly source?: Job; readonly initial?: { readonly q
           <JsonField {...field('payload')} rows={12} />
           <fieldset class="field">
             <legend>When</legend>
-            <Choice class="presets" label="Start" options={WHEN} value={when} onChange={(next) => start.set(next)} />
+            <Choice
+              class="presets"
+              label="Start"
+              options={WHEN}
+              value={when}
+              onChange={(next) => start.set(next)}
+            />
             {when === 'at' && <Field {...field('run_at')} input={{ type: 'datetime-local' }} />}
           </fieldset>
           <details class="fold">
@@ -232,7 +253,7 @@ function JobForm(props: { readonly source?: Job; readonly initial?: { readonly q
               <FormFields form={form} fields={JOB_OPTIONS} />
             </div>
           </details>
-          {getWarnings(form, source, queues).map((text) => (
+          {getWarnings(form, ownKeys, source, queues).map((text) => (
             <p key={text} class="note watch">
               {text}
             </p>
@@ -242,7 +263,14 @@ function JobForm(props: { readonly source?: Job; readonly initial?: { readonly q
             <button type="submit" class="button primary">
               Add job
             </button>
-            <Link class="button plain" to={source ? jobPath(source.id) : pathTo('jobs')} onLeave={() => { form.reset(); done(); }}>
+            <Link
+              class="button plain"
+              to={source ? jobPath(source.id) : pathTo('jobs')}
+              onLeave={() => {
+                form.reset();
+                done();
+              }}
+            >
               Cancel
             </Link>
           </div>
@@ -295,13 +323,18 @@ function useAddJob(next?: string) {
   };
 }
 
-function getWarnings(form: Form, source?: Job, queues?: readonly QueueOverview[]): string[] {
+function getWarnings(
+  form: Form,
+  ownKeys: object,
+  source?: Job,
+  queues?: readonly QueueOverview[],
+): string[] {
   const name = form.text('queue').trim();
   const queue = queues?.find((one) => one.name === name);
   const isBlocked =
     (source?.dead ?? source?.escalated)?.blocks_ordering_key &&
     name === source?.queue &&
-    form.text('ordering_key') === source?.ordering_key;
+    ('ordering_key' in ownKeys || form.text('ordering_key') === source?.ordering_key);
   return [
     hasUnsafeNumber(source?.payload) &&
       'The original has a very large number, which may be rounded here. Check it, and put it in quotes.',

@@ -122,7 +122,9 @@ function useSearch(text: string): Search {
     const gone = new AbortController();
     const run = async (): Promise<void> => {
       await webTimer.sleep(TYPING_PAUSE_MS, gone.signal);
-      await findJobs(call, withTyped({}, text, clock.peek()), gone.signal, (found) => setSearch({ text, ...found }));
+      await findJobs(call, withTyped({}, text, clock.peek()), gone.signal, (found) =>
+        setSearch({ text, ...found }),
+      );
     };
     const failed = (error: unknown): void => {
       if (!gone.signal.aborted) setSearch({ ...nothing, done: true, error });
@@ -239,7 +241,15 @@ function matching(options: readonly Option[], text: string): readonly Option[] {
   const wanted = text.toLowerCase();
   const isExact = ({ name }: Option): number => Number(name.toLowerCase() === wanted);
   return options
-    .filter(({ name, keywords = '' }) => wanted.split(/\s+/).every((word) => name.toLowerCase().includes(word) || keywords.split(' ').some((one) => one.startsWith(word))))
+    .filter(({ name, keywords = '' }) =>
+      wanted
+        .split(/\s+/)
+        .every(
+          (word) =>
+            name.toLowerCase().includes(word) ||
+            keywords.split(' ').some((one) => one.startsWith(word)),
+        ),
+    )
     .toSorted((left, right) => isExact(right) - isExact(left))
     .slice(0, MAX_PER_GROUP);
 }

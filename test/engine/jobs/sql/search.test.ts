@@ -47,7 +47,13 @@ test.for(['title', 'subject'])('finds the whole words of a %s, in any case', asy
 test('finds a name anywhere in a payload as people type it, and the code of an error', async () => {
   const payload = { to: [{ name: 'Maria Müller', email: 'j.robinson@tea.test' }], age: 3 };
   const id = await addJob(db.sql, { payload });
-  for (const search of ['Maria Müller', '"maria müller"', 'Müller', 'Robinson', 'J.Robinson@tea.test'])
+  for (const search of [
+    'Maria Müller',
+    '"maria müller"',
+    'Müller',
+    'Robinson',
+    'J.Robinson@tea.test',
+  ])
     expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
   for (const search of ['Mül', 'ller', 'Robin', 'email'])
     expect(await pages({ search }), `search for ${search}`).toEqual([[]]);

@@ -99,7 +99,13 @@ function PastJobs({ query, change }: TabProps) {
 }
 
 /** The browser forgets a half-typed number whenever we set this field, so we leave it alone while it has the focus. */
-function TimeFilter({ at, choose }: { readonly at: string; readonly choose: (ms: number) => void }) {
+function TimeFilter({
+  at,
+  choose,
+}: {
+  readonly at: string;
+  readonly choose: (ms: number) => void;
+}) {
   const input = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => {
     if (input.current && input.current !== document.activeElement)

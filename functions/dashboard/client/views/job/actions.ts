@@ -344,10 +344,10 @@ export function rescheduleAction(jobs: Jobs): AskedAction {
       ? 'An earlier time does not end a sleep or a wait within the job.'
       : undefined,
     confirm: `Reschedule ${theJobs(jobs.length)}`,
-    fields: [{ name: 'at', label: 'Run at', type: 'datetime-local', required: true, initial }],
-    run: edit(jobs, 'rescheduled', ({ at = '' }) => {
+    fields: [{ name: 'run_at', label: 'Run at', type: 'datetime-local', required: true, initial }],
+    run: edit(jobs, 'rescheduled', ({ run_at: at = '' }) => {
       const chosen = new Date(parseLocalInput(at, Date.parse(shown))).toJSON() as string | null;
-      if (chosen === null) throw new Problem('Enter a date and a time.');
+      if (chosen === null) throw new Problem('Enter a date and a time.', 'run_at');
       return { run_at: at === initial ? shown : chosen };
     }),
   };
@@ -446,11 +446,11 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
         required: true,
         initial: chosen ?? (names.length === 1 ? names.join() : ''),
       },
-      { name: 'data', label: 'Payload as JSON', lines: 4, max: 100_000 },
+      { name: 'payload', label: 'Payload as JSON', lines: 4, max: 100_000 },
     ],
-    async run({ name = '', data }) {
+    async run({ name = '', payload: data }) {
       const { value: payload, problem } = readJson(data || 'null');
-      if (problem) throw new Problem(problem);
+      if (problem) throw new Problem(problem, 'payload');
       const { outcome = '' } = requireChange(
         await call('signalJob', { job: job.id, name, payload, signal_id }),
       );

@@ -10,7 +10,14 @@ import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { describeAttempts, describeStop, isPending } from '../../../../../shared/jobs/states.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
-import { askAssign, askCancel, canRetry, isPullQueue, titleOfJob, warnOfCancel } from '../../actions.ts';
+import {
+  askAssign,
+  askCancel,
+  canRetry,
+  isPullQueue,
+  titleOfJob,
+  warnOfCancel,
+} from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import {
@@ -215,7 +222,14 @@ function Data({ job }: { readonly job: Job }) {
         <JsonSection key="result" title="Result" value={job.result} personal />
       )}
       <SagaOf job={job} only="payload" />
-      <JsonSection key="payload" title="Payload" value={job.payload} personal searchable prose={isPullQueue(job.queue)} />
+      <JsonSection
+        key="payload"
+        title="Payload"
+        value={job.payload}
+        personal
+        searchable
+        prose={isPullQueue(job.queue)}
+      />
       {Object.keys(job.headers).length > 0 && (
         <JsonSection key="headers" title="Headers" value={job.headers} personal />
       )}

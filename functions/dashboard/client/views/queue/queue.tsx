@@ -42,7 +42,15 @@ import { Ago, Button, Empty, Failure, Link, Loading, LoadStatus } from '../../pa
 import { getStateLook, Ring, State } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { readJobs } from '../../read-jobs.ts';
-import { jobPath, PAGE_NAMES, pathTo, queuePath, withQuery, type Filters, type Query } from '../../router.ts';
+import {
+  jobPath,
+  PAGE_NAMES,
+  pathTo,
+  queuePath,
+  withQuery,
+  type Filters,
+  type Query,
+} from '../../router.ts';
 import { Group, toJobFilter } from '../errors.tsx';
 import { Board } from './board.tsx';
 import { Settings } from './settings.tsx';

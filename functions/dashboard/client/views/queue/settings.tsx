@@ -139,14 +139,7 @@ export function Settings(props: { readonly queue: QueueDocument; readonly onSave
       focusTitle();
     },
   });
-  const { changes, wrong, submit } = form;
-  // Server errors use the API's field names and units, so replace each name with the field's label and state the unit.
-  const problem = wrong
-    ? `${wrong.spec.label}: ${wrong.problem}`
-    : changes.reduce(
-        (text, { name, spec }) => text.replace(new RegExp(`\\b${name}\\b`), labelWithUnit(spec)),
-        form.problem,
-      );
+  const { changes, problem, submit } = form;
   const rows = (Object.keys(SETTINGS) as (keyof QueueSettings)[]).map((name) => (
     <Row key={name} name={name} queue={queue} form={form} exceptions={describeExceptions([name])} />
   ));
@@ -182,11 +175,6 @@ export function Settings(props: { readonly queue: QueueDocument; readonly onSave
   );
 }
 
-function labelWithUnit({ label, unitMs }: FieldSpec): string {
-  const unit = Object.entries(UNITS).find(([, size]) => size === unitMs);
-  return unit ? `${label} (in ${unit[0]})` : label;
-}
-
 function Row(props: {
   readonly name: keyof QueueSettings;
   readonly queue: QueueDocument;
@@ -212,11 +200,14 @@ function Row(props: {
         {caveat && <small>{caveat}</small>}
       </li>
     );
+  const { problem } = form.field(name);
   const shared = {
     id: name,
     class: 'input',
     value: text,
-    'aria-invalid': form.changes.some((change) => change.name === name && change.problem),
+    'aria-invalid':
+      Boolean(problem) || form.changes.some((change) => change.name === name && change.problem),
+    'aria-describedby': problem && `${name}-note`,
     onInput: (event: Event) => form.set(name, (event.target as HTMLInputElement).value),
   };
   return (
@@ -227,7 +218,11 @@ function Row(props: {
       ) : (
         <input {...shared} placeholder={setting.none} autocomplete="off" />
       )}
-      {hint && <small>{hint}</small>}
+      {problem ? (
+        <ProblemLine id={`${name}-note`}>{problem}</ProblemLine>
+      ) : (
+        hint && <small>{hint}</small>
+      )}
     </li>
   );
 }

@@ -92,10 +92,9 @@ export function keepTakenJobs(): void {
   };
   renewAll();
   everySecond(() => {
-    const isOverdue = getTakenJobs()
-      .some(
-        ({ job, state }) => state !== 'lost' && Date.parse(job.run_deadline_at) <= clock.peek(),
-      );
+    const isOverdue = getTakenJobs().some(
+      ({ job, state }) => state !== 'lost' && Date.parse(job.run_deadline_at) <= clock.peek(),
+    );
     if (nowMs() - renewedAt >= (isOverdue ? OVERDUE_MS : RENEW_MS)) renewAll();
   });
   // If someone else touched a job, ask now whether we still hold it, so that the user doesn't work on in vain.

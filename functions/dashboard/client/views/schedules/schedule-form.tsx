@@ -22,7 +22,7 @@ import {
 } from '../../parts/form.tsx';
 import { dayText, minuteText, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
-import { JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
+import { chooseQueue, JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { Problem } from '../../problem.ts';
 import { jobPath, pathTo } from '../../router.ts';
@@ -48,13 +48,20 @@ export function EditSchedule({ name, changed }: Props & { readonly name: string 
 }
 
 export function ScheduleForm({ schedule, changed }: Props) {
-  const form = useForm(schedule ? SCHEDULE_FIELDS : { ...NAME_FIELD, ...SCHEDULE_FIELDS }, {
+  const known = useLoaded('listJobTypes', {}).value?.types ?? [];
+  const form: Form = useForm(schedule ? SCHEDULE_FIELDS : { ...NAME_FIELD, ...SCHEDULE_FIELDS }, {
     prefix: 'schedule-',
     subject: schedule?.name,
     saved: schedule,
     initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {} },
-    async send(values) {
-      const name = schedule?.name ?? (values['name'] as string);
+    async send(edits) {
+      const values = {
+        ...edits,
+        ...(('type' in edits || 'queue' in edits) && {
+          queue: chooseQueue(known, form.text('type'), form.text('queue')),
+        }),
+      };
+      const name = schedule?.name ?? form.text('name').trim();
       if (!schedule) await create(name, { payload: null, ...values });
       else if (Object.keys(values).length > 0) await call('editSchedule', { ...values, name });
       notify(`${name} saved.`);
@@ -95,7 +102,15 @@ export function ScheduleForm({ schedule, changed }: Props) {
             Cancel
           </Link>
           {schedule && (
-            <Button class="plain" onClick={() => askDelete(schedule, () => { form.reset(); changed(); })}>
+            <Button
+              class="plain"
+              onClick={() =>
+                askDelete(schedule, () => {
+                  form.reset();
+                  changed();
+                })
+              }
+            >
               Delete…
             </Button>
           )}
@@ -108,7 +123,7 @@ export function ScheduleForm({ schedule, changed }: Props) {
 /** Creates a schedule. Checks that the name is free first, because the PUT request would overwrite an existing schedule. */
 async function create(name: string, request: object): Promise<void> {
   const other = await orOn('not_found', undefined, call('getSchedule', { name }));
-  if (other) throw new Problem(`${name} already exists. Choose another name.`);
+  if (other) throw new Problem(`${name} already exists. Choose another name.`, 'name');
   await call('putSchedule', { ...request, name } as ApiInput<'putSchedule'>);
 }
 
