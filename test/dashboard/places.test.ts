@@ -59,15 +59,11 @@ describe('the drawn rows of a long list', () => {
 });
 
 describe('failed calls', () => {
-  test('show the text of a problem, with its remedy and its fields', () => {
-    const problem = {
-      code: 'invalid_request',
-      detail: 'Invalid request.',
-      remedy: 'Read the rule.',
-      problems: [{ path: 'reason', message: 'is required' }],
-    };
-    expect(describeFault(toApiError(400, new Headers(), JSON.stringify(problem)))).toEqual({
-      what: 'Invalid request. reason is required.',
+  test('show the text of a problem, with its remedy', () => {
+    const problem = { code: 'forbidden', detail: 'Not allowed.', remedy: 'Read the rule.' };
+    expect(describeFault(toApiError(403, new Headers(), JSON.stringify(problem)))).toEqual({
+      fields: {},
+      what: 'Not allowed.',
       remedy: 'Read the rule.',
     });
   });

@@ -126,6 +126,7 @@ describe('a reader', () => {
         return page([{ ...event(number), details }], number < 3);
       },
       overviewIsDue: () => undefined,
+      hasOutboxChanged: () => false,
       backOff: async () => undefined,
     });
     await new Promise((resolve) => setImmediate(resolve));
@@ -150,6 +151,7 @@ describe('a reader', () => {
       waitForPosition: async () => undefined,
       page: async () => await Promise.reject(new Error('nothing is to be read')),
       overviewIsDue: () => undefined,
+      hasOutboxChanged: () => false,
       backOff: async () => undefined,
     });
     expect(one).toMatchObject({ live: true, gone: false });

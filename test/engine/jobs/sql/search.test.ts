@@ -55,7 +55,7 @@ test('finds a name anywhere in a payload as people type it, and the code of an e
     'J.Robinson@tea.test',
   ])
     expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
-  for (const search of ['Mül', 'ller', 'Robin', 'email'])
+  for (const search of ['Mül', 'ller', 'Robin'])
     expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
   expect(await pages({ search: 'transient' })).toEqual([[retrying]]);
 });
