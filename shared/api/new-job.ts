@@ -10,10 +10,11 @@
  */
 import { requirePublic, requireQueue } from './access.ts';
 import type { CallContext } from './operation.ts';
+import { callValue } from '../database/call-sql.ts';
 import { hasKeys } from '../jobs/defined-options.ts';
 import type { JobFields } from '../jobs/defined-options.ts';
 import { applyDefinition, newestVersion } from '../jobs/payload.ts';
-import { LeaseholdError } from '../lib/errors.ts';
+import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import { formatJsonPath } from '../lib/json.ts';
 import type { JsonPath } from '../lib/json.ts';
 
@@ -80,6 +81,7 @@ export async function checkNewJob(
     if (queue !== definition.queue) throw differs('queue');
     if ((job.schema_version ?? 1) > (newestVersion(rules) ?? 1)) throw differs('schema_version');
   }
+  if (definition) await requireHandler(call, definition, queue, inside);
   const decided = getDecidedKeys(definition);
   const checked = await applyDefinition(definition, job, inside, {
     ...fields,
@@ -98,4 +100,22 @@ export async function checkNewJob(
     ...(!definition && { lacks_definition: true as const }),
   } as const;
   return { ...checked, definition, queue, source };
+}
+
+/**
+ * Rejects a queue whose workers we know, and in which the type has never had a handler. Any other
+ * queue may be served by a pull worker or another app.
+ */
+async function requireHandler(
+  call: CallContext,
+  { type, queue: own }: Job,
+  queue: string,
+  inside: JsonPath,
+): Promise<void> {
+  const served = call.handlers.getQueue(queue);
+  if (queue === own || !served || served.find(type) || !call.handlers.getQueue(own)?.find(type))
+    return;
+  if (await callValue(call.sql, 'has_run_in', { type, queue })) return;
+  const message = `has no handler for "${type}", so the job would never run. Use "${own}"`;
+  throw invalidRequest([{ path: formatJsonPath([...inside, 'queue']), message }]);
 }

@@ -24,3 +24,20 @@ test('a schedule says that it comes from the code', async () => {
   await declare(app.deps().sql, { schedules: [schedule], queues: {} }, { seconds: 60 });
   expect((await app.call('GET', '/v1/schedules/coded')).body).toMatchObject({ from_code: true });
 });
+
+test('a job or a schedule is rejected for a queue of the app in which its type never runs', async () => {
+  const job = { type: 'crm.sync', queue: 'emails', payload: null };
+  const schedule = { ...job, cron: '0 3 * * *', time_zone: 'UTC' };
+  const rejected = { status: 400, body: { problems: [{ path: 'queue' }] } };
+  expect(await app.call('POST', '/v1/jobs', { body: job })).toMatchObject(rejected);
+  expect(await app.call('PUT', '/v1/schedules/sync', { body: schedule })).toMatchObject(rejected);
+  const elsewhere = { ...job, queue: 'partners' };
+  expect((await app.call('POST', '/v1/jobs', { body: elsewhere })).status).toBe(201);
+
+  // Jobs in the queue of an earlier version follow their type.
+  await app.database.pool.query(
+    `insert into leasehold.code_versions (app, hash, types, schedules, queues, first_seen_at, started_at, seen_at)
+    values ('', 1, '{"crm.sync": "emails"}', '{}', '{}', now(), now(), now())`,
+  );
+  expect((await app.call('POST', '/v1/jobs', { body: job })).status).toBe(201);
+});

@@ -48,10 +48,17 @@ withBrowser('doors of the dashboard', () => {
     const { page, context, close } = await dashboard.person({ subject: 'anna' });
     await page.goto('/dashboard/jobs?state=dead');
     await page.getByText('Live', { exact: true }).waitFor();
-    await context.clearCookies();
+    // Any request after the end of the session leads to the sign-in page, so hold them until the click.
+    const gate = Promise.withResolvers<void>();
+    await page.route('**/v1/**', (route) =>
+      gate.promise.then(() => route.fulfill({ status: 401 })),
+    );
     await page.getByRole('link', { name: 'Schedules' }).click();
+    await context.clearCookies();
+    gate.resolve();
     await page.waitForURL(/\/dashboard\/sign-in\?next=/);
     expect(new URL(page.url()).searchParams.get('next')).toBe('./schedules');
+    await page.getByText('Your session has expired').waitFor();
     await close();
   });
 

@@ -80,6 +80,7 @@ withBrowser('drafts', () => {
 
   test('a setting that is typed during a save is kept', async () => {
     const page = await open('queues/tasks');
+    await page.getByLabel('Jobs at once').waitFor();
     const gate = Promise.withResolvers<void>();
     await page.route('**/v1/queues/tasks', (route) => gate.promise.then(() => route.continue()));
     await page.getByLabel('Jobs at once').fill('3');

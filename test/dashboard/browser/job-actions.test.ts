@@ -217,13 +217,13 @@ withBrowser('actions on one job', () => {
     const [first, second] = await addJobs(agent, 'private', 2, { payload });
     await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
     await openLive(page, `/jobs/${first}`);
-    await page.getByText('"Ada"').waitFor();
+    await page.getByText('Ada', { exact: true }).waitFor();
     await press(page, 'Copy payload');
     await page.getByText('Copied.').waitFor();
     expect(JSON.parse(await page.evaluate('navigator.clipboard.readText()'))).toEqual(payload);
     await press(page, 'Hide payload');
     await openLive(page, `/jobs/${second}`);
     await page.getByRole('button', { name: 'Show payload' }).waitFor();
-    expect(await page.getByText('"Ada"').count()).toBe(0);
+    expect(await page.getByText('Ada', { exact: true }).count()).toBe(0);
   });
 });

@@ -88,10 +88,8 @@ withBrowser('one dashboard, two people and an agent', () => {
 
     test('stays taken after a reload, and is sent back with a note for the next worker', async () => {
       await ben.page.reload();
-      await ben.page
-        .getByLabel('Your answer', { exact: true })
-        .fill('Use the amount on the order.');
-      await ben.page.getByRole('button', { name: 'Send the answer' }).click();
+      await ben.page.getByLabel('Note for the next worker').fill('Use the amount on the order.');
+      await ben.page.getByRole('button', { name: 'Send it back' }).click();
       expect(await seen(anna.page.getByText('No job needs a person'))).toBe(true);
       held = await agent.claim('refunds');
       expect(held.note).toBe('Use the amount on the order.');

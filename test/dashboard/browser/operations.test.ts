@@ -47,7 +47,7 @@ withBrowser('operations on the dashboard', () => {
     await page.goto('/dashboard/outbox');
     const card = page.getByRole('region', { name: 'Quarantine' }).locator('.group');
     await card.getByText('1 waits').waitFor();
-    await card.getByText('no_topic: none fits').waitFor();
+    await card.getByText('no_topic: none fits', { exact: true }).waitFor();
     await card.getByRole('button', { name: 'Send again' }).click();
     const dialog = page.getByRole('dialog');
     await dialog.getByText('Later events for order 4711 can then be published').waitFor();

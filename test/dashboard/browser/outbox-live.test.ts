@@ -58,7 +58,7 @@ async function decide(page: Page, opener: string, confirm: string, reason: strin
   await dialog.waitFor({ state: 'detached' });
 }
 
-async function rejectReplayAndSkip(receiver: Receiver, picture?: string): Promise<void> {
+async function expectTruePages(receiver: Receiver): Promise<void> {
   const dashboard = await createDashboardHarness({ variables: receiver.variables });
   onTestFinished(() => dashboard.close());
   const agent = await createAgent(dashboard, 'shop');
@@ -96,7 +96,7 @@ async function rejectReplayAndSkip(receiver: Receiver, picture?: string): Promis
   await decide(page, 'Send again', 'Send again', 'Just trying');
   await expectQuarantined(replayed, 2);
   await history.getByText('Just trying').waitFor();
-  if (picture) expect(await faultsOf(page, picture)).toEqual([]);
+  expect(await faultsOf(page, 'outbox-live')).toEqual([]);
   await receiver.repair();
   await decide(page, 'Send again', 'Send again', 'The receiver is fixed');
   await expectNone();
@@ -107,17 +107,17 @@ async function rejectReplayAndSkip(receiver: Receiver, picture?: string): Promis
   await page.getByRole('region', { name: 'Skipped' }).getByRole('link').click();
   await page.getByText(skipped).waitFor();
   expect(await history.innerText()).toMatch(/Skipped by anna.*\s+A test order$/);
-  if (picture) expect(await faultsOf(page, `${picture}-event`)).toEqual([]);
+  expect(await faultsOf(page, 'outbox-event')).toEqual([]);
 }
 
 withBrowser('open pages follow an event that is rejected, skipped or replayed', () => {
   test('over HTTP', { timeout: 180_000 }, async () => {
-    await rejectReplayAndSkip(await startHttpReceiver(), 'outbox-live');
+    await expectTruePages(await startHttpReceiver());
   });
 
   withBroker('on a broker', () => {
     test('over NATS', { timeout: 180_000 }, async () => {
-      await rejectReplayAndSkip(await startNatsReceiver());
+      await expectTruePages(await startNatsReceiver());
     });
   });
 });

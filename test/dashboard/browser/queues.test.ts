@@ -137,16 +137,16 @@ withBrowser('the charts and settings of queues', () => {
     expect(await opacity('Pause emails')).toBe('0');
   });
 
-  test('among many queues, only healthy ones are folded', async () => {
+  test('among many queues, only healthy ones are folded, and no board', async () => {
     for (let at = 0; at < 25; at += 1) {
-      await agent.call('PUT', `/v1/queues/many-${at}`, { delivery: 'pull' });
+      await agent.call('PUT', `/v1/queues/many-${at}`, { delivery: at === 9 ? 'pull' : 'handler' });
       if (at < 8) await agent.call('POST', `/v1/queues/many-${at}/pause`);
     }
     await page.goto('/dashboard');
     const more = page.getByRole('button', { name: /Show \d+ more healthy queues/ });
     const rows = page.getByRole('rowheader', { name: 'many-' });
     await more.waitFor();
-    expect(await rows.count()).toBe(8);
+    expect(await rows.count()).toBe(9);
     await more.click();
     await expect.poll(() => rows.count()).toBe(25);
   });

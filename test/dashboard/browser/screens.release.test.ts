@@ -25,6 +25,7 @@ const SCREENS: readonly Screen[] = [
   ['new-job', '/new-job?from=:dead', 'More options'],
   ['queue', '/queues/payment.charge', 'Run time'],
   ['needs-a-person', '/needs-a-person', 'cus_8810'],
+  ['boards', '/boards', 'board'],
   ['schedules', '/schedules', 'Next 7 days'],
   ['schedule', '/schedules?edit=weekly-report', 'Time zone'],
   ['limits', '/limits', 'The queue’s rate limit'],

@@ -28,7 +28,9 @@ export function EventView({ id }: { readonly id: string }) {
             <strong>{STATES[event.state] ?? sentence(event.state)}.</strong> Version {event.version}{' '}
             of {event.aggregate_type} {event.aggregate_id}.
           </Answer>
-          <Details event={event} />
+          <div class="section">
+            <Details event={event} />
+          </div>
         </>
       )}
     </>

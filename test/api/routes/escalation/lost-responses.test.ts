@@ -75,7 +75,10 @@ test.each([false, true])(
       outcome: 'cancelled',
     });
     const { changes } = (await app.call('GET', `/v1/changes?queue=${queue}`)).body;
-    expect(JSON.stringify(changes).match(/"(retried|cancelled)"/g)).toHaveLength(4);
+    const counts = { retried: 0, cancelled: 0 };
+    for (const { type, count } of changes as { type: string; count: number }[])
+      if (type === 'retried' || type === 'cancelled') counts[type] += count;
+    expect(counts).toEqual({ retried: 3, cancelled: 4 });
   },
 );
 

@@ -46,6 +46,11 @@ function hasAsked({ escalated }: JobSummary): boolean {
   return escalated?.reason === 'asked_for_human';
 }
 
+/** Whether someone on a board has asked a question. A handler that calls for a person expects a decision instead. */
+export function isBoardQuestion(job: JobSummary): boolean {
+  return hasAsked(job) && isPullQueue(job.queue);
+}
+
 /** Opens a dialog to confirm `choice` as the answer, or to type an answer if `choice` is omitted. */
 function askAnswer(id: string, question: string, choice?: string): void {
   ask({
@@ -94,11 +99,11 @@ export function askSendBack(
     title: `Send ${nameOfJob(job)} back?`,
     subject: job.id,
     effect: `The job goes back to “${job.queue}” with a full set of attempts. ${stepsAfterRetry(from)}`,
-    confirm: hasAsked(job) ? 'Send the answer' : 'Send it back',
+    confirm: isBoardQuestion(job) ? 'Send the answer' : 'Send it back',
     fields: [
       {
         name: 'note',
-        label: hasAsked(job) ? 'Your answer' : 'Note for the next worker',
+        label: isBoardQuestion(job) ? 'Your answer' : 'Note for the next worker',
         required: true,
         lines: 4,
         max: 4000,
