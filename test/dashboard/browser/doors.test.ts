@@ -56,9 +56,8 @@ withBrowser('doors of the dashboard', () => {
     await page.getByRole('link', { name: 'Schedules' }).click();
     await context.clearCookies();
     gate.resolve();
-    await page.waitForURL(/\/dashboard\/sign-in\?next=/);
-    expect(new URL(page.url()).searchParams.get('next')).toBe('./schedules');
     await page.getByText('Your session has expired').waitFor();
+    expect(new URL(page.url()).searchParams.get('next')).toBe('./schedules');
     await close();
   });
 

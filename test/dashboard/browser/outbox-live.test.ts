@@ -100,7 +100,6 @@ async function expectTruePages(receiver: Receiver): Promise<void> {
   await receiver.repair();
   await decide(page, 'Send again', 'Send again', 'The receiver is fixed');
   await expectNone();
-  expect(await receiver.countReceived()).toBe(1);
   // The button that had the focus is gone with the last event.
   await page.locator('h1:focus').waitFor();
 
@@ -112,12 +111,16 @@ async function expectTruePages(receiver: Receiver): Promise<void> {
 
 withBrowser('open pages follow an event that is rejected, skipped or replayed', () => {
   test('over HTTP', { timeout: 180_000 }, async () => {
-    await expectTruePages(await startHttpReceiver());
+    const receiver = await startHttpReceiver();
+    await expectTruePages(receiver);
+    expect(await receiver.countReceived()).toBe(1);
   });
 
   withBroker('on a broker', () => {
     test('over NATS', { timeout: 180_000 }, async () => {
-      await expectTruePages(await startNatsReceiver());
+      const receiver = await startNatsReceiver();
+      await expectTruePages(receiver);
+      expect(await receiver.countReceived()).toBe(1);
     });
   });
 });
