@@ -6,6 +6,7 @@ import { sha256 } from '../../shared/lib/hex.ts';
 import { utf8Bytes } from '../../shared/lib/json.ts';
 import { MAX_IDEMPOTENCY_KEY_CHARS } from '../../shared/lib/limits.ts';
 import type { Ids } from '../../shared/lib/ports.ts';
+import { deriveUuid } from '../../shared/lib/uuid.ts';
 import { readBody } from './body.ts';
 import { knownError, problemResponse } from './problems.ts';
 import type { HttpDeps, Route, RouteContext } from './route.ts';
@@ -200,9 +201,7 @@ export function derivedIds(seed: string, createdAt: Date): Ids {
 
 /** @param at the id's zero-based index within the request */
 export function derivedId(seed: string, createdAtMs: number, at: number): string {
-  const time = (createdAtMs + Math.floor(at / IDS_PER_MS)).toString(16).padStart(12, '0');
-  const count = (at % IDS_PER_MS).toString(16).padStart(3, '0');
-  // Set the UUID variant in the top two bits of the fourth group, which makes the group start with 8, 9, a or b.
-  const variant = ((Number.parseInt(seed.slice(19, 20), 16) & 0b0011) | 0b1000).toString(16);
-  return `${time.slice(0, 8)}-${time.slice(8)}-7${count}-${variant}${seed.slice(20).toLowerCase()}`;
+  const count = (at % IDS_PER_MS).toString(16).padStart(4, '0');
+  const random = seed.slice(19).replace('-', '').toLowerCase();
+  return deriveUuid(createdAtMs + Math.floor(at / IDS_PER_MS), `${count}${random}`);
 }

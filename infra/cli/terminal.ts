@@ -1,5 +1,6 @@
 /** Helpers for terminal output: colors, escaping, tables and times. */
 import { styleText } from 'node:util';
+import { millis, span } from '../../shared/lib/durations.ts';
 
 /** The CLI's interface to the process it runs in. */
 export interface Terminal {
@@ -177,29 +178,10 @@ function segmentWidth(segment: string): number {
   return WIDE.test(segment) ? 2 : 1;
 }
 
-const UNITS = [
-  ['d', 86_400],
-  ['h', 3600],
-  ['min', 60],
-  ['s', 1],
-] as const;
-
-/**
- * Formats a duration using its two largest units.
- *
- * @example durationText(3_725_000) // '1 h 2 min'
- */
+/** Formats the size of a duration: 3_725_000 → `1 h 2 min`. */
 export function durationText(ms: number): string {
-  if (Math.abs(ms) < 1000) return `${Math.round(Math.abs(ms))} ms`;
-  let seconds = Math.round(Math.abs(ms) / 1000);
-  const at = UNITS.findIndex(([, size]) => seconds >= size);
-  const parts: string[] = [];
-  for (const [unit, size] of UNITS.slice(at, at + 2)) {
-    const count = Math.floor(seconds / size);
-    seconds -= count * size;
-    if (count > 0) parts.push(`${count} ${unit}`);
-  }
-  return parts.join(' ');
+  const size = Math.abs(ms);
+  return size < 1000 ? millis(size) : span(Math.round(size / 1000));
 }
 
 /** Formats a timestamp relative to the current time, such as `in 5 min`, `now` or `5 min ago`. */

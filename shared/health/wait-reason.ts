@@ -1,5 +1,6 @@
 /** Descriptions of why jobs aren't starting, shared by the dashboard and the CLI. `leasehold.wait_reasons` determines the cause. */
 import type { Job, JobSummary, WaitReason } from '../jobs/schemas.ts';
+import { roughly } from '../lib/durations.ts';
 import type { CappedCount } from '../lib/fields.ts';
 
 /** Text to append when a job is waiting behind an earlier job with the same ordering key. Indexed by the earlier job's state. */
@@ -126,16 +127,6 @@ const STANDSTILL_MS = 60_000;
 export function describeStandstill(progressAt: string | null, nowMs: number): string | undefined {
   const ms = nowMs - Date.parse(progressAt ?? '');
   return ms >= STANDSTILL_MS ? `unchanged for ${roughly(ms)}` : undefined;
-}
-
-/** Formats a duration using a single unit, such as `7 min`. */
-export function roughly(ms: number): string {
-  const seconds = Math.max(1, Math.round(ms / 1000));
-  if (seconds < 120) return `${seconds} s`;
-  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
-  return seconds < 172_800
-    ? `${Math.floor(seconds / 3600)} h`
-    : `${Math.floor(seconds / 86_400)} days`;
 }
 
 /**

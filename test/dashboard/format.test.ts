@@ -9,11 +9,11 @@ import {
   stepTitle,
   plural,
   relative,
-  span,
   wholeNumber,
   words,
 } from '../../functions/dashboard/client/parts/format.ts';
 import { describeAttempts, describeStop } from '../../shared/jobs/states.ts';
+import { span } from '../../shared/lib/durations.ts';
 
 const NOW = Date.parse('2030-05-17T12:00:00Z');
 const ago = (seconds: number): string => new Date(NOW - seconds * 1000).toISOString();

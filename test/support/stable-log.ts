@@ -1,4 +1,4 @@
-import { readChanges } from '../../shared/history/feed.ts';
+import { readChanges } from '../../shared/history/changes.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 
 /** Waits until every committed event has its cursor. An open transaction of another test can delay this. */

@@ -5,14 +5,11 @@
 import { describe, expect, test } from 'vitest';
 
 import type { LogEvent } from '../../../shared/history/schemas.ts';
-import {
-  catchUp,
-  compareCursors,
-  createSingleBatchFeed,
-  laterCursor,
-  RecentChanges,
-} from '../../../shared/history/feed.ts';
-import type { LogChangesPage } from '../../../shared/history/feed.ts';
+import { catchUp } from '../../../shared/history/catch-up.ts';
+import { compareCursors, laterCursor } from '../../../shared/history/changes.ts';
+import { createSingleBatchFeed } from '../../../shared/history/feed.ts';
+import { RecentChanges } from '../../../shared/history/recent-changes.ts';
+import type { LogChangesPage } from '../../../shared/history/changes.ts';
 import { Viewer } from '../../../shared/history/viewers.ts';
 import {
   MAX_FEED_EVENTS,

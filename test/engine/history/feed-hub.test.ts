@@ -2,7 +2,8 @@
 import { describe, expect, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { FeedHub, readChanges } from '../../../shared/history/feed.ts';
+import { FeedHub } from '../../../shared/history/feed.ts';
+import { readChanges } from '../../../shared/history/changes.ts';
 import type { FeedHubOptions } from '../../../shared/history/feed.ts';
 import type { ViewerRequest } from '../../../shared/history/log.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';

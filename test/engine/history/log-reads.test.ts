@@ -6,8 +6,8 @@ import { afterEach, describe, expect, test } from 'vitest';
 import { callValue } from '../../../shared/database/call-sql.ts';
 import type { JobHistory, LogEventPage } from '../../../shared/api/history.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
-import { readChanges } from '../../../shared/history/feed.ts';
-import type { LogChangesPage, LogPosition } from '../../../shared/history/feed.ts';
+import { readChanges } from '../../../shared/history/changes.ts';
+import type { LogChangesPage, LogPosition } from '../../../shared/history/changes.ts';
 import { addJob, claimJob } from '../../support/sql/lease-core.ts';
 import { useDatabase } from '../../support/fixture.ts';
 

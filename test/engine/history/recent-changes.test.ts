@@ -2,8 +2,8 @@
 import { describe, expect, test } from 'vitest';
 
 import type { LogEvent } from '../../../shared/history/schemas.ts';
-import { RecentChanges } from '../../../shared/history/feed.ts';
-import type { LogChangesPage } from '../../../shared/history/feed.ts';
+import { RecentChanges } from '../../../shared/history/recent-changes.ts';
+import type { LogChangesPage } from '../../../shared/history/changes.ts';
 import { MAX_RECENT_EVENTS } from '../../../shared/lib/limits.ts';
 
 type Told = LogChangesPage['jobs'][number];

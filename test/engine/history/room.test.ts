@@ -5,7 +5,7 @@ import { createApp } from '../../../functions/http/app.ts';
 import { createRemoteFeed } from '../../../functions/platforms/cloudflare/remote.ts';
 import type { LogEvent } from '../../../shared/history/schemas.ts';
 import { FeedHub } from '../../../shared/history/feed.ts';
-import type { LogChangesPage } from '../../../shared/history/feed.ts';
+import type { LogChangesPage } from '../../../shared/history/changes.ts';
 import { Viewer, Viewers } from '../../../shared/history/viewers.ts';
 import {
   FEED_FULL_RETRY_SECONDS,

@@ -11,7 +11,6 @@ interface Planted {
 
 export const PLANTED: readonly Planted[] = [
   {
-    // Before 1.0.0-rc.3, `claim_events` looked for holds in one statement, and read its events in a later one.
     name: 'claim_events reads its events after it has checked them',
     scene: 'outbox_held',
     calls: ['append', 'relay'],

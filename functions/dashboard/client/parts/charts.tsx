@@ -9,7 +9,7 @@ import type {
   StatsTotals,
   WorkerList,
 } from '../../../../shared/api/stats.ts';
-import { roughly } from '../../../../shared/health/wait-reason.ts';
+import { millis, roughly, span } from '../../../../shared/lib/durations.ts';
 import { fitToData } from '../../../../shared/stats/fit.ts';
 import { call, clock, overview } from '../dashboard-state.ts';
 import { getEvents, useLive, useReloads, useResource, type Loaded } from '../hooks.ts';
@@ -19,10 +19,8 @@ import {
   compareCounts,
   counted,
   dayText,
-  millis,
   minuteText,
   namedCounts,
-  span,
   wholeNumber,
 } from './format.ts';
 import { Empty, isQuestion, LoadStatus, Moment } from './parts.tsx';

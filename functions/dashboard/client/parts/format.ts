@@ -1,28 +1,7 @@
 /** Formats times and counts. The output is kept short, because views show the exact value in a tooltip. */
+import { millis, span } from '../../../../shared/lib/durations.ts';
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import { isExactJsonNumber, type JsonValue } from '../../../../shared/lib/json.ts';
-
-const MINUTE = 60;
-const HOUR = 60 * MINUTE;
-const DAY = 24 * HOUR;
-
-/**
- * Formats a duration: 0 → "0 s", 75 → "1 min 15 s", 2820 → "47 min", 18720 → "5 h 12 min", 273600 → "3 d 4 h". Negative durations
- * are treated as 0.
- */
-export function span(seconds: number): string {
-  const whole = Math.max(0, Math.floor(seconds));
-  if (whole < MINUTE) return `${whole} s`;
-  if (whole < 10 * MINUTE) return parts(whole, MINUTE, 'min', 1, 's');
-  if (whole < HOUR) return `${Math.floor(whole / MINUTE)} min`;
-  if (whole < 2 * DAY) return parts(whole, HOUR, 'h', MINUTE, 'min');
-  return parts(whole, DAY, 'd', HOUR, 'h');
-}
-
-function parts(whole: number, big: number, bigUnit: string, small: number, unit: string): string {
-  const rest = Math.floor((whole % big) / small);
-  return `${Math.floor(whole / big)} ${bigUnit}${rest === 0 ? '' : ` ${rest} ${unit}`}`;
-}
 
 export function secondsSince(instant: string, nowMs: number): number {
   return (nowMs - Date.parse(instant)) / 1000;
@@ -37,13 +16,6 @@ export function relative(instant: string, nowMs: number): string {
 
 export function duration(fromInstant: string, toInstant: string): string {
   return millis(Math.max(0, Date.parse(toInstant) - Date.parse(fromInstant)));
-}
-
-/** Formats milliseconds: 240 → "240 ms", 3400 → "3.4 s". Uses `span` for longer durations, and a dash for null (no data). */
-export function millis(ms: number | null): string {
-  if (ms === null) return '–';
-  if (ms < 1000) return `${Math.round(ms)} ms`;
-  return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : span(ms / 1000);
 }
 
 export function counted({ count, capped }: CappedCount): string {
@@ -102,7 +74,7 @@ export function localInput(ms: number): string {
  * repeats when daylight saving time ends. In that case, we use the UTC offset of `shownMs`, the input's original value.
  */
 export function parseLocalInput(text: string, shownMs: number): number {
-  const withOffset = Date.parse(`${text}Z`) + new Date(shownMs).getTimezoneOffset() * MINUTE * 1000;
+  const withOffset = Date.parse(`${text}Z`) + new Date(shownMs).getTimezoneOffset() * 60_000;
   return localInput(withOffset).startsWith(text) ? withOffset : Date.parse(text);
 }
 

@@ -2,6 +2,7 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../shared/client/connection.ts';
+import { span } from '../../../../shared/lib/durations.ts';
 import type { LimitDocument, StoredValues } from '../../../../shared/limits/schemas.ts';
 import { call, clock, go, may, notify } from '../dashboard-state.ts';
 import { useLoaded, useReloads, useResource, useTicks, type Loaded } from '../hooks.ts';
@@ -14,7 +15,7 @@ import {
   useSubmit,
   type Fields,
 } from '../parts/form.tsx';
-import { counted, plural, secondsSince, shortId, span, wholeNumber } from '../parts/format.ts';
+import { counted, plural, secondsSince, shortId, wholeNumber } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Columns, Head } from '../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, LoadStatus } from '../parts/parts.tsx';

@@ -2,12 +2,13 @@ import { useEffect, useState } from 'preact/hooks';
 
 import { PROBLEM_ADVICE, describeProblem } from '../../../../shared/health/problems.ts';
 import type { OutboxEventSummary, OutboxMetrics } from '../../../../shared/api/outbox.ts';
+import { span } from '../../../../shared/lib/durations.ts';
 import { MAX_CHOSEN_EVENTS, MAX_PAGE_SIZE } from '../../../../shared/lib/limits.ts';
 import { REASON } from '../actions.ts';
 import { ask, call, clock, may, notifyError, overview } from '../dashboard-state.ts';
 import { total } from '../health.ts';
 import { useLive, useLoaded } from '../hooks.ts';
-import { counted, plural, span, wholeNumber } from '../parts/format.ts';
+import { counted, plural, wholeNumber } from '../parts/format.ts';
 import { Answer, Head, Terms } from '../parts/page.tsx';
 import { Ago, Button, errorText, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { Check, MAX_SELECTED, SelectionBar, SkipToBar } from '../parts/selection.tsx';

@@ -1,7 +1,7 @@
 import { useRef, useState } from 'preact/hooks';
 
-import { roughly } from '../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../shared/history/schemas.ts';
+import { roughly } from '../../../../shared/lib/durations.ts';
 import type { CappedCount } from '../../../../shared/lib/fields.ts';
 import type { Overview, QueueOverview } from '../../../../shared/queues/schemas.ts';
 import type { Stats } from '../../../../shared/api/stats.ts';

@@ -1,5 +1,6 @@
 /** Dialogs for decisions that only a person can make. */
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { span } from '../../../../../shared/lib/durations.ts';
 import type { JsonValue } from '../../../../../shared/lib/json.ts';
 import { askAssign, askCancel, isPullQueue, nameOfJob, stepsAfterRetry } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
@@ -13,7 +14,7 @@ import {
   session,
   type AskedAction,
 } from '../../dashboard-state.ts';
-import { readJson, secondsSince, span } from '../../parts/format.ts';
+import { readJson, secondsSince } from '../../parts/format.ts';
 import { Button, errorText } from '../../parts/parts.tsx';
 import { Ring } from '../../parts/state.tsx';
 import { Problem } from '../../problem.ts';

@@ -8,6 +8,7 @@ import {
 } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import { describeAttempts, describeStop, isPending } from '../../../../../shared/jobs/states.ts';
+import { millis, span } from '../../../../../shared/lib/durations.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
 import {
@@ -20,16 +21,7 @@ import {
 } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
-import {
-  millis,
-  plural,
-  relative,
-  secondsSince,
-  sentence,
-  shortId,
-  span,
-  words,
-} from '../../parts/format.ts';
+import { plural, relative, secondsSince, sentence, shortId, words } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { ErrorTrace, JsonSection } from '../../parts/json-tree.tsx';
 import { Answer, Head, Terms } from '../../parts/page.tsx';

@@ -6,13 +6,13 @@ import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/api/output.ts';
 import type { JobChild, JobTrace } from '../../../../../shared/api/steps.ts';
+import { millis } from '../../../../../shared/lib/durations.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';
 import { useLoaded, useResource } from '../../hooks.ts';
 import {
   answerText,
   clockTime,
   duration,
-  millis,
   OUTCOME_STEP,
   plural,
   sentence,

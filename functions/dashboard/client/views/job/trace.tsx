@@ -6,9 +6,10 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobChild, JobTrace } from '../../../../../shared/api/steps.ts';
 import type { Job, JobStep } from '../../../../../shared/jobs/schemas.ts';
+import { millis } from '../../../../../shared/lib/durations.ts';
 import { clock } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useTicks } from '../../hooks.ts';
-import { millis, sentence, shortId } from '../../parts/format.ts';
+import { sentence, shortId } from '../../parts/format.ts';
 import { Button, Link } from '../../parts/parts.tsx';
 import { jobPath, pathTo } from '../../router.ts';
 import type { Axis } from './timeline-entries.ts';

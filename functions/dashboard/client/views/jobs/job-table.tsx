@@ -2,10 +2,11 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
 import { describeAttempts, isPending, withoutStep } from '../../../../../shared/jobs/states.ts';
+import { millis, span } from '../../../../../shared/lib/durations.ts';
 import { previewOfJob } from '../../actions.ts';
 import { clock, go, may, overview } from '../../dashboard-state.ts';
 import { rowAfterKey, rowWindow } from '../../job-list.ts';
-import { clockTime, millis, secondsSince, shortId, span } from '../../parts/format.ts';
+import { clockTime, secondsSince, shortId } from '../../parts/format.ts';
 import { Columns } from '../../parts/page.tsx';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import { Check } from '../../parts/selection.tsx';

@@ -1,6 +1,7 @@
 import { useMemo, useRef, useState } from 'preact/hooks';
 
 import { DELAY_WORDS } from '../../../../../shared/health/wait-reason.ts';
+import { millis, span } from '../../../../../shared/lib/durations.ts';
 import type { QueueDocument, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import type { ErrorGroup, Stats } from '../../../../../shared/api/stats.ts';
 import {
@@ -26,13 +27,11 @@ import {
 import { getRange, type Range } from '../../parts/filters.tsx';
 import {
   counted,
-  millis,
   minuteText,
   percent,
   plural,
   secondsSince,
   shortId,
-  span,
   wholeNumber,
 } from '../../parts/format.ts';
 import { SearchGap } from '../../parts/found-jobs.tsx';

@@ -2,11 +2,12 @@
  * A pull queue's tasks, in four lists. The lists are part of the overview, which the live feed reads once for all viewers, so
  * nothing here calls the API.
  */
+import { span } from '../../../../../shared/lib/durations.ts';
 import type { CappedCount } from '../../../../../shared/lib/fields.ts';
 import type { Board, BoardTask, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { clock, session } from '../../dashboard-state.ts';
 import { total } from '../../health.ts';
-import { counted, plural, secondsSince, sentence, shortId, span } from '../../parts/format.ts';
+import { counted, plural, secondsSince, sentence, shortId } from '../../parts/format.ts';
 import { Link } from '../../parts/parts.tsx';
 import { State, type Look } from '../../parts/state.tsx';
 import { jobPath, pathTo } from '../../router.ts';

@@ -2,13 +2,14 @@
 import { useContext, useMemo, useState } from 'preact/hooks';
 
 import type { Comparison } from '../../../../../shared/api/stats.ts';
+import { millis } from '../../../../../shared/lib/durations.ts';
 import { getSeverity, type Change } from '../../../../../shared/stats/changes.ts';
 import { nowMs } from '../../browser-ports.ts';
 import { getSuccessRate } from '../../health.ts';
 import { FollowsEvents, getEvents, useLive, useTicks } from '../../hooks.ts';
 import { OTHER, OUTCOMES, useEscalatedFailures } from '../../parts/charts.tsx';
 import { Choice, RANGE_WORDS, type Range } from '../../parts/filters.tsx';
-import { distinctNames, millis, percent, plural, wholeNumber } from '../../parts/format.ts';
+import { distinctNames, percent, plural, wholeNumber } from '../../parts/format.ts';
 import { Columns } from '../../parts/page.tsx';
 import { Button, Failure, Link } from '../../parts/parts.tsx';
 import { queuePath, withQuery } from '../../router.ts';
