@@ -33,6 +33,8 @@ test.each([
 
 test('the search box finds a dead job on a later page, although newer jobs fill the list', async () => {
   const reports: FoundJobs[] = [];
-  await findJobs(serve([6, 6], [0, 0, 1]), 'cus_1', signal, (found) => reports.push(found));
+  await findJobs(serve([6, 6], [0, 0, 1]), { search: 'cus_1' }, signal, (found) =>
+    reports.push(found),
+  );
   expect(reports.find(({ done }) => done)?.jobs[0]?.state).toBe('dead');
 });
