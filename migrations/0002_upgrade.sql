@@ -130,3 +130,9 @@ alter table leasehold.schedules add defined_tags jsonb;
 alter table leasehold.schedules add requested_job_id uuid;
 -- When the run was requested. Retention counts from then, because slot_at may be long ago.
 alter table leasehold.schedule_slots add requested_at timestamptz;
+
+-- Jobs with many steps. See leasehold.find_room.
+
+-- Upper bounds of the job's rows in leasehold.steps, and of the bytes of their results. Both are
+-- null while the job has so few steps that counting them is cheaper.
+alter table leasehold.job_state add column step_rows int, add column step_bytes bigint;

@@ -56,8 +56,8 @@ export class WaitPoller {
     const { over, dueMs } = await this.#journal.wait(waits, suspend, isReplaying);
     // Count a finished wait against the number of steps that this invocation may run. Don't count the end of a step's retry delay
     // (kind `step`), which stores nothing. If it counted, the attempt could use up its budget without making progress, and fail.
-    if (waits.some(({ name, kind }) => kind !== 'step' && over.includes(name)))
-      stepBudget.left -= 1;
+    const ended = new Set(over);
+    if (waits.some(({ name, kind }) => kind !== 'step' && ended.has(name))) stepBudget.left -= 1;
     if (over.length > 0) {
       this.#pauseMs = POLL_MS.first;
       // A wait has ended, so request another poll. If the handler started a new wait during this poll, the state is already

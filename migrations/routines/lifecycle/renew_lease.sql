@@ -24,7 +24,9 @@ $$;
 
 -- leasehold.record_progress: resets a running job's attempt count and retry deadline when the job finishes a step or starts a
 -- wait. Returns the updated job_state row. Internal.
-create or replace function leasehold.record_progress(r leasehold.job_state, p_now timestamptz) returns leasehold.job_state
+--   p_rows, p_bytes  as in leasehold.add_step_usage, which would cost a second update
+create or replace function leasehold.record_progress(r leasehold.job_state, p_now timestamptz, p_rows int, p_bytes int)
+returns leasehold.job_state
 language plpgsql
 as $$
 declare
@@ -33,6 +35,8 @@ begin
   update leasehold.job_state s
   set attempt = 1,
     has_steps = true,
+    step_rows = s.step_rows + p_rows,
+    step_bytes = s.step_bytes + p_bytes,
     unknown_failures = 0,
     lease_expiries = 0,
     retry_until = p_now + leasehold.retry_for(r.job_id),
@@ -44,6 +48,29 @@ begin
       then least(p_now + v_lease, s.run_deadline_at) else s.run_at end
   where s.job_id = r.job_id
   returning s.* into r;
+  return r;
+end
+$$;
+
+-- leasehold.add_step_usage: raises the bounds of a job's steps, if it keeps them (see
+-- leasehold.find_room). Call it when you add rows to leasehold.steps, or store a result. Internal.
+create or replace function leasehold.add_step_usage(p_job_id uuid, p_rows int, p_bytes int) returns void
+language plpgsql
+as $$
+begin
+  update leasehold.job_state s
+  set step_rows = s.step_rows + p_rows, step_bytes = s.step_bytes + p_bytes
+  where s.job_id = p_job_id and s.step_rows is not null and p_rows + p_bytes > 0;
+end
+$$;
+
+-- leasehold.set_step_usage: sets those bounds to what the caller has just counted. Returns the
+-- updated job_state row. Internal.
+create or replace function leasehold.set_step_usage(r leasehold.job_state, p_rows bigint, p_bytes bigint) returns leasehold.job_state
+language plpgsql
+as $$
+begin
+  update leasehold.job_state s set step_rows = p_rows, step_bytes = p_bytes where s.job_id = r.job_id returning s.* into r;
   return r;
 end
 $$;

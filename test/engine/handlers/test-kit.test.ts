@@ -257,7 +257,7 @@ test.for<[string, Script]>([
     'depends on the clock',
     async (ctx) => {
       const until = Date.now() + 9_000_000;
-      // Without a bound, a replay would go on to the limit of 1,000 steps.
+      // Without a bound, a replay would go on to the limit of 10,000 steps.
       for (let at = 0; at < 10 && Date.now() < until; at += 1) await ctx.sleep(`poll ${at}`, '1 h');
     },
   ],

@@ -270,13 +270,13 @@ describe('no finished work is thrown away', () => {
       'at once',
       0,
       (ctx: JobContext, mail: () => void) =>
-        Promise.all(Array.from({ length: 1200 }, (_, at) => ctx.step(`mail ${at}`, mail))),
+        Promise.all(Array.from({ length: 10_200 }, (_, at) => ctx.step(`mail ${at}`, mail))),
     ],
     [
       'in two waves',
-      900,
+      9900,
       async (ctx: JobContext, mail: () => void) => {
-        for (const [wave, length] of [900, 300].entries())
+        for (const [wave, length] of [9900, 300].entries())
           await Promise.all(
             Array.from({ length }, (_, at) => ctx.step(`mail ${wave}.${at}`, mail)),
           );

@@ -50,10 +50,10 @@ test('a job pauses at half of its time, but only after a result', async () => {
   expect(journal.mustPause).toBe(true);
 });
 
-test('steps that are not replayed yet count towards the 1,000, and ended iterations do not', async () => {
+test('steps that are not replayed yet count towards the 10,000, and ended iterations do not', async () => {
   const { journal } = await load({}, { state: 'withdrawn' });
-  for (let n = 0; n < 999; n += 1) journal.open(`loop/${n}`, 'step');
-  expect(() => journal.open('a', 'step')).toThrow('1,000 steps');
+  for (let n = 0; n < 9999; n += 1) journal.open(`loop/${n}`, 'step');
+  expect(() => journal.open('a', 'step')).toThrow('10,000 steps');
   journal.closeIteration('loop/');
   expect(journal.open('b', 'step')).toBeUndefined();
 });

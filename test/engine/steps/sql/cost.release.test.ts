@@ -36,6 +36,28 @@ test('no call reads the steps, signals or children of other jobs, even with plan
   expect(rowsRead).toBeLessThan(1000);
 });
 
+test.each(['done', 'begun'])(
+  'a step that is %s reads no more rows in a job with many steps',
+  async (state) => {
+    const job = await scene.start();
+    const saveHundred = (batch: number) =>
+      scene.inTransaction(async (sql) => {
+        const before = await countRowsRead(sql, ['steps']);
+        const steps = Array.from({ length: 100 }, (_, n) => ({
+          job_id: job.job_id,
+          fencing_token: job.fencing_token,
+          name: `${batch} ${n}`,
+          state,
+        }));
+        const saved = await callSql(sql, 'save_steps', { owner: job.owner, steps });
+        expect(saved.filter(({ outcome }) => outcome === 'saved')).toHaveLength(100);
+        return (await countRowsRead(sql, ['steps'])) - before;
+      });
+    for (let batch = 0; batch < 12; batch += 1) await saveHundred(batch);
+    expect(await saveHundred(12)).toBeLessThan(100);
+  },
+);
+
 test('a saga reads no undos or rollbacks of others, even with plans from a small database', async () => {
   await db.pool.query('vacuum analyze');
   const rowsRead = await scene.inTransaction(async (sql) => {

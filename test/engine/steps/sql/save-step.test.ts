@@ -129,11 +129,11 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     },
   );
 
-  test('a job has at most 1,000 steps, and leasehold.next_iteration makes room again', async () => {
+  test('a job has at most 10,000 steps, and leasehold.next_iteration makes room again', async () => {
     const job = await scene.start();
     await db.pool.query(
       `insert into leasehold.steps (job_id, name, kind, state, fencing_token, started_at)
-       select $1, 'copy/0/' || i, 'step', 'done', 1, now() from generate_series(1, 999) i`,
+       select $1, 'copy/0/' || i, 'step', 'done', 1, now() from generate_series(1, 9999) i`,
       [job.job_id],
     );
     expect((await scene.save(job, 'copy/0/last', 'begun')).outcome).toBe('saved');
@@ -141,6 +141,17 @@ describe('leasehold.save_step, with leasehold.enter_step, leasehold.write_step a
     expect((await scene.save(job, 'copy/0/last')).outcome).toBe('saved');
     await callStep(db.sql, job, 'next_iteration', 'copy', 1, '1');
     expect((await scene.save(job, 'more')).outcome).toBe('saved');
+  });
+
+  test('a job with many steps keeps to the limit of bytes, and gets back what a retry frees', async () => {
+    const job = await scene.start();
+    const large = JSON.stringify('x'.repeat(2 ** 22 - 100));
+    for (let n = 0; n < 110; n += 1) await scene.save(job, `small ${n}`);
+    for (const name of '12345678')
+      expect((await scene.save(job, name, 'done', large)).outcome).toBe('saved');
+    expect((await scene.save(job, '9', 'done', large)).outcome).toBe('too_many_steps');
+    await callStep(db.sql, job, 'save_step', '8', 'rejected', '{}', 1);
+    expect((await scene.save(job, '9', 'done', large)).outcome).toBe('saved');
   });
 
   test('a result has at most 4 MiB, all results 32 MiB, and a name 500 characters', async () => {

@@ -29,6 +29,10 @@ const fill = ({ job_id }: Lease, count: number, bytes: number) =>
      select $1, i, 'step', 'done', repeat('1', $3), 1, now(), i from generate_series(1, $2) i`,
     [job_id, count, bytes],
   );
+const fillAndSave = async (job: Lease, count: number, name: string) => {
+  await fill(job, count, 1);
+  await scene.save(job, name);
+};
 const change =
   (columns: string) =>
   ({ job_id }: Lease) =>
@@ -45,7 +49,10 @@ const CASES: Record<string, { before?: (job: Lease) => Promise<unknown>; step?: 
   'a failure': { step: { state: 'failed' } },
   'a backoff': { step: { state: 'retrying', failures: 1, backoff_ms: 100 } },
   'an iteration that is over': { step: { name: 'copy/7/b' } },
-  'the limit of 1,000 steps': { before: (job) => fill(job, 998, 1) },
+  'the limit of 10,000 steps': { before: (job) => fill(job, 9998, 1) },
+  'a job that keeps bounds of its steps': { before: (job) => fillAndSave(job, 200, 'z') },
+  'a repeat in such a job': { before: (job) => fillAndSave(job, 200, 'b') },
+  'the limit in such a job': { before: (job) => fillAndSave(job, 9997, 'z') },
   'the limit of 32 MiB': { before: (job) => fill(job, 2, 16 * 1024 * 1024 - 1) },
   'a later attempt': { before: change('attempt = 2') },
   'unknown failures': { before: change('unknown_failures = 1') },
