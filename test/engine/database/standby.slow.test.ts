@@ -49,7 +49,7 @@ const WRITES: Write[] = [
   ['cancel', queued],
   ['cancel', queued, request],
   ['cancel', () => queued({ request_id: undefined })],
-  ['cancel_batch', queued],
+  ['cancel_batch', async () => ({ job_ids: [(await queued()).job_id], ...request() })],
   ['cancel_matching', queued],
   ['edit_job', () => queued({ run_at: null, priority: 'high' })],
   ['signal', () => queued({ name: 'go', signal_id: id(), autocommit: true })],
