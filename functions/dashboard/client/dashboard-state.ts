@@ -44,6 +44,8 @@ const NOTICE_MS = 6000;
 const LATEST_EVENTS = 1000;
 /** How often to poll the overview while jobs are due or running but no events are arriving. */
 const POLL_MS = 10_000;
+/** How old the page Overview may get while the stream is paused. With `POLL_MS`, that is under a minute. */
+const MAX_OVERVIEW_AGE_MS = 40_000;
 
 export const mount = findMount(document.getElementById('dashboard')?.dataset ?? {});
 export const apiUrl = location.origin + mount.api;
@@ -152,7 +154,14 @@ export async function startDashboard(): Promise<void> {
     const now = clock.peek();
     if (document.hidden || !seen || now - Math.max(Date.parse(seen.at), polledAt) < POLL_MS) return;
     polledAt = now;
-    if (Date.parse(seen.check_at ?? '') <= now || seen.queues.some((queue) => mayStall(queue, now)))
+    // People leave this page open to watch for problems, so it doesn't pause with the stream.
+    const isWatched = connection.peek() === 'paused' && currentPlace.peek().page === 'overview';
+    const isOld = isWatched && now - Date.parse(seen.at) >= MAX_OVERVIEW_AGE_MS;
+    if (
+      isOld ||
+      Date.parse(seen.check_at ?? '') <= now ||
+      seen.queues.some((queue) => mayStall(queue, now))
+    )
       loadOverview();
   });
 }

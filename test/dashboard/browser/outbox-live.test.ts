@@ -109,6 +109,38 @@ async function expectTruePages(receiver: Receiver): Promise<void> {
   expect(await faultsOf(page, 'outbox-event')).toEqual([]);
 }
 
+withBrowser('on a host that has to poll', () => {
+  test('an open Overview shows a quarantined event after its stream has paused', async () => {
+    const receiver = await startHttpReceiver();
+    const dashboard = await createDashboardHarness({ variables: receiver.variables });
+    onTestFinished(() => dashboard.close());
+    const agent = await createAgent(dashboard, 'shop');
+    await agent.call('POST', '/v1/jobs', { type: 'report', payload: {}, delay_seconds: 86_400 });
+    const { page } = await dashboard.person({ subject: 'ben' });
+    await page.clock.install();
+    // Such a host differs from ours only in this header, as far as the page can tell.
+    await page.addInitScript(() => {
+      const send = fetch;
+      globalThis.fetch = async (request) => {
+        const { body, status, headers } = await send(request);
+        return new Response(body, { status, headers: [...headers, ['leasehold-feed', 'polls']] });
+      };
+    });
+    await page.reload();
+    await page.getByText('No problems found').waitFor();
+    await page.getByText('Live', { exact: true }).waitFor();
+    await page.clock.fastForward(61_000);
+    await page.getByText('Updates paused').waitFor({ timeout: 30_000 });
+
+    await appendEvent(agent, { aggregate_type: 'order', aggregate_id: '1', type: 'order.paid' });
+    const readProblems = async () => JSON.stringify(await agent.call('GET', '/v1/overview'));
+    await expect.poll(readProblems, { timeout: 30_000 }).toContain('"cause":"quarantine"');
+    await page.clock.fastForward(50_000);
+    await page.locator('.answer').getByText('quarantined until you replay or skip it').waitFor();
+    expect(await page.getByText('Updates paused').count()).toBe(1);
+  }, 120_000);
+});
+
 withBrowser('open pages follow an event that is rejected, skipped or replayed', () => {
   test('over HTTP', { timeout: 180_000 }, async () => {
     const receiver = await startHttpReceiver();
