@@ -51,7 +51,11 @@ const BREAKING: readonly (readonly [name: string, bend: Bend, expected: string])
   ],
   [
     'a shorter page',
-    (d) => set(at(d, 'paths', '/v1/jobs', 'get', 'parameters', '14', 'schema'), 'maximum', 100),
+    (d) => {
+      const parameters = Object.values(at(d, 'paths', '/v1/jobs', 'get', 'parameters'));
+      const limit = parameters.find((one) => at(one)['name'] === 'limit');
+      set(at(limit, 'schema'), 'maximum', 100);
+    },
     'GET /v1/jobs: query parameter limit: maximum 200 → 100',
   ],
   [
