@@ -3,6 +3,7 @@ import { expect, test } from 'vitest';
 
 import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { useDatabase } from '../../../support/fixture.ts';
+import { countCalls } from '../../../support/sql/count-calls.ts';
 import { addDead, addEscalated, BY_MARIA } from '../../../support/sql/job-states.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
@@ -41,6 +42,27 @@ test('a child stays for its dead parent, and goes with it without being counted'
   await scene.kill(parent);
   expect(await remove({ job_ids: [first.job_id] })).toMatchObject({ kept: [{ reason: 'in_use' }] });
   expect(await remove({ job_ids: [parent.job_id] })).toMatchObject({ deleted: 1, kept: [] });
+  expect(await db.select('select id from leasehold.jobs')).toEqual([]);
+});
+
+test('plain jobs and plain children are deleted together', async () => {
+  const tags = ['a'];
+  const parent = await scene.start({ tags });
+  await scene.spawn(
+    parent,
+    Array.from({ length: 20 }, () => ({})),
+  );
+  for (let count = 0; count < 20; count += 1)
+    await callRow(db.sql, 'complete', await scene.claim());
+  await callRow(db.sql, 'complete', parent);
+  for (let count = 0; count < 20; count += 1)
+    await callRow(db.sql, 'complete', await scene.start({ tags }));
+  const calls = await countCalls(
+    db.pool,
+    `select leasehold.delete_jobs('maria', 'r', p_tag => 'a')`,
+  );
+  // One for the children, one for their parent, and one for the rest.
+  expect(calls['remove_jobs']).toBe(3);
   expect(await db.select('select id from leasehold.jobs')).toEqual([]);
 });
 
