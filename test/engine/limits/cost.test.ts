@@ -1,10 +1,12 @@
 /** What limits cost in statements and locks. `test/proofs/plans/limit-plans.release.test.ts` counts their pages. */
 import pg from 'pg';
+import { uuidv7 } from 'uuidv7';
 import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { defineJob, defineLimit, unchecked } from '../../../functions/package/index.ts';
 import { withLimits } from './support/with-limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
+import { countCalls } from '../../support/sql/count-calls.ts';
 
 const { db, select, createApp } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1, per: '1 min' } });
@@ -34,6 +36,37 @@ test('a job or a step without a limit sends no statement for limits, and a job u
   await jobs.enqueue(limited);
   await pass('1 s');
   expect(sent()).toEqual(['acquire_limits']);
+});
+
+test('the jobs of a list skip the wait list of a free key, unless they share it', async () => {
+  const plan = defineLimit({ name: 'plan', concurrency: 1 });
+  const ran: string[] = [];
+  const report = defineJob({
+    type: 'report',
+    schema: unchecked<string>(),
+    limit: (customer) => plan.for(customer),
+    run: ({ payload }) => void ran.push(payload),
+  });
+  const { jobs, pass } = createApp([report], [plan]);
+  await pass('0 s');
+  await jobs.enqueue(report, 'busy');
+  const customers = ['busy', 'twice', 'twice', ...Array.from({ length: 20 }, (_, at) => `${at}`)];
+  const list = customers.map((customer) => ({
+    id: uuidv7(),
+    queue: 'report',
+    type: 'report',
+    payload: customer,
+    limits: [{ key_id: `plan:${customer}`, cost: 1 }],
+  }));
+  const calls = await countCalls(db.pool, `select leasehold.enqueue_batch($1, 'test')`, [
+    JSON.stringify(list),
+  ]);
+  expect(calls['promote']).toBe(2);
+  expect(
+    await select(`select key_id from leasehold.tickets where due_at is null order by 1`),
+  ).toEqual(['plan:busy', 'plan:twice']);
+  await pass('1 s', 2);
+  expect(ran).toHaveLength(24);
 });
 
 test('a step that has paid the right cost ends without the lock of its key', async () => {
