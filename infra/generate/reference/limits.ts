@@ -68,14 +68,18 @@ function requests(): readonly Row[] {
     ['JSON keys and values', `${count(limits.MAX_JSON_KEYS)} and ${count(limits.MAX_JSON_VALUES)}`],
     ['jobs per claim', count(limits.MAX_CLAIM_BATCH)],
     ['`wait`', time(limits.MAX_WAIT_SECONDS)],
-    ['waiting requests per caller, in one process', count(limits.MAX_WAITS_PER_ACTOR)],
+    [
+      'waiting requests per caller and in total, in one process; a further one is answered at once',
+      `${limits.MAX_WAITS_PER_ACTOR} and ${limits.MAX_WAITS}`,
+    ],
     ['rows per page of a list', count(limits.MAX_PAGE_SIZE)],
     ['dead jobs to retry or cancel in one call', count(limits.MAX_RESOLVED_JOBS)],
     ['queues in a token', count(limits.MAX_TOKEN_QUEUES)],
     [
-      'live streams per caller, and in total',
-      `${limits.MAX_FEED_VIEWERS_PER_ACTOR} and ${limits.MAX_FEED_VIEWERS}`,
+      'live streams per caller; a further one closes the oldest',
+      count(limits.MAX_FEED_VIEWERS_PER_ACTOR),
     ],
+    ['live streams in total', count(limits.MAX_FEED_VIEWERS)],
   ];
 }
 
