@@ -11,14 +11,14 @@
  * The last line is `N passed, N failed`, with `, N skipped` where tests were skipped. The exit code says the same.
  */
 import { runVitest } from './support/run-vitest.ts';
-import { readTestList, TEST_LISTS } from './support/test-lists.ts';
+import { listTests, TEST_LISTS } from './support/test-lists.ts';
 
 const GROUPS: Readonly<Record<string, readonly string[]>> = {
   '--slow': ['--project=slow*'],
   '--pooled': ['--project=pooled'],
   '--release': ['--project=release*'],
   ...Object.fromEntries(
-    TEST_LISTS.map((name) => [`--${name}`, readTestList(name).flatMap(({ files }) => files)]),
+    TEST_LISTS.map((name) => [`--${name}`, listTests(name).flatMap(({ files }) => files)]),
   ),
 };
 

@@ -49,7 +49,7 @@ describe('the history of a simulated deployment follows every rule', () => {
     expect(few).toEqual([]);
   });
 
-  // Not every seed repeats exactly, because Postgres decides some things by itself; see docs/internals/simulation.md. If the
+  // Not every seed repeats exactly, because Postgres decides some things by itself; see docs/internals/testing.md. If the
   // random numbers did not come from the seed, none would repeat.
   test('a seed gives the same run again', async () => {
     const again = results.slice(0, 8);

@@ -64,7 +64,7 @@ let client: SchedulerClient | undefined;
  * deduplicates requests: the first one creates the schedule, and later ones get a conflict that we ignore.
  *
  * We never read, update or delete schedules, because Scheduler has no compare-and-set. If two callers updated the same schedule,
- * a later time could overwrite an earlier one. See docs/internals/hosts.md for the numbers.
+ * a later time could overwrite an earlier one. See docs/internals/hosts.md.
  */
 async function createSchedule(
   target: WakeTarget,

@@ -1,4 +1,4 @@
-/** Migration steps for a node in a Citus cluster, where our schema stays local to the node (docs/internals/sharding.md). */
+/** Migration steps for a node in a Citus cluster, where our schema stays local to the node (docs/internals/deployments.md). */
 
 /** SQL that reads the current value of each setting that would make Citus copy our objects to other nodes. Null without Citus. */
 export const CITUS_SETTINGS = `(
