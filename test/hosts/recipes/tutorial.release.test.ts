@@ -71,7 +71,7 @@ withBrowser('the tutorial', () => {
       else if (kind === 'sh') await reader.run(text);
       else if (kind === 'text') await reader.expectOutput(text);
       else if (kind === 'picture') await reader.look(text);
-      else if (kind === 'diff') await reader.editJobs(text);
+      else if (kind === 'diff') await reader.edit(text);
       else await reader.save(text.slice('// '.length, text.indexOf('\n')), text);
     }
     expect(reader.readEffects()).toHaveLength(22);
@@ -80,7 +80,7 @@ withBrowser('the tutorial', () => {
       'Shipping order 11',
     ]);
 
-    await reader.editJobs('-undo: refund.job(),\n+');
+    await reader.edit(' // src/jobs.ts\n …\n-      undo: refund.job(),\n');
     await expect(reader.run('npx tsx --test test/order.test.ts')).rejects.toThrow(
       '`verify` throws',
     );
@@ -144,12 +144,17 @@ class Reader {
     await expectPicture(page, file, PICTURES[file] as Picture);
   }
 
-  /** @param diff a line that begins with `-`, and its replacement, which begins with `+` */
-  async editJobs(diff: string): Promise<void> {
-    const [before = '', after = ''] = diff.split('\n').map((line) => line.slice(1));
-    const text = readFileSync(join(this.#trial.app.folder, 'src/jobs.ts'), 'utf8');
-    expect(text).toContain(before);
-    await this.save('src/jobs.ts', text.replace(before, after));
+  /** @param diff begins with the file's own first line, which names it. A line with `…` parts its hunks. */
+  async edit(diff: string): Promise<void> {
+    const path = diff.slice(' // '.length, diff.indexOf('\n'));
+    let text = readFileSync(join(this.#trial.app.folder, path), 'utf8');
+    for (const hunk of diff.split(' …\n')) {
+      const before = hunk.replaceAll(/^\+.*\n/gm, '').replaceAll(/^./gm, '');
+      const after = hunk.replaceAll(/^-.*\n/gm, '').replaceAll(/^./gm, '');
+      expect(text.split(before)).toHaveLength(2);
+      text = text.replace(before, () => after);
+    }
+    await this.save(path, text);
   }
 
   async save(path: string, text: string): Promise<void> {
