@@ -105,4 +105,17 @@ export const PLANTED: readonly Planted[] = [
       },
     ],
   },
+  {
+    name: 'a job is deleted without its lock',
+    scene: 'unique',
+    calls: ['spawn', 'delete'],
+    faults: [
+      { routine: 'delete_plain_jobs', from: 'order by j.id for update;', to: 'order by j.id;' },
+      {
+        routine: 'lock_to_delete',
+        from: 'j.id = job_ids[i] for update;',
+        to: 'j.id = job_ids[i];',
+      },
+    ],
+  },
 ];
