@@ -41,3 +41,15 @@ test('a loop beside a long step keeps no promises of finished iterations', async
   await runOnce(job);
   expect(kept).toBeLessThan(500);
 });
+
+test('a step of a rehearsal takes fewer promises than a single wait of 200 microtasks', async () => {
+  const steps = 20;
+  const job = jobOf(async (ctx) => {
+    for (let at = 0; at < steps; at += 1) await ctx.step(`step ${at}`, () => at);
+  });
+  let promises = 0;
+  onTestFinished(promiseHooks.onInit(() => (promises += 1)) as () => void);
+  await rehearse(job);
+  // The job runs once for each step, and a cut run also replays half of them on average.
+  expect(promises / (1.5 * steps * steps)).toBeLessThan(200);
+});
