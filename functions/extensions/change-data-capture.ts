@@ -13,7 +13,7 @@ export interface ChangeDataCaptureOptions {
  * marks events as published once the slot's reader has confirmed them, so that old events get cleaned up. While the slot is
  * missing or lost, events wait without using attempts, and the problem `stuck_relay` is critical.
  *
- * The reader needs a heartbeat, and must send a snapshot of the table when it starts. docs/guides/change-data-capture.md has the
+ * The reader needs a heartbeat, and must send a snapshot of the table when it starts. docs/guides/brokers.md has the
  * settings.
  *
  * @throws {LeaseholdError} `config_invalid` if `slot` is invalid

@@ -11,7 +11,7 @@ const GUIDES = {
   inngest: 'inngest',
   '@trigger.dev/sdk': 'trigger-dev',
   '@upstash/workflow': 'upstash-workflow',
-  '@upstash/qstash': 'qstash',
+  '@upstash/qstash': 'upstash-workflow',
   workflow: 'vercel-workflow',
 };
 

@@ -74,8 +74,8 @@ withBrowser('the site', () => {
 
       await page.getByRole('button', { name: 'Search' }).click();
       await page.getByRole('searchbox').fill('debounce');
-      await page.locator('a.result[href*="debounce-and-throttle"]').first().click();
-      await expectPage(/^Debounce, throttle/);
+      await page.locator('a.result[href*="concurrency"]').first().click();
+      await expectPage(/^Concurrency, rate limits/);
 
       await open('http/');
       await page.getByRole('link', { name: 'Cancel jobs' }).click();
@@ -114,7 +114,7 @@ withBrowser('the site', () => {
       concurrency: 'guides/concurrency',
       'rate limit': 'guides/concurrency',
       outbox: 'guides/outbox',
-      stripe: 'guides/debounce-and-throttle',
+      stripe: 'guides/concurrency',
       bullmq: 'guides/coming-from-bullmq',
       'trigger.dev': 'guides/coming-from-trigger-dev',
     };

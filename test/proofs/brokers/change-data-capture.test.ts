@@ -1,4 +1,4 @@
-/** Checks docs/guides/change-data-capture.md on a real Postgres: what a reader of change data capture gets from the table. */
+/** Checks docs/guides/brokers.md on a real Postgres: what a reader of change data capture gets from the table. */
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -22,7 +22,7 @@ import { decodePgoutput } from './support/decode-pgoutput.ts';
 import type { InsertedRow } from './support/decode-pgoutput.ts';
 import { HAS_KCAT, startKafka, startService } from './support/kafka.ts';
 
-const PAGE = readIfPresent('docs/guides/change-data-capture.md') ?? '';
+const PAGE = readIfPresent('docs/guides/brokers.md') ?? '';
 
 let folder: string;
 let postgres: Postgres;
