@@ -52,7 +52,7 @@ test.each(['cancel_requested', 'already_started'])(
   'of the two jobs of a key, a cancel names the one with %s',
   async (outcome) => {
     const { context } = script({
-      find_by_key: [[{ job_id: B }, { job_id: A }]],
+      find_by_keys: [[B, A].map((job_id) => ({ key: 0, job_id }))],
       cancel_batch: values({ outcomes: ['cancelled', outcome] }),
     });
     expect((await cancel(context, { jobs: [KEY] })).results).toEqual([{ id: A, outcome }]);

@@ -2,6 +2,7 @@
 import { expect, expectTypeOf, test, vi } from 'vitest';
 
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
+import { callSql } from '../../../shared/database/call-sql.ts';
 import { claimJob } from '../../support/sql/lease-core.ts';
 import { useApp } from '../../support/app.ts';
 import { withJobs } from '../../support/with-jobs.ts';
@@ -61,6 +62,42 @@ test.each([
   expect((await jobs.cancel(KEY, { unlessStarted })).outcome).toBe(outcome);
   expect(await stateOf(next)).toBe('cancelled');
   expect((await fixture.stored(running.id))?.cancel_requested === null).toBe(unlessStarted);
+});
+
+test('each key of a list finds the jobs that it finds alone', async () => {
+  const add = async (dedupKey: string, does?: 'die') => {
+    const { id } = await jobs.enqueue(job, { at, ...(does && { does }) }, { dedupKey });
+    if (does) await fixture.work('remind');
+    return id;
+  };
+  const [older, newer, behind] = [
+    await add('a', 'die'),
+    await add('a', 'die'),
+    await add('b', 'die'),
+  ];
+  const live = await add('b');
+  const { id: unique } = await jobs.enqueue(job, { at }, { uniqueKey: 'a' });
+  const keys = [
+    { queue: 'remind', dedup_key: 'a' },
+    { queue: 'remind', type: 'remind', dedup_key: 'b' },
+    { queue: 'remind', type: 'other', dedup_key: 'a' },
+    { queue: 'remind', type: 'remind', unique_key: 'a' },
+    { queue: 'elsewhere', dedup_key: 'a' },
+    { queue: 'remind', type: 'remind', dedup_key: 'a' },
+  ];
+  const find = async (list: object[], stopped?: string) => {
+    const rows = await callSql(app.database.sql, 'find_by_keys', { keys: list, stopped });
+    return list.map((_, nth) => rows.filter(({ key }) => key === nth).map(({ job_id }) => job_id));
+  };
+  for (const [stopped, expected] of [
+    [undefined, [[], [live], [], [unique], [], []]],
+    ['fallback', [[newer, older], [live], [], [unique], [], [newer, older]]],
+    ['first', [[newer], [behind], [], [unique], [], [newer]]],
+  ] as const) {
+    expect(await find(keys, stopped)).toEqual(expected);
+    for (const [nth, key] of keys.entries())
+      expect(await find([key], stopped)).toEqual([expected[nth]]);
+  }
 });
 
 test('unless_started spares a job that waits after a step', async () => {

@@ -1,5 +1,6 @@
 /** Work on long lists grows with their length, and a list above the limits is refused early. */
-import { expect, onTestFinished, test } from 'vitest';
+import pg from 'pg';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
@@ -15,6 +16,7 @@ const large = defineJob({ type: 'large', schema: counted });
 const grown = defineEvent({ type: 'grown', schema: counted });
 const db = await useDatabase();
 const jobs = leasehold({ jobs: [item, large], database: db.pool, logger: new RecordingLog() });
+type Key = { job: typeof item; dedupKey: string };
 const QUEUED = { where: { state: 'queued' } } as const;
 const many = <One>(length: number, make: (at: number) => One) =>
   Array.from({ length }, (_, at) => make(at));
@@ -56,6 +58,30 @@ test('cancelling 1,000 jobs by their state takes a few statements', async () => 
   expect(statements).toBeLessThanOrEqual(20);
   expect((await db.pool.query('select from leasehold.job_state')).rowCount).toBe(0);
 });
+
+test.for([
+  ['cancel by keys', (keys) => jobs.cancel(keys)],
+  ['cancel without undos', (keys) => jobs.cancel(keys, { skipUndos: true, reason: 'Refunded.' })],
+  [
+    'cancel in a transaction',
+    (keys) => jobs.transaction(db.pool, (tx) => jobs.cancel(keys, { tx })),
+  ],
+  ['retry by keys', (keys) => jobs.retry(keys)],
+  ['delete by keys', (keys) => jobs.delete(keys)],
+] as const satisfies [string, (keys: Key[]) => unknown][])(
+  '%s takes a few statements for 1,000 jobs',
+  async ([name, act]) => {
+    const keys = many(1000, (at): Key => ({ job: item, dedupKey: `${at}` }));
+    await jobs.enqueue(keys.map(({ dedupKey }) => item.job(1, { dedupKey })));
+    for (let killed = 0; killed < 1000 && !name.startsWith('cancel'); killed += 100)
+      await db.pool.query(`
+        select leasehold.fail(c.job_id, 'w', c.fencing_token, '{"code": "no", "message": "No."}', 'permanent')
+        from leasehold.claim('item', 'w', gen_random_uuid(), 600, 100, 0.001) c`);
+    using query = vi.spyOn(pg.Client.prototype, 'query');
+    expect(await act(keys)).toMatchObject({ count: 1000 });
+    expect(query.mock.calls.length).toBeLessThanOrEqual(20);
+  },
+);
 
 test('a cancel of several jobs holds none of them while it waits for a locked one', async () => {
   const ids = (await jobs.enqueue(many(3, (at) => item.job(at))))

@@ -546,7 +546,7 @@ const OPERATING = {
   }),
   cancel_batch: property({
     list: (scene) => listOf(fc.oneof(scene.stoppedId, scene.jobId), 6),
-    shared: () => fc.record({ unless_started: rarely(true) }),
+    shared: () => fc.record({ unless_started: rarely(true), skip_undos: rarely(true) }),
     many: async (db, ids, shared) => {
       const outcomes: string[] = [];
       while (outcomes.length < ids.length) {
