@@ -328,7 +328,7 @@ function hashMessages({ prompt }: CallOptions): string {
   // Sort tool results, because after approvals the SDK lists them in the order that the tools happened to finish.
   const texts = prompt.flatMap((message) => {
     if (message.role === 'system') return [];
-    const parts = message.content.map((part) => encode(part)[0] ?? '');
+    const parts = message.content.map((part) => encode(part, '$', 'reject', Infinity)[0] ?? '');
     return [message.role, ...(message.role === 'tool' ? parts.sort() : parts)];
   });
   let [hash, length] = [0x811c9dc5, 0];

@@ -66,6 +66,8 @@ const CALL_CHARS = 256_000;
 /** The per-row overhead that the database counts toward a job's output limit. */
 const ROW_BYTES = 100;
 const MAX_LOG_DEPTH = 10;
+/** The app's logger also gets lines that are too long for us to store, but none that would fill the memory. */
+const MAX_LOG_CHARS = 8_000_000;
 
 /** The output of one `log`, `stream` or `progress` call. `value` is undefined if it can't be stored. */
 export type Output = Partial<Pick<Chunk, 'step' | 'after_call' | 'is_alone'>> &
@@ -283,7 +285,16 @@ function toLogLine(first: unknown, second: unknown): { value: string; fields: Lo
   }
 }
 
-function toPlain(given: unknown, parents: unknown[], budget = { values: 10_000 }): unknown {
+function toPlain(
+  given: unknown,
+  parents: unknown[],
+  budget = { values: 10_000, chars: MAX_LOG_CHARS },
+): unknown {
+  // Each item of a list takes at least eight bytes in our copy.
+  const chars =
+    typeof given === 'string' ? given.length : Array.isArray(given) ? 8 * given.length : 0;
+  if (chars > budget.chars) return '[left out]';
+  budget.chars -= chars;
   if (typeof given === 'string') return given.toWellFormed().replaceAll('\0', '\ufffd');
   if (!hasFields(given)) return typeof given === 'bigint' ? String(given) : given;
   if (parents.includes(given) || parents.length >= MAX_LOG_DEPTH || (budget.values -= 1) < 0)

@@ -11,6 +11,7 @@ import { measureList, readJson, selectJson, sendList, toQuery } from '../databas
 import type { NeonHttp, Statement } from '../database/adapters.ts';
 import { classifyError, HTTP_ERROR, unwrapError } from '../database/errors.ts';
 import type { AppQuery } from '../database/libraries/index.ts';
+import { checkInParts, measureJson, TooLarge } from '../jobs/batch.ts';
 import { mergeChanges } from '../jobs/changed.ts';
 import type { Changed } from '../jobs/changed.ts';
 import { currentHandler } from '../jobs/current-handler.ts';
@@ -114,9 +115,9 @@ export async function runTransactionList<const Queries extends readonly unknown[
     if (!apps.has(app)) apps.set(app, { start, changes: [] });
     apps.get(app)?.changes.push(changed);
   };
-  const checked = joinRuns(
-    await Promise.all(queries.map((query) => checkEntry(query, hooks, afterCommit))),
-  );
+  const checked = await checkRuns(queries, hooks, afterCommit).catch((error: unknown) => {
+    throw error instanceof TooLarge ? refuse(hooks, error.message) : error;
+  });
   const jobs = checked.flatMap((run) => run.jobs ?? run.events?.flatMap(toHooked) ?? []);
   return await addThrough(hooks.enqueueHooks, jobs, async (hooked) => {
     const changed = (change: Changed): void => afterCommit(hooks.start, change, hooks);
@@ -153,28 +154,54 @@ function refuse({ fence }: Pick<TransactionHooks, 'fence'>, message: string): Er
     : invalid(message);
 }
 
-async function checkEntry(
-  query: unknown,
+/** Validates the entries in order, and stops as soon as their jobs and events are too large. */
+async function checkRuns(
+  queries: readonly unknown[],
   hooks: TransactionHooks,
   afterCommit: OwnTransaction['afterCommit'],
-): Promise<Checked> {
-  if (isJob(query)) return { jobs: [await checkRequest(query)] };
-  if (isListQuery(query)) return { prepared: await query['~query'](afterCommit) };
-  if (!isEvent(query)) return { query };
-  const { createPublication } = await import('./publish.ts');
-  return { events: [await createPublication(query, hooks.jobs)] };
+): Promise<Checked[]> {
+  let total = 0;
+  const count = (chars: number): number => {
+    if ((total += chars) <= MAX_REQUEST_BYTES) return chars;
+    throw tooLarge(hooks, 'its jobs and events have more than the 64 MiB that Neon accepts');
+  };
+  const checked: Checked[] = [];
+  for (const run of toRuns(queries)) {
+    const [query] = run;
+    if (isJob(query)) {
+      const measure = (job: NewJob) => count(measureJson(job));
+      checked.push({ jobs: await checkInParts(run as JobRequest[], checkRequest, measure) });
+    } else if (isEvent(query)) {
+      const { createPublication, measurePublication } = await import('./publish.ts');
+      const create = (event: EventRequest) => createPublication(event, hooks.jobs);
+      const measure = (event: Publication) => count(measurePublication(event));
+      checked.push({
+        events: await checkInParts(run as EventRequest[], create, measure, 'events'),
+      });
+    } else
+      checked.push(
+        isListQuery(query) ? { prepared: await query['~query'](afterCommit) } : { query },
+      );
+  }
+  return checked;
 }
 
-/** Joins jobs that follow each other, and events that do. */
-function joinRuns(entries: readonly Checked[]): Checked[] {
-  const runs: Checked[] = [];
-  for (const entry of entries) {
-    const before = runs.at(-1);
-    if (entry.jobs && before?.jobs) before.jobs.push(...entry.jobs);
-    else if (entry.events && before?.events) before.events.push(...entry.events);
-    else runs.push(entry);
+/** Joins jobs that follow each other, and events that do. Any other entry is a run by itself. */
+function toRuns(queries: readonly unknown[]): unknown[][] {
+  const runs: unknown[][] = [];
+  for (const query of queries) {
+    const run = runs.at(-1);
+    if (run && [isJob, isEvent].some((is) => is(query) && is(run[0]))) run.push(query);
+    else runs.push([query]);
   }
   return runs;
+}
+
+function tooLarge(hooks: TransactionHooks, size: string): Error {
+  return refuse(
+    hooks,
+    `The list is too large for one request: ${size}. Nothing was saved. Split it into several transactions.`,
+  );
 }
 
 /**
@@ -245,14 +272,9 @@ async function send(
         ),
   );
   list.push(...last.map((statement) => toQuery(sql, statement, schema)));
-  const tooLarge = (size: string) =>
-    refuse(
-      hooks,
-      `The list is too large for one request: ${size}. Nothing was saved. Split it into several transactions.`,
-    );
   const bytes = measureList(sql, list);
   if (bytes > MAX_REQUEST_BYTES)
-    throw tooLarge(`it has ${Math.ceil(bytes / 2 ** 20)} MiB, and Neon accepts 64 MiB`);
+    throw tooLarge(hooks, `it has ${Math.ceil(bytes / 2 ** 20)} MiB, and Neon accepts 64 MiB`);
   const ours = parts.flatMap(({ statements }) => statements);
   // A list commits by itself once it is sent, so this is the last moment to stop it.
   signal?.throwIfAborted();
@@ -260,7 +282,7 @@ async function send(
     async (error: unknown) => {
       await runs.find(({ prepared }) => prepared)?.prepared?.throwIfRejected(error);
       // A proxy in front of the database may have a lower limit.
-      if (isTooLarge(error)) throw tooLarge('the server answered with status 413');
+      if (isTooLarge(error)) throw tooLarge(hooks, 'the server answered with status 413');
       const { fault, sqlState } = classifyError(
         error instanceof LeaseholdError ? error.cause : error,
       );

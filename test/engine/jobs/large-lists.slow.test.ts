@@ -1,4 +1,5 @@
 /** Work on long lists grows with their length, and a list above the limits is refused early. */
+import { neon } from '@neondatabase/serverless';
 import pg from 'pg';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
@@ -99,6 +100,8 @@ test('a cancel of several jobs holds none of them while it waits for a locked on
   expect(await cancelling).toMatchObject({ count: 3 });
 });
 
+// No list of these tests is sent.
+const http = neon('postgres://nobody:none@127.0.0.1:1/none');
 const MEGABYTE = '.'.repeat(1_000_000);
 const parent = defineJob({
   type: 'parent',
@@ -109,11 +112,50 @@ test.for([
   ['enqueue', () => jobs.enqueue(Array(500).fill(large.job(MEGABYTE)))],
   ['publish', () => jobs.publish(Array(500).fill(grown.event(MEGABYTE)))],
   ['spawn', () => runOnce(parent)],
+  ['a list of jobs', () => jobs.transaction(http, Array(500).fill(large.job(MEGABYTE)))],
+  ['a list of events', () => jobs.transaction(http, Array(500).fill(grown.event(MEGABYTE)))],
 ] as const)('%s refuses 500 MB before it has looked at most of it', async ([, add]) => {
   checks = 0;
   await expect(add()).rejects.toThrow('at most 32 MiB');
   expect(checks).toBeLessThanOrEqual(50);
   expect((await db.pool.query('select from leasehold.jobs')).rowCount).toBe(0);
+});
+
+test('a list whose jobs stand between queries is refused at the size of one request', async () => {
+  checks = 0;
+  const list = many(500, () => [http`select 1`, large.job(MEGABYTE)]).flat();
+  await expect(jobs.transaction(http, list)).rejects.toThrow('64 MiB');
+  expect(checks).toBeLessThan(100);
+});
+
+test.for([
+  ['bytes', () => new Uint8Array(20_000_000)],
+  ['items', () => Array<number>(9_000_000)],
+  ['texts', () => Array<string>(500).fill(MEGABYTE)],
+] as const)('a value with far too many %s is never serialized', async ([, make]) => {
+  let reads = 0;
+  const value = {
+    get data() {
+      reads += 1;
+      return make();
+    },
+  };
+  await expect(jobs.enqueue(item, value as never)).rejects.toThrow('must be at most 1 MiB');
+  const returns = defineJob({ type: 'returns', run: () => value });
+  expect((await runOnce(returns)).resultProblem).toContain('it is too large');
+  // Each looked at the value once. `JSON.stringify` would have read it again.
+  expect(reads).toBe(2);
+});
+
+test("the app's logger gets no huge list or text", async () => {
+  const log = new RecordingLog();
+  const fields = { list: Array<number>(2_000_000), text: MEGABYTE.repeat(9), rows: 3 };
+  await runOnce(
+    defineJob({ type: 'logs', run: (_, ctx) => ctx.log.info('Read', fields) }),
+    undefined,
+    { log },
+  );
+  expect(JSON.stringify(log)).toContain('"list":"[left out]","text":"[left out]","rows":3');
 });
 
 test('one huge payload is not told to split, and a bad delay is not repeated whole', async () => {
