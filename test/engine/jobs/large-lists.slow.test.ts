@@ -142,7 +142,7 @@ test.for([
   };
   await expect(jobs.enqueue(item, value as never)).rejects.toThrow('must be at most 1 MiB');
   const returns = defineJob({ type: 'returns', run: () => value });
-  expect((await runOnce(returns)).resultProblem).toContain('it is too large');
+  await expect(runOnce(returns).then(({ result }) => result)).rejects.toThrow('it is too large');
   // Each looked at the value once. `JSON.stringify` would have read it again.
   expect(reads).toBe(2);
 });
