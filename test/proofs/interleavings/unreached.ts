@@ -31,6 +31,10 @@ export const UNREACHED: readonly { routines: readonly string[]; reason: string }
     reason: 'It only acts in a transaction with one snapshot, which has no gaps.',
   },
   {
+    routines: ['set_step_usage'],
+    reason: "It is one statement on a job's row, under that row's lock, in a job with 100 steps.",
+  },
+  {
     routines: ['shrink_maintenance_page'],
     reason:
       'It is one statement, which only runs after a statement timeout, and changes the size of a batch.',
