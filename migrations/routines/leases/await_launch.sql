@@ -10,7 +10,8 @@ declare
   v_queue text;
   v_pause_ms int;
 begin
-  foreach v_pause_ms in array '{1, 1, 2, 2, 4, 10, 20, 30, 30}'::int[] loop
+  -- A report takes a few milliseconds, and the slot stands empty from then until our next look.
+  foreach v_pause_ms in array array_fill(1, array[12]) || '{2, 2, 4, 10, 20, 20, 30}'::int[] loop
     select l.queue into v_queue from leasehold.launches l where l.id = p_launch_id;
     if found then
       return v_queue = p_queue;
