@@ -9,6 +9,10 @@ test.each([
   ['queue:"my mails" customer_id:7 refund', { queue: 'my mails', search: 'customer_id:7 refund' }],
   ['since:2h', { from: '2026-03-01T10:00:00.000Z' }],
   ['since:yesterday', { from: new Date(2026, 2, new Date(NOW).getDate() - 1).toISOString() }],
+  [
+    'customer: robinson queue: mails "Re: tea"',
+    { queue: 'mails', search: 'customer:robinson "Re: tea"' },
+  ],
   ['tag:', {}],
 ])('typing %s sets filters', (text, filter) => {
   expect(withTyped({}, text, NOW)).toEqual(filter);

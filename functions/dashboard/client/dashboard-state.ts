@@ -216,7 +216,8 @@ function readPlace(): Place {
 
 export function notify(text: string, bad = false): void {
   const notice = { id: newUuid(), text, bad };
-  notices.value = [...notices.peek(), notice];
+  // The last success is outdated now, and on a phone two of them cover the form.
+  notices.value = [...notices.peek().filter((one) => one.bad), notice];
   webTimer.after(NOTICE_MS, () => (notices.value = notices.peek().filter((one) => one !== notice)));
 }
 

@@ -155,7 +155,7 @@ withBrowser('one dashboard, two people and an agent', () => {
       const dialog = anna.page.getByRole('dialog');
       await dialog.getByText('with a full set of attempts').waitFor();
       await dialog.getByRole('button', { name: 'Retry the job' }).click();
-      await dialog.getByText('Enter a reason').waitFor();
+      await dialog.getByText('This field is required').waitFor();
       await dialog.getByLabel('What changed?').fill('paper is there again');
       await dialog.getByRole('button', { name: 'Retry the job' }).click();
       expect(await seen(ben.page.getByText('Waiting for a worker'))).toBe(true);

@@ -118,6 +118,11 @@ withBrowser('the charts and settings of queues', () => {
     expect(await axeFaults(page)).toEqual([]);
     await page.getByRole('button', { name: 'Undo' }).click();
     expect(await limit.inputValue()).toBe('8');
+    await page.getByText('More settings').click();
+    await page.getByLabel('First retry within').fill('9 days');
+    await limit.press('Enter');
+    await page.getByRole('alert').getByText('at most the “Longest wait for a retry”').waitFor();
+    await page.getByRole('button', { name: 'Undo' }).click();
     await limit.fill('');
     await limit.press('Enter');
     await page.getByText('images saved.').waitFor();

@@ -56,6 +56,7 @@ const invoiced = defineJob({
   run: async (_job, ctx) => {
     await ctx.step('charge', call, { undo: refund.job() });
     await ctx.enqueue('invoice', mail);
+    await ctx.step('pay duty', () => 1);
     await ctx.waitFor('packed');
     await ctx.step('ship', call);
   },
@@ -116,11 +117,12 @@ withBrowser('undos on the dashboard', () => {
     expect(await readDialog('Retry')).toContain('A normal retry is not possible');
     expect(
       await dialog()
-        .getByText(/^“\w+” /)
+        .getByText(/^“[\w ]+” /)
         .allInnerTexts(),
     ).toEqual([
       '“invoice” takes effect again.',
       '“packed” waits again, so you must resend its signal or event.',
+      '“pay duty” runs again.',
     ]);
     faults.clear();
     done.length = 0;
@@ -223,7 +225,7 @@ withBrowser('undos on the dashboard', () => {
     expect(await axeFaults(page)).toEqual([]);
     expect(await readDialog('It happened')).toContain('This is final.');
     await confirm(page, 'It happened');
-    await page.getByText('never reported an outcome').waitFor({ state: 'detached' });
+    await page.getByText('Did it take effect?').waitFor({ state: 'detached' });
     await page.getByLabel('Note for the next worker').fill('The ticket was issued.');
     await press(page, 'Send it back');
     await page.getByText('The job is back in its queue.').waitFor();

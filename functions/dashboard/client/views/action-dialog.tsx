@@ -137,9 +137,9 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   );
 }
 
-function getDemand({ name, choices }: ActionField): string {
+function getDemand({ label, choices }: ActionField): string {
   if (choices) return 'Choose one.';
-  return name === 'reason' ? 'Enter a reason.' : 'This field is required.';
+  return label === 'Reason' ? 'Enter a reason.' : 'This field is required.';
 }
 
 interface InputProps {

@@ -328,15 +328,17 @@ function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number):
   const detail = facts.join(', ');
   const dueAt = queue.oldest_due_at ?? queue.oldest_expired_at;
   const isCalm = !hasDoubt(queue, hour, now);
+  const isBoard = queue.delivery === 'pull';
   if (isCalm && queue.delayed_by['limit'])
     return { look: 'waiting', title: 'Throttled', detail, to: pathTo('limits') };
   const isBehind =
     queue.parked.count > 0 && queue.oldest_job && secondsSince(queue.oldest_job.since, now) > 60;
   if (hour && isCalm && !isBehind && hasFinishedLately(queue, hour, now))
     return { look: 'done', title: WELL, detail };
-  if (queue.running.count > 0 || queue.wait_reason?.cause === 'backlog')
+  if (queue.running.count > 0 || (queue.wait_reason?.cause === 'backlog' && !isBoard))
     return { look: 'running', title: 'Running', detail };
-  const [title, ...rest] = dueAt ? ['Waiting for a worker', ...facts] : facts;
+  const waiting = isBoard ? 'Waiting to be taken' : 'Waiting for a worker';
+  const [title, ...rest] = dueAt ? [waiting, ...facts] : facts;
   return title ? { look: 'waiting', title, detail: rest.join(', ') } : IDLE;
 }
 

@@ -34,23 +34,28 @@ test('every word and every filter must match, and no character is a pattern', as
   await expect(pages({ search: 'a b c d e f' })).rejects.toThrow(/5 words/);
 });
 
-test.for(['title', 'subject'])('finds the whole words of a %s, in any case', async (field) => {
-  const title = String.raw`Call Mrs Novak, about her "kettle" (#1027) c++ a\b Müller key_12-34`;
-  const id = await addJob(db.sql, { payload: { [field]: title, text: 'some teapot' } });
-  const hits = String.raw`call NOVAK kettle 1027 #1027 c++ a\b Müller key_12-34`.split(' ');
-  for (const search of [...hits, 'kettle novak', '"mrs novak"'])
-    expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
-  for (const search of String.raw`Nova ovak key_12 34 N.vak .* ( [a- \w+ teapo`.split(' '))
-    expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
-});
+test.for(['title', 'subject', 'text'])(
+  'finds the whole words of a %s, in any case',
+  async (field) => {
+    const title = String.raw`Call Mrs Novak, about her "kettle" (#1027) c++ a\b Müller key_12-34`;
+    const id = await addJob(db.sql, { payload: { [field]: title, note: 'some teapot' } });
+    const hits = String.raw`call NOVAK kettle 1027 #1027 c++ a\b Müller key_12-34`.split(' ');
+    for (const search of [...hits, 'kettle novak', '"mrs novak"'])
+      expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
+    for (const search of String.raw`Nova ovak key_12 34 N.vak .* ( [a- \w+ teapo`.split(' '))
+      expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
+  },
+);
 
 test('finds a name anywhere in a payload as people type it, and the code of an error', async () => {
-  const payload = { to: [{ name: 'Maria Müller', email: 'j.robinson@tea.test' }], age: 3 };
+  const payload = { to: [{ name: 'Maria Müller', email: 'j.robinson@tea.test' }, "Zoe O'Hara"] };
   const id = await addJob(db.sql, { payload });
   for (const search of [
     'Maria Müller',
     '"maria müller"',
     'Müller',
+    'Muller',
+    'zoë o’hara',
     'Robinson',
     'J.Robinson@tea.test',
   ])

@@ -167,7 +167,13 @@ function listRepeats({ retry, steps = [] }: Partial<Job>): AskedAction['list'] {
     if (kind === 'signal') return `${step} waits again, so you must resend its signal or event.`;
     return `${step} ${kind === 'spawn' ? 'starts its child jobs again' : 'takes effect again'}.`;
   });
-  return items && { title: 'Steps that were not undone', items };
+  // Plain steps don't prevent a retry, but they repeat too, and one of them may be a payment.
+  const listed = new Set([...(retry?.repeats?.steps ?? []), ...(retry?.undone ?? [])]);
+  const plain = steps
+    .filter(({ kind, state }) => kind === 'step' && state === 'done')
+    .filter(({ name }) => retry?.runs_again.includes(name) && !listed.has(name))
+    .map(({ name }) => `${listSteps([name])} runs again.`);
+  return items && { title: 'Steps that were not undone', items: [...items, ...plain] };
 }
 
 /** Returns the confirm button for a dialog that only explains something. The button just opens a job's page. */

@@ -358,7 +358,7 @@ export function StepNeeds({ job, step }: Props) {
       {waits && question_id && step.children?.['open'] === 1 && may('human') && (
         <Answers id={question_id} text={question} choices={choices} />
       )}
-      {isUncertain && <p>The step “{name}” started, but never reported an outcome.</p>}
+      {isUncertain && <p>The step “{name}” started, but has no result. Did it take effect?</p>}
       {isUncertain && mayDecide && (
         <span class="actions">
           {[true, false].map((happened) => (

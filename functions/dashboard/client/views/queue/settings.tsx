@@ -14,6 +14,7 @@ import {
 } from '../../parts/form.tsx';
 import { plural } from '../../parts/format.ts';
 import { Button } from '../../parts/parts.tsx';
+import { Problem } from '../../problem.ts';
 
 /** The form fields for a queue's settings, with the most frequently changed settings first. */
 export const SETTINGS: Readonly<Record<keyof QueueSettings, FieldSpec>> = {
@@ -132,6 +133,13 @@ export function Settings(props: { readonly queue: QueueDocument; readonly onSave
     saved: queue,
     async send(values) {
       if (changes.length === 0) return;
+      const { backoff_initial_ms: first = 0, backoff_max_ms: longest = queue.backoff_max_ms } =
+        values;
+      if (Number(first) > Number(longest))
+        throw new Problem(
+          `Enter at most the “${SETTINGS.backoff_max_ms.label}”, or raise that too.`,
+          'backoff_initial_ms',
+        );
       await call('putQueue', { ...values, queue: queue.name });
       const exceptions = describeExceptions(Object.keys(values));
       notify(`${queue.name} saved. ${exceptions || 'The change is in History'}.`);
