@@ -7,6 +7,7 @@ import { z } from 'zod';
 import {
   defineEvent,
   defineJob,
+  defineLimit,
   PermanentError,
   Snooze,
 } from '../../../functions/package/index.ts';
@@ -355,6 +356,19 @@ test('clearJobs refuses a database of production', async () => {
   await adopt('production');
   onTestFinished(async () => void (await adopt(null)));
   await expect(clearJobs(db.pool)).rejects.toThrow('belongs to "production"');
+});
+
+test("clearJobs keeps the limits that the code declares, and removes a key's overrides", async () => {
+  const plan = defineLimit({ name: 'plan', concurrency: 1 });
+  const job = defineJob({ type: 'limited', limit: () => plan.for('acme'), run: () => undefined });
+  const jobs = leasehold({ database: db.pool, jobs: [job], limits: [plan] });
+  await jobs.runDue();
+  await jobs.limits.set(plan.for('acme'), { concurrency: 5 });
+
+  await clearJobs(db.pool);
+  await jobs.enqueue(job);
+  expect(await jobs.runDue()).toMatchObject({ succeeded: 1 });
+  expect(await jobs.limits.get(plan.for('acme'))).toMatchObject({ concurrency: 1, own: undefined });
 });
 
 test('clearJobs names each of our tables, except those of the installation and the code', async () => {

@@ -68,7 +68,9 @@ async function setScene(): Promise<void> {
   await jobs.schedules.upsert('on', remind, DAILY);
   await jobs.schedules.upsert('off', remind, DAILY);
   await jobs.schedules.pause('off');
-  await pool.query(`insert into leasehold.limits (id, concurrency) values ('plan', 1)`);
+  await pool.query(
+    `insert into leasehold.limits (id, concurrency) values ('plan', 1) on conflict do nothing`,
+  );
   await jobs.limits.set(plan.for('big'), { concurrency: 5 });
 }
 
