@@ -11,6 +11,8 @@ export const BENCHMARK_TABLES = {
   'distance-bench': () => describeColumns('distance', 'at 5 ms', 'at 50 ms', 'leases lost'),
   'package-bench': () => describeColumns('package', 'empty', 'other-process'),
   'options-bench': () => describeColumns('options', 'rate ÷ plain', 'pg-boss'),
+  'wide-bench': describeWide,
+  'load-per-job': describeLoadPerJob,
   'neighbour-bench': () => describeFirstTable('neighbour'),
   'burst-bench': () => describeFirstTable('burst'),
   'limits-bench': () => describeRun('limits', readBench('limits').tables),
@@ -47,6 +49,20 @@ function describeTitles(bench: string, pattern: RegExp): string {
     bench,
     readBench(bench).tables.filter(({ title }) => pattern.test(title)),
   );
+}
+
+/** The stored table has more than a hundred rows, worst first. */
+function describeWide(): string {
+  const table = readBenchTable('wide');
+  return describeRun('wide', [{ ...table, rows: table.rows.slice(0, 10) }]);
+}
+
+/** For capacity planning, in docs/run/costs.md. */
+function describeLoadPerJob(): string {
+  const { columns, rows } = readBenchTable('wide', 'WAL, kB');
+  const { processors, model } = readBench('wide').machine;
+  const cells = rows.map((row) => row.map(formatCell));
+  return `${markdownTable(columns, cells)}\n\nMeasured by [\`npm run bench -- wide\`](../benchmarks/README.md#every-feature-through-every-interface), on ${processors} cores of ${model}.\n`;
 }
 
 /** The stored table has a row for each call. The targets hold the slowest call of each page. */

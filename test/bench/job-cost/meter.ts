@@ -61,7 +61,7 @@ async function addJobs(pool: pg.Pool, count: number): Promise<void> {
   }
 }
 
-export async function walPosition(pool: pg.Pool): Promise<number> {
+export async function walPosition(pool: pg.Pool | pg.Client): Promise<number> {
   const { rows } = await pool.query<{ bytes: number }>(
     `select (pg_current_wal_insert_lsn() - '0/0')::float8 as bytes`,
   );
