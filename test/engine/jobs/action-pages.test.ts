@@ -14,6 +14,11 @@ import { ManualClock } from '../../support/manual-clock.ts';
 const [A, B] = [webIds.uuidv7(), webIds.uuidv7()];
 const KEY = { queue: 'q', dedup_key: 'k' };
 const values = (...all: unknown[]) => all.map((value) => [{ value }]);
+const found = (ids: string[], next_cursor: string | null = null) => ({
+  ids,
+  errors: [],
+  next_cursor,
+});
 
 /** Each routine gives its responses in order, and then repeats the last. */
 function script(routines: Record<string, object[][]>, statementMs = 0) {
@@ -88,17 +93,17 @@ test('a reschedule follows its key to a newer job, and wakes the next job of the
 });
 
 test('a later page checks no count, and its cursor counts the earlier pages too', async () => {
-  const jobs = Array.from({ length: 1001 }, (_, n) => ({ id: `j${n}` }));
-  const { context } = script({ list_jobs: values({ jobs }) });
+  const ids = Array.from({ length: 1001 }, (_, n) => `j${n}`);
+  const { context } = script({ find_jobs: values(found(ids)) });
   const selection = { filter: { tag: 't' }, cursor: `1000_${A}`, expected_count: 2001 };
   const write = { changes: [], apply: () => Promise.resolve([]) };
   expect((await changeJobs(context, selection, write)).next_cursor).toBe('2000_j999');
 });
 
 test('cancelMany adds up the jobs and undos of all its pages', async () => {
-  const jobs = Array.from({ length: 1001 }, () => ({ id: webIds.uuidv7() }));
+  const ids = Array.from({ length: 1001 }, () => webIds.uuidv7());
   const { context } = script({
-    list_jobs: values({ jobs }, { jobs: jobs.slice(1000) }),
+    find_jobs: values(found(ids), found(ids.slice(1000))),
     cancel_effects: values({ undos: 5, jobs: {} }, { undos: 2, jobs: {} }),
     cancel: values('cancelled'),
     cancel_batch: values({ outcomes: Array(200).fill('cancelled') }),
@@ -108,11 +113,9 @@ test('cancelMany adds up the jobs and undos of all its pages', async () => {
   expect(await cancelInApp(context, { matching })).toMatchObject({ count: 1001, undos: 7 });
 });
 
-test('a search goes past an empty page, and includes died_from but not died_until', async () => {
-  const jobs = ['2020', '2021', '2022'].map((id) => ({ id, dead: { since: id } }));
-  const { context } = script({ list_jobs: values({ jobs: [], next_cursor: A }, { jobs }) });
-  const filter = { tag: 't', died_from: '2021', died_until: '2022' };
-  expect((await findMatching(context, filter, {})).page.ids).toEqual(['2021']);
+test('a search goes past an empty page', async () => {
+  const { context } = script({ find_jobs: values(found([], A), found([B])) });
+  expect((await findMatching(context, { tag: 't' }, {})).page.ids).toEqual([B]);
 });
 
 test('a transaction sends the wake-ups of each of its calls', () => {

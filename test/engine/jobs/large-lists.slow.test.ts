@@ -84,6 +84,21 @@ test.for([
   },
 );
 
+test('an action counts and selects 6,000 jobs in a few statements, and builds no document', async () => {
+  await jobs.enqueue(many(6000, (at) => item.job(at)));
+  const tx = await db.pool.connect();
+  onTestFinished(() => tx.query('rollback').then(() => tx.release()));
+  await tx.query(`begin; set local track_functions = 'pl'`);
+  expect(await jobs.cancelMany(QUEUED, { tx, dryRun: true })).toMatchObject({ count: 6000 });
+  const { rows } = await tx.query(
+    `select funcname, calls::int from pg_stat_xact_user_functions where funcname in ('open_search', 'job_document')`,
+  );
+  // A slow machine may end a page early.
+  expect(rows).toEqual([
+    { funcname: 'open_search', calls: expect.toSatisfy((calls) => calls < 8) },
+  ]);
+});
+
 test('a cancel of several jobs holds none of them while it waits for a locked one', async () => {
   const ids = (await jobs.enqueue(many(3, (at) => item.job(at))))
     .map(({ id }) => id)
