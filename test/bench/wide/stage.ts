@@ -42,7 +42,7 @@ export async function openStage(database: BenchDatabase, { app }: Feature): Prom
         : undefined,
   });
   const server = await startLoopbackServer();
-  server.serve((request, response) => void jobs.handler(request, response));
+  server.serve(jobs.handler);
   const url = server.url('/leasehold');
   const client = createCliClient({ url, token });
   const { hostname: host, port } = new URL(database.url);
@@ -59,7 +59,11 @@ export async function openStage(database: BenchDatabase, { app }: Feature): Prom
     mcp: (name, input) => callTool(`${url}/mcp`, token, name, input),
     work: async () => {
       const worker = await jobs.start({ concurrency: 10 });
-      await untilAllEnded(pool).finally(() => worker.stop({ timeout: '0 s' }));
+      try {
+        await untilAllEnded(pool);
+      } finally {
+        await worker.stop({ timeout: '0 s' });
+      }
     },
   };
   await jobs.runDue({ stopAfter: '0 s' }); // stores what the code declares
