@@ -83,6 +83,7 @@ export function Changes({ query, change }: TabProps) {
           {recent === 0
             ? 'No changes'
             : plural(recent, 'change', 'changes', next !== null && recent === changes.length)}{' '}
+          {(queue ?? actor) && 'with these filters '}
           {visit ? 'since your last visit' : 'in the last 24 hours'}.
         </strong>
       </Answer>
@@ -94,7 +95,9 @@ export function Changes({ query, change }: TabProps) {
       <Fresh news={hasNews && 'Show new changes'} calm="Newest first" show={reload} />
       {changes.length === 0 && (
         <Empty title="No changes found">
-          Pauses, settings, limits, retries, schedules and new versions appear here.
+          {actor
+            ? `Nothing was changed by “${actor}”. The name must match exactly, also in its case.`
+            : 'Pauses, settings, limits, retries, schedules and new versions appear here.'}
         </Empty>
       )}
       <Days
