@@ -5,6 +5,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
+import type { EnqueueOptions } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { runOnce } from '../../../functions/package/testing.ts';
 import { useDatabase } from '../../support/fixture.ts';
@@ -21,6 +22,15 @@ type Key = { job: typeof item; dedupKey: string };
 const QUEUED = { where: { state: 'queued' } } as const;
 const many = <One>(length: number, make: (at: number) => One) =>
   Array.from({ length }, (_, at) => make(at));
+
+/** The counts include earlier transactions of the connection, until Postgres has flushed them. */
+async function countFunctionCalls(tx: pg.PoolClient, ...names: string[]): Promise<number> {
+  const { rows } = await tx.query<{ calls: number }>(
+    'select coalesce(sum(calls), 0)::int as calls from pg_stat_xact_user_functions where funcname = any ($1)',
+    [names],
+  );
+  return rows[0]?.calls ?? NaN;
+}
 
 test.for([
   { dedupKey: 'key', onDuplicate: 'replace' },
@@ -48,6 +58,30 @@ test.for([
   );
   expect(live.rows).toEqual([{ job_id: added.at(-1)?.id, has_key: true }]);
 });
+
+test.for([
+  (key) => ({ dedupKey: key, onDuplicate: 'replace' }),
+  (key) => ({ debounce: { key, wait: '1 min', maxWait: '1 h' } }),
+] satisfies ((key: string) => EnqueueOptions)[])(
+  'a list stores and ends the jobs that it replaces together (%#)',
+  async (options) => {
+    const tx = await db.pool.connect();
+    onTestFinished(() => tx.query('rollback').then(() => tx.release()));
+    await tx.query(`begin; set local track_functions = 'pl'`);
+    const countCalls = () => countFunctionCalls(tx, 'store_jobs', 'end_cancelled');
+    const before = await countCalls();
+    const added = await jobs.enqueue(
+      many(600, (at) => item.job(at, options(`${at % 3}`))),
+      { tx },
+    );
+    expect((await countCalls()) - before).toBeLessThanOrEqual(14);
+    const { rows } = await tx.query(
+      'select f.replaced_by from unnest($1::uuid[]) with ordinality i (id, at) left join leasehold.finished_jobs f on f.job_id = i.id order by i.at',
+      [added.map(({ id }) => id)],
+    );
+    expect(rows).toEqual(added.map((_, at) => ({ replaced_by: added[at + 3]?.id ?? null })));
+  },
+);
 
 test('cancelling 1,000 jobs by their state takes a few statements', async () => {
   await jobs.enqueue(many(1000, (at) => item.job(at)));

@@ -74,6 +74,39 @@ function newJobs(scene: Scene): fc.Arbitrary<Row[]> {
       return repeated ? jobs.toSpliced(to, 0, { ...repeated, ...changed }) : jobs;
     });
 }
+
+/** Jobs of one kind that replace each other, and a few of any kind in between. */
+function supersedingJobs(): fc.Arbitrary<Row[]> {
+  const kinds = fc.oneof(
+    pick((key: string) => ({ dedup_key: `t:${key}`, on_duplicate: 'replace' })),
+    sometimes(3600).map((max_wait_seconds) => (key: string) => ({
+      debounce_key: key,
+      debounce_seconds: 50,
+      max_wait_seconds,
+    })),
+  );
+  return fc.tuple(kinds, pick(1, 2)).chain(([toKey, keys]) => {
+    const usual = merged(
+      fc.record({
+        id: anyId,
+        queue: pick('plain'),
+        type: pick('t'),
+        payload: pick({}),
+        tags: rarely(['x']),
+      }),
+      pick(...KEYS.slice(0, keys)).map<object>(toKey),
+    );
+    const odd = fc.oneof(
+      keyedJob,
+      fc.tuple(simpleJob, usual).map(([job, own]) => ({ ...job, ...own })),
+    );
+    return fc.array<Row>(fc.oneof({ arbitrary: usual, weight: 10 }, odd), {
+      minLength: 8,
+      maxLength: 14,
+    });
+  });
+}
+
 const keyedEvent = fc.record({
   id: anyId,
   topic: pick(...TOPICS),
@@ -115,6 +148,12 @@ const ADDING = {
       await db.query(`set transaction isolation level ${level}`);
       await resetLimits(db, jobs);
     },
+    many: (db, jobs) => db.call('enqueue_batch', { jobs }),
+  }),
+  'enqueue_batch, replacing a few keys many times': property({
+    runs: 3,
+    list: supersedingJobs,
+    before: (db, _, jobs) => resetLimits(db, jobs),
     many: (db, jobs) => db.call('enqueue_batch', { jobs }),
   }),
   'enqueue_batch, with options for all, against enqueue': property({
