@@ -1,5 +1,5 @@
--- leasehold.find_jobs: returns the ids of a page of jobs, newest first. It selects the same jobs as
--- leasehold.list_jobs, for an action that doesn't need their documents.
+-- leasehold.find_jobs: returns the ids of a page of jobs, newest first. It selects the jobs of
+-- leasehold.list_jobs, and those of an action.
 --
 --   p_filter  as for leasehold.list_jobs. With dead_reason, died_from or died_until, only dead jobs match
 --   p_limit   1 to 10,000

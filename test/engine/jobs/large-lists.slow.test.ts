@@ -125,7 +125,7 @@ test('an action counts and selects 6,000 jobs in a few statements, and builds no
   await tx.query(`begin; set local track_functions = 'pl'`);
   expect(await jobs.cancelMany(QUEUED, { tx, dryRun: true })).toMatchObject({ count: 6000 });
   const { rows } = await tx.query(
-    `select funcname, calls::int from pg_stat_xact_user_functions where funcname in ('open_search', 'job_document')`,
+    `select funcname, calls::int from pg_stat_xact_user_functions where funcname in ('open_search', 'job_documents')`,
   );
   // A slow machine may end a page early.
   expect(rows).toEqual([

@@ -12,7 +12,7 @@ afterAll(() => db.drop());
 
 const PAGE = 20;
 
-test('leasehold.job_document reads a job by index, and is not planned again for each job', async () => {
+test('a page of jobs gets its documents from one generic plan, which reads them by index', async () => {
   const client = await db.pool.connect();
   try {
     await client.query(
@@ -27,7 +27,7 @@ test('leasehold.job_document reads a job by index, and is not planned again for 
       text: `select leasehold.list_jobs('{}', ${PAGE}, null)`,
     });
     const documents = statements.filter(({ text }) => text.includes("'waiting_for'"));
-    expect(documents).toHaveLength(PAGE);
+    expect(documents).toHaveLength(1);
     for (const { plan } of documents) {
       const all = nodes(plan);
       expect(all.filter((node) => /Seq Scan|Bitmap|Hash|Merge/.test(node['Node Type']))).toEqual(
