@@ -111,7 +111,7 @@ function list(
   });
   return {
     name,
-    size: 400,
+    size: 250,
     code: (round) => round.jobs.enqueue(requests(round)),
     http: (round) => round.api.enqueueJobs({ jobs: rows(round) }),
     sql: (round) => addRows(round, rows(round)),

@@ -104,11 +104,11 @@ function life(capacity: string, given: Life): Feature {
   return {
     name: `life-${capacity.toLowerCase().replaceAll(/\W+/g, '-')}`,
     capacity,
-    size: given.perCall === undefined ? 40 : 200,
+    size: given.perCall === undefined ? 30 : 150,
     prepare: async (round) => {
       await round.sql('select leasehold.configure_queue($1, $2)', [queue, given.settings ?? {}]);
       // Real tables are not empty, and Postgres plans differently for empty ones.
-      await addJobs({ ...round, n: round.n * 2 });
+      await addJobs({ ...round, n: round.n });
     },
     sql: async ({ pool, n }) => {
       const client = await pool.connect();

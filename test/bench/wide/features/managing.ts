@@ -37,7 +37,7 @@ const sqlDelete = plainSql(async ({ sql }) => {
 }, true);
 
 const cancelling = {
-  size: 300,
+  size: 200,
   prepare: (round) => addJobs(round),
   count: countEnded('cancelled'),
   peer: sqlUpdate,

@@ -72,7 +72,7 @@ export const READING: readonly Feature[] = [
   ),
   {
     name: 'count',
-    size: 1000,
+    size: 500,
     prepare: (round) => addJobs(round, 'succeeded'),
     code: async ({ jobs }) => (await jobs.count({ tag: 'all' })).succeeded,
     http: async ({ api }) => (await api.countJobs({ tag: 'all' })).succeeded,
@@ -162,7 +162,7 @@ function listing(
   const toPage = ({ jobs, next_cursor }: Page) => [jobs.length, next_cursor] as const;
   return {
     name,
-    size: 500,
+    size: 300,
     prepare: (round) => addJobs(round, 'succeeded'),
     code: counting(({ jobs }: Round, filter) =>
       sumPages<string>(async (cursor) => {
