@@ -5,7 +5,7 @@ import type { Job } from '../../../../shared/jobs/schemas.ts';
 import { createIds } from '../../../../shared/lib/web-ports.ts';
 import type { QueueOverview } from '../../../../shared/queues/schemas.ts';
 import { nameOfJob } from '../actions.ts';
-import { call, clock, go, may, notify, overview } from '../dashboard-state.ts';
+import { call, clock, go, loadOverview, may, notify, overview } from '../dashboard-state.ts';
 import { getDraft } from '../drafts.ts';
 import { useLoaded } from '../hooks.ts';
 import { Choice } from '../parts/filters.tsx';
@@ -319,6 +319,8 @@ function useAddJob(next?: string) {
         `Not added: job ${shortId(added.id)} has the same dedup key or unique key. Change the key under “More options”.`,
       );
     notify(next ? 'Task added.' : 'Job added.');
+    // The board shows the overview's tasks, and the stream sends the next one only after seconds.
+    loadOverview();
     go(next ?? jobPath(added.id), 'replace');
   };
 }
