@@ -36,7 +36,12 @@ export const wide: Bench<typeof ALL & { scale: number }> = {
   name: 'wide',
   summary: 'each feature through each interface, at a usual size and at ten times that',
   full: { ...ALL, scale: 1 },
-  short: { ...ALL, scale: 0.02 },
+  short: {
+    ...ALL,
+    // The rows for capacity planning differ only in their options, so a few show that they work.
+    features: ALL.features.filter((name) => !/^life-(?!plain$|three-steps|outbox)/.test(name)),
+    scale: 0.02,
+  },
   run: async (context, { seed, scale, features, interfaces }) => {
     const template = await context.server.database('wide_template');
     const rows: Row[] = [];
