@@ -14,9 +14,13 @@ language plpgsql
 security definer
 as $$
 declare
-  v_noted_at constant timestamptz := (select m.at from leasehold.maintenance m where m.kind = 'run' and m.name = 'problems');
+  v_noted_at timestamptz;
+  v_ticked_at timestamptz;
   v_active_at constant timestamptz := (select e.at from leasehold.job_events e order by e.xact_id desc, e.id desc limit 1);
 begin
+  select max(m.at) filter (where m.name = 'problems'), max(m.at) filter (where m.name = 'tick') into v_noted_at, v_ticked_at
+  from leasehold.maintenance m
+  where m.kind = 'run' and m.name in ('problems', 'tick');
   -- The tick of an idle app writes nothing, so only activity is a reason to note this run.
   if v_active_at > coalesce(v_noted_at, '-infinity') then
     if v_noted_at > clock_timestamp() - interval '50 seconds' then
@@ -24,7 +28,7 @@ begin
     end if;
     insert into leasehold.maintenance (kind, name, at) values ('run', 'problems', clock_timestamp())
     on conflict on constraint maintenance_pkey do update set at = excluded.at;
-  elsif (select m.at from leasehold.maintenance m where m.kind = 'run' and m.name = 'tick') > clock_timestamp() - make_interval(secs => p_idle_seconds)
+  elsif v_ticked_at > clock_timestamp() - make_interval(secs => p_idle_seconds)
     and not exists (select from leasehold.maintenance m where m.kind = 'problem')
   then
     return;
