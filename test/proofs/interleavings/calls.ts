@@ -107,6 +107,19 @@ export const cancelAll: Call = async (app) => {
   app.wake();
 };
 
+/** Cancels these jobs in order. A batch stops before a locked job, so the rest is sent again. */
+export function cancelBatch(...names: string[]): Call {
+  return async (app) => {
+    const left = names.map((name) => app.id(name));
+    while (left.length > 0) {
+      const [row] = await app.rows('cancel_batch', { job_ids: left, ...BY_OPERATOR });
+      const done = row?.['cancel_batch'] as { outcomes: string[] };
+      left.splice(0, done.outcomes.length);
+    }
+    app.wake();
+  };
+}
+
 /** A process of version `build` reports that it is running, and has its type in this queue. */
 export function deploy(build: number, queue: string, settings: Args = {}, more?: Args): Call {
   const code = { schedules: {}, queues: { [queue]: withHooks(settings) }, types: { t: queue } };
@@ -179,16 +192,20 @@ export function completeBatch(...names: string[]): Call {
   };
 }
 
-/** Completes a job, and wakes nobody but the worker that gets its slot. */
-export function passSlot(name: string): Call {
+/**
+ * Completes a job, and wakes nobody but the worker that gets its slot.
+ *
+ * @param isEarly whether that worker is on its way already, with the launch `SAME_ID`
+ */
+export function passSlot(name: string, isEarly = false): Call {
   return async (app) => {
     const { memory } = app;
-    const launchId = app.id(`l${name}`);
+    const launchId = isEarly ? SAME_ID : app.id(`l${name}`);
     const [row] = await app.query(`
       with reported as materialized (select * from ${toCall('complete', { ...app.forget(app.held(name)) })})
       select * from reported,
-        leasehold.pass_slot('["q"]', 100, (select '${launchId}'::uuid from reported having bool_and(outcome = 'succeeded')), 32, 7)`);
-    if (row?.['next_queue']) await app.claim({ launch_id: launchId });
+        leasehold.pass_slot('["q"]', 100, (select '${launchId}'::uuid from reported having bool_and(outcome = 'succeeded')), 32, 7, ${isEarly})`);
+    if (row?.['next_queue'] && !isEarly) await app.claim({ launch_id: launchId });
     const watchdogMs = memory.nowMs + 30_000;
     memory.timerMs = Math.min(memory.timerMs, row?.['more_due'] ? 0 : watchdogMs);
   };

@@ -118,6 +118,20 @@ export const HARMLESS: readonly Excuse[] = [
     what: /buffered/,
   },
   {
+    name: 'a reap skips an expired lease that is locked',
+    reason: 'It counts no job, and the next poll reaps that one.',
+    kind: 'answer',
+    where: /^crashed: reap \/ (complete|heartbeat)$/,
+    what: /^(0 \/ lease_lost|lease_lost \/ 0)$/,
+  },
+  {
+    name: "a raised limit's answer doesn't list a job that is just beginning to wait",
+    reason: 'The answer shows what has been committed. The job still gets the new permit.',
+    kind: 'answer',
+    where: /^limit_taken: acquire \/ raise$/,
+    what: /"waiting":\{"count":0/,
+  },
+  {
     name: 'retention skips a job that is locked',
     reason: "The job's unique key lasts until the next run. Retention promises a minimum.",
     kind: 'outcome',

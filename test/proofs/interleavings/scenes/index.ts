@@ -1,5 +1,6 @@
 import type { Scene } from '../scene.ts';
 import { CHILD_SCENES } from './children.ts';
+import { DELIVERY_SCENES } from './deliveries.ts';
 import { EVENT_SCENES } from './events.ts';
 import { KEY_SCENES } from './keys.ts';
 import { LEASE_SCENES } from './leases.ts';
@@ -15,6 +16,7 @@ export const SCENES: ReadonlyMap<string, Scene> = new Map(
     CHILD_SCENES,
     LIMIT_SCENES,
     EVENT_SCENES,
+    DELIVERY_SCENES,
     OPERATION_SCENES,
   ].flatMap(Object.entries),
 );

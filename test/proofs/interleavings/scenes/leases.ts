@@ -2,8 +2,11 @@
 import type { Call } from '../app.ts';
 import {
   add,
+  ask,
+  BY_OPERATOR,
   call,
   cancel,
+  cancelBatch,
   cancelAll,
   cancelInTransaction,
   claim,
@@ -40,8 +43,6 @@ import {
   step,
   take,
   underLease,
-  ask,
-  BY_OPERATOR,
 } from '../calls.ts';
 import type { Scenes } from '../scene.ts';
 import { append } from './events.ts';
@@ -240,6 +241,46 @@ export const LEASE_SCENES: Scenes = {
     queue: { concurrency: 1 },
     given: [start('a'), poll],
     calls: { pass_slot: passSlot('a'), add: inTurn(add('b'), dispatch) },
+  },
+  // The next worker is started beside the report, and its claim waits for the report's decision.
+  early_start: {
+    queue: { concurrency: 1 },
+    given: [start('a'), add('b'), poll],
+    calls: {
+      pass_early: passSlot('a', true),
+      claim: claim({ launch_id: SAME_ID, is_early: true }),
+    },
+    races: (a, b) => a !== b,
+  },
+  cancel_batch: {
+    given: [start('a'), add('b')],
+    calls: {
+      batch: cancelBatch('a', 'b'),
+      complete: complete('a'),
+      claim: claim(),
+    },
+  },
+  succeeded: {
+    given: [start('a'), complete('a')],
+    calls: {
+      rerun: call('rerun_succeeded', (app) => ({
+        job_id: app.id('a'),
+        id: app.id('r'),
+        ...BY_OPERATOR,
+      })),
+      delete: onList('delete_jobs', 'a'),
+    },
+  },
+  waits_for_code: {
+    given: [
+      start('a'),
+      report('decline', 'a', { error: { code: 'step_not_reached', message: 'no' } }),
+    ],
+    calls: {
+      anyway: call('retry', (app) => ({ job_ids: [app.id('a')], ...BY_OPERATOR, anyway: true })),
+      cancel: cancel('a'),
+      claim: claim(),
+    },
   },
   // Claims skip old index entries by starting at a watermark, which must not pass a job that commits late.
   watermarks: {

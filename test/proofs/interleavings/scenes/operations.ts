@@ -44,6 +44,14 @@ const quarantineSchedule: Call = async (app) => {
       message: 'no',
     });
 };
+/** Runs the schedule by hand for the time that is due, which must get only one job. */
+const runSchedule: Call = async (app) => {
+  const [row] = await app.query(
+    'select leasehold.iso(updated_at) as updated_at, leasehold.iso(coalesce(next_slot_at, (select min(slot_at) from leasehold.schedule_slots))) as at from leasehold.schedules',
+  );
+  if (row)
+    await app.call('run_schedule', { name: 's', ...row, job_id: app.id('run'), actor: 'op' });
+};
 const takeOutbox =
   (app: string): Call =>
   async (own) =>
@@ -69,6 +77,30 @@ export const OPERATION_SCENES: Scenes = {
       quarantine: quarantineSchedule,
     },
     compares: 'select cron, paused_at is null as is_on from leasehold.schedules',
+  },
+  schedule_run: {
+    given: [putSchedule(), pass(6)],
+    calls: {
+      run: runSchedule,
+      fire: (app) => app.fireSchedules(),
+      delete: call('delete_schedule', { name: 's' }),
+    },
+    races: (a, b) => a === 'run' || b === 'run',
+  },
+  // Of two ticks, only one logs a problem's beginning, and only one runs the retention.
+  ticks: {
+    given: [start('a'), die('a'), pass(120)],
+    calls: {
+      problems: ask('note_problems', {}, 'has_ended', 'kind'),
+      retention: ask('begin_retention', {
+        every_seconds: 60,
+        payload_days: 1,
+        event_days: 2,
+        inbox_days: 2,
+      }),
+      denied: call('note_permission', { permission: 'p', is_denied: true }),
+    },
+    races: (a, b) => a === b,
   },
   // Two apps start at once, and want the same job type or the outbox.
   owners: {

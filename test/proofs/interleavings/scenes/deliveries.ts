@@ -1,0 +1,41 @@
+/** An event whose publisher doesn't list its listener. The listener's worker turns the delivery into a job. */
+import type { Call } from '../app.ts';
+import { add, call, inTurn, KEY, pass, publish, sql } from '../calls.ts';
+import type { Scenes } from '../scene.ts';
+
+const declareListener = sql(
+  `insert into leasehold.listeners values ('ordered', 't', 'app', 'q', true, '{t}')`,
+);
+const publishOrder = call('publish_deliveries', (app) => {
+  const job = { payload: { name: 'a' }, origin: { event: { id: app.id('o'), type: 'ordered' } } };
+  return { deliveries: { listed: { ordered: [] }, events: [{ job }] }, jobs: [], actor: 'app' };
+});
+
+function deliver(job: object): Call {
+  return async (app) => {
+    const [row] = await app.query(
+      `select id from leasehold.jobs where type = 'leasehold.delivery'`,
+    );
+    return await app.call('deliver', { delivery_id: row?.['id'], job });
+  };
+}
+
+/** The drain serves only the app's own queues, but it completes any job that has been claimed. */
+const claimDelivery: Call = async (app) => {
+  const [row] = await app.query(`select leasehold.delivery_queue('q') as queue`);
+  await app.claim(row);
+};
+
+export const DELIVERY_SCENES: Scenes = {
+  delivery_new: { given: [declareListener], calls: { publish: publishOrder } },
+  // A later event cancels the listener's job, whether or not it has been delivered yet.
+  delivery_cancelled: {
+    given: [declareListener, publishOrder, pass(1)],
+    calls: { deliver: deliver({ cancel_on: ['paid'], delay_ms: 60_000 }), publish },
+  },
+  delivery_keyed: {
+    given: [declareListener, publishOrder],
+    calls: { deliver: deliver(KEY), add: add('b', KEY) },
+    atOnce: inTurn(deliver(KEY), claimDelivery),
+  },
+};
