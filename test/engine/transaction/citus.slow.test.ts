@@ -161,6 +161,32 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
     expect(await countPhases(() => transact(writeRow, write))).toBe(2);
   });
 
+  test("an event starts a listener that its publisher doesn't list", async () => {
+    const shipped = defineEvent({ type: 'shipped' });
+    const heard: string[] = [];
+    const notify = defineJob({
+      type: 'notify',
+      on: [shipped],
+      run: (job) => void heard.push(job.id),
+    });
+    const worker = leasehold({ jobs: [notify], database: home.pool, logger: new RecordingLog() });
+    const running = await worker.start();
+    onTestFinished(() => running.stop());
+    const publish = (tx: Tx) => jobs.publish(shipped, undefined, { tx });
+    expect(await countPhases(() => transact(publish, writeRow))).toBe(2);
+    await expect.poll(() => heard, { timeout: 40_000 }).toHaveLength(1);
+  });
+
+  test("a shard move doesn't make production look like a copy", async () => {
+    await migrate({ connectionString: home.url, schema: 'live' });
+    const check = async () =>
+      (await home.pool.query(`select live.check_environment('production') as problem`)).rows;
+    await check();
+    await moveTenant(other, home);
+    await moveTenant(home, other);
+    expect(await check()).toEqual([{ problem: null }]);
+  });
+
   test('a job alone contacts no other node, and a row alone takes one phase', async () => {
     sent.length = 0;
     await pool.query(`select ${ENQUEUE}`);
