@@ -3,10 +3,8 @@
  * event, and one event runs at a time. So an outage of half an hour takes a moment.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { setImmediate } from 'node:timers/promises';
 import pg from 'pg';
 import { onTestFinished, vi } from 'vitest';
-import type { WorkerGlobalState } from 'vitest';
 
 import { replaceDate } from '../../../../functions/testing/replace-date.ts';
 import { createSql, createTypeParsers } from '../../../../shared/database/driver.ts';
@@ -15,6 +13,7 @@ import type { SqlValue } from '../../../../shared/lib/ports.ts';
 import { webClock, webRandom, webTimer } from '../../../../shared/lib/web-ports.ts';
 import { SeededRandom } from '../../../support/seeded-random.ts';
 import type { Fixture } from '../../../support/fixture.ts';
+import { trackRealWork } from '../../../support/real-work.ts';
 import { RecordingLog } from '../../../support/recording-log.ts';
 
 export const DATABASE_FAULTS = ['refuses', 'hangs', 'read-only'] as const;
@@ -187,32 +186,4 @@ export async function createWorld(db: Fixture, seed: number) {
       }
     },
   };
-}
-
-/** Imports and signatures take real time. Returns a function that waits for them, so that no simulated time passes meanwhile. */
-function trackRealWork(): () => Promise<void> {
-  const open = new Set<Promise<unknown>>();
-  for (const name of ['importKey', 'sign', 'verify', 'digest'] as const) {
-    const real = crypto.subtle[name].bind(crypto.subtle) as (...args: unknown[]) => Promise<never>;
-    vi.spyOn(crypto.subtle, name).mockImplementation((...args: unknown[]) => {
-      const call = real(...args).finally(() => open.delete(call));
-      open.add(call);
-      return call;
-    });
-  }
-  return async () => {
-    do {
-      await Promise.allSettled(open);
-      if (isImporting()) await vi.dynamicImportSettled();
-      await setImmediate();
-    } while (open.size > 0 || isImporting());
-  };
-}
-
-/** What `vi.dynamicImportSettled` waits for. It first sleeps for a millisecond, and a long outage has 18,000 events. */
-function isImporting(): boolean {
-  const state = Reflect.get(globalThis, '__vitest_worker__') as WorkerGlobalState;
-  for (const { promise, evaluated } of state.evaluatedModules.idToModuleMap.values())
-    if (promise && !evaluated) return true;
-  return state.resolvingModules.size > 0;
 }
