@@ -175,7 +175,7 @@ export const FAULTS: readonly Fault[] = [
     rule: 1,
     name: 'a step forgets which build stored it',
     says: 'ran it again',
-    features: ['changedSteps', 'rollingDeploy', 'coldStart', 'sleeps', 'steps'],
+    features: ['changedSteps', 'rollingDeploy'],
     on: ['before insert or update', 'steps'],
     body: 'new.build := null',
   },

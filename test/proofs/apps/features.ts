@@ -117,7 +117,11 @@ const FEATURES = {
     app: ({ changes }) => changes.push('steps'),
     job: (job, random) => {
       const change = random.pick(['renamed', 'inserted', 'removed'] as const);
-      insertStep(job, random, { do: 'step', name: change, ms: random.below(30), change });
+      const step = { do: 'step', name: change, ms: random.below(30), change } as const;
+      insertStep(job, random, step);
+      // Gives the other version a chance to take the job over.
+      const at = job.script.indexOf(step);
+      if (at >= 0) job.script.splice(at + 1, 0, { do: 'sleep', time: '250 ms' });
     },
   },
   forgottenAwaits: {

@@ -59,6 +59,8 @@ interface Run extends Scope {
 }
 
 const ROUND_MS = 80;
+/** Longer than the sleep that follows a changed step. */
+const ROLLBACK_MS = 500;
 /** Longer than any short wait of a plan, than a lease after a kill, and than two polls. */
 const IDLE_ROUNDS = 100;
 /** A launch whose function was killed is repeated only after 10 s. */
@@ -154,7 +156,9 @@ async function call({ note }: Run, by: string, work: () => Promise<unknown>): Pr
   );
 }
 
-type Workers = Record<'restart' | 'kill' | 'stop', () => Promise<void>>;
+type Workers = Record<'kill' | 'stop', () => Promise<void>> & {
+  restart(downMs?: number): Promise<void>;
+};
 
 function isRolling({ disturbances }: Plan): boolean {
   return disturbances.some((one) => one.do === 'retire');
@@ -188,8 +192,13 @@ async function startWorkers(run: Run, url: string, notes: Note[]): Promise<Worke
   let first = Promise.resolve(hasKill ? undefined : await app.start());
   const timeout = '2 min';
   return {
-    restart: async () => {
-      await (first = first.then((running) => running?.stop({ timeout }).then(() => app.start())));
+    restart: async (downMs = 0) => {
+      await (first = first.then(async (running) => {
+        if (running === undefined) return undefined;
+        await running.stop({ timeout });
+        await sleep(downMs);
+        return await app.start();
+      }));
     },
     kill: async () => {
       await killProcess?.();
@@ -432,8 +441,11 @@ async function disturb(
       return await withTx(run, (tx) => jobs.limits.reset(getKey('units'), { tx }));
     }
     case 'restart':
+      return await workers.restart();
     case 'retire':
-      return await workers[disturbance.do]();
+      // A rollback comes first. Otherwise the old code would hardly ever meet a step of the new.
+      if (plan.changes.includes('steps')) await workers.restart(ROLLBACK_MS);
+      return await workers.retire();
     case 'kill':
       await workers.kill();
       return note({ kind: 'killed' });
