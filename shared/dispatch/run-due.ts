@@ -47,7 +47,17 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
     stopAfter === undefined ? (deadline - clock.now()) / 2 : delayMilliseconds(stopAfter);
   const claimsUntil = clock.now() + claimMs;
   await ensureSchema(outer.sql, outer.schema);
-  await checkEnvironment(outer);
+  await checkEnvironment(outer).catch(async (error: unknown) => {
+    // Wait for the alert about a copy, because the caller's process may end with this error.
+    const alerts: Promise<unknown>[] = [];
+    const platform = {
+      ...outer.platform,
+      waitUntil: (alert: Promise<unknown>) => void alerts.push(alert),
+    };
+    await outer.watchProblems?.({ ...outer, platform }, { error });
+    await Promise.allSettled(alerts);
+    throw error;
+  });
 
   const errors: unknown[] = [];
   const counts = { succeeded: 0, failed: 0, other: 0 };
