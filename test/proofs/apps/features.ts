@@ -235,7 +235,11 @@ const FEATURES = {
   },
   codeDuringWaits: {
     share: 0.15,
-    job: (job, random) => insertStep(job, random, { do: 'lookup', ms: random.between(5, 400) }),
+    job: (job, random) => {
+      // The wait for a removed step takes half of a short time limit, and the job would stall.
+      if (job.script.some((action) => action.do === 'step' && action.change === 'removed')) return;
+      insertStep(job, random, { do: 'lookup', ms: random.between(5, 400) });
+    },
   },
   loopsUntilSignal: {
     job: (job, random) => {
