@@ -107,6 +107,8 @@ async function measure(
   options: AppOptions,
 ): Promise<Measured> {
   const { row } = options;
+  // The parents have run in the template, so its copy runs no jobs until it is adopted.
+  if (row === 'children-die') await pool.query(`select leasehold.adopt('production', false)`);
   const proxy = await delayDatabase(url, roundTripMs);
   let worker: AppProcess<Commands> | undefined;
   try {
