@@ -16,6 +16,8 @@ for (const name of ['work', 'work:live', 'work:next'])
   cloud.deploy({ name, folder: '', handler: '', env: {}, timeoutMs: 0, log: () => {} });
 afterAll(() => {
   vi.unstubAllEnvs();
+  // The AWS clients remember this cloud's address, and the next file may have its own.
+  vi.resetModules();
   return cloud.close();
 });
 let invokedBefore = 0;

@@ -24,6 +24,8 @@ const WAKE = {
 const cloud = await startCloud({ copies: () => 0 });
 afterAll(() => {
   vi.unstubAllEnvs();
+  // The AWS clients remember this cloud's address, and the next file may have its own.
+  vi.resetModules();
   return cloud.close();
 });
 cloud.deploy({ name: 'work', folder: '', handler: '', env: {}, timeoutMs: 0, log: () => {} });
