@@ -243,7 +243,7 @@ async function keys({ run, add, start, claim, claimMany, complete, completeAll, 
   await add({ ordering_key: run }, { ordering_key: run }, { ordering_key: run });
   await complete(await claim());
   const slot = { served: [MAIN], slots: 1000, launch_id: uuidv7(), few: 32, seed: 1 };
-  await callSql(c.sql, 'pass_slot', slot);
+  await callSql(c.sql, 'pass_slot', { ...slot, is_early: false, key: null });
   await completeAll(await claimMany(1));
   await complete(await claim());
 
