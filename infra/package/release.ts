@@ -2,7 +2,7 @@
  * `node infra/package/release.ts <tag>` prepares a checkout for `npm publish`, but doesn't publish it. The release workflow runs
  * this script for each tag.
  */
-import { globSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 
 /** The docs carry these pre-release instructions, which we remove because they would be wrong in a published package. */
 const UNPUBLISHED = /^> \*\*Not on npm yet\.\*\*.*\n\n/gm;
@@ -17,6 +17,9 @@ if (tag !== `v${version}`)
   stop(`package.json has version ${version}, so the tag must be v${version}.`);
 if (!readFileSync('CHANGELOG.md', 'utf8').includes(`\n## [${version}]`))
   stop(`CHANGELOG.md has no section "## [${version}]".`);
+// Without its stored database, no test would notice if this release's migrations changed later.
+if (!existsSync(`test/engine/migrations/stored/${version}.sql.br`))
+  stop(`${version} is not recorded. Run "npm run version", and commit the result.`);
 
 for (const page of globSync(['README.md', 'docs/{*,*/*,examples/*/*}.md'])) {
   const text = readFileSync(page, 'utf8');

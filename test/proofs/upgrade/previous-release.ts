@@ -34,16 +34,11 @@ export function writeArchive(archive: PackedRelease): void {
   );
 }
 
-/**
- * Unpacks the release inside the checkout, so that its code finds the installed packages.
- *
- * @throws if the checkout has other SQL than the release, but no new migration
- */
-export async function unpackPreviousRelease(checkout: PackedRelease): Promise<PreviousRelease> {
+/** Unpacks the release inside the checkout, so that its code finds the installed packages. */
+export async function unpackPreviousRelease(): Promise<PreviousRelease> {
   const archive = JSON.parse(
     brotliDecompressSync(readFileSync(ARCHIVE)).toString(),
   ) as PackedRelease;
-  checkVersion(archive, checkout);
   const folder = mkdtempSync(join(openStateFolder().path, 'previous-release-'));
   for (const [file, text] of Object.entries(archive.files)) {
     mkdirSync(dirname(join(folder, file)), { recursive: true });
@@ -55,18 +50,4 @@ export async function unpackPreviousRelease(checkout: PackedRelease): Promise<Pr
     library: (await import(pathToFileURL(join(folder, LIBRARY_FILE)).href)) as Library,
     remove: () => rmSync(folder, { recursive: true, force: true }),
   };
-}
-
-/** Only the number of a migration tells an older migrator to leave the routines alone, and the app to ask for them. */
-function checkVersion({ files: before }: PackedRelease, { files: now }: PackedRelease): void {
-  const changed = Object.keys({ ...before, ...now }).filter(
-    (file) => file.endsWith('.sql') && before[file] !== now[file],
-  );
-  if (
-    changed.length > 0 &&
-    !changed.some((file) => /^migrations\/\d/.test(file) && !(file in before))
-  )
-    throw new Error(
-      `${changed[0]} has changed since the last release. Add a migration, if only with a comment.`,
-    );
 }

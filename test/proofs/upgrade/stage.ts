@@ -64,7 +64,7 @@ export async function setStage(): Promise<Stage> {
   const { host, port, user, password } = postgres;
   const server = `postgres://${user}:${password}@${host}:${port}`;
   const checkout = await packCheckout();
-  const release = await unpackPreviousRelease(checkout);
+  const release = await unpackPreviousRelease();
   const next = { ...(await createNextRelease()), worker: checkout.worker };
   const freshPool = new pg.Pool({ connectionString: `${server}/postgres` });
   freshPool.on('error', () => undefined);
