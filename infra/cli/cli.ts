@@ -14,11 +14,14 @@ import { findConnection } from './connection.ts';
 import type { Connection, ConnectionOptions } from './connection.ts';
 import { didYouMean } from '../../shared/lib/suggest.ts';
 import { CliError, EXIT, notFound, rejected, usageError } from './errors.ts';
+import { readSettings } from './settings.ts';
+import type { Settings } from './settings.ts';
 import { painter, printable, printableJson, table } from './terminal.ts';
 import type { Column, Paint, Terminal } from './terminal.ts';
 
 /** Options that every command accepts. */
 export interface GlobalOptions extends ConnectionOptions {
+  readonly envFile?: string;
   readonly json?: boolean;
   /** False if `--no-color` was passed. */
   readonly color?: boolean;
@@ -27,6 +30,7 @@ export interface GlobalOptions extends ConnectionOptions {
 /** The context that is passed to a command's action. */
 export interface Cli {
   readonly terminal: Terminal;
+  readonly settings: Settings;
   readonly json: boolean;
   readonly paint: Paint;
   readonly connection: () => Connection;
@@ -62,12 +66,15 @@ export function openCli(
 ): Cli {
   const json = options.json === true;
   const write = (value: unknown): void => terminal.out(`${printableJson(value)}\n`);
-  const connection = (): Connection => findConnection(terminal, options);
+  const settings = readSettings(terminal, options.envFile);
+  const connection = (): Connection =>
+    findConnection({ ...terminal, env: settings.variables }, options);
   return {
     note: (text) => {
       if (!json) terminal.err(`${text}\n`);
     },
     terminal,
+    settings,
     json,
     paint: painter(usesColour(terminal, options, 'out')),
     connection,

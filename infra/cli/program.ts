@@ -44,7 +44,7 @@ For <job>, pass the full id or its last 8 characters.
 
 Environment
   LEASEHOLD_URL    URL where your app serves Leasehold, such as https://shop.example.com/leasehold
-  LEASEHOLD_TOKEN  a bearer token; not needed in the folder where "leasehold dev" runs your app
+  LEASEHOLD_TOKEN  a bearer token. You need neither in the folder where "leasehold dev" runs your app
   NO_COLOR         if set, disables colored output
 
 Exit codes
@@ -100,6 +100,7 @@ export function createProgram(
     .description('Manage background jobs, queues and schedules in your Postgres database.')
     .usage('<command> [options]')
     .option('--json', 'print the result as JSON')
+    .option('--env-file <file>', 'read variables from this file, such as .env')
     .option('--url <url>', 'overrides LEASEHOLD_URL')
     .option('--token-file <file>', 'read the token from this file instead of LEASEHOLD_TOKEN')
     .option('--no-color', 'disable colored output')

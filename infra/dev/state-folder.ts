@@ -3,12 +3,13 @@ import {
   existsSync,
   linkSync,
   mkdirSync,
+  readdirSync,
   readFileSync,
   renameSync,
   rmSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join, relative, sep } from 'node:path';
+import { dirname, join, relative, resolve as resolvePath, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 import { webTimer } from '../../shared/lib/web-ports.ts';
@@ -92,6 +93,40 @@ export function readDevToken(root: string): string | undefined {
   if (!existsSync(file)) return undefined;
   // Match only the dev token's format, because `npm start` writes a JWT to the same file.
   return /^authorization: Bearer ([\w-]{43})$/m.exec(readFileSync(file, 'utf8'))?.[1];
+}
+
+/** What the other commands need to know about a running `leasehold dev`. */
+export interface RunningDev {
+  /** The app's root folder. */
+  readonly folder: string;
+  /** Where the app serves Leasehold. */
+  readonly url: string;
+  readonly databaseUrl: string;
+  readonly token: string;
+}
+
+/** Lets `findRunningDev` find this process. Each app of a monorepo writes a file of its own. */
+export function announceDev({ path }: StateFolder, dev: RunningDev): void {
+  const file = join(path, `dev-${process.pid}.json`);
+  const { pid } = process;
+  writePrivateFile(file, JSON.stringify({ ...dev, pid, command: commandLine(pid) }));
+  process.once('exit', () => rmSync(file, { force: true }));
+}
+
+/** Finds the `leasehold dev` that runs the app in `start`, or in the nearest folder above it. */
+export function findRunningDev(start: string): RunningDev | undefined {
+  const folders = [resolvePath(start)];
+  for (const folder of folders) if (folder !== dirname(folder)) folders.push(dirname(folder));
+  const running = folders
+    .map((folder) => join(folder, '.leasehold'))
+    .filter((path) => existsSync(path))
+    .flatMap((path) =>
+      readdirSync(path)
+        .filter((file) => /^dev-\d+\.json$/.test(file))
+        .flatMap((file) => readJsonFile<RunningDev & KnownProcess>(join(path, file)) ?? []),
+    )
+    .filter((dev) => isRunning(dev));
+  return folders.flatMap((folder) => running.filter((dev) => dev.folder === folder))[0];
 }
 
 /** Writes a file with mode 600. Deletes any existing file first, because overwriting it would keep its old mode. */

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 
-import { readSettings } from '../../infra/cli/connection.ts';
+import { readSettings } from '../../infra/cli/settings.ts';
 import { findAppDatabase } from '../../infra/dev/app-database.ts';
 import { guessPort } from '../../infra/dev/dev.ts';
 import { useApp } from '../support/app.ts';
@@ -30,7 +30,7 @@ test('a payload, an env file and a token may begin with a byte order mark', asyn
   const args = ['enqueue', 'mail', '@a', '--token-file', 'token'];
   const { id } = await cli.json<{ id: string }>(args, { folder });
   expect((await cli.client.api.getJob({ id }))?.payload).toEqual({ to: 'Müller' });
-  expect(readSettings({ env: {}, folder }, 'env')).toEqual({ DATABASE_URL: LOCAL });
+  expect(readSettings({ env: {}, folder }, 'env').variables).toEqual({ DATABASE_URL: LOCAL });
 });
 
 test.for([

@@ -90,3 +90,14 @@ test.each([
   const base = 'postgres://app:a%3F&sslmode=require@/jobs';
   expect(toPgUrl(base + given)).toBe(base + sent);
 });
+
+test.each([
+  ['localhost/db?sslmode=prefer', 'disable'],
+  ['127.0.0.1/db?sslmode=allow', 'disable'],
+  ['localhost/db?sslmode=require', 'verify-full'],
+  ['localhost/db?sslmode=prefer&sslrootcert=ca.pem', 'verify-full'],
+  ['localhost/db?sslmode=prefer&host=db.example.com', 'verify-full'],
+  ['db.example.com/db?sslmode=prefer', 'verify-full'],
+])('TLS is optional only on this machine: %s is %s', (rest, mode) => {
+  expect(new URL(toPgUrl(`postgres://app@${rest}`)).searchParams.get('sslmode')).toBe(mode);
+});
