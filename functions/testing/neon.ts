@@ -21,6 +21,9 @@ export interface PGliteDatabase extends Queryable {
   transaction(run: (tx: Queryable) => Promise<void>): Promise<unknown>;
 }
 
+/** Stands for the URL that the driver derives from the host. For an IP address, that URL is invalid. */
+const ENDPOINT = 'https://pglite.invalid/sql';
+
 /**
  * Builds the statements that bring back the session's settings after a reset. The test may have
  * made some, and PGlite 0.3 sets its `search_path` that way.
@@ -43,7 +46,7 @@ export async function serveNeon(database: PGliteDatabase): Promise<() => void> {
   let isOpen = true;
   const ours: typeof fetch = (input, init) =>
     isOpen && new Headers(init?.headers).has('neon-connection-string')
-      ? respond(database, reset, new Request(input, init))
+      ? respond(database, reset, new Request(ENDPOINT, init))
       : outerFetch(input, init);
   neonConfig.fetchFunction = globalThis.fetch = ours;
   return () => {

@@ -12,11 +12,14 @@ import { DatabaseFailure } from '../../shared/database/errors.ts';
 import type { RunDueResult } from '../../shared/dispatch/run-due.ts';
 import type { OnError } from '../../shared/handlers/context.ts';
 import type { JobDetails } from '../../shared/jobs/job-status.ts';
+import { noSuchJob } from '../../shared/jobs/keys.ts';
+import { LeaseholdError } from '../../shared/lib/errors.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 import { delayMilliseconds } from '../../shared/lib/time.ts';
 import type { Duration } from '../../shared/lib/time.ts';
 import { webClock, webRandom, webTimer } from '../../shared/lib/web-ports.ts';
 import { migrationSql } from '../platforms/node/migrations/sql.ts';
+import { completeTask } from './complete-task.ts';
 import { replaceDate } from './replace-date.ts';
 import { serveNeon } from './neon.ts';
 import type { PGliteDatabase } from './neon.ts';
@@ -31,8 +34,22 @@ export type TestJob = JobDetails;
 export interface TestQueue {
   /** Runs all due jobs one at a time, including any due jobs that they add. */
   runDue(): Promise<RunDueResult>;
-  /** Advances `Date` and the database's clock. It doesn't run any jobs or fire any timers. */
+  /**
+   * Lets time pass, and runs each job, retry and cron when it becomes due on the way, in order.
+   * Returns the sums of those runs. Timers such as `setTimeout` don't fire any earlier.
+   */
+  advance(time: Duration): Promise<RunDueResult>;
+  /** Moves `Date` and the database's clock without running any job, as an outage of that length would. */
   skip(time: Duration): void;
+  /**
+   * Finishes a task of a board, or a job that needs a person, as whoever took it would. A parent
+   * that waits for it goes on at the next `runDue` or `advance`.
+   *
+   * @param job an id, the result of `enqueue`, or an entry of `list`
+   * @throws {LeaseholdError} `not_found`, or `invalid_request` if the app runs the job itself, if it
+   * isn't due or has ended, or if the result breaks the schema of `returns`
+   */
+  complete(job: string | { readonly id: string }, result?: unknown): Promise<void>;
   /** Returns all jobs, oldest first, with their state, payload, result and error. */
   list(): Promise<TestJob[]>;
   /** Closes PGlite, restores `Date` and Neon's driver, and reconnects `jobs` to its original host. */
@@ -42,22 +59,31 @@ export interface TestQueue {
 /**
  * Installs Leasehold's schema in PGlite, and connects `jobs` to it until you call `close`. Every
  * query of Neon's HTTP driver goes there too, whatever its URL. Jobs run only when you call
- * `runDue`, and an error that a handler throws is printed to the console.
+ * `runDue` or `advance`, and an error that a handler throws is printed to the console.
  *
  * @param jobs the result of `leasehold()`, for any host. Don't call its `start`
- * @throws {LeaseholdError} `config_invalid` for an invalid job or setting
+ * @throws {LeaseholdError} `config_invalid` for an invalid job or setting, or inside a Worker
  * @example
  * const queue = await createTestQueue(jobs, new PGlite());
  * await jobs.enqueue(sendTips, { to }, { delay: '3 days' });
- * queue.skip('3 days');
- * expect(await queue.runDue()).toMatchObject({ succeeded: 1 });
+ * expect(await queue.advance('3 days')).toMatchObject({ succeeded: 1 });
  */
 export async function createTestQueue(
   jobs: Pick<NodeJobs, 'runDue' | 'get'>,
   database: PGliteDatabase,
   { env = process.env }: TestQueueOptions = {},
 ): Promise<TestQueue> {
-  const { ports, restoreHost } = useTestHost(jobs, createPGliteSql(database), env, printError);
+  if (globalThis.navigator?.userAgent === 'Cloudflare-Workers')
+    throw new LeaseholdError(
+      'config_invalid',
+      "createTestQueue cannot run inside a Worker. Run these tests in Node, without Cloudflare's Vitest plugin. The app can still import leasehold/cloudflare.",
+    );
+  const { ports, handlers, restoreHost } = useTestHost(
+    jobs,
+    createPGliteSql(database),
+    env,
+    printError,
+  );
   const { sql } = ports;
   await database.exec(await migrationSql({ schema: sql.schema }));
   // Cache the app id now, because creating a watch token needs it. PGlite has only one connection, so querying the id while a
@@ -70,11 +96,19 @@ export async function createTestQueue(
   let resetDate: (() => void) | undefined;
   let skippedMs = 0;
   const realNow = Date.now;
+  const runDue = () => jobs.runDue({ concurrency: 1 });
+  const skip = (ms: number): void => {
+    skippedMs += ms;
+    resetDate ??= replaceDate(() => realNow() + skippedMs);
+  };
   return {
-    runDue: () => jobs.runDue({ concurrency: 1 }),
-    skip: (time) => {
-      skippedMs += delayMilliseconds(time);
-      resetDate ??= replaceDate(() => realNow() + skippedMs);
+    runDue,
+    advance: async (time) => await advance(delayMilliseconds(time), runDue, skip),
+    skip: (time) => skip(delayMilliseconds(time)),
+    complete: async (job, result) => {
+      const task = await jobs.get(typeof job === 'string' ? job : job?.id);
+      if (task === undefined) throw noSuchJob();
+      await completeTask({ sql, handlers }, task, result);
     },
     list: async () => {
       const rows = await sql.query<{ id: string }>(
@@ -90,6 +124,26 @@ export async function createTestQueue(
       await database.close().finally(() => resetDate?.());
     },
   };
+}
+
+/**
+ * Only the skipped time counts against `ms`. Otherwise the last of three sleeps of a day would
+ * end just after three days, by the time that the jobs took.
+ */
+async function advance(
+  ms: number,
+  runDue: TestQueue['runDue'],
+  skip: (stepMs: number) => void,
+): Promise<RunDueResult> {
+  const sums = { succeeded: 0, failed: 0, other: 0 };
+  for (let leftMs = ms; ;) {
+    const { nextRunAt, ...counts } = await runDue();
+    for (const name of ['succeeded', 'failed', 'other'] as const) sums[name] += counts[name];
+    if (leftMs === 0) return { ...sums, nextRunAt };
+    const stepMs = Math.min(leftMs, Math.max(1, Number(nextRunAt ?? Infinity) - Date.now()));
+    skip(stepMs);
+    leftMs -= stepMs;
+  }
 }
 
 /** The log leaves an error's message out, because in production it may hold personal data. */

@@ -15,6 +15,7 @@ import type { EnqueueOptions, JobContext, Middleware } from '../../../functions/
 import { leasehold } from '../../../functions/package/node.ts';
 import { clearJobs, rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { readRelease } from '../../../functions/platforms/node/migrations/release.ts';
+import { createTestQueue } from '../../../functions/testing/pglite.ts';
 import * as limits from '../../../shared/lib/limits.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
@@ -381,4 +382,26 @@ test('clearJobs names each of our tables, except those of the installation and t
     ({ text }) => text.match(/(?<=^create (?:unlogged )?table leasehold\.)\w+/gm) ?? [],
   );
   expect([...cleared, ...kept.split(' ')].toSorted()).toEqual(ours.toSorted());
+});
+
+test('a job is replayed after each of its first waits, and then ever more rarely', async () => {
+  const countRuns = async (calls: number) => {
+    let runs = 0;
+    const flow = jobOf(async (ctx) => {
+      runs += 1;
+      for (let at = 0; at < calls; at += 1) await ctx.call(`mail ${at}`, mail, at);
+    });
+    const ran = await runOnce(flow, undefined, { children: () => ({}) });
+    expect(ran.enqueued).toHaveLength(calls);
+    return runs;
+  };
+  expect(await countRuns(50)).toBe(51);
+  expect(await countRuns(500)).toBeLessThan(65);
+});
+
+test('inside a Worker, createTestQueue says to run the test in Node', async () => {
+  vi.stubGlobal('navigator', { userAgent: 'Cloudflare-Workers' });
+  await expect(createTestQueue(leasehold({ jobs: [] }), {} as never)).rejects.toThrow(
+    'Run these tests in Node',
+  );
 });

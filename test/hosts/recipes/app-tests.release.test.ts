@@ -118,6 +118,92 @@ test('a schedule runs for a past time, and its job is counted and rerun', { time
   await queue.close();
 });`;
 
+const DAYS = `
+import { PGlite } from '@electric-sql/pglite';
+import { neon } from '@neondatabase/serverless';
+import { defineJob } from 'leasehold';
+import { leasehold } from 'leasehold/node';
+import { createTestQueue } from 'leasehold/pglite';
+import { clearJobs } from 'leasehold/testing';
+import { afterAll, beforeEach, expect, test, vi } from 'vitest';
+import { z } from 'zod';
+
+const seen = [];
+const HOUR = 3_600_000;
+const hourly = defineJob({ type: 'hourly', run: () => void seen.push('hourly') });
+const note = defineJob({ type: 'note', schema: z.string(), run: (job) => void seen.push(job.payload) });
+const drip = defineJob({ type: 'drip', run: async (job, ctx) => {
+  for (const day of [1, 2, 3]) {
+    await ctx.sleep('until ' + day, '1 day');
+    await ctx.step('mail ' + day, () => void seen.push('day ' + day));
+  }
+} });
+const flaky = defineJob({ type: 'flaky', backoff: '5 h', maxAttempts: 4, run: () => {
+  seen.push(Date.now());
+  throw new Error('Down.');
+} });
+const review = defineJob({ type: 'review' });
+const publish = defineJob({ type: 'publish', run: async (job, ctx) =>
+  [await ctx.call('review', review), (await ctx.askPerson('ok', 'Publish?')).answer] });
+const jobs = leasehold({ jobs: [hourly, note, drip, flaky, review, publish], queues: { review: { delivery: 'pull' } } });
+const pglite = new PGlite();
+const queue = await createTestQueue(jobs, pglite);
+beforeEach(async () => {
+  seen.length = 0;
+  await clearJobs(pglite);
+});
+afterAll(queue.close);
+const find = async (type) => (await queue.list()).findLast((job) => job.type === type);
+
+test('advance runs what becomes due in order, up to its last moment', async () => {
+  await jobs.enqueue([drip.job(), note.job('36 h', { delay: '36 h' }), note.job('73 h', { delay: '73 h' })]);
+  const before = Date.now();
+  expect(await queue.advance('3 days')).toMatchObject({ succeeded: 2, failed: 0, other: 3 });
+  expect(seen).toEqual(['day 1', '36 h', 'day 2', 'day 3']);
+  expect(Math.round((Date.now() - before) / HOUR)).toBe(72);
+});
+
+test('advance runs each retry after its backoff', async () => {
+  vi.spyOn(console, 'error').mockImplementation(() => {});
+  await jobs.enqueue(flaky);
+  expect(await queue.advance('1 day')).toMatchObject({ failed: 4 });
+  expect(seen.map((at) => Math.round((at - seen[0]) / HOUR))).toEqual([0, 5, 10, 15]);
+});
+
+test('advance fires each slot of a schedule, and skip only one', async () => {
+  const minute = (new Date().getUTCMinutes() + 30) % 60;
+  await jobs.schedules.upsert('hourly', hourly, { cron: minute + ' * * * *' });
+  expect(await queue.advance('1 day')).toMatchObject({ succeeded: 24 });
+  queue.skip('1 day');
+  expect(await queue.runDue()).toMatchObject({ succeeded: 1 });
+  await jobs.schedules.delete('hourly');
+});
+
+test('complete finishes the chosen task and a question, and their parent goes on', async () => {
+  const other = await jobs.enqueue(review);
+  const parent = await jobs.enqueue(publish);
+  await queue.advance('1 day');
+  await queue.complete(await find('review'), { at: new Date(0) });
+  await queue.runDue();
+  await queue.complete(await find('leasehold.question'), 'yes');
+  await queue.runDue();
+  expect(await jobs.result(parent)).toEqual([{ at: new Date(0) }, 'yes']);
+  expect(await jobs.get(other)).toMatchObject({ state: 'queued' });
+});
+
+test('complete says why it cannot', async () => {
+  const [own, later, done] = await jobs.enqueue([note.job('x'), review.job(undefined, { delay: '1 h' }), review.job()]);
+  await queue.complete(done.id);
+  await expect(queue.complete(own)).rejects.toThrow('the app runs it');
+  await expect(queue.complete(later)).rejects.toThrow('it is scheduled');
+  await expect(queue.complete(done)).rejects.toThrow('it is succeeded');
+  await expect(queue.complete(crypto.randomUUID())).rejects.toMatchObject({ code: 'not_found' });
+});
+
+test("Neon's driver reaches PGlite with the URL of a local database", async () => {
+  expect(await neon('postgres://a:b@127.0.0.1:5432/c').query('select 1 as n')).toEqual([{ n: 1 }]);
+});`;
+
 test('a test adds jobs, skips time and runs what is due, without a server', LONG, async () => {
   const { files } = readRecipe('guides/testing.md', 'Test your app with its queue');
   const onNeon = readRecipe('guides/testing.md', 'Test an app on Neon').files;
@@ -131,6 +217,7 @@ test('a test adds jobs, skips time and runs what is due, without a server', LONG
       'test/more.test.js': MORE,
       'test/neon.test.js': ON_NEON,
       'test/managing.test.js': MANAGING,
+      'test/days.test.js': DAYS,
     },
     [
       '@neondatabase/serverless@1.2.0',
@@ -139,5 +226,5 @@ test('a test adds jobs, skips time and runs what is due, without a server', LONG
       'drizzle-orm@0.45.4',
     ],
   );
-  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +5 passed/);
+  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +11 passed/);
 });
