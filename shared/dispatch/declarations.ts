@@ -9,6 +9,7 @@ import { classifyError, SETTINGS_GONE } from '../database/errors.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import { hashCode } from '../lib/hash.ts';
 import { steady } from '../lib/steady-clock.ts';
+import type { QueueSettings } from '../queues/settings.ts';
 import { collectDeclarations } from './collect-declarations.ts';
 import type { App } from './collect-declarations.ts';
 import type { DeclareDeps, Declared, Declarer } from './platform.ts';
@@ -84,6 +85,7 @@ export function createDeclared(app: App): Declared {
       replaces,
       if_new,
       check_stored: state !== 'accepted',
+      details: { ...details, is_dev: deps.devToken !== undefined },
     };
     const row = await callRow(sql, 'resolve_declarations', { ...declarations, ...caller });
     state = seconds === null ? 'unreported' : row.is_refused ? 'refused' : 'accepted';
@@ -95,7 +97,7 @@ export function createDeclared(app: App): Declared {
   return {
     hash: hashCode(declarations),
     hasSettings,
-    isPull: (queue) => app.queues?.[queue]?.delivery === 'pull',
+    isPull: (queue) => (queues[queue] as QueueSettings | undefined)?.delivery === 'pull',
     // An app that declares another app's job type is barred from running jobs. Built-in jobs are exempt, because no app owns
     // them, and one of them delivers the alert about the conflict.
     isRefused: (queue) => state === 'refused' && !queue.startsWith('leasehold.'),

@@ -141,3 +141,25 @@ export function defineEvent<const Type extends string, Input = undefined, Output
     '~options': definition,
   };
 }
+
+/** A job, as far as it names events. */
+interface NamesEvents {
+  readonly '~options': {
+    readonly on?: readonly { readonly type: string }[];
+    readonly cancelOn?: readonly { readonly event: { readonly type: string } }[] | undefined;
+  };
+}
+
+/** Returns the events that an app knows: those that its jobs name in `on` or `cancelOn`, and `others`. */
+export function listEvents(
+  jobs: readonly NamesEvents[],
+  others: readonly EventDefinition[] = [],
+): EventDefinition[] {
+  // The options may be malformed, because the registry validates them later.
+  const named = jobs.flatMap(({ '~options': { on, cancelOn } }) =>
+    [on, [cancelOn].flat().map((one) => one?.event)].flat(),
+  );
+  return [...named, ...others].filter(
+    (event): event is EventDefinition => '~options' in Object(event),
+  );
+}

@@ -3,7 +3,12 @@ import type { Browser } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { processInOrder } from '../../../functions/inbox.ts';
-import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';
+import {
+  defineEvent,
+  defineJob,
+  PermanentError,
+  unchecked,
+} from '../../../functions/package/index.ts';
 import type { Alert, Job, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { relay } from '../../../functions/package/relay.ts';
@@ -120,6 +125,18 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
       await jobs.runDue();
       await (await deploy('2', 'bill')).jobs.sendSignal(id, 'paid');
       return () => deploy('1', 'invoice');
+    },
+  },
+  missing_listener: {
+    words: /for the listener crm.* npx leasehold remove-listener/,
+    toldBy: 'onAlert',
+    begin: async (app) => {
+      const placed = defineEvent({ type: 'placed' });
+      const crm = defineJob({ type: 'crm', on: [placed], run });
+      await app.deploy([mail, crm]);
+      await app.skip('4 min');
+      await (await app.deploy([mail])).publish(placed);
+      return () => app.deploy([mail, crm]);
     },
   },
   app_conflict: {

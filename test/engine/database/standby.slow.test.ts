@@ -63,7 +63,7 @@ const WRITES: Write[] = [
     'publish_deliveries',
     async () => {
       const event = { type: id(), id: id() };
-      await local.query(`insert into leasehold.listeners values ($1, 'a', '', 'a', false, '{}')`, [
+      await local.query(`insert into leasehold.listeners values ($1, 'a', '', 'a', false)`, [
         event.type,
       ]);
       const events = [{ job: { payload: {}, origin: { event } } }];

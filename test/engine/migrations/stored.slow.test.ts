@@ -154,6 +154,43 @@ test.for([
   expect(outcome).toBe(adoption);
 });
 
+test("rc.5's listeners and their waiting deliveries survive the upgrade, in order", async () => {
+  const { url, pool, select } = await open('1.0.0-rc.5');
+  const types = ['a', 'b'];
+  const listeners = types.map((type) => ({ event: 'e', type, has_keys: true }));
+  await select(
+    `select from leasehold.resolve_declarations('crm', '{}', '{}', '', 180, null, $1, p_details => $2)`,
+    [{ a: 'crm', b: 'crm' }, { listeners }],
+  );
+  const publishAsRc5 = (n) =>
+    select(
+      `select leasehold.publish_deliveries(jsonb_build_object('listed', '{"e": []}'::jsonb, 'events',
+        jsonb_build_array(jsonb_build_object('job', jsonb_build_object('payload', $1::int, 'origin',
+          jsonb_build_object('event', jsonb_build_object('type', 'e', 'id', leasehold.new_job_id())))))), '[]', 'app')`,
+      [n],
+    );
+  for (const n of [1, 2]) await publishAsRc5(n);
+  await migrate({ connectionString: url });
+  await publishAsRc5(3);
+
+  const event = index.defineEvent({ type: 'e', schema: index.unchecked() });
+  const heard = { a: [], b: [] };
+  const jobs = types.map((type) =>
+    index.defineJob({
+      type,
+      queue: 'crm',
+      on: [event],
+      orderingKey: () => type,
+      run: ({ payload }) => void heard[type].push(payload),
+    }),
+  );
+  const [{ environment }] = await select('select environment from leasehold.installation');
+  if (environment) await select('select leasehold.adopt($1, true)', [environment]);
+  const logger = new RecordingLog();
+  await node.leasehold({ name: 'crm', jobs, database: pool, environment, logger }).runDue();
+  expect(heard).toEqual({ a: [1, 2, 3], b: [1, 2, 3] });
+});
+
 test('tables that match no release stay untouched, and the advice keeps the versions', async () => {
   const db = await open(RELEASES[0]);
   await db.pool.query(`update leasehold.migrations set hash = 'other'`);

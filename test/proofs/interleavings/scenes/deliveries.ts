@@ -4,7 +4,7 @@ import { add, call, inTurn, KEY, pass, publish, sql } from '../calls.ts';
 import type { Scenes } from '../scene.ts';
 
 const declareListener = sql(
-  `insert into leasehold.listeners values ('ordered', 't', 'app', 'q', true, '{t}')`,
+  `insert into leasehold.listeners values ('ordered', 't', 'app', 'q', true)`,
 );
 const publishOrder = call('publish_deliveries', (app) => {
   const job = { payload: { name: 'a' }, origin: { event: { id: app.id('o'), type: 'ordered' } } };
