@@ -31,11 +31,11 @@ async function loadRecipe(name: string, keysUrl: string): Promise<Identify> {
 const RECIPES = [
   {
     name: 'provider-access.ts',
-    actor: 'agent-7',
+    actor: 'your-client-id@clients',
     claims: {
       iss: 'https://example.eu.auth0.com/',
       aud: 'https://shop.example.com/leasehold',
-      sub: 'agent-7',
+      sub: 'your-client-id@clients',
       scope: 'openid operate enqueue',
     },
     toHeaders: (token: string) => ({ authorization: `Bearer ${token}` }),
@@ -105,4 +105,12 @@ describe.each(RECIPES)('S2.8 the recipe $name', ({ name, actor, claims, toHeader
     const own = { authorization: `Bearer ${await signToken('read')}` };
     expect((await call('', undefined, own, access)).status).toBe(200);
   });
+});
+
+test('S2.8 the OIDC recipe rejects a user whom it does not name, whatever their scopes', async () => {
+  const [{ name, claims, toHeaders }] = RECIPES;
+  const headers = toHeaders(await provider.sign({ ...claims, sub: 'auth0|mallory' }));
+  const request = await app.request('GET', '/v1/jobs', { scope: null, headers });
+  const deps = app.deps({ identify: await loadRecipe(name, provider.url) });
+  expect((await app.callApp({ deps }, request)).status).toBe(401);
 });
