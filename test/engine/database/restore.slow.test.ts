@@ -116,6 +116,28 @@ test('after a second move, cursors of the second server continue too', async () 
   }
 }, 120_000);
 
+test.each(['read committed', 'serializable'])(
+  'after a switch by logical replication, the feed skips nothing: %s',
+  async (isolation) => {
+    const name = `green_${isolation.length}`;
+    const copy = await restore(old.pool, name);
+    // A clone has its original's mark.
+    await copy.query('update leasehold.installation set mark = leasehold.installation_mark()');
+    await copy.query(`alter database ${name} set default_transaction_isolation = '${isolation}'`);
+    const green = new pg.Pool(copy.options);
+    await copy.end();
+    onTestFinished(() => green.end());
+    await work(green, 'green');
+    await expect.poll(() => feed(green, cursors.feed), POLLING).toEqual(['unread', 'green']);
+    await green.query('select leasehold.roll_up_stats(100)');
+    await work(green, 'later');
+    const generations = 'select (xact_id::text::bigint >> 48)::int from leasehold.outbox_events';
+    expect(await value(green, `array(${generations} order by position)`)).toEqual([0, 0, 1, 1]);
+    expect(await value(green, '(select generation from leasehold.installation)')).toBe(1);
+  },
+  120_000,
+);
+
 test('a warm connection does not look up the generation again', async () => {
   const client = await moved.connect();
   const lookups = async (): Promise<unknown> => {
