@@ -1,6 +1,7 @@
 import { ACTION_API } from './actions.ts';
 import { CLAIM_API } from './claims.ts';
 import { SERVICE_API } from './dispatch.ts';
+import { EVENT_API } from './events.ts';
 import { CHANGE_API, LOG_API } from './history.ts';
 import { JOB_API } from './jobs.ts';
 import { LEASE_API } from './leases.ts';
@@ -27,7 +28,7 @@ export const SUBJECTS = {
   'Jobs that need a person': ESCALATION_API,
   'Event log': { ...LOG_API, ...CHANGE_API },
   Schedules: SCHEDULE_API,
-  Outbox: OUTBOX_API,
+  'Events and the outbox': { ...EVENT_API, ...OUTBOX_API },
   Service: SERVICE_API,
 };
 

@@ -6,6 +6,7 @@
  */
 import { callRow, callValue } from '../database/call-sql.ts';
 import { classifyError, SETTINGS_GONE } from '../database/errors.ts';
+import { listEvents } from '../jobs/define-event.ts';
 import { errorFields, getErrorCode } from '../lib/errors.ts';
 import { hashCode } from '../lib/hash.ts';
 import { steady } from '../lib/steady-clock.ts';
@@ -96,6 +97,7 @@ export function createDeclared(app: App): Declared {
 
   return {
     hash: hashCode(declarations),
+    events: listEvents(app.jobs, app.events),
     hasSettings,
     isPull: (queue) => (queues[queue] as QueueSettings | undefined)?.delivery === 'pull',
     // An app that declares another app's job type is barred from running jobs. Built-in jobs are exempt, because no app owns

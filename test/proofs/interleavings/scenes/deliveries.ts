@@ -11,6 +11,13 @@ const publishOrder = call('publish_deliveries', (app) => {
   return { deliveries: { listed: { ordered: [] }, events: [{ job }] }, jobs: [], actor: 'app' };
 });
 
+/** A producer in SQL publishes an event with all effects. */
+const EVENT = { type: 'ordered', payload: { name: 'a' }, aggregate_type: 'o', aggregate_id: '1' };
+const publishInSql: Call = (app) =>
+  app.callInTransaction('publish_event', { ...EVENT, id: app.id('o'), key: '1' });
+const appendOnly: Call = (app) =>
+  app.callInTransaction('append_event', { ...EVENT, id: app.id('o') });
+
 function deliver(job: object): Call {
   return async (app) => {
     const [row] = await app.query(
@@ -28,6 +35,7 @@ const claimDelivery: Call = async (app) => {
 
 export const DELIVERY_SCENES: Scenes = {
   delivery_new: { given: [declareListener], calls: { publish: publishOrder } },
+  event_doors: { given: [declareListener], calls: { publish: publishInSql, append: appendOnly } },
   // A later event cancels the listener's job, whether or not it has been delivered yet.
   delivery_cancelled: {
     given: [declareListener, publishOrder, pass(1)],
