@@ -51,6 +51,31 @@ describe('an event with a key', () => {
     expect(await select('count(*)::int from leasehold.keyed_events')).toBe(0);
   });
 
+  test('stays for a dead job that is retried on day nine, but not for more than a year', async () => {
+    let isBroken = true;
+    const flaky = defineJob({
+      type: 'flaky',
+      maxAttempts: 1,
+      run: async (_job, ctx) => {
+        if (isBroken) throw new Error('Not yet.');
+        return (await ctx.waitFor(subscribed, { key: 'ada', timeout: '1 s' })) ?? 'closed';
+      },
+    });
+    const jobs = createJobs({ jobs: [flaky] });
+    const [{ id }] = await jobs.enqueue([flaky.job(), flaky.job()]);
+    await jobs.publish(subscribed, 'pro');
+    await jobs.runDue();
+    await passDays(9);
+    await retain();
+    isBroken = false;
+    await jobs.retry(id);
+    await jobs.runDue();
+    expect(await jobs.get(id)).toMatchObject({ state: 'succeeded', result: 'pro' });
+    await passDays(357);
+    await retain();
+    expect(await select('count(*)::int from leasehold.keyed_events')).toBe(0);
+  });
+
   test('is not kept for a job that was added later', async () => {
     const jobs = createJobs({ jobs: [trial] });
     await jobs.publish(subscribed, 'pro');

@@ -135,8 +135,11 @@ describe('an event', () => {
   test('is erased by the tags of its definition', async () => {
     const { id } = await deploy([]).publish(signed, ACME);
     expect(await select('select tags from leasehold.keyed_events')).toEqual([['signer:acme']]);
-    expect((await erase('signer:acme')).results).toEqual([{ id, outcome: 'event_not_sent' }]);
+    expect((await erase('signer:acme')).results).toEqual([]);
     expect(await select('select id from leasehold.keyed_events')).toEqual([]);
+    expect(await select('select id from leasehold.outbox_events where payload is null')).toEqual([
+      id,
+    ]);
   });
 
   test("leaves no delivery behind if its listener's tag is erased", async () => {

@@ -54,12 +54,12 @@ const waiter = defineJob({
   run: async (_job, ctx) => void (await ctx.waitFor(paid, { key: 'k' })),
 });
 
-const createJobs = () =>
+const createJobs = (...more) =>
   leasehold({
     ...NO_GRACE,
     database: db.pool,
     logger: new RecordingLog(),
-    jobs: [mail, signUp, doomed, child, parent, announce, waiter],
+    jobs: [mail, signUp, doomed, child, parent, announce, waiter, ...more],
   });
 const send = () => relay(db.sql, { publish: () => Promise.resolve({ outcome: 'published' }) });
 
@@ -77,6 +77,7 @@ describe.each([{}, { expectedCount: 0 }])(
   (options) => {
     test('S2.5 is reported until it is sent, and then erased, unlike the events of others', async () => {
       const jobs = createJobs();
+      await db.pool.query(`select leasehold.take_outbox('')`);
       const { id } = await jobs.publish(moved, ADDRESS, { tags });
       await jobs.publish(moved, 'bob@example.com', { tags: ['user:7'] });
       expect((await jobs.deleteMany({ where }, options)).results).toEqual([
@@ -131,4 +132,60 @@ test('S2.5 an untagged job that an erased job has added is reported, and left as
     results: [{ id, outcome: 'untagged' }],
   });
   expect(await jobs.get(id)).toMatchObject({ state: 'scheduled', payload: ADDRESS });
+});
+
+test('S2.5 an app without a target erases an outbox event at once', async () => {
+  const jobs = createJobs();
+  await jobs.publish(moved, ADDRESS, { tags });
+  expect((await jobs.deleteMany({ where })).results).toEqual([]);
+  expect(await findTables(ADDRESS)).toEqual([]);
+});
+
+test('an event stays for an unfinished job with its tag, which waits for it later', async () => {
+  const jobs = createJobs();
+  const job = await jobs.enqueue(waiter, undefined, { tags, delay: '1 day' });
+  const { id } = await jobs.publish(paid, ADDRESS, { tags });
+  expect((await jobs.deleteMany({ where })).results).toContainEqual({
+    id,
+    outcome: 'event_awaited',
+  });
+  await advanceAllClocks(db.pool, '1 day');
+  await jobs.runDue();
+  expect(await jobs.get(job.id)).toMatchObject({ state: 'succeeded' });
+  expect((await jobs.deleteMany({ where })).results).toEqual([]);
+  expect(await findTables(ADDRESS)).toEqual([]);
+});
+
+describe.each([
+  ['a step', (ctx, events) => ctx.publish('tell', events)],
+  ['ctx.publish', (ctx, events) => ctx.publish(events)],
+  ['jobs.publish', (_ctx, events, jobs) => jobs.publish(events)],
+  [
+    'ctx.transaction',
+    (ctx, events) => ctx.transaction('tell', db.pool, (tx) => ctx.publish(events, { tx })),
+  ],
+])('untagged events from %s', (_, publish) => {
+  test.each([false, true])('S2.5 are reported and left (a listener: %s)', async (hasListener) => {
+    const teller = defineJob({
+      type: 'teller',
+      run: async (_job, ctx) =>
+        void (await publish(ctx, [moved.event(ADDRESS), paid.event(ADDRESS)], jobs)),
+    });
+    const listener = defineJob({ type: 'listener', on: [moved], queue: 'elsewhere' });
+    const jobs = createJobs(teller, ...(hasListener ? [listener] : []));
+    await jobs.enqueue(teller, undefined, { tags });
+    await jobs.runDue();
+    await jobs.publish(moved, 'bob@example.com');
+    const ids = await db.select(
+      `select id from leasehold.outbox_events where version = 1 union select id from leasehold.keyed_events
+       union select id from leasehold.jobs where type = 'listener' and added_by is not null order by 1`,
+    );
+    expect(ids).toHaveLength(hasListener ? 3 : 2);
+    expect((await jobs.deleteMany({ where })).results).toEqual(
+      ids.map((id) => ({ id, outcome: 'untagged' })),
+    );
+    expect(await findTables(ADDRESS)).toEqual(
+      expect.arrayContaining(['keyed_events', 'outbox_events']),
+    );
+  });
 });
