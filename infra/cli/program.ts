@@ -9,7 +9,7 @@
  *    or JSON.
  * 4. If the action throws, `reportError` prints the error and chooses the exit code (errors.ts).
  *
- * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `rename-app` and `doctor` connect to Postgres, and `dev`
+ * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `rename-app`, `remove-listener` and `doctor` connect to Postgres, and `dev`
  * starts a Postgres server. Those commands load their code lazily, to keep startup fast.
  *
  * Job data is untrusted. Always print it through `printable` or `table` (terminal.ts), which escape control characters.
@@ -23,10 +23,12 @@ import { readManifest } from '../dev/state-folder.ts';
 import { CliCommand, usesColour, openCli } from './cli.ts';
 import type { GlobalOptions, Register } from './cli.ts';
 import { enqueueCommand } from './commands/enqueue.ts';
+import { eventCommands } from './commands/events.ts';
 import { jobCommands } from './commands/jobs.ts';
 import { queueCommands } from './commands/queues.ts';
 import { retryCommands } from './commands/retry.ts';
 import { setupCommands } from './commands/setup.ts';
+import { wakeCommand } from './commands/wake.ts';
 import { CliError, errorCode, errorMessage, EXIT, usageError } from './errors.ts';
 import type { ExitCode } from './errors.ts';
 import { painter, printable, printableJson } from './terminal.ts';
@@ -34,9 +36,10 @@ import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
   ['Jobs:', [enqueueCommand, jobCommands, retryCommands]],
+  ['Events:', [eventCommands]],
   ['Queues:', [queueCommands]],
   ['Everything else:', [apiCommand]],
-  ['Your app:', [setupCommands]],
+  ['Your app:', [setupCommands, wakeCommand]],
 ];
 
 const HELP = `

@@ -1,4 +1,6 @@
 /** After a deploy on Cloudflare, old and new code overlap. `deploys.release.test.ts` has the cases that take minutes. */
+import { execFile } from 'node:child_process';
+import { once } from 'node:events';
 import { expect, test } from 'vitest';
 
 import { POLLING } from '../support/deploy.ts';
@@ -74,3 +76,36 @@ test('a fix reaches the jobs of busy runners, with no restart and no error', LON
   expect(await app.timers()).toEqual([FIRST]);
   expect(app.problems()).toEqual([]);
 });
+
+test(
+  'after `leasehold wake`, the new listener of an idle Worker hears each event',
+  LONG,
+  async () => {
+    const app = await start();
+    await app.stopTraffic();
+    await app.finish();
+    const url = app.host.url;
+    const done = execFile(
+      process.execPath,
+      ['infra/cli/main.ts', 'wake', '--', process.execPath, '-e', 'console.log("deployed")'],
+      { env: { LEASEHOLD_URL: `${url}/leasehold` } },
+    );
+    // The new code goes live only after the deploy command has ended.
+    await once(done.stdout, 'data');
+    await app.host.deploy({ version: SECOND });
+    expect(await once(done, 'exit')).toEqual([0, null]);
+    const listeners = () => app.select('select job_type from leasehold.listeners');
+    await expect.poll(listeners, { timeout: 30_000 }).toEqual(['fresh']);
+    await app.select(`select leasehold.publish_event(leasehold.new_job_id(), 'placed', '{"name": "heard", "ms": 0}')
+    from generate_series(1, 10)`);
+    // A rollback lacks the type, so the events wait for the next deploy.
+    await app.host.deploy({ version: FIRST });
+    await app.add({ type: 'beat', name: 'beat', ms: 0, delay: '500 ms' });
+    await expect.poll(app.stored, POLLING).toEqual(OF_FIRST);
+    await app.host.deploy({ version: SECOND });
+    await fetch(`${url}/leasehold/v1/health`);
+    await app.expectStart('heard@second', 10);
+    await app.finish();
+    expect(app.observer.runs('heard')).toHaveLength(10);
+  },
+);

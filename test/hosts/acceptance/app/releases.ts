@@ -2,9 +2,10 @@
  * An app whose code differs by the variable `RELEASE`. It stands in for `shop.ts`. The observer knows a run as `<name>@<release>`.
  *
  * - `first`, and `fixed`, which differs only inside a function that the handlers call.
- * - `second` lowers both limits, replaces the cron, and adds two types. One of them shares the queue of an old type.
+ * - `second` lowers both limits, replaces the cron, and adds two types. One is a listener, and the other
+ *   shares the queue of an old type.
  */
-import { defineJob, defineLimit, unchecked } from 'leasehold';
+import { defineEvent, defineJob, defineLimit, unchecked } from 'leasehold';
 import type { Duration, HandlerJob, Job, Jobs } from 'leasehold';
 
 /** The body of a `POST`. Without `ms`, the job lasts until the observer releases it. */
@@ -36,7 +37,7 @@ export function createShop(env: Readonly<Record<string, string | undefined>>) {
   ];
   if (isSecond)
     all.push(
-      defineJob({ ...common, type: 'fresh' }),
+      defineJob({ ...common, type: 'fresh', on: [defineEvent({ type: 'placed', schema })] }),
       defineJob({ ...common, type: 'mail.fresh', queue: 'mail' }),
     );
   const report = defineJob({
