@@ -17,7 +17,8 @@ const LONG_MS = 300_000;
 const POLLING = { timeout: 60_000 };
 const EXAMPLES = join(ROOT, 'docs/examples');
 const WEBHOOK_KEY = signingKey();
-const WEBHOOK_JOB = `
+const MORE_JOBS = `
+  import { orderJobs } from '../python/orders.ts';
   import { httpRequest } from 'leasehold/http-request';
   const sendWebhook = httpRequest((env) => ({ secrets: [env.WEBHOOK_KEY], allowedHosts: ['127.0.0.1:*'] }));
 `;
@@ -34,8 +35,12 @@ beforeAll(async () => {
   for (const name of ['python', 'webhook-receiver']) {
     cpSync(join(EXAMPLES, name), join(app.folder, name), { recursive: true });
   }
+  const orders = readFileSync(join(EXAMPLES, 'python/orders.ts'), 'utf8');
+  app.write({ 'python/orders.ts': orders.replace(/'\.\..*?'/, `'leasehold'`) });
   const source = readFileSync(join(app.folder, 'src/index.ts'), 'utf8');
-  app.write({ 'src/index.ts': WEBHOOK_JOB + source.replace('jobs: [', 'jobs: [sendWebhook, ') });
+  app.write({
+    'src/index.ts': MORE_JOBS + source.replace('jobs: [', 'jobs: [sendWebhook, ...orderJobs, '),
+  });
   const settings = {
     LEASEHOLD_AUTH_SECRET: randomBytes(32).toString('base64url'),
     WEBHOOK_KEY,
@@ -46,10 +51,14 @@ beforeAll(async () => {
   server = app.start('npm', args, { DATABASE_URL: databaseUrl, ...WITHOUT_DEV_WAKE_UPS });
   programs.push(server);
   await server.until('Ready on');
-  const scopes = ['enqueue', 'work', 'operate', 'read'].flatMap((scope) => ['--scope', scope]);
+  const scopes = ['enqueue', 'work', 'operate', 'read', 'outbox'].flatMap((scope) => [
+    '--scope',
+    scope,
+  ]);
+  const events = ['--event', 'order.placed', '--event', 'order.paid'];
   const token = await app.run(
     'npx',
-    ['leasehold', 'token', '--actor', 'me', '--all-queues', ...scopes],
+    ['leasehold', 'token', '--actor', 'me', '--all-queues', ...scopes, ...events],
     settings,
   );
   env = {
@@ -83,6 +92,36 @@ describe('other languages', { timeout: LONG_MS }, () => {
     });
     expect(response.status).toBe(202);
     await server.until('Welcome, ada@example.com!');
+  });
+
+  const statesOf = async (orderId: string) =>
+    await example.query(
+      `select string_agg(type || ' ' || (leasehold.get_job(id) ->> 'state'), ', ' order by type) as states
+       from leasehold.jobs where type like 'order.%' and payload ->> 'orderId' = '${orderId}'`,
+    );
+  const PAID = [
+    { states: 'order.receipt succeeded, order.remind cancelled, order.ship succeeded' },
+  ];
+
+  test('an event from Python starts one job, wakes a second and cancels a third', async () => {
+    const publish = (type: string) =>
+      example.app.run('python3', ['python/publish_event.py', type, '42'], env);
+    await publish('order.placed');
+    await expect
+      .poll(() => statesOf('42'), POLLING)
+      .toEqual([{ states: 'order.remind waiting, order.ship waiting' }]);
+    expect(await publish('order.paid')).toMatch(/^published [0-9a-f-]{36}\n$/);
+    await expect.poll(() => statesOf('42'), POLLING).toEqual(PAID);
+  });
+
+  test('so does an event from plain SQL', async () => {
+    await expect
+      .poll(() => example.query('select from leasehold.listeners'), POLLING)
+      .toHaveLength(3);
+    await example.query(readFileSync(join(EXAMPLES, 'plain-sql/publish-events.sql'), 'utf8'));
+    const headers = { authorization: `Bearer ${env['LEASEHOLD_TOKEN']}` };
+    await fetch(`${env['LEASEHOLD_URL']}/v1/wake`, { method: 'POST', headers });
+    await expect.poll(() => statesOf('43'), POLLING).toEqual(PAID);
   });
 
   test('S1.12 workerd sends the signed bytes, the key and the token, and follows no redirect', async () => {
