@@ -180,7 +180,22 @@ test('runOnce shows what a job publishes', async () => {
 test('a listener takes the schema of its event, or has one that the event fits', async () => {
   // @ts-expect-error -- the payload has the type of the event's data
   await expect(jobs.enqueue(welcome, { user: 1 })).rejects.toThrow('payload.user');
+  // @ts-expect-error -- the events have different schemas, and the job has none
   expect(() => defineJob({ type: 'both', on: [signedUp, paid] })).toThrow('needs a schema');
+  const user = z.object({ user: z.string() });
+  defineJob({ type: 'both', schema: user, on: [signedUp, paid] });
+  const [one, two] = [
+    defineEvent({ type: '1', schema: user }),
+    defineEvent({ type: '2', schema: user }),
+  ];
+  defineJob({ type: 'same', on: [one, two], run: ({ payload }) => payload.user });
+  const bare = defineEvent({ type: 'bare' });
+  defineJob({ type: 'bare', on: [bare, defineEvent({ type: 'other' })] });
+  // @ts-expect-error -- only one of the events has data
+  expect(() => defineJob({ type: 'half', on: [one, bare] })).toThrow('needs a schema');
+  const optional = defineEvent({ type: '3', schema: user.extend({ note: z.string().optional() }) });
+  // @ts-expect-error -- an optional field is a difference too
+  expect(() => defineJob({ type: 'near', on: [one, optional] })).toThrow('needs a schema');
   const more = z.object({ user: z.string(), cents: z.number() });
   // @ts-expect-error -- the event has no `cents`
   defineJob({ type: 'more', schema: more, on: [paid] });
