@@ -29,10 +29,10 @@ const createWorker = () => leasehold({ ...common, jobs: [receipt] });
 const listeners = () => select('select job_type from leasehold.listeners');
 beforeEach(() => void (heard = []));
 
-const PUBLISH = [
-  ...['publish', 'paid', '{"order":"1"}', '--key', '1', '--tag', 'a', '--header', 'b=c'],
-  ...['--aggregate-type', 'order', '--aggregate-id', '1'],
-];
+const PUBLISH =
+  'publish paid {"order":"1"} --key 1 --tag a --header b=c --aggregate-type order --aggregate-id 1'.split(
+    ' ',
+  );
 
 test('publish starts a listener, with a token that names the event', async () => {
   const worker = createWorker();
@@ -128,7 +128,8 @@ describe('wake', () => {
     return { wake, isDeployed: () => existsSync(join(folder, 'deployed')) };
   }
   /** A clock on which each look takes 40 seconds. */
-  const hurry = (ms = 0) => ({ now: () => (ms += 40_000) });
+  let hurriedMs = 0;
+  const HURRY = { now: () => (hurriedMs += 40_000) };
 
   test.each(['CRON_SECRET', 'LEASEHOLD_TOKEN'])(
     'repeats until the new code answers, which then declares its listener: %s',
@@ -146,7 +147,7 @@ describe('wake', () => {
     ['old code that stays', {}, 'same code as before'],
   ])('deploys, wakes nothing and exits with 0 for %s', async (_, env, why) => {
     const { wake, isDeployed } = await serve();
-    expect(await wake({ CRON_SECRET, ...env }, undefined, hurry())).toMatchObject({
+    expect(await wake({ CRON_SECRET, ...env }, undefined, HURRY)).toMatchObject({
       code: 0,
       out: expect.stringContaining(why),
     });

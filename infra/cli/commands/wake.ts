@@ -61,11 +61,8 @@ function findTarget(
   { settings: { variables }, terminal }: Cli,
   options: ConnectionOptions,
 ): string {
-  const isPreview =
-    [variables['LEASEHOLD_ENVIRONMENT'], variables['VERCEL_ENV']].includes('preview') ||
-    // Netlify's names for its previews.
-    ['deploy-preview', 'branch-deploy'].includes(variables['CONTEXT'] ?? '');
-  if (isPreview) throw new Error('This is a preview.');
+  if ([variables['LEASEHOLD_ENVIRONMENT'], variables['VERCEL_ENV']].includes('preview'))
+    throw new Error('This is a preview.');
   return findUrl({ ...terminal, env: variables }, options);
 }
 

@@ -1,5 +1,5 @@
--- leasehold.unheard_event_types: returns the types of event that jobs listen to, wait for or are
--- cancelled by, but that a producer has only appended to the outbox. It reads the newest 10,000
+-- leasehold.unheard_event_types: returns the types of event that could start, wake or cancel
+-- jobs, but that a producer has only appended to the outbox. It reads the newest 10,000
 -- events. A type drops out a day after its producer has switched to publishing.
 -- Example: select * from leasehold.unheard_event_types();
 create or replace function leasehold.unheard_event_types() returns table (type text)

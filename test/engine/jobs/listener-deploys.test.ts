@@ -61,6 +61,24 @@ const MISSING = ['missing_listener warning'];
 const listeners = () => select('select job_type from leasehold.listeners order by 1');
 const remove = (type) => select('select deliveries from leasehold.remove_listener($1)', type);
 
+async function deleteAndRemove(options) {
+  await deploy('shop', [plain('mail', KEYED), listen('crm', options)]);
+  await advanceAllClocks(pool, '1 s');
+  const next = await deploy('shop', [plain('mail', KEYED)]);
+  await publish();
+  await publish();
+  await next.enqueue(plain('mail', KEYED), { n: 9 });
+  await pass('121 s', next);
+  expect(await problems()).toEqual([]);
+  await pass('2 min', next);
+  expect([heard, await problems()]).toEqual([{ mail: [9] }, MISSING]);
+  expect([await remove('crm'), await problems()]).toEqual([[2], []]);
+  await publish();
+  await next.runDue();
+  expect(await select('select queue from leasehold.job_state')).toEqual([]);
+  return [{ mail: [9] }, []];
+}
+
 /** Each row publishes three events. It then lists what each job type has heard, and the problems. */
 const DEPLOYS = {
   ...Object.fromEntries(
@@ -176,23 +194,7 @@ const DEPLOYS = {
       ],
       [
         `a deploy deletes a listener ${title}, and a person removes it`,
-        async () => {
-          await deploy('shop', [plain('mail', KEYED), listen('crm', options)]);
-          await advanceAllClocks(pool, '1 s');
-          const next = await deploy('shop', [plain('mail', KEYED)]);
-          await publish();
-          await publish();
-          await next.enqueue(plain('mail', KEYED), { n: 9 });
-          await pass('121 s', next);
-          expect(await problems()).toEqual([]);
-          await pass('2 min', next);
-          expect([heard, await problems()]).toEqual([{ mail: [9] }, MISSING]);
-          expect([await remove('crm'), await problems()]).toEqual([[2], []]);
-          await publish();
-          await next.runDue();
-          expect(await select('select queue from leasehold.job_state')).toEqual([]);
-          return [{ mail: [9] }, []];
-        },
+        () => deleteAndRemove(options),
       ],
     ]),
   ),
