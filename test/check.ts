@@ -19,6 +19,7 @@ const TYPED_FOLDERS = [
   'functions/dashboard/client',
   'infra',
   'docs/examples',
+  'docs/examples/customer-webhooks',
   'docs/examples/tea-shop',
 ];
 

@@ -75,6 +75,8 @@ export async function runDue(outer: DispatchDeps, options: RunDueOptions): Promi
       deadline,
       claimsUntil,
       maxSteps: outer.platform.maxSteps,
+      // A second worker would spend the host's budget of steps a second time.
+      hasEndpointSlots: (options.concurrency ?? outer.platform.maxSteps) === undefined,
       poll: async (deps) => {
         nextAt = Infinity;
         // Collect errors and throw after the loop has stopped, so that no handler outlives this call.

@@ -583,6 +583,19 @@ const OPERATING = {
     order: distinct,
     ignores: ['queue_events'],
   }),
+  run_retries: property({
+    list: () => listOf(anyId, 3),
+    before: async (db, _, ids) => {
+      await db.call('enqueue_batch', { jobs: ids.map((id) => ({ id, queue: 'new', type: 't' })) });
+      await db.asIfCommitted();
+      for (const job of await db.call('claim', { queue: 'new', claim_id: ids[0], limit: 2 }))
+        await db.call('fail', { ...job, error: 'Down.', retry_after_ms: 60_000 });
+    },
+    many: async (db, job_ids) => (await db.value('run_retries', { queue: null, job_ids })).job_ids,
+    // It takes the jobs in the order of their ids.
+    order: (ids) => distinct(ids).toSorted(),
+    ignores: ['queue_events'],
+  }),
   cancel_batch: property({
     list: (scene) => listOf(fc.oneof(scene.stoppedId, scene.jobId), 6),
     shared: () => fc.record({ unless_started: rarely(true), skip_undos: rarely(true) }),

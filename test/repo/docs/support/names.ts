@@ -6,6 +6,7 @@ import { pgTable, text } from 'drizzle-orm/pg-core';
 import type * as honoApp from 'hono';
 import type * as leaseholdCore from 'leasehold';
 import type * as leaseholdClient from 'leasehold/client';
+import type * as leaseholdHttp from 'leasehold/http-request';
 import type * as leaseholdInbox from 'leasehold/inbox';
 import type * as leaseholdInNode from 'leasehold/node';
 import type * as leaseholdTesting from 'leasehold/testing';
@@ -49,6 +50,7 @@ declare global {
     StepNotDone,
   }: typeof leaseholdCore;
   const { leasehold }: typeof leaseholdInNode;
+  const { httpRequest }: typeof leaseholdHttp;
   const { processInOrder }: typeof leaseholdInbox;
   const { rehearse, runOnce }: typeof leaseholdTesting;
   const { neon, neonConfig }: typeof neonDriver;
@@ -80,6 +82,7 @@ declare global {
   const applyOrderEvent: JobFor<{ type: string; schemaVersion?: number; payload?: unknown }>;
   const resizeImage: JobFor<{ url: string }>;
   const payload: { orderId: string };
+  const deliver: JobFor<leaseholdHttp.EndpointRequest>;
   const account: zod.ZodObject<{ id: zod.ZodString }>;
 
   // What its jobs call
@@ -91,6 +94,8 @@ declare global {
     importPage(page: number): Promise<number>;
   };
   const mailer: { send(to: string, text: string): Promise<void> };
+  function findEndpoint(id: string): Promise<leaseholdHttp.Endpoint | undefined>;
+  function disableEndpoint(id: string): Promise<void>;
   function readOrder(request: Request): Promise<Order>;
   function importOrders(shop: string): Promise<void>;
   function importProducts(shop: string): Promise<void>;

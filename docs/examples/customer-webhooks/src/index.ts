@@ -1,0 +1,5 @@
+import { app } from './app.ts';
+import { jobs } from './webhooks.ts';
+
+export default jobs.worker(app);
+export { LeaseholdTimer } from 'leasehold/cloudflare'; // wakes your Worker when a job is due
