@@ -13,6 +13,7 @@ import { MAX_AGENT_TEXT_BYTES } from '../../shared/lib/limits.ts';
 import type { Scope } from '../../shared/lib/names.ts';
 import type { Caller } from '../http/route.ts';
 import type { ApiResponse, ApiRequest } from './api-call.ts';
+import { fitAnswer } from './fit.ts';
 
 export type ToolCaller = Pick<Caller, 'queues' | 'scopes'>;
 
@@ -161,10 +162,17 @@ const LEASE_LOST: JsonObject = {
 const TOO_LONG_FOR_TEXT = 'The result is too long for the text. Read structuredContent.';
 
 /** Turns an API response into the tool's result. A rejection becomes an error that says what to do. */
-export function toToolResult(tool: Tool, { status, body }: ApiResponse): CallToolResult {
-  if (status < 400) return structured(tool.toResult?.(body) ?? body);
-  if (body['code'] === 'lease_lost') return structured(LEASE_LOST);
-  return { ...structured(toRejection(body)), isError: true };
+export function toToolResult(
+  tool: Tool,
+  { status, body }: ApiResponse,
+  { scopes }: ToolCaller,
+): CallToolResult {
+  if (body['code'] === 'lease_lost' && status >= 400) return structured(LEASE_LOST);
+  if (status >= 400) return { ...structured(fitAnswer(toRejection(body))), isError: true };
+  const result = tool.toResult?.(body) ?? body;
+  // Without the scope "read", a worker has no other way to get its task.
+  const isOnlyCopy = Boolean(result['claim_id']) && !scopes.has('read');
+  return structured(isOnlyCopy ? result : fitAnswer(result));
 }
 
 /** Removes the HTTP-specific fields from a problem document, and moves the fields that are most useful to an agent to the front. */

@@ -31,25 +31,44 @@ test('in the older protocol, a waiting claim gets a job that is due', async () =
   expect(await old.claim({ queues: ['due'], wait_seconds: 20 })).toMatchObject({ id });
 });
 
-test('in the older protocol, a claim that may have been cancelled takes no job that comes later', async () => {
-  const gone = new AbortController();
-  let sleeps = 0;
-  // A job arrives during the first pause. The client hangs up only after the next look for one.
-  const sleep = async (ms: number, signal?: AbortSignal): Promise<void> => {
-    if (ms > MAX_POLL_MS) return await webTimer.sleep(ms, signal);
-    if ((sleeps += 1) > 1) gone.abort();
-    gone.signal.throwIfAborted();
-    await agent.done('enqueue', { queue: 'left', type: 'write', payload: 1 });
-  };
-  const params = { name: 'claim', arguments: { queues: ['left'], wait_seconds: 20 } };
-  const message = { jsonrpc: '2.0', id: 1, method: 'tools/call', params };
-  const request = new Request(await app.request('POST', '/mcp', { body: message }), {
-    signal: gone.signal,
-  });
-  const answer = await app.callApp({ deps: app.deps({ timer: timerOf({ sleep }) }) }, request);
-  expect(answer).toMatchObject({ body: { result: { structuredContent: { job: null } } } });
-  expect(await agent.claim({ queues: ['left'] })).toMatchObject({ attempt: 1 });
-});
+test.for(['older', 'current'])(
+  'in the %s protocol, a claim that may have been abandoned takes no job that comes later',
+  async (era) => {
+    let now = Date.now();
+    // A job arrives during the first pause, and the host reports no hang-up.
+    const sleep = async (ms: number, signal?: AbortSignal): Promise<void> => {
+      if (ms > MAX_POLL_MS) return await webTimer.sleep(ms, signal);
+      now += 10_000;
+      await agent.done('enqueue', {
+        queue: 'left',
+        type: 'write',
+        payload: 1,
+        idempotency_key: 'a',
+      });
+    };
+    const deps = app.deps({ timer: timerOf({ sleep }), clock: { now: () => now } });
+    const params = { name: 'claim', arguments: { queues: ['left'], wait_seconds: 20 } };
+    const version = '2026-07-28';
+    const _meta = {
+      'io.modelcontextprotocol/protocolVersion': version,
+      'io.modelcontextprotocol/clientCapabilities': {},
+    };
+    const isOld = era === 'older';
+    const message = {
+      jsonrpc: '2.0',
+      id: 1,
+      method: 'tools/call',
+      params: isOld ? params : { ...params, _meta },
+    };
+    const headers = isOld
+      ? {}
+      : { 'mcp-protocol-version': version, 'mcp-method': 'tools/call', 'mcp-name': 'claim' };
+    const request = await app.request('POST', '/mcp', { body: message, headers });
+    const answer = await app.callApp({ deps }, request);
+    expect(answer).toMatchObject({ body: { result: { structuredContent: { job: null } } } });
+    expect(await agent.claim({ queues: ['left'] })).toMatchObject({ attempt: 1 });
+  },
+);
 
 /** 25,000 tokens, if JSON takes one for every two characters. */
 const MAX_CHARS = 50_000;
@@ -105,4 +124,33 @@ test('get_job_logs returns each line once, in pages that fit', async () => {
     read.push(...page.lines.map(({ message }) => message));
   }
   expect(read).toEqual(messages);
+});
+
+test('list_jobs returns each job once, in pages that fit', async () => {
+  await app.database.pool.query(
+    `select leasehold.enqueue(leasehold.new_job_id(), 'many', 'write', '1') from generate_series(1, 120)`,
+  );
+  const ids: string[] = [];
+  for (let cursor; cursor !== null;) {
+    const page = await agent.done('list_jobs', { queue: 'many', limit: 200, cursor });
+    expect(JSON.stringify(page).length).toBeLessThan(MAX_CHARS);
+    ids.push(...page['jobs'].map(({ id }) => id));
+    cursor = page['next_cursor'];
+  }
+  expect([ids.length, new Set(ids).size]).toEqual([120, 120]);
+});
+
+test('a large payload or result is named instead of sent, and the resource has it', async () => {
+  const large = { text: '漢'.repeat(30_000) };
+  const { id } = await agent.done('enqueue', { queue: 'large', type: 'write', payload: large });
+  const claimed = await agent.done('claim', { queues: ['large'] });
+  expect(claimed).toMatchObject({ too_long: ['job.payload'], job: { id, attempt: 1 } });
+  expect(claimed['job']).not.toHaveProperty('payload');
+  await agent.done('complete', { ...Agent.lease(claimed['job']), result: large });
+  const job = await agent.done('get_job', { job_id: id });
+  expect(job).toMatchObject({ state: 'succeeded', advice: expect.stringContaining('resource') });
+  expect(job['too_long']).toEqual(expect.arrayContaining(['payload', 'result']));
+  expect(Buffer.byteLength(JSON.stringify(job))).toBeLessThan(MAX_CHARS);
+  const { contents } = await agent.client.readResource({ uri: `leasehold://jobs/${String(id)}` });
+  expect(JSON.parse(contents[0].text)).toMatchObject({ payload: large, result: large });
 });

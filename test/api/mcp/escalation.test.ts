@@ -4,6 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { Agent } from './support/agent.ts';
 import type { HeldJob } from './support/agent.ts';
 import { withAgents } from './support/with-agents.ts';
+import { makeDue } from '../../support/sql/lease-core.ts';
 import { useApp } from '../../support/app.ts';
 
 const server = await withAgents(await useApp());
@@ -89,7 +90,8 @@ describe('S2.4 an agent asks a person for help', () => {
       const { outcome } = await agent.done('fail', { ...Agent.lease(job), ...failure });
       outcomes.push(outcome);
       if (outcome !== 'retrying') break;
-      job = (await agent.claim({ queues: ['thrice'], wait_seconds: 20 })) as HeldJob;
+      await makeDue(server.app.database.pool, job.id);
+      job = (await agent.claim({ queues: ['thrice'] })) as HeldJob;
     }
     expect(outcomes).toEqual(['retrying', 'retrying', 'escalated']);
     expect(await agent.claim({ queues: ['thrice'] })).toBeUndefined();

@@ -150,12 +150,6 @@ describe('an agent that uses the Model Context Protocol', () => {
     expect(await agent.done('complete', report)).toEqual(end);
   });
 
-  test('can wait for a job, and gets one that is added meanwhile', { tags: 'slow' }, async () => {
-    const waiting = agent.claim({ queues: ['awaited'], wait_seconds: 20 });
-    await agent.done('enqueue', { queue: 'awaited', type: 'write', payload: 'at last' });
-    expect(await waiting).toMatchObject({ payload: 'at last' });
-  });
-
   test('takes no job if it disconnects while it waits', async () => {
     const gone = new AbortController();
     const sleeping = Promise.withResolvers<void>();
