@@ -386,7 +386,8 @@ function sample(name: MeasureName, value: number, labels: Labels = {}): Sample {
 export function prometheusText(samples: readonly Sample[]): string {
   const lines = [...groupBy(samples, ({ name }) => name)].flatMap(([name, group]) => [
     `# HELP ${name} ${MEASURES[name].help}`,
-    `# TYPE ${name} gauge`,
+    // A gauge may not have the label `quantile`, and a summary needs a count that only grows.
+    `# TYPE ${name} ${(MEASURES[name] as Measure).labels.includes('quantile') ? 'untyped' : 'gauge'}`,
     ...group.map(line),
   ]);
   return `${lines.join('\n')}\n`;

@@ -1,6 +1,7 @@
 /**
  * Reads an incoming event: checks its signature, and parses it as a CloudEvent.
  */
+import { fromBase64 } from '../lib/base64.ts';
 import { percentDecode } from '../lib/http.ts';
 import { exceededJsonBound, isJsonObject } from '../lib/json.ts';
 import type { JsonValue } from '../lib/json.ts';
@@ -141,11 +142,27 @@ function structured(body: string): ReadOutcome {
   const envelope = tryParse(body);
   if (envelope === undefined || !isJsonObject(envelope))
     return invalid('The body is not a JSON object.');
-  if ('data_base64' in envelope) return invalid('The data is not JSON.');
-  return toReceivedEvent(getDataText(body), (name) => {
+  // Some SDKs put all data that they got as bytes into `data_base64`, even JSON.
+  const encoded = envelope['data_base64'] ?? undefined;
+  const data = encoded === undefined ? getDataText(body) : decodeJson(encoded);
+  if (data === null) return invalid('The data is not JSON.');
+  return toReceivedEvent(data, (name) => {
     const value = Object.hasOwn(envelope, name) ? envelope[name] : undefined;
     return typeof value === 'string' || typeof value === 'number' ? String(value) : undefined;
   });
+}
+
+/** Returns the JSON text in a base64 string, or null if it holds anything else. */
+function decodeJson(encoded: JsonValue): string | null {
+  if (typeof encoded !== 'string') return null;
+  try {
+    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: false }).decode(
+      fromBase64(encoded),
+    );
+    return exceededJsonBound(text) === undefined && tryParse(text) !== undefined ? text : null;
+  } catch {
+    return null;
+  }
 }
 
 /**
@@ -178,10 +195,15 @@ function binary({ header, body }: TextMessage): ReadOutcome {
   const isKafka = header('ce-specversion') === undefined;
   return toReceivedEvent(body === '' ? undefined : body, (name) => {
     if (isKafka) return readKafkaHeader(header, name);
-    const value = header(`ce-${name}`);
+    const value = unquote(header(`ce-${name}`));
     // Header values are percent-encoded UTF-8. Fall back to the raw value if it has an invalid escape sequence.
     return value === undefined ? undefined : (percentDecode(value) ?? value);
   });
+}
+
+/** The HTTP binding lets a sender write a value as a quoted string (RFC 7230, section 3.2.6). */
+function unquote(value: string | undefined): string | undefined {
+  return /^"((?:[^"\\]|\\.)*)"$/.exec(value ?? '')?.[1]?.replaceAll(/\\(.)/g, '$1') ?? value;
 }
 
 /** Kafka's headers aren't percent-encoded. Kafka Connect parses a constant header as a number, so it may write `1.0` as `1`. */

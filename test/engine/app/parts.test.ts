@@ -107,6 +107,12 @@ describe('the target for events', () => {
   });
 });
 
+test('eventBridge takes only a Classic bus', () => {
+  const arn = 'arn:aws:events:eu-west-1:123456789012';
+  expect(() => eventBridge({ bus: `${arn}:event-bus/orders` })).not.toThrow();
+  expect(() => eventBridge({ bus: `${arn}:event-busv2/orders/a1` })).toThrow('Classic');
+});
+
 test.each<[string, unknown]>([
   ['relay', undefined],
   ['relay.url', { ...TARGET, url: undefined }],

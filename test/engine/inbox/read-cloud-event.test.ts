@@ -210,3 +210,24 @@ test('the text of `data` is found wherever it stands, and whatever stands around
     }),
   );
 });
+
+test('JSON in data_base64 is the payload', () => {
+  const data = Buffer.from('{"to":"Müller","n":9007199254740993}');
+  const { headers, body } = HTTP.structured(new CloudEvent({ type: 't', source: 's', data }));
+  expect(body).toContain('data_base64');
+  expect(readCloudEvent({ header: (name) => headers[name], body })).toMatchObject({
+    event: { payload: { to: 'Müller' }, payloadJson: String(data) },
+  });
+});
+
+test.each([
+  ['"a b"', 'a b'],
+  ['"a\\"b%25"', 'a"b%'],
+  ['%22a%22', '"a"'],
+  ['"a', '"a'],
+])('the header value %s is %s', (value, id) => {
+  const headers = { 'ce-specversion': '"1.0"', 'ce-id': value, 'ce-type': 't', 'ce-source': 's' };
+  expect(readCloudEvent({ header: (name) => headers[name], body: '' })).toMatchObject({
+    event: { id },
+  });
+});

@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
@@ -5,7 +6,7 @@ import { parse } from 'yaml';
 
 import type { Metrics, QueueMetrics } from '../../../shared/metrics/metrics.ts';
 import type { Problem } from '../../../shared/health/problems.ts';
-import { MEASURES, toSamples } from '../../../shared/api/metrics.ts';
+import { MEASURES, prometheusText, toSamples } from '../../../shared/api/metrics.ts';
 import type { Measure, Sample } from '../../../shared/api/metrics.ts';
 import { firingAlerts, NO_PROMTOOL, promtool, promtoolBinary } from './support/promtool.ts';
 import {
@@ -191,6 +192,17 @@ describe.runIf(found)(
 
     test('promtool finds no error in the file', async () => {
       expect(await promtool('check', 'rules', RULES_FILE)).toContain(`${RULES.length} rules found`);
+    });
+
+    test('promtool accepts every metric', () => {
+      const samples = Object.entries(MEASURES).map(([name, { labels }]) => ({
+        name,
+        labels: Object.fromEntries(labels.map((label) => [label, '0.5'])),
+        value: 1,
+      }));
+      const options = { input: prometheusText(samples), encoding: 'utf8' } as const;
+      const { status, stderr } = spawnSync('promtool', ['check', 'metrics'], options);
+      expect([stderr, status]).toEqual(['', 0]);
     });
 
     test('each rule has a situation in this test', () => {

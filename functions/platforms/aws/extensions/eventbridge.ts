@@ -27,7 +27,7 @@ const NO_BUS: PublishOutcome = {
 };
 
 export interface EventBridgeOptions extends TargetOptions {
-  /** The event bus's name or ARN. */
+  /** The name or ARN of a Classic event bus. */
   readonly bus: string | undefined;
 }
 
@@ -57,7 +57,11 @@ export function eventBridge(options: PartOptions<EventBridgeOptions>): Extension
 
 function parseOptions(options: EventBridgeOptions) {
   return parseArguments('eventBridge', options, {
-    bus: textSetting(/^[\w./:-]{1,1600}$/, 'must be the name or the ARN of an event bus'),
+    // The buses whose ARN has `event-busv2/` take events at another endpoint.
+    bus: textSetting(
+      /^(?!.*:event-busv2\/)[\w./:-]{1,1600}$/,
+      'must be the name or the ARN of a Classic event bus, and not an event-busv2',
+    ),
     source: SOURCE,
   });
 }

@@ -23,7 +23,8 @@ export function parsePrometheus(text: string): readonly ParsedSample[] {
     if (meta !== null) {
       const [, kind, name = '', rest] = meta;
       if (kind === 'TYPE') {
-        if (rest !== 'gauge' || typed.has(name)) throw new Error(`a second or odd type: ${line}`);
+        if (!['gauge', 'untyped'].includes(rest ?? '') || typed.has(name))
+          throw new Error(`a second or odd type: ${line}`);
         typed.add(name);
         current = name;
       }
