@@ -83,7 +83,7 @@ test.for(Object.entries(APPS))('%s: init needs no guess', async ([, template], c
   for (const [path, text] of Object.entries(template.files))
     app.write({ [path]: text.replace('$PORT', new URL(url).port) });
 
-  const init = app.start('npx', ['leasehold', 'init', '--yes']);
+  const init = app.start('npx', ['leasehold', 'init', '--yes', '--host', 'server']);
   expect(await init.exit, 'The reader still has lines to add.').toBe(1);
   const printed = init.output();
   expect(printed.match(/^create: .*/gm)).toEqual([expect.stringMatching(/\/jobs\.ts$/)]);
@@ -134,7 +134,7 @@ test('the hover of enqueue shows the payload, and neither handlers nor the list 
   );
   const files = { 'tsconfig.json': '{}', 'hover.js': HOVER };
   const { app } = await createTrial({ packages, files }, context);
-  await app.run('npx', ['leasehold', 'init', '--yes']);
+  await app.run('npx', ['leasehold', 'init', '--yes', '--host', 'server']);
   const hover = await app.run('node', ['hover.js']);
   expect(hover).toMatch(/payload: \{\s+to: string[^]*\n0 errors/);
   expect(hover).not.toMatch(/HandlerJob|JobContext|readonly \[/);

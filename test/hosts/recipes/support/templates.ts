@@ -95,12 +95,18 @@ export const TEMPLATES: Readonly<Record<string, Template>> = {
     port: 3000,
   },
   Express: {
+    host: 'server',
     packages: ['express@5.3.0'],
     needsRestart: true,
     files: { 'src/users.js': "app.post('/signup', signUp);" },
     port: 3000,
   },
-  Fastify: { packages: ['fastify@5.12.10'], needsRestart: true, port: 3000 },
+  Fastify: {
+    host: 'server',
+    packages: ['fastify@5.12.10'],
+    needsRestart: true,
+    port: 3000,
+  },
   Bun: { host: 'server', packages: ['bun@1.5.0'], files: { 'bun.lock': '{}' }, port: 3000 },
   Deno: { packages: [DENO], needsRestart: true, files: { 'deno.json': '{}' }, port: 3000 },
   'Next.js': {
@@ -289,6 +295,7 @@ export default { adapter: node({ mode: 'standalone' }) };`,
     ownPath: '/',
   },
   NestJS: {
+    host: 'server',
     packages: [
       '@nestjs/cli@12.0.15',
       '@nestjs/common@12.7.2',
