@@ -3,6 +3,7 @@ import { createForward, FORWARDED, mergeWakeUps } from '../../shared/dispatch/fo
 import type { Forward } from '../../shared/dispatch/forward.ts';
 import type { WakeUp } from '../../shared/dispatch/platform.ts';
 import type { Config } from '../../shared/lib/config.ts';
+import { sendToEitherSlash } from '../../shared/lib/either-slash.ts';
 import { WAKE_TIMEOUT_MS } from '../../shared/lib/limits.ts';
 import type { Logger } from '../../shared/lib/ports.ts';
 import { settingError } from '../../shared/lib/settings.ts';
@@ -31,7 +32,7 @@ export function forwardToUrl(
   }
   url.pathname = url.pathname.replace(/\/?$/, '/v1/wake');
   return createForward({ timer: webTimer, log }, ADVICE, async ({ queues, time, relay }) => {
-    const { status, body } = await fetch(url, {
+    const init: RequestInit = {
       method: 'POST',
       headers: {
         authorization: `Bearer ${devToken ?? (await signToken(config))}`,
@@ -45,7 +46,8 @@ export function forwardToUrl(
       }),
       redirect: 'manual',
       signal: AbortSignal.timeout(WAKE_TIMEOUT_MS),
-    });
+    };
+    const { status, body } = await sendToEitherSlash(url.href, (to) => fetch(to, init));
     await body?.cancel();
     return status === 202 ? undefined : { status };
   });

@@ -57,10 +57,18 @@ export function toAssetAddress(context: RouteContext, name: string): string {
   // On the root page, request the asset with a query parameter, because we can't build a relative path. If the dashboard is at
   // `/ops/queue`, that path would be `queue/assets/…`. But behind a proxy, we can't see that the browser's URL ends in `queue`.
   if (countPathParts(context) === 0) return `?asset=${name}`;
-  return `${'../'.repeat(context.req.path.split('/').length - 3)}assets/${name}`;
+  return `${'../'.repeat(new URL(context.req.url).pathname.split('/').length - 3)}assets/${name}`;
 }
 
 /** Counts the path segments after the dashboard's root. For example, `/jobs/1` has 2. */
 export function countPathParts(context: RouteContext): number {
   return context.req.path.split('/').filter(Boolean).length - 1;
+}
+
+/**
+ * Returns true if the page's URL ends with a slash, as on a site with Next.js's `trailingSlash`.
+ * The router ignores it, but a browser then resolves relative URLs one level deeper.
+ */
+export function hasTrailingSlash(context: RouteContext): boolean {
+  return new URL(context.req.url).pathname.endsWith('/');
 }

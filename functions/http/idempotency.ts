@@ -151,7 +151,9 @@ async function fingerprint(context: RouteContext): Promise<string> {
   const limits = maySeeTokens(context.get('scopes'), queues)
     ? ''
     : JSON.stringify(queues ? [...queues].toSorted() : 'masked');
-  const head = new TextEncoder().encode(`${context.req.method}\n${pathname}${search}\n${limits}\n`);
+  const head = new TextEncoder().encode(
+    `${context.req.method}\n${pathname.replace(/\/$/, '')}${search}\n${limits}\n`,
+  );
   const body = await readBody(context);
   const bytes = new Uint8Array(head.length + body.length);
   bytes.set(head);

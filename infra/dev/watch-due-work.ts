@@ -13,6 +13,7 @@ import pg from 'pg';
 import { inSchema } from '../../shared/database/in-schema.ts';
 import { toPgUrl } from '../../shared/database/pg-url.ts';
 import { pause } from '../../shared/lib/async.ts';
+import { sendToEitherSlash } from '../../shared/lib/either-slash.ts';
 import { MAX_WAKE_QUEUES } from '../../shared/lib/limits.ts';
 import { webTimer } from '../../shared/lib/web-ports.ts';
 
@@ -121,13 +122,19 @@ function callApp(
     rejectUnauthorized: false,
     signal,
   };
-  return new Promise<http.IncomingMessage>((resolve, reject) => {
-    (url.startsWith('https:') ? https : http)
-      .request(url + path, options, resolve)
-      .on('error', reject)
-      .end(body && JSON.stringify(body));
-  })
-    .then(async (response) => ({ status: response.statusCode, body: await text(response) }))
+  const send = async (to: string): Promise<Response> => {
+    const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
+      (to.startsWith('https:') ? https : http)
+        .request(to, options, resolve)
+        .on('error', reject)
+        .end(body && JSON.stringify(body));
+    });
+    const { statusCode: status = 500, headers } = response;
+    const init = { status, headers: { location: headers.location ?? '' } };
+    return new Response((await text(response)) || null, init);
+  };
+  return sendToEitherSlash(url + path, send)
+    .then(async (response) => ({ status: response.status, body: await response.text() }))
     .catch(() => undefined);
 }
 

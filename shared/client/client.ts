@@ -166,13 +166,13 @@ export function buildClient<App, Values extends ValueKind>(
       if (typeof what === 'string') {
         const { value } = await add(
           [toNewJob({ ...(options as object), type: what, payload })],
-          ([job]) => send('enqueueJob', job as NewJob, { keyed: false }),
+          ([job]) => send('enqueueJob', job as NewJob),
         );
         return toEnqueued(value) as never;
       }
       if (what.length === 0) return [] as never;
       const { value } = await add(what.map(toNewJob), (jobs) =>
-        send('enqueueJobs', { jobs: jobs as NewJob[] }, { keyed: false }),
+        send('enqueueJobs', { jobs: jobs as NewJob[] }),
       );
       return value.jobs.map((job) => toEnqueued(job)) as never;
     },

@@ -1,5 +1,6 @@
 import type { LogChanges, LogEvent } from '../history/schemas.ts';
 import { pause, waitAtMost } from '../lib/async.ts';
+import { sendToEitherSlash } from '../lib/either-slash.ts';
 import { EventStreamParser } from '../lib/event-stream.ts';
 import type { StreamMessage } from '../lib/event-stream.ts';
 import { isSuccessStatus } from '../lib/http.ts';
@@ -92,7 +93,7 @@ async function openStream(
   { queue, cursor, signal }: FollowOptions,
 ): Promise<{ reader: ReadableStreamDefaultReader<Uint8Array>; polls: boolean }> {
   const search = queue === undefined ? '' : `?${new URLSearchParams({ queue }).toString()}`;
-  const request = new Request(`${url}/v1/events/stream${search}`, {
+  const init: RequestInit = {
     headers: {
       accept: 'text/event-stream, application/problem+json',
       ...(await authorization()),
@@ -100,8 +101,10 @@ async function openStream(
     },
     redirect: 'manual',
     ...(signal === undefined ? {} : { signal }),
-  });
-  const response = await waitAtMost(timer, SILENCE_MS, async () => await fetch(request), signal);
+  };
+  const open = () =>
+    sendToEitherSlash(`${url}/v1/events/stream${search}`, (to) => fetch(new Request(to, init)));
+  const response = await waitAtMost(timer, SILENCE_MS, open, signal);
   if (response.kind !== 'value')
     throw streamCut(response.kind === 'error' ? response.error : undefined);
   const { status, headers, body } = response.value;

@@ -35,37 +35,40 @@ const FILL = {
 };
 
 for (const binaries of [undefined, OLDEST]) {
-  describe.runIf(!binaries || existsSync(binaries))(binaries ?? 'the newest Postgres', () => {
-    let server: string;
-    let stop: () => Promise<void>;
-    beforeAll(async () => {
-      const dataDir = mkdtempSync(join(tmpdir(), 'leasehold-healthy-'));
-      chmodSync(dataDir, 0o755); // Postgres may run as another user
-      const postgres = await startPostgres({ dataDir, binaries });
-      server = `postgres://${postgres.user}:${postgres.password}@${postgres.host}:${postgres.port}`;
-      stop = async () => {
-        await postgres.stop();
-        for (const path of [postgres.cluster, dataDir])
-          rmSync(path, { recursive: true, force: true });
-      };
-      await migrate({ connectionString: `${server}/template1` });
-    });
-    afterAll(() => stop());
+  describe.runIf(!binaries || existsSync(binaries))(
+    `Postgres ${binaries ? OLDEST_POSTGRES : 'of the tests'}`,
+    () => {
+      let server: string;
+      let stop: () => Promise<void>;
+      beforeAll(async () => {
+        const dataDir = mkdtempSync(join(tmpdir(), 'leasehold-healthy-'));
+        chmodSync(dataDir, 0o755); // Postgres may run as another user
+        const postgres = await startPostgres({ dataDir, binaries });
+        server = `postgres://${postgres.user}:${postgres.password}@${postgres.host}:${postgres.port}`;
+        stop = async () => {
+          await postgres.stop();
+          for (const path of [postgres.cluster, dataDir])
+            rmSync(path, { recursive: true, force: true });
+        };
+        await migrate({ connectionString: `${server}/template1` });
+      });
+      afterAll(() => stop());
 
-    test.for(['', 'jobs', 'events', 'inbox', 'jobs events inbox'])('with "%s"', async (held) => {
-      const name = `with_${held.replaceAll(' ', '_')}`;
-      await withClient(`${server}/postgres`, (client) => client.query(`create database ${name}`));
-      const pool = new pg.Pool({ connectionString: `${server}/${name}` });
-      onTestFinished(() => pool.end());
-      const jobs = leasehold({ jobs: [mail], database: pool });
-      for (const kind of held.split(' ').filter(Boolean)) await FILL[kind](jobs, pool);
-      await pool.query(`select leasehold.begin_maintenance('tick', 1)`);
+      test.for(['', 'jobs', 'events', 'inbox', 'jobs events inbox'])('with "%s"', async (held) => {
+        const name = `with_${held.replaceAll(' ', '_')}`;
+        await withClient(`${server}/postgres`, (client) => client.query(`create database ${name}`));
+        const pool = new pg.Pool({ connectionString: `${server}/${name}` });
+        onTestFinished(() => pool.end());
+        const jobs = leasehold({ jobs: [mail], database: pool });
+        for (const kind of held.split(' ').filter(Boolean)) await FILL[kind](jobs, pool);
+        await pool.query(`select leasehold.begin_maintenance('tick', 1)`);
 
-      const env = { DATABASE_URL: `${server}/${name}`, LEASEHOLD_URL: '' };
-      const { code, findings } = await askDoctor(cli, { env });
-      expect(findings.filter(({ status }) => /warn|fail/.test(status))).toEqual([]);
-      expect(findings.find(({ check }) => check === 'database.restore')?.status).toBe('ok');
-      expect(code).toBe(0);
-    });
-  });
+        const env = { DATABASE_URL: `${server}/${name}`, LEASEHOLD_URL: '' };
+        const { code, findings } = await askDoctor(cli, { env });
+        expect(findings.filter(({ status }) => /warn|fail/.test(status))).toEqual([]);
+        expect(findings.find(({ check }) => check === 'database.restore')?.status).toBe('ok');
+        expect(code).toBe(0);
+      });
+    },
+  );
 }

@@ -18,6 +18,7 @@ import { toCallRequest } from '../../../shared/api/calls.ts';
 import type { CallName } from '../../../shared/api/calls.ts';
 import { connect, LeaseholdApiError, toApiError } from '../../../shared/client/connection.ts';
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
+import { sendToEitherSlash } from '../../../shared/lib/either-slash.ts';
 import { EventStreamParser } from '../../../shared/lib/event-stream.ts';
 import { isJsonObject, parseJsonString } from '../../../shared/lib/json.ts';
 import type { JsonObject, JsonValue } from '../../../shared/lib/json.ts';
@@ -258,7 +259,9 @@ async function sendRaw(cli: Cli, call: DescribedCall, input: object): Promise<vo
   const target = new URL(`${url}${path}`);
   for (const [key, value] of Object.entries(query)) target.searchParams.set(key, String(value));
   const init = { headers: await authorization(), redirect: 'manual', signal } as const;
-  const response = await fetch(target, init).catch(failConnection);
+  const response = await sendToEitherSlash(target.href, (to) => fetch(to, init)).catch(
+    failConnection,
+  );
   const { ok, status, headers, body } = response;
   if (!ok || body === null || !headers.get('content-type')?.startsWith('text/event-stream')) {
     const text = await response.text().catch(failConnection);

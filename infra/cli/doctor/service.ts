@@ -1,12 +1,16 @@
 /** Checks that the service responds, that jobs and schedules are running, and that the clocks agree. */
+import { join } from 'node:path';
+
 import type { Routines } from '../../../shared/database/routines.ts';
 import { SERVICE_API } from '../../../shared/api/dispatch.ts';
+import { sendToEitherSlash } from '../../../shared/lib/either-slash.ts';
 import { decodeJwt } from '../../../shared/lib/jwt.ts';
 import { SIGNATURE_TOLERANCE_SECONDS } from '../../../shared/lib/limits.ts';
 import { CRON_HEADERS } from '../../../shared/lib/names.ts';
 import { overview } from '../../../shared/queues/schemas.ts';
 import { describeProblem, PROBLEM_ADVICE } from '../../../shared/health/problems.ts';
 import type { Problems } from '../../../shared/health/problems.ts';
+import { readText } from '../../dev/text-files.ts';
 import type { Connection } from '../connection.ts';
 import { durationText } from '../terminal.ts';
 import type { Query } from './database.ts';
@@ -81,6 +85,34 @@ async function cronFindings(url: string): Promise<Finding[]> {
   if (reached === deployment) return [ok(CRON, calls)];
   const seen = reached === null ? `responds with ${second.status}` : 'is another deployment';
   return [warn(CRON, `${calls}, which ${seen}. ${harm}`, todo)];
+}
+
+/**
+ * Checks the path of our cron in the Vercel configuration of this folder. A cron follows no
+ * redirect, and Next.js redirects to add or remove a trailing slash before our code can log it.
+ */
+export async function checkCronPath({ url }: Connection, folder: string): Promise<Finding[]> {
+  const check = 'service.cron_path';
+  const ours = [`${new URL(url).pathname.replace(/\/$/, '')}/cron`, '/leasehold/cron'];
+  const config = ['vercel.json', 'vercel.ts'].map((name) => readText(join(folder, name))).join();
+  const path = [...config.matchAll(/\bpath['"]?:\s*['"]([^'"]+)/g)]
+    .map(([, one = '']) => one)
+    .find((one) => ours.includes(one.replace(/\/$/, '')));
+  if (path === undefined) return [];
+  // The request carries no secret, so it starts nothing.
+  const init = { redirect: 'manual', signal: AbortSignal.timeout(TIMEOUT_MS) } as const;
+  const response = await fetch(new URL(path, url), init).catch(() => undefined);
+  if (response === undefined) return [skipped(check, `${path} did not respond`)];
+  const target = response.headers.get('location');
+  if (target === null) return [ok(check, `the cron's path ${path} is not redirected`)];
+  const found = `the cron never arrives, because ${path} redirects to ${target}`;
+  return [
+    fail(
+      check,
+      found,
+      "In your Vercel configuration, write the cron's path as your site serves it.",
+    ),
+  ];
 }
 
 function tokenFinding(token: string, nowMs: number): Finding {
@@ -178,7 +210,8 @@ function parseProblem(body: unknown): { readonly detail: string; readonly code: 
 
 function tryFetch(url: string, headers: Record<string, string>, method = 'GET') {
   const signal = AbortSignal.timeout(TIMEOUT_MS);
-  return fetch(url, { method, headers, redirect: 'manual', signal }).catch(() => undefined);
+  const send = (to: string) => fetch(to, { method, headers, redirect: 'manual', signal });
+  return sendToEitherSlash(url, send).catch(() => undefined);
 }
 
 const MAX_JOBS = 20;

@@ -1,3 +1,4 @@
+import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 
 import {
@@ -202,6 +203,10 @@ test('only a POST without ids of its own gets an idempotency key', async () => {
   await complete(client, job);
   await network.add('keys');
   await client.api.enqueueJob(JOB);
+  const withId = () => ({ ...JOB, id: uuidv7() });
+  await client.api.enqueueJob(withId());
+  await client.api.enqueueJobs({ jobs: [withId(), withId()] });
+  await client.api.enqueueJobs({ jobs: [withId(), JOB] });
   await client.api.pauseQueue({ queue: 'keys' });
   const keyed = network.sent.map(({ path, key }) => [path.split('/').at(-1), key !== null]);
   expect(keyed).toEqual([
@@ -209,6 +214,9 @@ test('only a POST without ids of its own gets an idempotency key', async () => {
     ['complete', false],
     ['jobs', false],
     ['jobs', true],
+    ['jobs', false],
+    ['batch', false],
+    ['batch', true],
     ['pause', true],
   ]);
   const keys = network.sent.flatMap(({ key }) => key ?? []);

@@ -6,6 +6,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 import { freePort } from '../../../infra/dev/processes.ts';
 import { OWN_INSPECTOR_PORT, WITHOUT_DEV_WAKE_UPS } from '../package/support/app.ts';
 import type { Program } from '../../support/program.ts';
+import { openBrowser } from '../recipes/support/pictures.ts';
 import { openExample } from './support/example.ts';
 import type { Example } from './support/example.ts';
 
@@ -104,6 +105,68 @@ export const POST = async () => Response.json(await jobs.enqueue(remind, undefin
     expect(await signUpTwice(get, {})).toEqual(ONE_JOB);
   });
 });
+
+test(
+  'nextjs, built with trailingSlash: self-calls, the cron, the dashboard and the command line work',
+  { timeout: LONG_MS },
+  async () => {
+    example = await openExample('nextjs');
+    const { app, databaseUrl } = example;
+    const port = await freePort();
+    const url = `http://127.0.0.1:${port}`;
+    const writeCron = (path: string) =>
+      app.write({ 'vercel.json': JSON.stringify({ crons: [{ path }] }) });
+    rmSync(join(app.folder, 'instrumentation.ts'));
+    app.write({
+      'next.config.mjs': 'export default { trailingSlash: true };',
+      'lib/jobs.ts': readFileSync(join(app.folder, 'lib/jobs.ts'), 'utf8').replace(
+        '[sendWelcome]',
+        `$&, url: '${url}'`,
+      ),
+    });
+    const env = {
+      DATABASE_URL: databaseUrl,
+      CRON_SECRET: 'c'.repeat(32),
+      LEASEHOLD_AUTH_SECRET: 's'.repeat(32),
+      LEASEHOLD_URL: `${url}/leasehold`,
+      LEASEHOLD_TOKEN: '',
+    };
+    const leasehold = (line: string) => app.run('sh', ['-c', `npx leasehold ${line}`], env);
+    await leasehold('migrate');
+    await app.run('npm', ['run', 'build'], env);
+    server = app.start('npx', ['next', 'start', '-H', '127.0.0.1', '-p', String(port)], env);
+    await server.until('Ready in');
+    const token = await leasehold('token --actor ada --all-queues --scope read,operate,enqueue');
+    env.LEASEHOLD_TOKEN = token.trim();
+
+    await leasehold(`enqueue email.welcome '{"to":"ada@example.com"}' --delay 2 --wait 30`);
+    // Nothing but the cron wakes the app for a job from SQL.
+    await example.query(
+      `select leasehold.enqueue(leasehold.new_job_id(), 'email.welcome', 'email.welcome', '{"to":"bob@example.com"}')`,
+    );
+    const headers = { authorization: `Bearer ${env.CRON_SECRET}` };
+    const cron = await fetch(`${url}/leasehold/cron/`, { headers, redirect: 'manual' });
+    expect(cron.ok).toBe(true);
+    await server.until('Welcome, bob@example.com!');
+    expect(server.output()).not.toContain('self_call_failed');
+
+    writeCron('/leasehold/cron');
+    expect(await leasehold('doctor || true')).toMatch(/fail +service\.cron_path/);
+    writeCron('/leasehold/cron/');
+    expect(await leasehold('doctor')).toMatch(/ok +service\.cron_path/);
+
+    const page = await openBrowser();
+    await page.goto(`${url}/leasehold/jobs`);
+    await page.getByLabel('Access token').fill(env.LEASEHOLD_TOKEN);
+    await page.getByRole('button', { name: 'Sign in' }).click();
+    await page.getByText('bob@example.com').first().waitFor();
+    await page.reload();
+    await page.getByText('ada@example.com').first().waitFor();
+    await page.getByRole('button', { name: 'Sign out' }).click();
+    await page.getByLabel('Access token').waitFor();
+    expect(await page.context().cookies()).toEqual([]);
+  },
+);
 
 test(
   'cloudflare-two-workers: one Worker adds the job and serves the dashboard, and the other runs it',
