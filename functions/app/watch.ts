@@ -2,7 +2,7 @@
  * Implements `jobs.watch`, which follows a job from the app's server. It reads the database directly, whereas browsers call
  * `GET /v1/watch`.
  */
-import { append, NO_OUTPUT, toWatchedJob } from '../../shared/client/watch.ts';
+import { append, describeStatus, NO_OUTPUT, toWatchedJob } from '../../shared/client/watch.ts';
 import type { WatchedJob, WatchOptions } from '../../shared/client/watch.ts';
 import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';
@@ -41,7 +41,7 @@ export async function* watchJob(
     if (page === undefined) throw noSuchJob();
     [output, resets, after] = [append(output, page), page.resets, page.position];
     if (page.more) continue;
-    const now = JSON.stringify([resets, after, page.state, page.waiting_for, page.progress]);
+    const now = `${resets}_${after}${describeStatus(page)}`;
     if (now !== shown) yield toWatchedJob(output, page);
     shown = now;
     if (['succeeded', 'cancelled', 'dead'].includes(page.state)) return;

@@ -1,6 +1,7 @@
 /** Formats jobs as text: the detail view, the columns for job lists and logs, and state labels. */
 import { OUTCOME_TEXTS } from '../../shared/actions/outcomes.ts';
 import type { Repeats } from '../../shared/actions/select.ts';
+import { describeChildren } from '../../shared/jobs/describe-children.ts';
 import { describeAttempts, describeStop, withoutStep } from '../../shared/jobs/states.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
@@ -71,6 +72,7 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['leased by', lease?.owner],
     ['lease ends', when(lease?.expires_at)],
     ['progress', progressText(job, terminal.now())],
+    ['fan-out', job.children ? describeChildren(job.children) : undefined],
     ['cancel requested', cancel === null ? undefined : `${when(cancel.at)} by ${cancel.by}`],
     ['ended', when(job.finished_at)],
     ['ended by', job.finished_by],

@@ -131,7 +131,7 @@ export const OUTPUT_API = {
       route: 'GET /v1/watch',
       summary: 'Watch one job',
       description:
-        'Send the `token` from `jobs.watchToken` as the bearer token; no other token is accepted. The data of each event is JSON with `state`, `waiting_for`, `progress`, `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; a chunk without a value means that data was dropped. With `reset`, discard all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, even with no events, wait for its `retry` interval, and call again with `Last-Event-ID`. With `buffered=true`, a response ends after its first event, for a proxy that does not stream.',
+        'Send the `token` from `jobs.watchToken` as the bearer token; no other token is accepted. The data of each event is JSON with `state`, `waiting_for`, `progress`, `children` (as in a job), `chunks` and `result`. Append each chunk, `{stream, value}`, to its stream; a chunk without a value means that data was dropped. With `reset`, discard all earlier chunks first. While `more` is true, you are catching up. The last event has the state `succeeded`, `cancelled` or `dead`, without `more`. If the response ends earlier, even with no events, wait for its `retry` interval, and call again with `Last-Event-ID`. With `buffered=true`, a response ends after its first event, for a proxy that does not stream.',
       access: 'public',
       queueCheck: 'none',
       database: false,

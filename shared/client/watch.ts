@@ -1,5 +1,5 @@
 /** Follows a job using a watch token, in a browser or any other runtime. The server side is shared/output/reader.ts. */
-import type { JobProgress, JobResult } from '../jobs/job-status.ts';
+import type { ChildCounts, JobProgress, JobResult } from '../jobs/job-status.ts';
 import { decode } from '../lib/values.ts';
 import { webRandom, webTimer } from '../lib/web-ports.ts';
 import type { WatchUpdate } from '../output/reader.ts';
@@ -16,6 +16,8 @@ export interface WatchedJob<Result = unknown> {
   readonly waitingFor: WatchUpdate['waiting_for'];
   /** The most recent value passed to `ctx.progress`. */
   readonly progress: JobProgress | null;
+  /** How far the job's children are, while it waits for them in `ctx.join`. */
+  readonly children?: ChildCounts | undefined;
   /** All strings passed to `ctx.stream(text)`, concatenated. If a step runs again, its earlier text is removed. */
   readonly text: string;
   /** The strings passed to `ctx.stream(text, name)`, concatenated and keyed by stream name. */
@@ -122,15 +124,14 @@ export async function* watch<J>(
             if (retry) retryMs = Number(retry);
             if (!data) continue;
             const update = JSON.parse(data) as WatchUpdate;
-            const { state, waiting_for: waitingFor, progress } = update;
             output = append(output, update);
             cursor = id;
             failures = 0;
-            const now = JSON.stringify([id, state, waitingFor, progress]);
+            const now = id + describeStatus(update);
             if (update.more || now === shown) continue;
             shown = now;
             yield toWatchedJob(output, update);
-            if (/succeeded|cancelled|dead/.test(state)) return;
+            if (/succeeded|cancelled|dead/.test(update.state)) return;
           }
         }
       } catch (error) {
@@ -176,7 +177,12 @@ export const NO_OUTPUT: Output = { text: '', texts: {}, streams: {}, truncated: 
 export function toWatchedJob(output: Output, update: WatchUpdate): WatchedJob<never> {
   const { state, waiting_for: waitingFor, progress } = update;
   const result = (decode(update.result, update.result_types) ?? undefined) as never;
-  return { state, waitingFor, progress, ...output, result };
+  return { state, waitingFor, progress, children: update.children ?? undefined, ...output, result };
+}
+
+/** Returns a text that changes whenever a watcher would see something new, apart from the output. */
+export function describeStatus({ state, waiting_for, progress, children }: WatchUpdate): string {
+  return JSON.stringify([state, waiting_for, progress, children]);
 }
 
 /** Applies an update to the output. Changed objects are copied rather than mutated, so that React re-renders. */

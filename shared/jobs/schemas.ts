@@ -433,6 +433,10 @@ export const job = named(
     expires_at: instantText.nullable(),
     progress: jobProgress.nullable(),
     progress_at: progressAt,
+    children: z
+      .object({ total: count, succeeded: count, dead: count, cancelled: count })
+      .nullable()
+      .meta({ description: 'counts the children that the job is waiting for in a `join`' }),
     result: anyJson,
     result_types: anyJson,
     /** Why a successful job's result couldn't be stored, or null. */

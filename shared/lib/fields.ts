@@ -366,6 +366,7 @@ export const JOB: JsonObject = {
   expires_at: null,
   progress: null,
   progress_at: null,
+  children: null,
   result: null,
   result_types: null,
   result_problem: null,

@@ -3,6 +3,8 @@ import { useEffect, useState } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import { describeStandstill } from '../../../../../shared/health/wait-reason.ts';
+import { describeChildren } from '../../../../../shared/jobs/describe-children.ts';
+import type { ChildCounts } from '../../../../../shared/jobs/job-status.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
 import type { LogLine } from '../../../../../shared/api/output.ts';
 import { call, clock } from '../../dashboard-state.ts';
@@ -105,6 +107,16 @@ export function JobProgress({ progress, progress_at }: Logs) {
           {sentence(standstill)}, since <Moment at={progress_at} />
         </b>
       )}
+    </p>
+  );
+}
+
+export function ChildProgress(counts: ChildCounts) {
+  const { total, succeeded, dead, cancelled } = counts;
+  return (
+    <p class="job-progress small quiet">
+      <progress value={succeeded + dead + cancelled} max={total} aria-label="Ended children" />
+      {describeChildren(counts)}
     </p>
   );
 }

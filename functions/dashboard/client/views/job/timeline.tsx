@@ -22,7 +22,7 @@ import { Ago, Button, errorText, Failure, Link, Moment } from '../../parts/parts
 import { jobPath } from '../../router.ts';
 import { Answers, askResolveStep, askSendBack } from '../escalation/decisions.tsx';
 import { askRetry, signalAction } from './actions.ts';
-import { groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
+import { ChildProgress, groupLines, JobProgress, LogLines, useLogs } from './logs.tsx';
 import {
   createAxis,
   getAwaitedSignals,
@@ -121,6 +121,7 @@ export function Timeline({ job }: { readonly job: Job }) {
       <Failure error={trace.error} retry={trace.reload} />
       {trace.value?.is_partial && <p class="quiet">Only recent tries and iterations are shown.</p>}
       {job.finished_at === null && logs.value && <JobProgress {...logs.value} />}
+      {job.children && <ChildProgress {...job.children} />}
       {job.earlier_attempts && (
         <p class="quiet">Only the last {job.attempts.length} attempts are shown.</p>
       )}
