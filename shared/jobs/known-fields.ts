@@ -8,11 +8,15 @@
  * reads. Then we run it without the other fields, and only trust the result if the output is the
  * same (docs/internals/jobs.md).
  */
+import { markHandled } from '../lib/async.ts';
 import type { JsonValue } from '../lib/json.ts';
 import type { StandardSchema } from '../lib/standard-schema.ts';
 import { hasFields, toComparable } from '../lib/values.ts';
 import { checkPayload, encodePayload, readPayload, toStored } from './payload.ts';
 import type { NewPayload, PayloadRules, StoredPayload } from './payload.ts';
+
+/** Instances can't nest deeper than this, because a getter may create a new one each time. */
+const MAX_HIDDEN_DEPTH = 5;
 
 /** A field's place in the payload's JSON, such as `['items', '0', 'price']`. */
 export type FieldPath = readonly string[];
@@ -52,12 +56,18 @@ export async function findUnknownFields(
   if (schema === undefined || hasAllFields(readPayload(checked), checked.value)) return [];
   const expected = toComparable(checked.value);
   if (expected === undefined) return [];
-  const run = async (payload: unknown) => {
+  const before = readHidden(checked.value);
+  const givesSameOutput = async (payload: unknown): Promise<boolean> => {
     const again = await checkPayload(schema, payload).catch(() => undefined);
-    return again?.ok ? toComparable(again.value) : undefined;
+    if (!again?.ok) return false;
+    const [hidden, after] = [readHidden(again.value), readHidden(checked.value)];
+    // A getter that reads the clock differs anyway, and says nothing about the fields.
+    const differs = ([path, value]: [string, unknown]): boolean =>
+      Object.is(after.get(path), value) && !Object.is(hidden.get(path), value);
+    return toComparable(again.value) === expected && ![...before].some(differs);
   };
   const objects: Watched[] = [];
-  await run(watch(readCopy(checked), checked.value, [], objects));
+  await givesSameOutput(watch(readCopy(checked), checked.value, [], objects));
   const select = (isUnknown: (object: Watched, key: string) => boolean) =>
     objects.flatMap((object) =>
       object.missing.filter((key) => isUnknown(object, key)).map((key) => [...object.path, key]),
@@ -67,7 +77,7 @@ export async function findUnknownFields(
   // use, so this needs an output that we can compare in full.
   const unused = isData(checked.value) ? select(isUnused) : unread;
   for (const paths of unused.length > unread.length ? [unused, unread] : [unread])
-    if (paths.length > 0 && (await run(withoutFields(checked, paths))) === expected) return paths;
+    if (paths.length > 0 && (await givesSameOutput(withoutFields(checked, paths)))) return paths;
   return [];
 }
 
@@ -131,6 +141,46 @@ function watch(input: unknown, output: unknown, path: FieldPath, objects: Watche
     has: (target, key) => (note(key), Reflect.has(target, key)),
     ownKeys: (target) => ((isListed = true), Reflect.ownKeys(target)),
   });
+}
+
+/**
+ * Returns what the class instances in a value show through their fields and getters, by path. JSON
+ * misses that, and a transform may keep its input in a private field, to read it later.
+ */
+function readHidden(output: unknown): Map<string, unknown> {
+  const found = new Map<string, unknown>();
+  const seen = new Set<unknown>();
+  /** @param depth how many getters or instances have led here */
+  const visit = (value: unknown, path: string, depth: number): void => {
+    if (!hasFields(value) || ArrayBuffer.isView(value) || value instanceof Date) {
+      if (depth > 0) found.set(path, toComparable(value));
+      return;
+    }
+    if (seen.has(value)) return;
+    seen.add(value);
+    // An async getter may reject, and nobody else would handle that.
+    if (value instanceof Promise) return void markHandled(value);
+    const [fields, isInstance] = [toFields(value), !isContainer(value)];
+    const inner = isInstance ? depth + 1 : depth;
+    if (inner > MAX_HIDDEN_DEPTH) return;
+    for (const key of [...Object.keys(fields), ...(isInstance ? listGetters(value) : [])]) {
+      try {
+        visit(fields[key], `${path}.${key}`, inner);
+      } catch {
+        found.set(`${path}.${key}`, 'threw');
+      }
+    }
+  };
+  visit(output, '', 0);
+  return found;
+}
+
+/** Returns the names of the getters of an object and its classes. */
+function listGetters(value: object): string[] {
+  const parent = Reflect.getPrototypeOf(value);
+  if (parent === null) return [];
+  const own = Object.entries(Object.getOwnPropertyDescriptors(value));
+  return [...own.flatMap(([key, field]) => ('get' in field ? key : [])), ...listGetters(parent)];
 }
 
 /** Whether JSON shows all of a value. A function or a class instance may hide data. */
