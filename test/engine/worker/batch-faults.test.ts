@@ -102,3 +102,19 @@ test('the failure of one job rolls back no transaction while the other is runnin
   };
   expect([await isAbortedAfterEnd(), await isAbortedAfterEnd()]).toEqual([false, true]);
 });
+
+test.each([
+  [[{ itemIdentifier: '1' }], 'dead'],
+  [[], 'succeeded'],
+])("a batch that returns SQS's batchItemFailures %j ends as %s", async (batchItemFailures, end) => {
+  const ported = defineJob({
+    type: 'sqs',
+    maxAttempts: 1,
+    runBatch: () => ({ batchItemFailures }),
+  });
+  const app = leasehold({ jobs: [ported], database: pool, logger: new RecordingLog() });
+  const added = await app.enqueue(ported);
+  await app.runDue();
+  const job = await app.get(added);
+  expect([job?.state, /job\.fail/.test(JSON.stringify(job))]).toEqual([end, end === 'dead']);
+});
