@@ -99,6 +99,7 @@ const WRITES: Write[] = [
   ['next_iteration', () => leased({ name: 'a', iteration: 0, value: '1' })],
   ['end_race', () => leased({ name: 'a', winner: 'b', losers: [] })],
   ['keep_errors', () => leased({ names: [] })],
+  ['watch_gap', () => leased({ names: [], delay_ms: 9000 })],
   ['append_output', () => leased({ chunks: [{ seq: 1, kind: 'log', name: 'info' }] })],
   [
     'append_output_batch',
@@ -148,7 +149,7 @@ const EXEMPT = {
   'nobody is told of their work, which is done again if a failover loses it': `acknowledge_events add_launches apply_declarations
     begin_maintenance begin_retention check_writes confirm_captured_events continue_cancel deliver elect_leader expire_jobs fire_schedule free_keys move_jobs note_permission note_problems pass_slot promote_waiting
     quarantine_broken quarantine_schedule reap record_alerts record_stall refresh_idle_watermarks release_limits
-    resolve_declarations resume retain retain_outbox roll_up_stats take_outbox wake_parents wake_successors`,
+    resolve_declarations resume retain retain_outbox roll_up_stats skip_steps take_outbox wake_parents wake_successors`,
 };
 
 /** Commits on this port don't wait, so it leaves the same rows as a commit whose wait was interrupted. */

@@ -303,15 +303,16 @@ describe('inserted', () => {
     expect(await runLater()).toMatchObject(SUCCEEDED);
   });
 
-  test('runs in a job that had failed outside of steps', async () => {
+  test('runs in a job that had failed outside of steps, if its handler was edited', async () => {
     await start((ctx) => step(ctx, 'a').then(() => Promise.reject(new Error('No.'))));
+    await pool.query('update leasehold.steps set handler = 7');
     deploy(then(inserted, 'a'));
     expect(await runLater()).toMatchObject(SUCCEEDED);
     expect(ran).toEqual(['a', 'x']);
   });
 
-  test('does not ship an order that the same build has refunded', async () => {
-    await start(async (ctx) => {
+  test('does not ship a refunded order after a deploy that has not edited its handler', async () => {
+    const order: Script = async (ctx) => {
       try {
         if (ctx.fencingToken === '1') throw new Error('The lookup has failed.');
         await step(ctx, 'ship', INSERTED);
@@ -319,7 +320,9 @@ describe('inserted', () => {
         await step(ctx, 'refund');
         throw error;
       }
-    });
+    };
+    await start(order);
+    deploy(order);
     expect(await runLater()).toMatchObject({ outcome: 'dead', code: 'branch_changed' });
     expect(ran).toEqual(['refund']);
   });

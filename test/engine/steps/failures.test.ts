@@ -221,7 +221,7 @@ describe('code outside of steps', () => {
   test('after a Promise.race that a wait has lost is pointed to ctx.race', async () => {
     await add((ctx) => Promise.race([ctx.waitFor('never'), ctx.step('a', () => 1)]));
     await run();
-    expect(JSON.stringify(app.log.lines)).toMatch(/wait_left_open.*Use ctx\.race/);
+    expect(JSON.stringify(app.log.lines)).toMatch(/step_cut_off.*use ctx\.race/);
   });
 });
 

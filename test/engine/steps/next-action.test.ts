@@ -2,7 +2,12 @@
 import { expect, test } from 'vitest';
 
 import { nextAction } from '../../../shared/steps/next-action.ts';
-import type { Action, CallState, Situation } from '../../../shared/steps/next-action.ts';
+import type {
+  Action,
+  CallState,
+  HandlerState,
+  Situation,
+} from '../../../shared/steps/next-action.ts';
 
 const NO_CALLS = {
   recorded: 0,
@@ -18,11 +23,11 @@ const QUIET = {
   hasHandledErrors: false,
   mayHaveDiverged: false,
   result: 'none',
-  handler: 'idle',
+  hasUnsavedSkips: false,
   poll: 'scheduled',
 } as const;
 
-test.each<[string, CallState[], Partial<Situation>, Action]>([
+test.each<[string, CallState[], Partial<Situation> & { handler?: HandlerState }, Action]>([
   ['a handler without calls ends the attempt itself', [], {}, 'await_change'],
   ['withdrawn calls do not count', ['withdrawn'], {}, 'await_change'],
   ['a result comes before new work', ['recorded', 'ready'], { result: 'next' }, 'deliver'],
@@ -43,6 +48,13 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
   ],
   ['until the signal fires', [], { mayHaveDiverged: true, phase: 'aborted' }, 'end'],
   ['a step begins', ['ready'], {}, 'begin'],
+  ['after the skipped steps are stored', ['ready'], { hasUnsavedSkips: true }, 'save_skips'],
+  [
+    'which waits for the replay',
+    ['recorded'],
+    { hasUnsavedSkips: true, result: 'next' },
+    'deliver',
+  ],
   ['a step begins beside one that has failed', ['ready', 'blocked'], {}, 'begin'],
   ['waits open before a step begins', ['ready', 'waiting'], { poll: 'due' }, 'poll'],
   ['waits are polled beside a step', ['running', 'waiting'], { poll: 'due' }, 'poll'],
@@ -93,5 +105,6 @@ test.each<[string, CallState[], Partial<Situation>, Action]>([
   ['but none begins', ['ready', 'waiting'], { phase: 'draining', result: 'next' }, 'end'],
 ])('%s', (_, states, rest, action) => {
   const calls = { ...NO_CALLS, ...Object.fromEntries(states.map((state) => [state, 1])) };
-  expect(nextAction({ ...QUIET, calls, ...rest })).toBe(action);
+  const describeHandler = () => rest.handler ?? 'idle';
+  expect(nextAction({ ...QUIET, calls, describeHandler, ...rest })).toBe(action);
 });

@@ -249,3 +249,42 @@ describe('a job still succeeds', () => {
     expect(outcomes).toMatchObject([{ result: 'ok' }, { result: 'ok' }]);
   });
 });
+
+describe('the end of a job that cuts off a helper is logged', () => {
+  const listWarnings = () => app.log.events.filter((event) => event === 'step_cut_off');
+  const inHelpers =
+    (first: (ctx: Parameters<Script>[0], id: number) => unknown, last: Script): Script =>
+    async (ctx) => {
+      // oxlint-disable-next-line typescript/no-misused-promises -- the mistake under test
+      [1, 2].forEach(async (id) => {
+        await first(ctx, id);
+        await ctx.step(`mail ${id}`, send);
+      });
+      await last(ctx);
+    };
+  const quick: Script = (ctx) => ctx.step('quick', () => undefined);
+
+  test.each<[string, Script]>([
+    ['in a step', inHelpers((ctx, id) => ctx.step(`load ${id}`, () => delay(500)), quick)],
+    ['in a wait', inHelpers((ctx, id) => ctx.sleep(`nap ${id}`, '1 day'), quick)],
+    ['in its own I/O', inHelpers(() => delay(500), quick)],
+    [
+      'in a job that had no step yet',
+      inHelpers(
+        () => delay(100),
+        () => undefined,
+      ),
+    ],
+  ])('%s, and nothing more runs', async (_, handler) => {
+    expect((await runToEnd(handler)).state).toBe('succeeded');
+    await expect.poll(listWarnings).not.toEqual([]);
+    expect(done).toEqual([]);
+  });
+
+  test('but not the loser of ctx.race', async () => {
+    await runToEnd((ctx) =>
+      ctx.race('first', { quick: () => quick(ctx), late: () => ctx.sleep('nap', '1 day') }),
+    );
+    expect(listWarnings()).toEqual([]);
+  });
+});

@@ -159,6 +159,9 @@ async function steps({ sql, toJobs, add, claim, claimMany, complete, completeAll
 async function waits({ sql, run, start, claim, complete }: Calls) {
   let lease = await start();
   await callStep(sql, lease, 'wait', 'nap', 'sleep', 0);
+  await callRow(sql, 'watch_gap', { ...lease, names: ['nap'], delay_ms: 9000 });
+  await callValue(sql, 'skip_steps', { ...lease, skipped: { nap: true } });
+  lease = await claim();
   const reply = ['reply', 'signal', null, { signals: ['go'] }];
   await callStep(sql, lease, 'wait', ...reply);
   await callValue(sql, 'record_stall', lease);

@@ -76,6 +76,8 @@ const afterSuspension = (routine: string, more?: object) =>
     ...more,
   }));
 
+const watchGap = underLease('watch_gap', 'a', { names: ['x'], delay_ms: 60_000 });
+
 export const STEP_SCENES: Scenes = {
   step: {
     given: [start('a')],
@@ -183,6 +185,19 @@ export const STEP_SCENES: Scenes = {
     calls: {
       resume: afterSuspension('resume', { idle_ms: 100 }),
       stall: afterSuspension('record_stall'),
+      cancel: cancel('a'),
+      wake: inTurn(pass(61), claim()),
+    },
+  },
+  // A replay has left out the step "x".
+  gap: {
+    given: [start('a'), saveStep('1')],
+    calls: { watch: watchGap, cancel: cancel('a'), expire: inTurn(pass(61), claim()) },
+  },
+  watched_gap: {
+    given: [start('a'), saveStep('1'), watchGap],
+    calls: {
+      skip: afterSuspension('skip_steps', { skipped: { x: true } }),
       cancel: cancel('a'),
       wake: inTurn(pass(61), claim()),
     },
