@@ -17,7 +17,6 @@ import {
   getExclusiveKeys,
   getJob,
   getKeyConcurrency,
-  isInOneVersion,
   LONG,
   QUEUE_BY_TYPE,
   ROWS,
@@ -116,13 +115,30 @@ const FEATURES = {
     share: 0.15,
     app: ({ changes }) => changes.push('steps'),
     job: (job, random) => {
-      const change = random.pick(['renamed', 'inserted', 'removed'] as const);
-      const step = { do: 'step', name: change, ms: random.below(30), change } as const;
-      insertStep(job, random, step);
-      // Gives the other version a chance to take the job over.
-      const at = job.script.indexOf(step);
-      if (at >= 0) job.script.splice(at + 1, 0, { do: 'sleep', time: '250 ms' });
+      const change = random.pick(['renamed', 'unmarked', 'inserted', 'removed'] as const);
+      insertChange(job, random, { do: 'step', name: change, ms: random.below(30), change });
     },
+  },
+  renamesInBackoff: {
+    share: 0.1,
+    app: ({ changes }) => changes.push('steps'),
+    job: (job, random) => {
+      const change = random.pick(['renamed', 'unmarked'] as const);
+      const retry = { failures: 1, options: { backoff: '250 ms' } } as const;
+      insertStep(job, random, { do: 'step', name: `${change} try`, ms: 0, change, ...retry });
+    },
+  },
+  renamedWaits: {
+    share: 0.1,
+    app: ({ changes }) => changes.push('steps'),
+    job: (job, random) => {
+      const change = random.pick(['renamed', 'unmarked'] as const);
+      insertChange(job, random, { do: 'sleep', time: '20 ms', change });
+    },
+  },
+  readsOutsideOfSteps: {
+    share: 0.1,
+    app: (plan, random) => (plan.digest = random.pick(['plain', 'wrapped'] as const)),
   },
   forgottenAwaits: {
     share: 0.15,
@@ -168,10 +184,13 @@ const FEATURES = {
   logs: { job: (job, random) => say(job, random, 'log') },
   streams: { job: (job, random) => say(job, random, 'stream') },
   stepOutput: {
-    // What a job says would depend on its version, if only one of them has the step.
+    // What a job says would depend on its version, if only one of them has the step, or both run it.
     job: ({ script }) =>
       script.map(
-        (action) => action.do === 'step' && !isInOneVersion(action) && (action.speaks = true),
+        (action) =>
+          action.do === 'step' &&
+          (action.change ?? 'renamed') === 'renamed' &&
+          (action.speaks = true),
       ),
   },
   stepBackoff: {
@@ -235,11 +254,7 @@ const FEATURES = {
   },
   codeDuringWaits: {
     share: 0.15,
-    job: (job, random) => {
-      // The wait for a removed step takes half of a short time limit, and the job would stall.
-      if (job.script.some((action) => action.do === 'step' && action.change === 'removed')) return;
-      insertStep(job, random, { do: 'lookup', ms: random.between(5, 400) });
-    },
+    job: (job, random) => insertStep(job, random, { do: 'lookup', ms: random.between(5, 400) }),
   },
   loopsUntilSignal: {
     job: (job, random) => {
@@ -531,6 +546,8 @@ const FEATURES = {
   changedWait: { share: 0.15, app: ({ changes }) => changes.push('wait') },
   changedCron: { share: 0.1, app: ({ changes }) => changes.push('cron') },
   changedLimits: { app: ({ permits, changes }) => permits && changes.push('limits') },
+  // Only a version tells two builds apart if their schemas or queues change behind a helper.
+  noVersion: { app: (plan) => (plan.hasNoVersion = plan.changes.every((one) => one === 'steps')) },
   rollingDeploy: {
     share: 0.7,
     app: (plan, random) => plan.changes.length > 0 && disturb(plan, random, { do: 'retire' }),
@@ -780,6 +797,13 @@ function insert({ script }: PlannedJob, random: SeededRandom, action: Action): v
 
 function insertStep(job: PlannedJob, random: SeededRandom, action: Action): void {
   if (job.type !== 'bulk') insert(job, random, action);
+}
+
+/** The sleep after the change gives the other version a chance to take the job over. */
+function insertChange(job: PlannedJob, random: SeededRandom, action: Action): void {
+  insertStep(job, random, action);
+  const at = job.script.indexOf(action);
+  if (at >= 0) job.script.splice(at + 1, 0, { do: 'sleep', time: '250 ms' });
 }
 
 /** A step or a wait that streams nothing, and that no join needs. So the job says the same, whenever it ends. */

@@ -65,6 +65,10 @@ export interface Plan {
   isCold?: boolean;
   /** If it is set, the app has a job that repeats itself, and that adds its successor in this way. */
   poller?: 'finish' | 'named';
+  /** If it is set, the app has a job that reads its list outside of steps. */
+  digest?: 'plain' | 'wrapped';
+  /** Nothing names the deploy, so each process counts as other code. */
+  hasNoVersion?: boolean;
   /** If there are any, an earlier version adds the first round. Its worker runs until the disturbance `retire`, if the plan has one. */
   readonly changes: Change[];
 }
@@ -187,8 +191,8 @@ type Deed =
       hangs?: boolean;
       /** Its first run calls a step, which ends the job. */
       nests?: boolean;
-      /** What the new version has done to it. */
-      readonly change?: 'renamed' | 'inserted' | 'removed';
+      /** What the new version has done to it. `unmarked` is a rename without `renamedFrom`. */
+      readonly change?: 'renamed' | 'unmarked' | 'inserted' | 'removed';
     }
   /** A step without its `await`, whose first run may fail. */
   | { readonly do: 'forget'; readonly ms: number; readonly failures: number }
@@ -206,7 +210,7 @@ type Deed =
   /** Its first run fails after half of its letters. */
   | { readonly do: 'fanOut'; isStep: boolean; readonly way: Way | Exclude<Cure, 'finish'> }
   | { readonly do: 'add'; readonly job: string; readonly as: 'job' | 'list' | 'event' }
-  | { readonly do: 'sleep'; readonly time: Duration }
+  | { readonly do: 'sleep'; readonly time: Duration; readonly change?: 'renamed' | 'unmarked' }
   | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
   | { readonly do: 'askPerson' }
   | { readonly do: 'spawn'; readonly children: readonly string[] }
@@ -267,6 +271,11 @@ export const LATE = 'late';
 /** The type of the jobs of `poller`. They aren't among the jobs of a plan either. */
 export const POLL = 'poll';
 export const POLLS = 3;
+/** The type of the job of `digest`, which isn't among the jobs of a plan. */
+export const DIGEST = 'digest';
+export const DIGEST_ROWS = [1, 2, 3];
+/** Ends the name that a renamed step has in the earlier version. */
+export const OLD_SUFFIX = ' before';
 const FAIR_PLACES = 10;
 
 /** How many jobs of one key may run at once. */

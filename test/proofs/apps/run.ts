@@ -39,7 +39,7 @@ import {
   LONG,
   QUEUE_BY_TYPE,
 } from './plan.ts';
-import type { Disturbance, Plan, Producer } from './plan.ts';
+import type { Action, Disturbance, Plan, Producer } from './plan.ts';
 
 /** An empty database. Apps use it one after another, because a new connection costs more than a whole app. */
 export interface Database {
@@ -105,6 +105,7 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
     await Promise.all([
       produced,
       plan.poller && call(run, 'poller', run.app.startPoller),
+      plan.digest && call(run, 'digest', run.app.startDigest),
       ...plan.disturbances.map(async (disturbance) => {
         await waitForNotes(notes, disturbance.afterNotes);
         await call(run, disturbance.do, () => disturb(run, { ...workers, retire }, disturbance));
@@ -573,15 +574,21 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
       await jobs.cancel(id, { state: 'dead' });
     });
   }
-  if (state !== 'open' || planned === undefined) return [];
+  if (state !== 'open') return [];
   if (last?.type === 'released' && last.error?.code === 'step_not_reached') {
     // Removing a job's last finished step looks like a rename (docs/run/versioning.md).
-    if (planned.script.some((action) => action.do === 'step' && action.change === 'removed'))
+    const needsPerson = (action: Action): boolean =>
+      'change' in action && (action.change === 'removed' || action.change === 'unmarked');
+    if (planned?.script.some(needsPerson) ?? true)
       return hold('go on', () => jobs.retry(id, { anyway: true }));
-    // After three stops by the old code, the job is left to the next tick of the new code.
+    // After three stops by the old code, the job is left to the next tick of the new code. Without
+    // a version, that tick doesn't know that it is new, so the job waits for its hourly try.
     if (getEvents(job, 'released').length >= 3)
-      return hold('tick', () => run.host?.cron() ?? jobs.runDue({ stopAfter: '0 s' }));
+      return run.plan.hasNoVersion
+        ? hold('hourly try', () => makeDue(run, id))
+        : hold('tick', () => run.host?.cron() ?? jobs.runDue({ stopAfter: '0 s' }));
   }
+  if (planned === undefined) return [];
   // A job whose dedup key is taken in its new queue moves with a later tick.
   if (job.isInOldQueue && job.dedupKey !== null)
     return hold(

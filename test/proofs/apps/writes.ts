@@ -9,7 +9,17 @@ import type { NodeJobs } from 'leasehold/node';
 import pg from 'pg';
 
 import type { Scope } from './app.ts';
-import { LATE, LETTER, PLANNED, POLL, POLLS, RECIPIENTS, STEP_TIMEOUT_MS } from './plan.ts';
+import {
+  DIGEST,
+  DIGEST_ROWS,
+  LATE,
+  LETTER,
+  PLANNED,
+  POLL,
+  POLLS,
+  RECIPIENTS,
+  STEP_TIMEOUT_MS,
+} from './plan.ts';
 import type { Cure, Import, Overrun, Way } from './plan.ts';
 
 /** What one run of a handler writes with. */
@@ -50,6 +60,25 @@ export function definePoller(queue: string, { plan, pool }: Scope) {
     if (plan.poller === 'named') await ctx.enqueue('next', next).then(failOnce);
     else await ctx.finish(pool, (tx) => ctx.enqueue(next, { tx }).then(failOnce));
   });
+}
+
+/** Sends the rows that are still unsent, and gets one more row during its sleep. */
+export function defineDigest(queue: string, { plan, pool }: Scope) {
+  const table = `effects${plan.schema ?? ''}`;
+  const listUnsent = async (ctx: JobContext): Promise<number[]> => {
+    const sent = JSON.stringify((await pool.query(`table ${table}`)).rows);
+    const rows = ctx.fencingToken === '1' ? DIGEST_ROWS.slice(0, -1) : DIGEST_ROWS;
+    return rows.filter((row) => !sent.includes(`${DIGEST} ${row}`));
+  };
+  const run = async (_job: unknown, ctx: JobContext): Promise<void> => {
+    for (const row of await listUnsent(ctx))
+      await ctx.transaction(`row ${row}`, pool, async (tx) => {
+        await tx.query(`insert into ${table} values ($1)`, [`${DIGEST} ${row}`]);
+      });
+    await ctx.sleep('rest', '250 ms');
+  };
+  const wrapped: typeof run = (...args) => run(...args);
+  return defineJob({ type: DIGEST, queue, run: plan.digest === 'plain' ? run : wrapped });
 }
 
 /** Inserts the rows of a source. With `cut`, the connection breaks before the second batch. */
