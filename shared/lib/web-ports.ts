@@ -85,9 +85,22 @@ interface Runtime {
   readonly setImmediate?: (run: () => void) => unknown;
   readonly process?: {
     getBuiltinModule?(
-      name: string,
+      name: 'node:async_hooks',
     ): { AsyncLocalStorage: new <Store>() => AsyncStorage<Store> } | undefined;
+    getBuiltinModule?(
+      name: 'node:v8',
+    ): { getHeapStatistics(): { heap_size_limit: number } } | undefined;
   };
+}
+
+/** Returns how many bytes the JavaScript heap can hold, or Infinity if the runtime doesn't say. */
+export function getHeapLimit(): number {
+  try {
+    const v8 = (globalThis as Runtime).process?.getBuiltinModule?.('node:v8');
+    return v8?.getHeapStatistics().heap_size_limit || Infinity;
+  } catch {
+    return Infinity; // Some runtimes only have a stub that throws.
+  }
 }
 
 /** Returns undefined in Node before 20.16, and in Workers without `nodejs_compat`. */

@@ -211,3 +211,25 @@ test('one huge payload is not told to split, and a bad delay is not repeated who
   await expect(jobs.enqueue(large, MEGABYTE.repeat(40))).rejects.toThrow('must be at most 1 MiB');
   await expect(jobs.enqueue(item, 1, { delay: MEGABYTE })).rejects.toThrow(/^.{1,200}$/);
 });
+
+test.for<[string, (app: typeof jobs, huge: string) => Promise<unknown>, string]>([
+  ['a payload', (app, huge) => app.enqueue(large, huge), 'payload: must be at most'],
+  [
+    'a payload in a list',
+    (app, huge) => app.enqueue([large.job(huge)]),
+    'payload: must be at most',
+  ],
+  ['an event', (app, huge) => app.publish(grown, huge), 'payload: must be at most'],
+  [
+    'a signal',
+    (app, huge) => app.sendSignal({ job: item, dedupKey: 'a' }, 'go', huge),
+    'payload: must be at most',
+  ],
+  ['a key', (app, huge) => app.enqueue(item, 1, { dedupKey: huge }), 'dedupKey: must be 1 to 200'],
+  ['a tag', (app, huge) => app.enqueue(item, 1, { tags: [huge] }), 'tags: is too large'],
+])('%s of 2 MB is refused by its name, before it is sent', async ([, send, message]) => {
+  const closed = new pg.Pool({ connectionString: db.pgUrl });
+  await closed.end();
+  const app = leasehold({ jobs: [item, large], database: closed, logger: new RecordingLog() });
+  await expect(send(app, MEGABYTE.repeat(2))).rejects.toThrow(message);
+});

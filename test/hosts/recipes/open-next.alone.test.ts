@@ -1,6 +1,7 @@
 /** Next.js on Cloudflare as `leasehold init` writes it: under `next dev`, and built by OpenNext in workerd. */
 import { expect, test } from 'vitest';
 import type { App } from '../package/support/app.ts';
+import { IS_NEWEST } from '../package/support/newest.ts';
 import { createTestDatabase } from '../../support/database.ts';
 import { expectHotReload, startDevServer } from './support/dev-server.ts';
 import {
@@ -25,7 +26,9 @@ export const jobs = leasehold({ jobs: [sendWelcome, remind] });`,
 
 test(
   `${NAME}: jobs run in development and built, but not in the build`,
-  { timeout: 600_000 },
+  // OpenNext 1.20.18 appends a function `requireChunk`, which replaces that of Next.js 16.5, so
+  // `import()` registers nothing. Once this passes, drop the warnings of `init` and the recipe.
+  { timeout: 600_000, fails: IS_NEWEST },
   async ({ onTestFinished }) => {
     const [dev, build = ''] = readRecipe(PAGE, NAME).commands;
     // Only one `leasehold dev` runs in a folder, and both wait for their delay side by side.
