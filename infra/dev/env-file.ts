@@ -21,7 +21,7 @@ export function parseEnvFile(
   outside: Variables = {},
   overrides: Variables = {},
 ): Record<string, string> {
-  const written = parseEnv(text) as Record<string, string>;
+  const written = parseEnv(text.replaceAll(/\r\n?/g, '\n')) as Record<string, string>;
   const all = { ...outside, ...written, ...overrides };
   const resolve = (value: string, path: readonly string[]): string => {
     const scope: Record<string, string> = {};

@@ -38,6 +38,7 @@ test.for([
   ['B=p$&w$C\nA=u:${B}@', 'u:p$&w$C@'],
   ['B=1\nA=\\$B', '$B'],
   ['A=$(echo 1)', '$(echo 1)'],
+  ['# old Mac\rB=1\rA=$B\r', '1'],
   ['A=x$B\nB=y$A', 'xy$A'],
 ])('%j gives %s', ([text, value]) => {
   expect(parseEnvFile(text, { SHELL_ONLY: 'sh$B' })['A']).toBe(value);

@@ -7,6 +7,7 @@ import { spawnSync } from 'node:child_process';
 import process from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
 
+import { sendToEitherSlash } from '../../../shared/lib/either-slash.ts';
 import { BUILD_HEADER } from '../../../shared/lib/names.ts';
 import type { Cli, Register } from '../cli.ts';
 import { findUrl } from '../connection.ts';
@@ -114,7 +115,9 @@ async function sendWakeUp({ settings: { variables } }: Cli, url: string): Promis
 }
 
 async function request(url: string, init?: RequestInit): Promise<Headers> {
-  const response = await fetch(url, { ...init, signal: AbortSignal.timeout(REQUEST_MS) });
+  const signal = AbortSignal.timeout(REQUEST_MS);
+  const send = (to: string) => fetch(to, { ...init, redirect: 'manual', signal });
+  const response = await sendToEitherSlash(url, send);
   await response.body?.cancel();
   if (!response.ok) throw new Error(`${url} responded with ${response.status}.`);
   return response.headers;
