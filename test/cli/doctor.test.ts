@@ -75,6 +75,7 @@ describe('doctor', () => {
       'database.transaction_ids',
       'database.retention',
       'database.space',
+      'database.events',
       'database.health',
       'database.quarantine',
     ]);
@@ -225,6 +226,7 @@ describe('doctor', () => {
     const [finding] = await findingsWhile(
       `select test_clock.advance('3 hours')`,
       `select test_clock.advance('-3 hours')`,
+      'database.events',
       'database.health',
     );
     await cli.client.cancel(id);
@@ -251,6 +253,7 @@ describe('doctor', () => {
          '{"name": "broken", "cron": "* * * * *", "time_zone": "Mars/Base", "queue": "q", "type": "t"}', now(), 'test');
        select leasehold.quarantine_schedule('broken', decided_until, 'XX000', 'time_zone is not known') from leasehold.schedules`,
       `select leasehold.delete_schedule('broken')`,
+      'database.events',
       'database.health',
     );
     expect(finding).toMatchObject({
