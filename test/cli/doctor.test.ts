@@ -226,7 +226,6 @@ describe('doctor', () => {
     const [finding] = await findingsWhile(
       `select test_clock.advance('3 hours')`,
       `select test_clock.advance('-3 hours')`,
-      'database.events',
       'database.health',
     );
     await cli.client.cancel(id);
@@ -253,7 +252,6 @@ describe('doctor', () => {
          '{"name": "broken", "cron": "* * * * *", "time_zone": "Mars/Base", "queue": "q", "type": "t"}', now(), 'test');
        select leasehold.quarantine_schedule('broken', decided_until, 'XX000', 'time_zone is not known') from leasehold.schedules`,
       `select leasehold.delete_schedule('broken')`,
-      'database.events',
       'database.health',
     );
     expect(finding).toMatchObject({
