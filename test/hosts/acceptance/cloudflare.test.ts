@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { backlogTest, neighboursTest } from './events-suite.ts';
-import { acceptanceSuite, many } from './suite.ts';
+import { acceptanceSuite, countDeploys, many } from './suite.ts';
 import { cloudflare } from '../support/cloudflare/host.ts';
 import { POLLING, type Shop } from '../support/deploy.ts';
 import { startMeter } from '../support/host.ts';
@@ -319,3 +319,7 @@ async function addOneByOne(shop: Shop, path: string, count: number, job: object)
   const response = await fetch(`${shop.host.url}/${path}`, { method: 'POST', body });
   expect(await response.text()).toBe('Added.');
 }
+
+test('with the version binding, a new isolate is no deploy', { timeout: 60_000 }, async () => {
+  expect(await countDeploys(await deploy({ variables: { CF_VERSION_METADATA: 'f3a1' } }))).toBe(1);
+});

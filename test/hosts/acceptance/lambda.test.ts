@@ -1,6 +1,7 @@
+import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { advanceClock } from '../../support/clock.ts';
-import { acceptanceSuite, many } from './suite.ts';
+import { acceptanceSuite, countDeploys, many } from './suite.ts';
 import { POLLING, type DeploySettings } from '../support/deploy.ts';
 import { lambdaHost, type LambdaOptions } from '../support/lambda/host.ts';
 
@@ -94,4 +95,9 @@ describe('the invocations of an app', { timeout: 60_000 }, () => {
     await shop.host.fireCron();
     await shop.finish();
   });
+});
+
+test('with the same bundle, a new container is no deploy', { timeout: 60_000 }, async () => {
+  const variables = { LAMBDA_TASK_ROOT: fileURLToPath(new URL('app', import.meta.url)) };
+  expect(await countDeploys(await deploy({ variables }))).toBe(1);
 });

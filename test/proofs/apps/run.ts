@@ -712,7 +712,8 @@ function mayWaitFor(plan: Plan, job: StoredJob, other: StoredJob): boolean {
     job.waits.some((name) => name.endsWith('/joined'))
   ) {
     const keys = getExclusiveKeys(plan, getChildren(job.planned));
-    const isDuplicate = getExclusiveKeys(plan, [other.name]).some((key) => keys.includes(key));
+    const isDuplicate =
+      other.planned && getExclusiveKeys(plan, [other.name]).some((key) => keys.includes(key));
     if (other.parentId === job.id || isDuplicate) return true;
   }
   if (job.queue !== other.queue) return false;

@@ -25,7 +25,11 @@ if (HOST === 'vercel') {
       init,
     );
 } else if (HOST === 'netlify') {
-  const facts = { deploy: { context: 'production', id: '1' }, site: { name: 'shop', url } };
+  // The tests deploy by starting a new process.
+  const facts = {
+    deploy: { context: 'production', id: String(process.pid) },
+    site: { name: 'shop', url },
+  };
   Reflect.set(globalThis, 'Netlify', {
     get context() {
       const context = contexts.getStore();
