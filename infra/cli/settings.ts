@@ -6,7 +6,6 @@ import { chooseDatabase } from '../dev/app-database.ts';
 import { parseEnvFile } from '../dev/env-file.ts';
 import type { Variables } from '../dev/env-file.ts';
 import { findRunningDev, readJsonFile, ROOT } from '../dev/state-folder.ts';
-import type { Cli } from './cli.ts';
 import { usageError } from './errors.ts';
 import { readUtf8 } from './input.ts';
 import type { Terminal } from './terminal.ts';
@@ -16,6 +15,13 @@ export interface Settings {
   readonly variables: Variables;
   /** The variables of `--env-file` alone. */
   readonly inFile: Variables;
+}
+
+/** The part of a command's context that this file needs. */
+interface Command {
+  readonly settings: Settings;
+  readonly terminal: Terminal;
+  readonly note: (text: string) => void;
 }
 
 /** @throws {CliError} if the file cannot be read */
@@ -43,7 +49,7 @@ export function findDatabase({ variables, inFile }: Settings) {
  * @param fallback used if no variable has a database
  * @throws {CliError} if there is none, or it isn't a Postgres URL
  */
-export function getDatabaseUrl(cli: Cli, command: string, fallback?: string): string {
+export function getDatabaseUrl(cli: Command, command: string, fallback?: string): string {
   const { name, url } = findDatabase(cli.settings) ?? { name: '"leasehold dev"', url: fallback };
   if (!url) {
     throw usageError(
@@ -62,7 +68,7 @@ export function getDatabaseUrl(cli: Cli, command: string, fallback?: string): st
  *
  * @throws {CliError} if there is no secret or it is too short
  */
-export function getSigningSecret({ settings, terminal, note }: Cli): string {
+export function getSigningSecret({ settings, terminal, note }: Command): string {
   const stated = settings.variables['LEASEHOLD_AUTH_SECRET'];
   const dev = stated ? undefined : findRunningDev(terminal.folder);
   if (dev) note(`LEASEHOLD_AUTH_SECRET is not set, so this token only works at ${dev.url}.`);

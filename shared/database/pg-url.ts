@@ -8,7 +8,7 @@ import { isLoopback } from '../lib/http.ts';
  * - `pg` 8 treats `prefer`, `require` and `verify-ca` as `verify-full`, and prints a long warning that version 9 won't. So we name
  *   that mode, unless the URL asks for libpq's meanings with `uselibpqcompat`.
  * - `prefer` and `allow` accept a server without TLS, but `pg` can't fall back. On this machine,
- *   where a server rarely has TLS and nobody can listen in, they mean `disable`.
+ *   where a server rarely has TLS and nobody can eavesdrop, they mean `disable`.
  *
  * The other parts stay as they were written, because `pg` accepts URLs that `URL` would reject or encode differently.
  */

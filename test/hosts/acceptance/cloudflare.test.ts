@@ -12,6 +12,25 @@ const settings = { longTimeout: '840 s' } as const;
 /** Such jobs fall due together, so they share runners. */
 const LATER = { delay: '500 ms' } as const;
 
+test.for([
+  ['a poke', { timedWakes: false }],
+  ['the cron', { timedWakes: false, insertPokes: false }],
+] as const)(
+  'a POST adds a job, and %s alone runs it',
+  { timeout: 60_000 },
+  async ([by, switches]) => {
+    const shop = await deploy({ options: { use: [{ switches }] } });
+    await shop.add({ type: 'email.send', name: 'first', ms: 0 });
+    if (by === 'the cron') {
+      await pause(1000);
+      expect(await shop.select('select 1 from leasehold.attempts')).toEqual([]);
+      await shop.host.fireCron();
+    }
+    await shop.finish();
+    expect(await shop.select('select 1 from leasehold.attempts')).toHaveLength(1);
+  },
+);
+
 describe('within the limits of the free plan', { timeout: 60_000 }, () => {
   test('a poll keeps the wake-up of a claim, and any request to Leasehold repairs the alarm', async () => {
     const shop = await deploy(settings);

@@ -1,6 +1,6 @@
 /** What a tag publishes. The steps are those of the workflow, up to `npm publish`. */
 import { spawnSync } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { parse } from 'yaml';
@@ -24,6 +24,9 @@ const checkout = copyCheckout();
 afterAll(() => checkout.remove());
 const read = (path: string) => readFileSync(join(checkout.path, path), 'utf8');
 const TAG = `v${readManifest().version}`;
+// Between releases, this version may have no record yet.
+const RECORD = join(checkout.path, `test/engine/migrations/stored/${TAG.slice(1)}.sql.br`);
+writeFileSync(RECORD, '');
 
 function run(command: string, tag = TAG) {
   const github = {
@@ -44,6 +47,13 @@ test('only a tag publishes, after all other jobs, with provenance and without a 
   });
   expect(commands.at(-1)).toContain('npm publish --provenance');
   expect(JSON.stringify(publish)).not.toMatch(/secrets\.|_authToken/);
+});
+
+test('a release that has not recorded itself is refused', () => {
+  rmSync(RECORD);
+  const { status, stderr } = prepare();
+  writeFileSync(RECORD, '');
+  expect([status, stderr]).toEqual([1, expect.stringContaining('is not recorded')]);
 });
 
 test('a tag of another version is refused, and so is a version without a changelog', () => {
