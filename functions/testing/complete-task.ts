@@ -3,6 +3,7 @@ import { callRow } from '../../shared/database/call-sql.ts';
 import type { JobRegistry } from '../../shared/handlers/registry.ts';
 import type { JobStatus } from '../../shared/jobs/job-status.ts';
 import { toStorableResult } from '../../shared/jobs/payload.ts';
+import { findResultProblems, findResultSchema, refuseResult } from '../../shared/jobs/result-schema.ts';
 import { invalid } from '../../shared/lib/errors.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 
@@ -26,6 +27,9 @@ export async function completeTask(
     throw refuse('the app runs it. Call runDue');
   const { result, resultTypes: result_types, resultProblem } = toStorableResult(returned);
   if (resultProblem !== undefined) throw invalid(resultProblem);
+  const schema = findResultSchema(handlers.jobs, type);
+  const problems = schema && (await findResultProblems(schema, returned));
+  if (problems) throw refuseResult(problems);
   await sql.query(state === 'escalated' ? TAKE_AS_PERSON : TAKE_TASK, [id]);
   const [lease] = await sql.query<{ owner: string; fencing_token: string }>(READ_LEASE, [id]);
   if (lease === undefined)
