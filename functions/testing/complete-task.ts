@@ -3,7 +3,11 @@ import { callRow } from '../../shared/database/call-sql.ts';
 import type { JobRegistry } from '../../shared/handlers/registry.ts';
 import type { JobStatus } from '../../shared/jobs/job-status.ts';
 import { toStorableResult } from '../../shared/jobs/payload.ts';
-import { findResultProblems, findResultSchema, refuseResult } from '../../shared/jobs/result-schema.ts';
+import {
+  findResultProblems,
+  findResultSchema,
+  refuseResult,
+} from '../../shared/jobs/result-schema.ts';
 import { invalid } from '../../shared/lib/errors.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 

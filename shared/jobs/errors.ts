@@ -117,8 +117,11 @@ export class TransientError extends ClassedError {
  * Throw this for a temporary problem when you know how long to wait. The job still waits at least as long as the queue's backoff.
  * `after` is capped at an hour or the queue's maximum backoff, whichever is longer.
  *
- * @param after a duration, a date, or a `Retry-After` header value (seconds or an HTTP date). If the header is missing or the
- *   date is in the past, the normal backoff applies
+ * Under a limit from `defineLimit`, it pauses the limit's key. The job or step then waits for
+ * `after`, but at least 1 s, instead of its backoff, and uses no attempt, up to 20 times.
+ *
+ * @param after a duration, a date, or a `Retry-After` header value (seconds or an HTTP date). If the header is missing, the
+ *   error counts as a `TransientError`
  * @throws {LeaseholdError} `invalid_request` if `after` is not a duration or a valid date, or for an invalid `code`
  * @see https://www.rfc-editor.org/rfc/rfc9110#name-retry-after for the header's two formats
  * @example throw new RetryAfter('2 min', 'The mail service is busy.')
@@ -127,6 +130,8 @@ export class TransientError extends ClassedError {
 export class RetryAfter extends TransientError {
   override readonly name = 'RetryAfter';
   override readonly retryAfter: Duration | Date;
+  /** @internal False if the error uses an attempt even under a limit. */
+  isRefusal: boolean;
 
   constructor(
     after: Duration | Date | (string & {}) | null | undefined,
@@ -135,6 +140,7 @@ export class RetryAfter extends TransientError {
   ) {
     super(message, { ...options, code: options.code ?? 'retry_after' });
     this.retryAfter = checkTime(fromHeader(after || '0'));
+    this.isRefusal = Boolean(after);
   }
 }
 

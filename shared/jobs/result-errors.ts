@@ -13,7 +13,8 @@ import type { JobStatus } from './job-status.ts';
  * - `result_not_stored`: the job succeeded, but its result was too large or couldn't be serialized.
  * - `invalid_result`: the job succeeded, but its result breaks the schema of `returns`.
  */
-export type NoResultReason = 'dead' | 'escalated' | 'cancelled' | 'expired' | 'result_not_stored' | 'invalid_result';
+export type NoResultReason =
+  'dead' | 'escalated' | 'cancelled' | 'expired' | 'result_not_stored' | 'invalid_result';
 
 /**
  * Thrown by `jobs.result` if the job stopped without a result. The message may quote the job's error, so keep it as private as a

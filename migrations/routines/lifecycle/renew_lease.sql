@@ -38,6 +38,7 @@ begin
     step_rows = s.step_rows + p_rows,
     step_bytes = s.step_bytes + p_bytes,
     unknown_failures = 0,
+    refusals = null,
     lease_expiries = 0,
     retry_until = p_now + leasehold.retry_for(r.job_id),
     -- If a newer job has asked to replace this one, drop that request, because a job that has made progress can't be replaced.

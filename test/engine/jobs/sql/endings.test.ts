@@ -142,6 +142,11 @@ const ATTEMPTS: Record<string, Ending> = {
     gives: { attempt: 'succeeded', state: 'succeeded' },
   },
   'a failure': { call: fail, gives: { attempt: 'failed', state: 'retrying' } },
+  'a refusal in the last attempt': {
+    job: { max_attempts: 1 },
+    call: call('fail', { error: { ...error, is_refusal: true }, class: 'transient' }),
+    gives: { attempt: 'failed', state: 'retrying' },
+  },
   'a death in a batch': {
     call: call('report_batch', (job) => ({
       requests: [{ ...job, routine: 'fail', error: 'No.', class: 'permanent' }],

@@ -32,6 +32,8 @@ const TABLE = [
   ['a delay',                'scheduled time -',                  'new',   'stays',   'starts', 'timer',  '-',    '-'],
   ['a snooze',               'scheduled snooze -',                'new',   'expired', 'starts', 'timer',  '-',    'late'],
   ['a backoff',              'retrying time -',                   'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['a refusal',              'retrying time -',                   'new',   'expired', 'starts', 'timer',  '-',    'late'],
+  ['the refusal of a step',  'retrying sleep -',                  'new',   'expired', 'starts', 'timer',  '-',    'late'],
   ['the backoff of a step',  'retrying sleep -',                  'new',   'expired', 'starts', 'timer',  '-',    'late'],
   ['the check of a step',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
   ['a step with an undo',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
@@ -58,6 +60,8 @@ const TABLE = [
 const WAIT_MS = 1_800_000;
 const RATE = [{ key_id: 'api:', cost: 1 }];
 const PERMIT = [{ key_id: 'plan:', cost: 1 }];
+// The test's clock draws half of the first second of jitter.
+const REFUSAL = { class: 'transient', retry_after_ms: WAIT_MS - 500 };
 const KEY = { ordering_key: 'k' };
 const REPLACING = { dedup_key: 'd', on_duplicate: 'replace' };
 
@@ -68,6 +72,12 @@ const WAYS: Record<(typeof TABLE)[number][0], Way> = {
   'a delay': (job) => add({ ...job, delay_ms: WAIT_MS }),
   'a snooze': async (job) => void (await scene.call('snooze', await start(job), WAIT_MS)),
   'a backoff': async (job) => void (await failAs(sql, await start(job), 'transient')),
+  'a refusal': async (job) => {
+    const error = { code: 'busy', is_refusal: true };
+    await callRow(sql, 'fail', { ...(await start(job)), ...REFUSAL, error });
+  },
+  'the refusal of a step': async (job) =>
+    failStep(await start(job), 'retrying', { ...REFUSAL, is_refusal: true }),
   'the backoff of a step': async (job) => failStep(await start(job), 'retrying'),
   'the check of a step': async (job) => failStep(await start(job), 'begun'),
   'a step with an undo': async (job) => failStep(await startSaga(job), 'retrying'),
@@ -459,8 +469,8 @@ async function addBehind(job: object, options: object) {
   return () => complete(first);
 }
 
-async function failStep(lease: Lease, state: string): Promise<void> {
-  const failure = { result: '{"code": "busy"}', failures: 1, backoff_ms: WAIT_MS };
+async function failStep(lease: Lease, state: string, retry?: object): Promise<void> {
+  const failure = { result: '{"code": "busy"}', failures: 1, backoff_ms: WAIT_MS, retry };
   await callRow(sql, 'save_step', { ...lease, name: 'call', state, ...failure });
   await callStep(sql, lease, 'wait', 'call', 'step');
 }
