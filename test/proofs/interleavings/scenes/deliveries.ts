@@ -1,6 +1,6 @@
 /** An event whose publisher doesn't list its listener. The listener's worker turns the delivery into a job. */
 import type { Call } from '../app.ts';
-import { add, call, inTurn, KEY, pass, publish, sql } from '../calls.ts';
+import { add, call, deploy, inTurn, KEY, pass, publish, sql } from '../calls.ts';
 import type { Scenes } from '../scene.ts';
 
 const declareListener = sql(
@@ -33,9 +33,22 @@ const claimDelivery: Call = async (app) => {
   await app.claim(row);
 };
 
+const LISTENERS = [{ event: 'ordered', type: 't', queue: 'q', has_keys: true }];
+const markMissing = sql('update leasehold.listeners set is_missing = true');
+
 export const DELIVERY_SCENES: Scenes = {
   delivery_new: { given: [declareListener], calls: { publish: publishOrder } },
   event_doors: { given: [declareListener], calls: { publish: publishInSql, append: appendOnly } },
+  // A rollback brings a deleted listener back, while a person removes it.
+  listener_missing: {
+    given: [declareListener, markMissing],
+    calls: {
+      returns: deploy(1, 'q', {}, { details: { listeners: LISTENERS } }),
+      remove: sql(`do $$ begin perform leasehold.remove_listener('t');
+        exception when sqlstate 'LH001' then null; end $$`),
+    },
+    compares: 'select job_type, is_missing from leasehold.listeners',
+  },
   // A later event cancels the listener's job, whether or not it has been delivered yet.
   delivery_cancelled: {
     given: [declareListener, publishOrder, pass(1)],
