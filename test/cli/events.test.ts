@@ -156,12 +156,15 @@ describe('wake', () => {
 
   test('reports a wrong secret, and exits with 0', async () => {
     const { wake } = await serve();
-    let looks = 0;
-    const now = () => ((looks += 1) > 3 ? Infinity : 0);
-    expect(await wake({ CRON_SECRET: 'wrong' }, undefined, { now })).toMatchObject({
+    expect(await wake({ CRON_SECRET: 'wrong' })).toMatchObject({
       code: 0,
       out: expect.stringContaining('/cron responded with 401'),
     });
+  });
+
+  test('without a secret, it says that only a Cloudflare Worker has been woken', async () => {
+    const { wake } = await serve();
+    expect((await wake({})).out).toMatch(/^The new code answers, which wakes a Cloudflare Worker/);
   });
 
   test('exits like a deploy that fails', async () => {

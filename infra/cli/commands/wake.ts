@@ -18,6 +18,8 @@ import { printable } from '../terminal.ts';
 const GIVE_UP_SECONDS = 60;
 const REPEAT_MS = 1000;
 const REQUEST_MS = 15_000;
+const WITHOUT_SECRET =
+  'The new code answers, which wakes a Cloudflare Worker. To wake it on another host, set CRON_SECRET or LEASEHOLD_TOKEN.';
 
 export const wakeCommand: Register = (program) => {
   program
@@ -41,20 +43,18 @@ Example
 };
 
 async function wake(cli: Cli, command: string[], options: ConnectionOptions): Promise<void> {
-  const target = await attempt(() => findTarget(cli, options));
-  const old =
-    command.length > 0 && 'value' in target
-      ? await attempt(() => readBuild(target.value))
-      : undefined;
-  const code = command.length > 0 ? deploy(cli, command) : EXIT.done;
+  const url = await attempt(() => findTarget(cli, options));
+  const isDeploy = command.length > 0;
+  const old = isDeploy && 'value' in url ? await attempt(() => readBuild(url.value)) : undefined;
+  const code = isDeploy ? deploy(cli, command) : EXIT.done;
   if (code !== EXIT.done) return cli.endWith(code);
   const oldBuild = old && 'value' in old ? old.value : undefined;
-  const problem = 'value' in target ? await wakeNew(cli, target.value, oldBuild) : target.problem;
-  cli.print({ woken: problem === undefined, problem }, () =>
-    problem === undefined
-      ? 'The new code has been woken.\n'
-      : `Nothing was woken, so new listeners and schedules begin when the app next runs. ${printable(problem)}\n`,
-  );
+  const result = 'value' in url ? await attempt(() => wakeNew(cli, url.value, oldBuild)) : url;
+  const message =
+    'value' in result
+      ? result.value
+      : `No wake-up was confirmed, so new listeners and schedules may wait until the app next runs. ${result.problem}`;
+  cli.print({ answered: 'value' in result, message }, () => `${printable(message)}\n`);
 }
 
 /** @throws {Error} if there is nothing to wake */
@@ -78,10 +78,15 @@ function deploy({ terminal }: Cli, [program = '', ...args]: string[]): number {
   return status ?? EXIT.failed;
 }
 
-/** Returns undefined once a build other than `oldBuild` has been woken, or else the last problem. */
-async function wakeNew(cli: Cli, url: string, oldBuild: string | undefined) {
+/**
+ * Wakes a build other than `oldBuild`, and returns what to tell the user.
+ *
+ * @throws {Error} if the app refuses the wake-up, or the time is up
+ */
+async function wakeNew(cli: Cli, url: string, oldBuild: string | undefined): Promise<string> {
   const { now, signal } = cli.terminal;
   const until = now() + GIVE_UP_SECONDS * 1000;
+  const call = await findWakeCall(cli, url);
   const requireNew = async (): Promise<void> => {
     if ((await readBuild(url)) === oldBuild)
       throw new Error('The same code as before the deploy still answers.');
@@ -89,38 +94,45 @@ async function wakeNew(cli: Cli, url: string, oldBuild: string | undefined) {
   for (;;) {
     const result = await attempt(async () => {
       await requireNew();
-      await sendWakeUp(cli, url);
+      const response = call && (await request(call.url, { method: 'POST', headers: call.headers }));
       // During a rollout, the wake-up itself may have reached the old code.
       await requireNew();
+      return response;
     });
-    if ('value' in result) return undefined;
-    if (now() >= until || signal.aborted) return result.problem;
+    const response = 'value' in result ? result.value : undefined;
+    if ('value' in result && response === undefined) return WITHOUT_SECRET;
+    if (response?.ok) return 'The new code has been woken.';
+    const isRefused = response !== undefined && response.status < 500;
+    if (isRefused || now() >= until || signal.aborted)
+      throw new Error(
+        'problem' in result ? result.problem : `${call?.url} responded with ${response?.status}.`,
+      );
     await sleep(REPEAT_MS);
   }
 }
 
-/** On Cloudflare this request is a wake-up too, because every request makes the Worker check its timer. */
+async function findWakeCall(cli: Cli, url: string) {
+  const secret = cli.settings.variables['CRON_SECRET'];
+  const token = await attempt(async () => secret || (await cli.connection().token?.()));
+  if (!('value' in token && token.value)) return undefined;
+  const headers = { authorization: `Bearer ${token.value}` };
+  return { url: `${url}/${secret ? 'cron' : 'v1/wake'}`, headers };
+}
+
+/** On Cloudflare this request is a wake-up too, because it makes the Worker check its timer. */
 async function readBuild(url: string): Promise<string> {
-  const build = (await request(`${url}/v1/health`)).get(BUILD_HEADER);
-  if (build === null) throw new Error(`${url} did not say which code it runs.`);
+  const { status, headers } = await request(`${url}/v1/health`);
+  const build = headers.get(BUILD_HEADER);
+  if (build === null) throw new Error(`${url}/v1/health responded with ${status}, and no build.`);
   return build;
 }
 
-async function sendWakeUp({ settings: { variables } }: Cli, url: string): Promise<void> {
-  const { CRON_SECRET: secret, LEASEHOLD_TOKEN: token } = variables;
-  const credential = secret || token?.trim();
-  if (!credential) return;
-  const headers = { authorization: `Bearer ${credential}` };
-  await request(`${url}/${secret ? 'cron' : 'v1/wake'}`, { method: 'POST', headers });
-}
-
-async function request(url: string, init?: RequestInit): Promise<Headers> {
-  const signal = AbortSignal.timeout(REQUEST_MS);
-  const send = (to: string) => fetch(to, { ...init, redirect: 'manual', signal });
-  const response = await sendToEitherSlash(url, send);
+async function request(url: string, init?: RequestInit): Promise<Response> {
+  const response = await sendToEitherSlash(url, (to) =>
+    fetch(to, { ...init, redirect: 'manual', signal: AbortSignal.timeout(REQUEST_MS) }),
+  );
   await response.body?.cancel();
-  if (!response.ok) throw new Error(`${url} responded with ${response.status}.`);
-  return response.headers;
+  return response;
 }
 
 /** Turns an error into a value, because nothing here may fail the deploy. */
