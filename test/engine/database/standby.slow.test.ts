@@ -71,6 +71,17 @@ const WRITES: Write[] = [
     },
   ],
   ['append_event', newEvent],
+  ['publish_event', newEvent],
+  ['post_event', () => ({ event: { id: id(), type: 'paid', key: '1' }, actor: 'ada' })],
+  [
+    'publish_events',
+    () => ({
+      deliveries: { listed: {}, events: [] },
+      jobs: [],
+      actor: 'ada',
+      keyed: [{ id: id(), topic: 'paid=1', payload: '{}' }],
+    }),
+  ],
   ['replay_events', () => ({ event_ids: [id()], ...request() })],
   ['skip_events', () => ({ event_ids: [id()], ...request() })],
   [
