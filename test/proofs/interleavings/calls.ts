@@ -204,10 +204,29 @@ export function passSlot(name: string, isEarly = false): Call {
     const [row] = await app.query(`
       with reported as materialized (select * from ${toCall('complete', { ...app.forget(app.held(name)) })})
       select * from reported,
-        leasehold.pass_slot('["q"]', 100, (select '${launchId}'::uuid from reported having bool_and(outcome = 'succeeded')), 32, 7, ${isEarly})`);
+        leasehold.pass_slot('["q"]', 100, (select '${launchId}'::uuid from reported having bool_and(outcome = 'succeeded')), 32, 7, ${isEarly}, null)`);
     if (row?.['next_queue'] && !isEarly) await app.claim({ launch_id: launchId });
     const watchdogMs = memory.nowMs + 30_000;
     memory.timerMs = Math.min(memory.timerMs, row?.['more_due'] ? 0 : watchdogMs);
+  };
+}
+
+/** Reports a success and claims in one statement. Whatever that statement leaves out is sent alone. */
+export function completeAndClaim(name: string, more?: Args): Call {
+  return async (app) => {
+    const reports = { owner: 'w', reports: [app.forget(app.held(name))], wait: false };
+    const claimArgs = { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more };
+    const isReported = `(select bool_or(outcome in ('succeeded', 'cancelled')) from ended)`;
+    const rows = await app.query(`
+      with ended as materialized (select * from ${toCall('complete_batch', reports)})
+      select e.outcome, c.*, c.ordinality is not null and c.job_id is null as is_left_out from ended e
+      left join ${toCall('claim_after_report', claimArgs).slice(0, -1)}, p_is_reported => ${isReported}) with ordinality c on true`);
+    const isLocked = rows[0]?.['outcome'] === 'locked';
+    const outcome = isLocked ? await app.call('complete_batch', reports) : rows[0]?.['outcome'];
+    if (rows[0]?.['is_left_out']) await app.claim(claimArgs);
+    else app.run(rows.filter((row) => row['job_id'] !== null));
+    app.wake();
+    return outcome;
   };
 }
 

@@ -253,6 +253,8 @@ async function keys({ run, add, start, claim, claimMany, complete, completeAll, 
   const running = await start({ dedup_key: run });
   await add({ dedup_key: run }, { dedup_key: run, on_duplicate: 'replace' });
   await complete(running);
+  await callValue(c.sql, 'may_be_replaced', running);
+  await callSql(c.sql, 'claim_after_report', { queue: `${run} none`, owner, claim_id: uuidv7() });
   const debounced = { debounce_key: run, debounce_seconds: 3600 };
   await add({ unique_key: run }, { unique_key: run }, debounced, debounced);
   await completeAll(await claimMany(2));

@@ -11,6 +11,7 @@ import {
   cancelInTransaction,
   claim,
   complete,
+  completeAndClaim,
   completeBatch,
   configure,
   crash,
@@ -236,6 +237,20 @@ export const LEASE_SCENES: Scenes = {
     queue: { concurrency: 2 },
     given: [start('a'), start('b'), add('c'), add('d'), poll],
     calls: { pass_a: passSlot('a'), pass_b: passSlot('b'), dispatch },
+  },
+  // A report carries the next claim, which takes the key or the slot that the report frees.
+  chain: {
+    queue: { concurrency: 2 },
+    given: [start('a', KEY), start('b'), add('c', KEY), add('d'), add('e')],
+    calls: {
+      next_a: completeAndClaim('a'),
+      next_b: completeAndClaim('b'),
+      claim: claim({ limit: 2 }),
+      add: add('f', KEY),
+      cancel: cancel('c'),
+      cancel_tx: cancelInTransaction('a'),
+    },
+    races: (a, b) => a.startsWith('next') && a !== b,
   },
   last_slot: {
     queue: { concurrency: 1 },
