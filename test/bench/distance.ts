@@ -11,17 +11,23 @@ const CROWD_MS = 25;
 /** At this distance the network takes nearly all the time, so time ÷ distance counts round trips. */
 const FAR_MS = 50;
 
-/** The least share of the rate of graphile-worker. */
+/** The least share of a peer's rate. */
 const RATE_TARGETS = [
-  ['io-20ms', 5, 0.95],
-  ['io-20ms', FAR_MS, 0.75],
-  ['30-types', FAR_MS, 0.5],
+  ['io-20ms', 'graphile', 5, 0.95],
+  ['io-20ms', 'graphile', FAR_MS, 0.75],
+  ['30-types', 'graphile', FAR_MS, 0.5],
+  ['ordering-key', 'bullmq', FAR_MS, 0.95],
+  ['limit-of-5', 'bullmq', FAR_MS, 1.15],
+  ['two-tenants', 'pg-boss', FAR_MS, 2],
 ] as const;
 const ROUND_TRIP_TARGETS = [
   ['result', 'leasehold', 3],
   ['call', 'leasehold', 9],
   ['call', 'workerd', 9],
   ['ordering-key', 'leasehold', 1.3],
+  ['ordering-key', 'cron-host', 2.2],
+  ['limit-of-5', 'cron-host', 3],
+  ['two-tenants', 'cron-host', 3],
 ] as const;
 
 export const distance: Bench<
@@ -188,9 +194,9 @@ function targets(results: readonly Measured[]): Target[] {
       )?.ms,
     );
   return [
-    ...RATE_TARGETS.map(([row, ms, bound]): Target => ({
-      name: `${row} at ${ms} ms, jobs per second: Leasehold ÷ graphile-worker`,
-      measured: msOf(row, 'graphile', ms) / msOf(row, 'leasehold', ms),
+    ...RATE_TARGETS.map(([row, peer, ms, bound]): Target => ({
+      name: `${row} at ${ms} ms, jobs per second: Leasehold ÷ ${SYSTEMS[peer]}`,
+      measured: msOf(row, peer, ms) / msOf(row, 'leasehold', ms),
       bound,
       kind: 'least',
     })),

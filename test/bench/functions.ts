@@ -1,8 +1,15 @@
 /** How close one job per invocation comes to its limit: on workerd beside a minimal queue, and in virtual time. */
 import { price } from '../../infra/generate/reference/costs.ts';
 import { createApp } from '../hosts/package/support/app.ts';
-import { SYSTEMS, VIRTUAL_HOSTS, VIRTUAL_LOADS, WORKERD_LOADS } from './functions/loads.ts';
+import {
+  SEVERAL,
+  SYSTEMS,
+  VIRTUAL_HOSTS,
+  VIRTUAL_LOADS,
+  WORKERD_LOADS,
+} from './functions/loads.ts';
 import type { Billed, Load, SystemName, VirtualHost } from './functions/loads.ts';
+import type { Simulated } from './functions/virtual-app.ts';
 import { simulate, type Simulation } from './functions/virtual.ts';
 import { raceOnWorkerd, type Measured, type Race } from './functions/workerd.ts';
 import type { Bench, Table, Target } from './support/bench.ts';
@@ -114,7 +121,7 @@ function virtualTable(simulations: readonly Simulation[]): Table {
       ...(['share', 'statements', 'invocations'] as const).map((figure) =>
         median(rounds.map((round) => round[figure])),
       ),
-      host === 'cloudflare' ? dollarsPerMillion(rounds) : null,
+      host === 'lambda' ? null : dollarsPerMillion(rounds),
     ]),
   };
 }
@@ -133,12 +140,22 @@ function raceTargets(race: Race): Target[] {
   ];
 }
 
-function virtualTargets({ host, load, rounds }: Simulation): Target[] {
+function virtualTargets(
+  { host, load, rounds }: Simulation,
+  _: number,
+  all: readonly Simulation[],
+): Target[] {
   const what = `${load.name} on ${VIRTUAL_HOSTS[host]}, in virtual time`;
+  const getShare = (of: readonly Simulated[] = []): number => median(of.map(({ share }) => share));
+  if (host in SEVERAL) {
+    const usual = all.find((one) => one.host === 'cloudflare' && one.load === load);
+    const measured = getShare(rounds) / getShare(usual?.rounds);
+    return [{ name: `${what}: rate ÷ the default`, measured, bound: 1, kind: 'least' }];
+  }
   return [
     {
       name: `${what}: share of job + claim + report`,
-      measured: median(rounds.map(({ share }) => share)),
+      measured: getShare(rounds),
       bound: VIRTUAL_SHARE,
       kind: 'least',
     },

@@ -2,6 +2,7 @@
 import type * as Core from '../../../functions/package/index.ts';
 import type * as Node from '../../../functions/package/node.ts';
 import {
+  getKey,
   pick,
   SLOTS,
   typeNames,
@@ -23,6 +24,7 @@ export function openLeasehold(
   const definitions = typeNames(row).map((type) =>
     defineJob({
       type,
+      ...(row.name === 'limit-of-5' && { concurrency: row.slots }),
       schema: unchecked<Payload>(),
       run: ({ payload }, ctx) =>
         handler(payload, {
@@ -32,10 +34,11 @@ export function openLeasehold(
     }),
   );
   const jobs = leasehold({ jobs: [...definitions, child] });
-  const options = row.name === 'ordering-key' ? { orderingKey: 'key' } : {};
   return {
     fill: async (payloads) => {
-      const all = payloads.map((payload) => pick(definitions, payload).job(payload, options));
+      const all = payloads.map((payload) =>
+        pick(definitions, payload).job(payload, { orderingKey: getKey(row, payload) }),
+      );
       while (all.length > 0) await jobs.enqueue(all.splice(0, MAX_ENQUEUE_ALL));
     },
     start: () => jobs.start({ concurrency: SLOTS }),

@@ -2,6 +2,8 @@
 import type { Dbos, Graphile, PgBoss } from '../package/systems.ts';
 import { importPeer } from '../support/peer-module.ts';
 import {
+  getKey,
+  hasGlobalLimit,
   pick,
   SLOTS,
   typeNames,
@@ -29,7 +31,7 @@ const QUEUE = 'bench';
 async function openGraphile(row: Row, handler: Handler): Promise<System> {
   const { Logger, makeWorkerUtils, run } = await importPeer<Graphile>('graphile-worker');
   const types = typeNames(row);
-  const isOrdered = row.name === 'ordering-key';
+  const isOrdered = row.keys !== undefined;
   const shared = { connectionString, logger: new Logger(() => () => undefined) };
   const batches = {
     localQueue: { size: PREFETCH },
@@ -44,7 +46,7 @@ async function openGraphile(row: Row, handler: Handler): Promise<System> {
         payloads.map((payload) => ({
           identifier: pick(types, payload),
           payload,
-          ...(isOrdered && { queueName: 'key' }),
+          ...(isOrdered && { queueName: getKey(row, payload) }),
         })),
       );
     },
@@ -65,7 +67,7 @@ async function openGraphile(row: Row, handler: Handler): Promise<System> {
 /** Each slot fetches a batch, and runs it job by job. All types share a queue, since pg-boss has no limit across queues. */
 async function openPgBoss(row: Row, handler: Handler): Promise<System> {
   const { PgBoss } = await importPeer<PgBoss>('pg-boss');
-  const isOrdered = row.name === 'ordering-key';
+  const isOrdered = row.keys !== undefined;
   const boss = new PgBoss({ connectionString, max: POOL_SIZE, supervise: false, schedule: false });
   await boss.start();
   return {
@@ -73,7 +75,7 @@ async function openPgBoss(row: Row, handler: Handler): Promise<System> {
       await boss.createQueue(QUEUE, isOrdered ? { policy: 'key_strict_fifo' } : {});
       await boss.insert(
         QUEUE,
-        payloads.map((data) => ({ data, ...(isOrdered && { singletonKey: 'key' }) })),
+        payloads.map((data) => ({ data, ...(isOrdered && { singletonKey: getKey(row, data) }) })),
       );
     },
     start: async () => {
@@ -126,7 +128,7 @@ async function openBullmq(row: Row, handler: Handler): Promise<System> {
   let events: Connected | undefined;
   return {
     fill: async (payloads) => {
-      if (row.name === 'ordering-key') await queue.setGlobalConcurrency(1);
+      if (hasGlobalLimit(row)) await queue.setGlobalConcurrency(row.slots);
       await queue.addBulk(payloads.map((data) => ({ name: pick(types, data), data })));
     },
     start: async () => {
@@ -162,7 +164,7 @@ async function openDbos(row: Row, handler: Handler): Promise<System> {
       DBOS.setConfig({ ...config, listenQueues: [] });
       await DBOS.launch();
       if (payloads.length === 0) return;
-      const limit = row.name === 'ordering-key' ? 'globalConcurrency' : 'workerConcurrency';
+      const limit = hasGlobalLimit(row) ? 'globalConcurrency' : 'workerConcurrency';
       await DBOS.registerQueue(QUEUE, { [limit]: row.slots, minPollingIntervalMs: 5 });
       for (const payload of payloads)
         await DBOS.startWorkflow(workflow, { queueName: QUEUE })(payload);

@@ -17,7 +17,15 @@ export type SystemName = keyof typeof SYSTEMS;
 
 export interface Row {
   readonly name:
-    'empty' | 'io-20ms' | '30-types' | 'ordering-key' | 'ten-steps' | 'call' | 'result';
+    | 'empty'
+    | 'io-20ms'
+    | '30-types'
+    | 'ordering-key'
+    | 'limit-of-5'
+    | 'two-tenants'
+    | 'ten-steps'
+    | 'call'
+    | 'result';
   readonly systems: readonly SystemName[];
   /** So many jobs wait at the start, and the figure is a rate. Without it, jobs come one by one, and the figure is a latency. */
   readonly backlog?: number;
@@ -25,6 +33,8 @@ export interface Row {
   readonly slots: number;
   readonly types?: number;
   readonly waitMs?: number;
+  /** The jobs take turns among this many ordering keys. */
+  readonly keys?: number;
 }
 
 const QUEUES = ['leasehold', 'graphile', 'pg-boss', 'bullmq'] as const;
@@ -40,7 +50,28 @@ export const ROWS: readonly Row[] = [
     waitMs: 20,
   },
   { name: '30-types', systems: QUEUES, backlog: 1000, slots: SLOTS, waitMs: 20, types: 30 },
-  { name: 'ordering-key', systems: [...QUEUES, 'dbos', 'workerd'], backlog: 100, slots: 1 },
+  {
+    name: 'ordering-key',
+    systems: [...QUEUES, 'dbos', 'workerd', 'cron-host'],
+    backlog: 100,
+    slots: 1,
+    keys: 1,
+  },
+  {
+    name: 'limit-of-5',
+    systems: ['leasehold', 'bullmq', 'dbos', 'workerd', 'cron-host'],
+    backlog: 500,
+    slots: 5,
+    waitMs: 20,
+  },
+  {
+    name: 'two-tenants',
+    systems: ['leasehold', 'graphile', 'pg-boss', 'workerd', 'cron-host'],
+    backlog: 200,
+    slots: 2,
+    waitMs: 20,
+    keys: 2,
+  },
   { name: 'ten-steps', systems: [...WORKFLOWS, 'workerd'], slots: SLOTS },
   { name: 'call', systems: [...WORKFLOWS, 'workerd', 'cron-host'], slots: SLOTS },
   { name: 'result', systems: [...WORKFLOWS, 'bullmq'], slots: SLOTS, waitMs: 200 },
@@ -123,6 +154,15 @@ export function createCommands(row: Row, open: (handler: Handler) => System | Pr
 
 export function typeNames({ types = 1 }: Row): string[] {
   return Array.from({ length: types }, (_, index) => `type-${index}`);
+}
+
+export function getKey({ keys }: Row, { index }: Payload): string | undefined {
+  return keys === undefined ? undefined : `key-${index % keys}`;
+}
+
+/** Whether the database must hold the jobs to the row's slots, as it would across processes. */
+export function hasGlobalLimit({ name }: Row): boolean {
+  return name === 'ordering-key' || name === 'limit-of-5';
 }
 
 /** The types take turns. */

@@ -57,8 +57,19 @@ export const WORKERD_LOADS: readonly WorkerdLoad[] = [
   { name: 'lone-job', jobs: 20, jobMs: 0, slots: 1, gapMs: 200 },
 ];
 
-export const VIRTUAL_HOSTS = { cloudflare: 'Cloudflare', lambda: 'Lambda' };
+export const VIRTUAL_HOSTS = {
+  cloudflare: 'Cloudflare',
+  lambda: 'Lambda',
+  'several-free': "Cloudflare's free plan, with jobsPerInvocation: 20",
+  'several-paid': "Cloudflare's paid plan, with jobsPerInvocation: 20",
+};
 export type VirtualHost = keyof typeof VIRTUAL_HOSTS;
+
+/** The options of the hosts that run several jobs in an invocation. */
+export const SEVERAL: Partial<Record<VirtualHost, object>> = {
+  'several-free': { plan: 'free', jobsPerInvocation: 20 },
+  'several-paid': { plan: 'paid', jobsPerInvocation: 20 },
+};
 
 /** Each name is also a job type of `virtual-app.ts`. */
 export const VIRTUAL_LOADS: readonly Load[] = [

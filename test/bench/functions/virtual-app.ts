@@ -14,7 +14,7 @@ import type { AlarmStorage } from '../../../shared/dispatch/alarm-timer.ts';
 import * as workers from '../../support/cloudflare-workers.ts';
 import { serveCommands } from '../support/app-process.ts';
 import { SILENT_LOGGER } from '../support/silent-logger.ts';
-import { ROUND_TRIP_MS } from './loads.ts';
+import { ROUND_TRIP_MS, SEVERAL } from './loads.ts';
 import type { Billed, Load, VirtualHost } from './loads.ts';
 import { runStatement, type Statement } from './statement.ts';
 import { after, cancel, getNow, runUntil, sleep, useVirtualTime } from './virtual-time.ts';
@@ -78,7 +78,7 @@ await database.connect();
 new Response(''); // Node loads its fetch classes on first use, and they must get the real timers.
 useVirtualTime();
 globalThis.fetch = (_, init) => sendStatement(JSON.parse(init?.body as string) as Statement);
-const add = await { cloudflare: deployWorker, lambda: deployLambda }[host]();
+const add = await (host === 'lambda' ? deployLambda() : deployWorker());
 
 const commands = { runAll: () => runUntil(runAll()) };
 serveCommands(commands);
@@ -136,7 +136,7 @@ async function deployWorker(): Promise<Add> {
     leasehold: (options: object) => Jobs & { worker(app: object): Methods };
     LeaseholdTimer: new (context: object) => Methods;
   };
-  const jobs = leasehold({ ...options, database: () => NEON_URL });
+  const jobs = leasehold({ ...options, ...SEVERAL[host], database: () => NEON_URL });
   const worker = jobs.worker({
     fetch: (_: Request, list: List) => jobs.enqueue(list).then(() => new Response()),
   });
