@@ -14,7 +14,12 @@ const POLLING = { timeout: 20_000, interval: 10 };
 const NUMBERS = [0, 1, 2, 3, 4, 5, 6, 7];
 
 /** Handles the n-th shared statement, counted from 1. */
-type Intercept = (send: () => Promise<unknown>, n: number) => Promise<unknown>;
+type Intercept = (
+  send: Send,
+  n: number,
+  query: (text: string) => Promise<unknown>,
+) => Promise<unknown>;
+type Send = () => Promise<unknown>;
 
 function openApp(list: Job[], intercept: Intercept = (send) => send(), max = 10) {
   const pool = new pg.Pool({ connectionString: db.pgUrl, max });
@@ -25,7 +30,7 @@ function openApp(list: Job[], intercept: Intercept = (send) => send(), max = 10)
     client.query = ((config: { text?: string }, ...more: unknown[]) => {
       const send = () => query({ ...config }, ...more);
       const text = config.text ?? '';
-      if (text.includes('claim_after_report')) return intercept(send, (sent.shared += 1));
+      if (text.includes('claim_after_report')) return intercept(send, (sent.shared += 1), query);
       if (text.includes('claim_as_app')) sent.claims += 1;
       if (text.includes('leasehold.complete')) sent.reports += 1;
       return query(config, ...more);
@@ -74,7 +79,7 @@ describe.for([
   });
 
   const cut = () => Promise.reject(Object.assign(new Error('reset'), { code: 'ECONNRESET' }));
-  test.for<[string, (send: () => Promise<unknown>) => Promise<unknown>]>([
+  test.for<[string, (send: Send) => Promise<unknown>]>([
     ['is lost', cut],
     ['loses its response', (send) => send().then(cut)],
     ['arrives twice', (send) => send().then(send)],
@@ -104,11 +109,18 @@ describe.for([
   test('a job that a late statement has leased is released, and keeps its attempt', async () => {
     const mayArrive = Promise.withResolvers<void>();
     const { job, seen, all } = defineChain(options);
-    const { jobs } = openApp([job], (send, n) => (n === 1 ? mayArrive.promise.then(send) : send()));
+    const { jobs } = openApp([job], async (send, n, query) => {
+      if (n > 1) return await send();
+      await mayArrive.promise;
+      // Only the late statement may see the last job.
+      await query(`begin; select leasehold.enqueue(leasehold.new_job_id(), 'link', 'link', '7')`);
+      const response = await send();
+      await query('commit');
+      return response;
+    });
     await jobs.enqueue(all.slice(0, 7));
     const running = jobs.runDue();
     await expect.poll(listEnds, POLLING).toHaveLength(7);
-    await jobs.enqueue(all.slice(7));
     mayArrive.resolve();
     const releases = `select from leasehold.job_events where type = 'released'`;
     await expect.poll(() => db.select(releases), POLLING).toHaveLength(1);
