@@ -15,7 +15,7 @@ export function createMemoryLimits(): Pick<StepStore, 'callLimits' | 'declareLim
     for (const { key_id, cost } of limits) {
       const [limit = ''] = key_id.split(':');
       const { rate, concurrency } = declared.get(limit)?.['~options'] ?? {};
-      const most = rate?.burst ?? rate?.units ?? Infinity;
+      const most = Math.max(1, rate?.burst ?? rate?.units ?? Infinity);
       if (cost > most)
         return { outcome: 'rejected', notice: { code: 'never_fits', limit, wanted: cost, most } };
       if (concurrency && step === '') held = limit;

@@ -22,17 +22,20 @@ export async function getLimit(context: ActionContext, { name, key }: Key): Prom
 
 /**
  * Replaces a key's overrides. If `values` is empty, the key reverts to the limit's declared values.
+ * @param is_partial true to keep the overrides that `values` leaves out
  * @throws {LeaseholdError} `not_found`
  */
 export async function setLimit(
   context: ActionContext,
   { name, key }: Key,
   values: object,
+  is_partial?: true,
 ): Promise<LimitDocument> {
   const stored: LimitDocument | null = await callValue(context.sql, 'set_limit', {
     name,
     key,
     values,
+    is_partial,
     actor: context.actor,
     declared: findDeclared(context, name),
   });

@@ -61,6 +61,22 @@ export const LIMIT_API = {
       body: await setLimit(call, { name, key }, values),
     }),
   ),
+  editLimit: operation(
+    {
+      route: 'PATCH /v1/limits/:name',
+      ...ofOne,
+      summary: "Change some of a key's settings",
+      description:
+        "Like `putLimit`, but an omitted field stays as it is, so that a colleague's change to it is kept. Null reverts a field. The values in the code complete a rate of which the key has only a part.",
+      access: 'operate',
+      body: limitRequest,
+      example: { key: 'acme', concurrency: 10 },
+      responses: { 200: { description: 'The updated key.', body: limitDocument } },
+    },
+    async ({ name, key, ...values }, call) => ({
+      body: await setLimit(call, { name, key }, values, true),
+    }),
+  ),
   listLimitKeys: operation(
     {
       route: 'GET /v1/limits/:name/keys',

@@ -5,7 +5,7 @@
  */
 import { waitAtMost } from '../lib/async.ts';
 import type { Clock, Sql, Timer } from '../lib/ports.ts';
-import { callValue, underLease } from './call-sql.ts';
+import { callRow, callValue, underLease } from './call-sql.ts';
 import type { SchemaGate } from './schema.ts';
 
 export interface AppIdDeps {
@@ -37,6 +37,22 @@ export async function isOwnAppId(
 }
 
 /**
+ * Whether a sign-out has ended this dashboard session. The answer is as old as the cached app id,
+ * so call `isOwnAppId` first.
+ */
+export async function hasSessionEnded(deps: AppIdDeps, id: string): Promise<boolean> {
+  const sessions = (deps.schema.sessions ??= {});
+  if (sessions.ended === undefined) await getAppId(deps);
+  return sessions.ended?.has(id) === true;
+}
+
+/** Ends a dashboard session in all processes. They notice within a second. */
+export async function endSession(deps: AppIdDeps, id: string, expiresAt: Date): Promise<void> {
+  await callValue(deps.sql, 'end_session', { session_id: id, expires_at: expiresAt.toISOString() });
+  deps.schema.sessions?.ended?.add(id);
+}
+
+/**
  * Returns the app id. Every call queries the database, because a reset or `adopt` can change the id while the process is running.
  * During an outage, it falls back to the cached id.
  */
@@ -53,7 +69,11 @@ export async function getAppId(deps: AppIdDeps): Promise<string> {
  * last connection.
  */
 export async function readAppId({ sql, schema, clock }: AppIdDeps): Promise<string> {
-  const id: string = await callValue(underLease(sql), 'app_id', {});
+  const { sessions } = schema;
+  const { app_id: id, ended }: { app_id: string; ended?: unknown } = sessions
+    ? await callRow(underLease(sql), 'check_sessions', {})
+    : await callRow(underLease(sql), 'app_id', {});
+  if (sessions) sessions.ended = new Set(ended as string[]);
   schema.appId = { id, askedAt: clock.now() };
   return id;
 }

@@ -12,7 +12,8 @@ declare
   l leasehold.limit_values;
 begin
   select p_key_id, d.id is not null, o.id is not null, v.units * 1000 / v.per_ms, coalesce(v.burst, least(v.units, v.units * 200 / v.per_ms)),
-    coalesce(v.burst, v.units), coalesce(o.concurrency, d.concurrency, case when d.id is null then 1 end), greatest(v.per_ms / 1000, 10),
+    -- A cost of 1 always fits, so half a unit per second means one job every two seconds.
+    case when v.units is not null then greatest(1, coalesce(v.burst, v.units)) end, coalesce(o.concurrency, d.concurrency, case when d.id is null then 1 end), greatest(v.per_ms / 1000, 10),
     k.debt, k.used_at, k.paused_until
   into l
   from (values (1)) one
@@ -37,7 +38,8 @@ as $$
   where v.processes <> '{}'
   order by d.key, v.first_seen_at desc
   on conflict (id) do update
-  set (units, per_ms, burst, concurrency, has_stale_lists) = (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency, true)
+  set (units, per_ms, burst, concurrency, has_stale_lists, changed_at)
+    = (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency, true, clock_timestamp())
   where (x.units, x.per_ms, x.burst, x.concurrency) is distinct from (excluded.units, excluded.per_ms, excluded.burst, excluded.concurrency);
 $$;
 

@@ -95,7 +95,12 @@ describe('S2.8 signing in', () => {
   test('ends with the token, or at the longest session time', async () => {
     const expiresAt = Math.floor(webClock.now() / 1000) + MAX_SESSION_SECONDS + 1000;
     const response = await signIn({ token: await signToken('read', { expiresAt }) });
-    expect(response.headers.getSetCookie()[0]).toContain(`Max-Age=${MAX_SESSION_SECONDS};`);
+    const [cookie = ''] = response.headers.getSetCookie();
+    expect(cookie).toContain(`Max-Age=${MAX_SESSION_SECONDS};`);
+    vi.setSystemTime(Date.now() + MAX_SESSION_SECONDS * 1000 + 10_000);
+    onTestFinished(() => void vi.useRealTimers());
+    const headers = { cookie: cookie.split(';', 1).join() };
+    expect((await send('/dashboard/session', { headers })).status).toBe(401);
   });
 
   test.each([
@@ -191,6 +196,26 @@ describe('S2.8 signing in', () => {
     expect(response.headers.getSetCookie()).toEqual([
       expect.stringMatching(/^__Host-leasehold=; Max-Age=0; Path=\/; Secure/),
     ]);
+  });
+
+  test('a sign-out ends each copy of its cookie in every process, and no other session', async () => {
+    const [copied, other] = [await session(), await session()];
+    const deps = app.deps({ schema: { verified: true } });
+    const getStatus = async (cookie: string) =>
+      (await send('/dashboard/session', { headers: { cookie } }, { deps })).status;
+    expect(await getStatus(copied)).toBe(200);
+    await send('/dashboard/sign-out', { method: 'POST', headers: { cookie: copied, ...OWN_PAGE } });
+    await expect.poll(() => getStatus(copied), { timeout: 5000 }).toBe(401);
+    expect(await getStatus(other)).toBe(200);
+  });
+
+  test('a sign-out that the database cannot record deletes the cookie, and says so', async () => {
+    const headers = { cookie: await session(), ...OWN_PAGE };
+    app.http.endpoint.faults.next({ kind: 'sql_error', code: '42501' }, { match: /end_session/ });
+    const response = await send('/dashboard/sign-out', { method: 'POST', headers });
+    expect(response.headers.getSetCookie()[0]).toContain('Max-Age=0');
+    const page = await send(`/dashboard/${response.headers.get('location')}`);
+    expect(await page.text()).toContain('the database could not record it');
   });
 
   test('works with a token whose expiry is beyond the range of dates', async () => {
