@@ -2,7 +2,7 @@
  * The HTTP endpoints that change existing jobs. Each one authorizes the caller and then runs its action from `shared/actions/`.
  *
  * Every endpoint accepts a `job`, identified by id or by key. Cancel, retry and delete also accept a list of `jobs` or a
- * `filter`. The response has a count and a list of outcomes. An unknown job gets the outcome `not_found` rather than an HTTP
+ * `filter`, and reschedule a list. The response has a count and a list of outcomes. An unknown job gets the outcome `not_found` rather than an HTTP
  * error. So does the id of a job that the caller can't access.
  *
  * To retry, cancel or delete dead jobs, the caller must give a reason. Selecting dead jobs by filter takes two requests: a dry
@@ -14,6 +14,7 @@ import * as z from 'zod';
 import { cancel } from '../actions/cancel.ts';
 import { allowedJobs } from '../actions/context.ts';
 import { deleteJobs, rerun, reschedule, retry, sendSignal } from '../actions/jobs.ts';
+import { rescheduleMany } from '../actions/reschedule-many.ts';
 import { findStopped, getStates, hasOnly, jobFilter, notFound } from '../actions/select.ts';
 import type { Outcome, Result } from '../actions/select.ts';
 import type { Ref } from '../jobs/keys.ts';
@@ -50,6 +51,7 @@ import {
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
 import {
+  isInternal,
   listedQueue,
   requireAllQueues,
   requireJob,
@@ -221,13 +223,21 @@ const rescheduleRequest = named(
   'RescheduleRequest',
   z
     .strictObject(
-      { job: jobRef, run_at: instant.optional(), priority: jobOptions.priority.optional() },
-      stating('must be an object with "job", and "run_at" or "priority"'),
+      {
+        job: jobRef.optional(),
+        jobs: arrayOf(jobId, MAX_RESOLVED_JOBS, 'ids').optional(),
+        run_at: instant.optional(),
+        priority: jobOptions.priority.optional(),
+      },
+      stating('must be an object with "job" or "jobs", and "run_at" or "priority"'),
     )
+    .refine(({ job, jobs }) => (job === undefined) !== (jobs === undefined), {
+      message: 'must have one of "job" and "jobs"',
+    })
     .refine((edit) => edit.run_at !== undefined || edit.priority !== undefined, {
       message: 'must have "run_at" or "priority"',
     })
-    .meta({ minProperties: 2 }),
+    .meta({ minProperties: 2, oneOf: [{ required: ['job'] }, { required: ['jobs'] }] }),
 );
 
 const signalRequest = named(
@@ -436,18 +446,23 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/reschedule',
       summary: "Change a job's due time or priority",
       description:
-        'The outcome is `rescheduled`, `not_pending` if the job is running or has ended, or `waiting` if you postpone a job that waits for a signal, an answer or children.',
+        'Specify a `job`, or the ids of up to 1,000 `jobs`. The outcome is `rescheduled`, `not_pending` if the job is running or has ended, or `waiting` if you postpone a job that waits for a signal, an answer or children, or bring forward one that sleeps. In a list, an `internal` job is skipped.',
       access: 'operate',
       queueCheck: 'handler',
       body: rescheduleRequest,
       example: { job: JOB_ID, priority: 'high' },
       responses: responses('rescheduled'),
     },
-    async (request, call) =>
-      await changeOne(call, request.job, ['rescheduled'], async (job) => {
+    async ({ job: given, jobs = [], ...change }, call) => {
+      if (given === undefined) {
+        const isClosed = (queue: string): boolean => isInternal(call, { queue });
+        return toReply({}, await rescheduleMany(call, { jobs, ...change }, isClosed));
+      }
+      return await changeOne(call, given, ['rescheduled'], async (job) => {
         await requirePublicRef(call, job);
-        return await reschedule(call, { ...request, job });
-      }),
+        return await reschedule(call, { ...change, job });
+      });
+    },
   ),
   signalJob: operation(
     {

@@ -270,6 +270,9 @@ export const overview = named(
     queues: z.array(queueOverview),
     /** The number of queues omitted from the response. */
     left_out: count,
+    retrying_events: cappedCount.meta({
+      description: "counts the outbox's events that have failed and will be sent again",
+    }),
   }),
 );
 

@@ -26,22 +26,26 @@ as $$
   ),
   summed as materialized (select s.at, sum(s.jobs) as jobs from seen s group by 1),
   added as materialized (
-    select date_bin(make_interval(secs => p_step_seconds), j.created_at, p_from) as at, count(*) as jobs
+    select date_bin(make_interval(secs => p_step_seconds), j.created_at, p_from) as at, count(*) as jobs, (
+      select date_bin(make_interval(secs => p_step_seconds), e.at, p_from)
+      from leasehold.job_events e where e.job_id = j.id and e.type = 'claimed' order by e.id limit 1
+    ) as started_at
     from (
-      select x.queue, x.created_at from leasehold.jobs x
-      where p_step_seconds < 60 and x.id >= leasehold.min_job_id(p_from - interval '1 minute')
+      select x.id, x.queue, x.created_at from leasehold.jobs x
+      where p_step_seconds < 60 and x.id >= leasehold.min_job_id(p_from - interval '1 minute') and exists (select from seen)
       order by x.id desc
       limit 10000
     ) j
     where p_queues is null or p_queues ? j.queue
-    group by 1
+    group by 1, 3
   )
   select jsonb_build_object(
     'count', (select coalesce(sum(n), 0) from waiting w, unnest(w.jobs) n),
     'oldest_at', (select leasehold.iso(min(t)) from waiting w, unnest(w.since) t),
     'series', array(
       -- We don't know when in its minute a sample was taken. Under steady traffic, later jobs have
-      -- only replaced earlier ones, so don't go below the previous sample plus the jobs added since.
+      -- only replaced earlier ones, so don't go below the previous sample plus the jobs that were
+      -- added since and hadn't started.
       select least(coalesce(s.jobs, 0), greatest(coalesce(s.jobs, 0) - a.later, coalesce(p.jobs, 0) + a.so_far))
       from generate_series(0, p_steps - 1) i
       cross join lateral (select p_from + make_interval(secs => i * p_step_seconds)) b (at)
@@ -49,7 +53,8 @@ as $$
       left join summed s on s.at = m.at
       left join summed p on p.at = m.at - interval '1 minute'
       cross join lateral (
-        select coalesce(sum(x.jobs) filter (where x.at > b.at), 0) as later, coalesce(sum(x.jobs) filter (where x.at <= b.at), 0) as so_far
+        select coalesce(sum(x.jobs) filter (where x.at > b.at), 0) as later,
+          coalesce(sum(x.jobs) filter (where x.at <= b.at and (x.started_at <= b.at) is not true), 0) as so_far
         from added x
         where x.at >= m.at and x.at < m.at + interval '1 minute'
       ) a

@@ -52,6 +52,17 @@ const WRITES: Write[] = [
   ['cancel_batch', async () => ({ job_ids: [(await queued()).job_id], ...request() })],
   ['cancel_matching', queued],
   ['edit_job', () => queued({ run_at: null, priority: 'high' })],
+  [
+    'edit_jobs',
+    async () => ({
+      job_ids: [(await queued()).job_id],
+      run_at: null,
+      priority: 'high',
+      actor: 'ada',
+      request_id: id(),
+    }),
+  ],
+  ['end_session', () => ({ session_id: id(), expires_at: '2099-01-01T00:00:00Z' })],
   ['signal', () => queued({ name: 'go', signal_id: id(), autocommit: true })],
   ['signal', () => queued({ name: 'go', signal_id: id(), autocommit: false })],
   ['signal_by_key', () => queued({ name: 'go', signal_id: id(), dedup_key: 'key' })],

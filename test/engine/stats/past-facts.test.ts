@@ -37,6 +37,20 @@ test('a backlog begins when its jobs were added, not at the start of that minute
   expect(rows).toEqual([{ series: [0, 0, 0, 3] }]);
 });
 
+test('jobs that started at once are no backlog, although the same minute has one later', async () => {
+  await advanceClockTo(pool, `select date_trunc('minute', now()) + interval '65 seconds'`);
+  for (let count = 0; count < 3; count++) {
+    await addJob(sql, { queue });
+    await claimJob(sql, queue, 'w', 600);
+  }
+  await advanceClock(pool, '30 s');
+  for (let count = 0; count < 3; count++) await addJob(sql, { queue });
+  const { rows } = await pool.query(
+    `select leasehold.read_backlog(10, date_trunc('minute', now()), 4, null) -> 'series' as series`,
+  );
+  expect(rows).toEqual([{ series: [0, 0, 0, 3] }]);
+});
+
 test('the past of a small queue is counted behind thousands of newer jobs', async () => {
   await addJob(sql, { queue });
   await advanceClock(pool, '1 s');

@@ -31,7 +31,7 @@ test('every word and every filter must match, and no character is a pattern', as
     expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
   }
   expect(await pages({ search: refund, queue: 'emails' })).toEqual([[]]);
-  await expect(pages({ search: 'a b c d e f' })).rejects.toThrow(/5 words/);
+  await expect(pages({ search: 'a '.repeat(101) })).rejects.toThrow(/100 words/);
 });
 
 test.for(['title', 'subject', 'text'])(
@@ -63,6 +63,24 @@ test('finds a name anywhere in a payload as people type it, and the code of an e
   for (const search of ['Mül', 'ller', 'Robin'])
     expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
   expect(await pages({ search: 'transient' })).toEqual([[retrying]]);
+});
+
+test('finds what people paste', async () => {
+  const payload = {
+    customer: 'robinson',
+    to: { name: 'Łukasz', email: 'Anna.Smith84@Example.com' },
+  };
+  const id = await addJob(db.sql, { payload });
+  for (const search of [
+    'anna.smith84@example.com',
+    'email:anna.smith84@example.com',
+    'customer:Robinson',
+    'lukasz',
+    'name:lukasz',
+  ])
+    expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
+  for (const search of ['smith84@example.com', 'name:Robinson', 'customer:Robin'])
+    expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
 });
 
 test('a very large payload is searched at the top level and by whole paths', async () => {
