@@ -6,6 +6,7 @@ import { stored } from './browser-ports.ts';
 import { ask, call, may, overview, session, type AskedAction } from './dashboard-state.ts';
 import { getTaskTitle, plural, shortId, stepTitle } from './parts/format.ts';
 import { Problem } from './problem.ts';
+import { pathTo } from './router.ts';
 
 export const REASON = { name: 'reason', label: 'Reason', required: true, lines: 2, max: 1000 };
 
@@ -29,6 +30,19 @@ export function previewOfJob({ title, payload_preview }: JobSummary): string | u
   return title ?? payload_preview?.replace(/^\{|\}$|^null$|"/g, '');
 }
 
+/** Says when jobs that were made due will start. */
+export function startText(count: number, queues: readonly (string | undefined)[]): string {
+  const paused = overview.peek()?.queues.filter((one) => one.paused && queues.includes(one.name));
+  if (!paused?.length) return `${plural(count, 'job')} can start now.`;
+  const names = new Intl.ListFormat('en').format(paused.map(({ name }) => name));
+  return `${plural(count, 'job is', 'jobs are')} due, but nothing starts in ${names} until you resume it.`;
+}
+
+/** Links to the events of a bulk action, which lead to its jobs. */
+export function pathToEvents(type: string, actor: string, queue?: string | null): string {
+  return pathTo('history', { view: 'events', type, actor, queue: queue ?? undefined });
+}
+
 export function isPullQueue(queue: string | undefined): boolean {
   return overview.value?.queues.find(({ name }) => name === queue)?.delivery === 'pull';
 }
@@ -36,11 +50,14 @@ export function isPullQueue(queue: string | undefined): boolean {
 export function askCancel(job: JobSummary & Partial<Job>): void {
   const runs = job.state === 'running';
   const hasEnded = job.state === 'succeeded' || job.state === 'dead';
-  const own = runs
-    ? `${job.lease?.owner ?? 'Its worker'} will get the request with its next write or heartbeat. The job will be cancelled, even if its work is finished by then.`
-    : hasEnded
-      ? 'The job itself is not affected.'
-      : 'The job will be cancelled and will not run.';
+  const isQuestion = job.escalated?.reason === 'question';
+  const own = isQuestion
+    ? 'The question is withdrawn, and the job that asked it goes on without an answer.'
+    : runs
+      ? `${job.lease?.owner ?? 'Its worker'} will get the request with its next write or heartbeat. The job will be cancelled, even if its work is finished by then.`
+      : hasEnded
+        ? 'The job itself is not affected.'
+        : 'The job will be cancelled and will not run.';
   const undos = job.on_cancel?.undos ?? 0;
   const openPivot = job.undos?.find(({ state }) => state === 'open');
   const unless = openPivot
@@ -55,6 +72,7 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
       );
       // The job may have passed a pivot while the dialog was open, so read the pivot from the response.
       const saga = startedUndos(done.undos) + (done.pivot ? ` ${pivotText(done.pivot)}` : '');
+      if (isQuestion) return 'The question was withdrawn.';
       if (done.outcome === 'cancel_requested') return `The worker was asked to stop.${saga}`;
       return (
         (done.outcome === 'cancelled' ? 'The job was cancelled.' : 'Its children were cancelled.') +
@@ -64,9 +82,11 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
   const maySkip = undos > 0 && may('operate') && session.queues === null;
   const hint =
     'Required if you cancel without undos, which leaves the effects of all steps in place.';
-  const confirm = runs ? 'Ask it to stop' : hasEnded ? 'Cancel its children' : 'Cancel the job';
+  const what = hasEnded ? 'its children' : isQuestion ? 'the question' : 'the job';
+  const confirm = runs ? 'Ask it to stop' : `Cancel ${what}`;
   ask({
     title: `Cancel ${nameOfJob(job)}?`,
+    subject: job.id,
     dismiss: 'Go back',
     effect:
       own +
@@ -119,6 +139,7 @@ export function askAssign(job: JobSummary): void {
   const now = job.dead ?? job.escalated;
   ask({
     title: `Who should handle ${nameOfJob(job)}?`,
+    subject: job.id,
     effect:
       'The owner and the note are shown with the job, and stored in its history. This does not run the job.',
     confirm: 'Save',

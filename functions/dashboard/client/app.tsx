@@ -118,9 +118,9 @@ function Overlay() {
 function Notices() {
   return (
     <div class="notices" role="status" aria-live="polite">
-      {notices.value.map(({ id, text, bad }) => (
+      {notices.value.map(({ id, text, bad, link }) => (
         <p key={id} class={bad ? 'notice bad' : 'notice'}>
-          {text}
+          {text} {link && <Link to={link.to}>{link.label}</Link>}
         </p>
       ))}
     </div>

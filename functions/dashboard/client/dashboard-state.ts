@@ -35,12 +35,23 @@ interface Notice {
   readonly id: string;
   readonly text: string;
   readonly bad: boolean;
+  readonly link?: NextPage | undefined;
+}
+
+/** A link to where the result of an action can be seen. */
+export interface NextPage {
+  readonly label: string;
+  readonly to: string;
 }
 
 /** How long views wait for the event stream to open. After that, they load without it and reload once it opens. */
 const STREAM_HEAD_START_MS = 400;
 const SIGNS_OF_USE = ['pointermove', 'pointerdown', 'keydown', 'wheel', 'focus'];
 const NOTICE_MS = 6000;
+/** A person needs longer to reach a link than to read a line. */
+const LINK_NOTICE_MS = 15_000;
+/** By then, workers have usually acted on what a person did. */
+const SECOND_LOOK_MS = 2000;
 const LATEST_EVENTS = 1000;
 /** How often to poll the overview while jobs are due or running but no events are arriving. */
 const POLL_MS = 10_000;
@@ -177,6 +188,12 @@ export function loadOverview(): void {
   call('readOverview', {}).then(takeOverview, (error: unknown) => (overviewFailure.value = error));
 }
 
+/** Shows the effect of the user's action now, and again when the workers have reacted. */
+export function followAction(): void {
+  loadOverview();
+  webTimer.after(SECOND_LOOK_MS, loadOverview);
+}
+
 function takeOverview(seen: Overview): void {
   // Ignore a stale overview. Overviews come from both requests and the stream, so they can arrive out of order.
   if (Date.parse(seen.at) < Date.parse(snapshot.peek()?.at ?? '')) return;
@@ -214,11 +231,12 @@ function readPlace(): Place {
   return placeOf(location.pathname.slice(mount.dashboard.length), location.search);
 }
 
-export function notify(text: string, bad = false): void {
-  const notice = { id: newUuid(), text, bad };
+export function notify(text: string, bad = false, link?: NextPage): void {
+  const notice = { id: newUuid(), text, bad, link };
   // The last success is outdated now, and on a phone two of them cover the form.
   notices.value = [...notices.peek().filter((one) => one.bad), notice];
-  webTimer.after(NOTICE_MS, () => (notices.value = notices.peek().filter((one) => one !== notice)));
+  const hide = (): void => void (notices.value = notices.peek().filter((one) => one !== notice));
+  webTimer.after(link ? LINK_NOTICE_MS : NOTICE_MS, hide);
 }
 
 export function notifyError(error: unknown): void {
@@ -237,6 +255,7 @@ export interface ActionField {
   readonly initial?: string;
   readonly required?: boolean;
   readonly lines?: number;
+  /** The most characters. Default: 1,000. */
   readonly max?: number;
   readonly type?: 'datetime-local' | 'number';
   /** If set, the field shows radio buttons instead of a text input. Maps each value to its label. */
@@ -246,8 +265,8 @@ export interface ActionField {
 /** An action that the user must confirm in a dialog, which explains what will happen. */
 export interface AskedAction {
   readonly title: string;
-  /** Tells the drafts of dialogs with the same title apart. Usually a job's id. */
-  readonly subject?: string;
+  /** What the action is about, such as the ids of its jobs. With the title, it names the draft. */
+  readonly subject: unknown;
   /** A sentence describing what the action will do. */
   readonly effect: string;
   /** Items for the user to review before confirming. */
@@ -260,6 +279,9 @@ export interface AskedAction {
   readonly fields?: readonly ActionField[];
   /** Alternatives to the confirm button, such as "Try one first". */
   readonly instead?: readonly { readonly label: string; readonly run: AskedAction['run'] }[];
+  readonly next?: NextPage | undefined;
+  /** Returns the jobs that the action hasn't reached, because it was stopped. */
+  readonly getLeft?: () => readonly { readonly id: string }[];
   /** Performs the action, and returns a message for the user or an empty string. If it throws, the dialog shows the error. */
   readonly run: (
     values: Readonly<Record<string, string>>,

@@ -29,6 +29,11 @@ export function getDraft<T>(...name: readonly unknown[]): Draft<T> {
   return drafts.get(key) as Draft<T>;
 }
 
+/** Whether the user has a draft of one of these kinds. A draft's kind is the first part of its name. */
+export function hasDrafts(...kinds: readonly string[]): boolean {
+  return kinds.some((kind) => browserStorage.list(`${prefix}[${JSON.stringify(kind)}`).length > 0);
+}
+
 function createDraft(key: string): Draft<unknown> {
   const current = signal(read(key)?.value);
   const load = (): void => void (current.value = read(key)?.value);

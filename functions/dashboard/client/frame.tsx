@@ -4,6 +4,7 @@ import { useLayoutEffect } from 'preact/hooks';
 import { isPullQueue } from './actions.ts';
 import { stored } from './browser-ports.ts';
 import {
+  ask,
   connection,
   currentPlace,
   go,
@@ -14,7 +15,8 @@ import {
   session,
   theme,
 } from './dashboard-state.ts';
-import { getProblems, hasCritical, total } from './health.ts';
+import { hasDrafts } from './drafts.ts';
+import { countForPerson, getProblems, hasCritical, total } from './health.ts';
 import { counted } from './parts/format.ts';
 import { Icon, type IconName } from './parts/icon.tsx';
 import { Modal, Terms, usePins } from './parts/page.tsx';
@@ -22,7 +24,7 @@ import { Button, Link } from './parts/parts.tsx';
 import { Face } from './parts/state.tsx';
 import { PAGE_NAMES, pathTo, type Page } from './router.ts';
 import { signOut, toAppHref } from './session.ts';
-import { releaseAll } from './views/queue/taken-jobs.ts';
+import { getTakenJobs, releaseAll } from './views/queue/taken-jobs.ts';
 
 /** The number of page links that fit in the bottom bar on a phone. The rest go in the "More" menu. */
 const PHONE_PAGES = 4;
@@ -133,7 +135,7 @@ function PageLink({ page, icon, count }: MenuEntry) {
   const place = currentPlace.value;
   const here = place.page === 'queue' && isPullQueue(place.id) ? 'boards' : place.page;
   const queues = overview.value?.queues ?? [];
-  const jobs = count && total(queues.map((queue) => queue[count]));
+  const jobs = count && total(queues.map(count === 'dead' ? ({ dead }) => dead : countForPerson));
   const isCritical =
     count === 'dead' &&
     queues.some(
@@ -193,12 +195,32 @@ function ThemeSwitch() {
 
 function SignOut() {
   if (session.expires_at === null) return null;
-  const failed = (): void => notify('Could not sign out. Try again.', true);
   return (
-    <Button class="link" onClick={() => void signOut(mount, releaseAll).catch(failed)}>
+    <Button class="link" onClick={askSignOut}>
       Sign out
     </Button>
   );
+}
+
+function askSignOut(): void {
+  const failed = (): void => notify('Could not sign out. Try again.', true);
+  const run = async (): Promise<string> => {
+    await signOut(mount, releaseAll).catch(failed);
+    return '';
+  };
+  const hasTyped =
+    hasDrafts('form', 'dialog', 'answer', 'task as JSON') ||
+    getTakenJobs().some(({ text }) => text.trim() !== '');
+  if (!hasTyped) return void run();
+  ask({
+    title: 'Sign out, and discard what you typed?',
+    subject: null,
+    effect: 'You have typed something that you have not sent. Signing out deletes it.',
+    confirm: 'Discard and sign out',
+    dismiss: 'Go back',
+    danger: true,
+    run,
+  });
 }
 
 interface MenuEntry {
@@ -206,14 +228,14 @@ interface MenuEntry {
   readonly icon: IconName;
   /** The page's keyboard shortcut is `g` followed by this letter. */
   readonly letter: string;
-  readonly count?: 'dead' | 'escalated';
+  readonly count?: 'dead' | 'for_person';
 }
 
 const MENU: readonly MenuEntry[] = [
   { page: 'overview', icon: 'overview', letter: 'o' },
   { page: 'errors', icon: 'errors', letter: 'e', count: 'dead' },
   { page: 'jobs', icon: 'jobs', letter: 'j' },
-  { page: 'needs-a-person', icon: 'person', letter: 'p', count: 'escalated' },
+  { page: 'needs-a-person', icon: 'person', letter: 'p', count: 'for_person' },
   { page: 'boards', icon: 'board', letter: 'b' },
   { page: 'schedules', icon: 'schedules', letter: 's' },
   { page: 'limits', icon: 'limits', letter: 'l' },

@@ -67,6 +67,11 @@ export function byNeed(
     left.name.localeCompare(right.name);
 }
 
+/** Counts the jobs that are stuck until a person decides. On a board, that includes failed tasks. */
+export function countForPerson({ escalated, dead, delivery }: QueueOverview): CappedCount {
+  return delivery === 'pull' ? total([escalated, dead]) : escalated;
+}
+
 export function total(counts: readonly CappedCount[]): CappedCount {
   return {
     count: counts.reduce((sum, { count }) => sum + count, 0),

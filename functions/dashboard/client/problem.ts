@@ -6,7 +6,7 @@ import {
   type SendOptions,
 } from '../../../shared/client/connection.ts';
 import type { FieldProblem } from '../../../shared/lib/errors.ts';
-import { sentence } from './parts/format.ts';
+import { sentence, wholeNumber } from './parts/format.ts';
 
 /** Calls the API with the session cookie, without retrying. Throws a `LeaseholdApiError` if the request is rejected. */
 export type ApiCaller = <Name extends CallName>(
@@ -24,6 +24,15 @@ export class Problem extends Error {
     super(message);
     this.field = field;
   }
+}
+
+/**
+ * Returns a message if a text is too long. No input has a `maxlength`, because the browser would cut
+ * a pasted text without a word.
+ */
+export function findLengthProblem(what: string, text: string, max: number): string | undefined {
+  if (text.length <= max) return undefined;
+  return `${what} can have at most ${wholeNumber(max)} characters, and yours has ${wholeNumber(text.length)}. Shorten it, and try again.`;
 }
 
 /** Whether the error is an API error with one of the given error codes or HTTP statuses. */
@@ -103,6 +112,7 @@ function toSentence(
       'Leave this field out',
       name === 'queue' ? 'Choose the queue of that type' : 'Empty this field',
     )
+    .replace(/an RFC 3339 .*/, 'a time, such as 2030-01-31, 11:47 or 2h')
     .replace(/[^.!?]$/, '$&.');
   return { field: spec ? name : '', text: `${subject}${/^[a-z]/.test(rule) ? '' : ':'} ${rule}` };
 }

@@ -120,7 +120,9 @@ export async function signOut(mount: Mount, release: () => Promise<boolean>): Pr
   }
   browserStorage.write(getActorName(mount), '');
   leave(mount, '');
-  location.assign(`${mount.dashboard}/sign-in${isReleased ? '' : '?notice=unreleased'}`);
+  // The server's redirect has a notice if it couldn't record the sign-out.
+  const notice = new URL(response.url).search || (isReleased ? '' : '?notice=unreleased');
+  location.assign(`${mount.dashboard}/sign-in${notice}`);
 }
 
 /**

@@ -153,6 +153,7 @@ withBrowser('the task board', () => {
       /anna gave it back.*\s+Half done\s+anna could not finish it.*\s+The scan is blank$/,
     );
     await field(page).fill('{"ok": true}');
+    await page.getByLabel('Send it as JSON').check();
     await button(page, 'Complete').click();
     await button(page, TAKE).waitFor();
     expect(await read(id)).toMatchObject({ attempt: 2, result: { ok: true } });

@@ -246,6 +246,7 @@ withBrowser('steps on the dashboard', () => {
     expect(await axeFaults(page)).toEqual([]);
     await press('It happened', row('charge'));
     await page.getByLabel('Result').fill('{"id": "ch_1"}');
+    await page.getByLabel('JSON', { exact: true }).check();
     await confirm('It happened');
     await press('It did not happen', row('ship'));
     await page.getByText('it will happen twice').waitFor();

@@ -160,8 +160,10 @@ withBrowser('undos on the dashboard', () => {
     await page.getByText('About this job').waitFor();
     await press(page, 'It happened');
     await dialog().getByRole('textbox').fill('{id: 7}');
+    await dialog().getByLabel('JSON', { exact: true }).check();
     await press(dialog(), 'Undo it');
     await dialog().getByText('This is not valid JSON').waitFor();
+    await dialog().getByLabel('Text', { exact: true }).check();
     await submit('Undo it', 'room 7');
     await page.goBack();
     await expectStates('Stuck', 'Undone');

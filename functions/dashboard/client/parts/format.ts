@@ -150,6 +150,14 @@ export function minuteText(at: number | string, timeZone?: string): string {
   return new Date(at).toLocaleTimeString('en-GB', { timeStyle: 'short', timeZone });
 }
 
+/** Formats a run of a schedule, such as "Mon 21 Dec 2026 07:30 CET". */
+export function runText(at: number | string, timeZone?: string): string {
+  const inZone = (options: Intl.DateTimeFormatOptions): string =>
+    new Date(at).toLocaleString('en-GB', { ...options, timeZone });
+  const time = inZone({ hour: '2-digit', minute: '2-digit', timeZoneName: 'short' });
+  return `${dayText(at, timeZone)} ${inZone({ year: 'numeric' })} ${time}`;
+}
+
 /** Returns the start of the day that is `days` days after `at`, in the viewer's time zone. */
 export function midnight(at: number | string, days = 0): number {
   return new Date(at).setHours(24 * days, 0, 0, 0);

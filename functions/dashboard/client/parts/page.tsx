@@ -1,6 +1,6 @@
 /** Building blocks for pages: headers, tables, tabs, dialogs and pinned filters. */
 import type { ComponentChildren } from 'preact';
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 
 import { stored } from '../browser-ports.ts';
 import type { Filters, Query } from '../router.ts';
@@ -71,32 +71,6 @@ export interface TabProps {
   readonly query: Filters;
   /** Updates the filters in the URL. */
   readonly change: (next: Query) => void;
-}
-
-export function ActorFilter({ query, change }: TabProps) {
-  const { actor = '' } = query;
-  const [text, setText] = useState(actor);
-  useLayoutEffect(() => setText(actor), [actor]);
-  const submit = (event: Event): void => {
-    event.preventDefault();
-    change({ actor: text.trim() });
-  };
-  return (
-    <form onSubmit={submit}>
-      <input
-        class="input"
-        type="search"
-        aria-label="Name"
-        placeholder="Name, such as sam@acme.test"
-        spellcheck={false}
-        value={text}
-        onInput={(event) => setText(event.currentTarget.value)}
-      />
-      <button type="submit" class="button">
-        Filter
-      </button>
-    </form>
-  );
 }
 
 /** A modal dialog that stays open as long as it is mounted. When it closes, focus returns to the previous element. */

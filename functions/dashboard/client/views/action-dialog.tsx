@@ -1,8 +1,10 @@
 import { useLayoutEffect, useMemo, useState } from 'preact/hooks';
 
+import { hashCode } from '../../../../shared/lib/hash.ts';
 import { newUuid } from '../browser-ports.ts';
 import {
   asked,
+  followAction,
   notify,
   notifyError,
   type ActionField,
@@ -13,7 +15,7 @@ import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/page.tsx';
 import { Button } from '../parts/parts.tsx';
-import { describe, Problem } from '../problem.ts';
+import { describe, findLengthProblem, Problem } from '../problem.ts';
 
 /** Shows the dialog for the current action. Only one dialog can be open at a time. */
 export function ActionDialog() {
@@ -25,7 +27,9 @@ export function ActionDialog() {
 function OpenDialog({ action }: { readonly action: AskedAction }) {
   const { fields = [], instead = [] } = action;
   const initials = Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial]));
-  const draft = getDraft<typeof initials>('dialog', action.subject, action.title, initials);
+  // The subject may be thousands of ids.
+  const subject = useMemo(() => hashCode(JSON.stringify(action.subject)), []);
+  const draft = getDraft<typeof initials>('dialog', subject, action.title, initials);
   const values = { ...initials, ...draft.value };
   const [progress, setProgress] = useState('');
   const [error, setError] = useState<unknown>();
@@ -53,17 +57,17 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
         return [name, text === initial ? text : text.trim()];
       }),
     );
-    const empty = fields.find(
-      ({ name, required }) => required === true && trimmed[name]?.trim() === '',
-    );
-    setError(empty && new Problem(getDemand(empty), empty.name));
-    if (empty) return;
+    const [wrong] = fields.flatMap((field) => checkField(field, trimmed[field.name] ?? '') ?? []);
+    setError(wrong);
+    if (wrong) return;
     setProgress('One moment …');
     try {
       const message = await run(trimmed, setProgress);
       draft.set(undefined);
       close();
-      if (message !== '') notify(message);
+      if (message === '') return;
+      notify(message, false, action.next);
+      followAction();
     } catch (thrown) {
       // Show the error as a notification if the user closed the dialog while the request was in flight.
       if (asked.peek() !== action) notifyError(thrown);
@@ -137,6 +141,13 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   );
 }
 
+function checkField(field: ActionField, text: string): Problem | undefined {
+  const { name, required, max = 1000 } = field;
+  const isMissing = required === true && text.trim() === '';
+  const problem = isMissing ? getDemand(field) : findLengthProblem('This field', text, max);
+  return problem === undefined ? undefined : new Problem(problem, name);
+}
+
 function getDemand({ label, choices }: ActionField): string {
   if (choices) return 'Choose one.';
   return label === 'Reason' ? 'Enter a reason.' : 'This field is required.';
@@ -165,23 +176,9 @@ function Text({ field, value, problem, onInput }: InputProps) {
       hint={field.hint}
       rows={field.lines}
       problem={problem}
-      input={{
-        type: field.type,
-        required,
-        maxlength: field.max ?? 1000,
-        onKeyDown: confirmOnEnter,
-      }}
+      input={{ type: field.type, required }}
     />
   );
-}
-
-/** Makes Enter submit the form from a text area, as it does from other inputs. Shift+Enter inserts a line break. */
-function confirmOnEnter(event: KeyboardEvent): void {
-  const { target, key, shiftKey, isComposing } = event;
-  if (!(target instanceof HTMLTextAreaElement) || key !== 'Enter' || shiftKey || isComposing)
-    return;
-  event.preventDefault();
-  target.form?.requestSubmit();
 }
 
 function Radios({ field, value, problem, onInput }: InputProps) {

@@ -1,5 +1,5 @@
 import { overview, overviewFailure, reloadAll } from '../dashboard-state.ts';
-import { total } from '../health.ts';
+import { countForPerson, total } from '../health.ts';
 import { counted } from '../parts/format.ts';
 import { Answer, Head } from '../parts/page.tsx';
 import { Empty, Failure, Link, Loading } from '../parts/parts.tsx';
@@ -28,7 +28,7 @@ export function BoardsView() {
           </Answer>
           <ul class="list section">
             {boards.map((queue) => {
-              const stuck = total([queue.escalated, queue.dead]);
+              const stuck = countForPerson(queue);
               const waiting = total([queue.queued, queue.retrying, queue.scheduled, queue.waiting]);
               return (
                 <li key={queue.name}>

@@ -271,9 +271,11 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
   usePolling(loaded, value ? [value] : []);
   const title = useRef<HTMLHeadingElement>(null);
   useLayoutEffect(() => title.current?.focus(), []);
-  const save = async (values: object): Promise<void> => {
-    const stored = await call('putLimit', { ...of, ...values });
-    notify(`${of.key || of.name} now allows ${describeValues(stored.values)}.`);
+  const save = async (name: 'editLimit' | 'putLimit', values: object): Promise<void> => {
+    const stored = await call(name, { ...of, ...values });
+    notify(
+      `${of.key || `Work in ${of.name} without a key`} now allows ${describeValues(stored.values)}.`,
+    );
     go(pathTo('limits'));
     document.querySelector('h1')?.focus();
     changed();
@@ -282,9 +284,9 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
     prefix: 'limit-',
     subject: of,
     saved: value?.own ?? {},
-    send: (values) => save(value ? toOwnValues(value, values) : values),
+    send: (values) => save('editLimit', values),
   });
-  const reset = useSubmit(() => save({}).then(form.reset));
+  const reset = useSubmit(() => save('putLimit', {}).then(form.reset));
   const problem = form.problem || reset.problem;
   const { concurrency: _, ...rateFields } = LIMIT_FIELDS;
   return (
@@ -294,7 +296,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
           <Icon name="back" />
         </Link>
         <h2 id="edit-title" tabindex={-1} ref={title}>
-          {of.key ? `${of.name}: ${of.key}` : of.name}
+          {of.name}: {of.key || '(no key)'}
         </h2>
       </div>
       <LoadStatus of={loaded} />
@@ -336,18 +338,6 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
       )}
     </form>
   );
-}
-
-/**
- * Merges the user's edits into the key's overrides. The API only accepts a complete rate, so if the user edits one rate field,
- * any empty rate fields are filled in with the values declared in code.
- */
-function toOwnValues({ own, declared }: LimitDocument, changes: Partial<StoredValues>) {
-  const values = { ...own, ...changes };
-  const rate = ['units', 'per_ms', 'burst'] as const;
-  if (rate.some((name) => name in changes) && rate.some((name) => values[name]))
-    for (const name of rate) values[name] ??= declared[name];
-  return values;
 }
 
 function WaitList({ of: { waiting, oldest } }: { readonly of: LimitDocument }) {

@@ -29,7 +29,7 @@ import {
 } from '../parts/job-fields.tsx';
 import { Answer, Head } from '../parts/page.tsx';
 import { Button, CopyButton, Empty, Link, Loading, LoadStatus } from '../parts/parts.tsx';
-import { Problem } from '../problem.ts';
+import { describe, Problem } from '../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { curlCommand } from './first-run.tsx';
 
@@ -94,7 +94,7 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
   // Never guess from other tasks, whose type may tell an agent to do something else entirely.
   const defined = (known.value?.types ?? []).filter((one) => one.queue === queue);
   const offered = new Set([...defined, ...(latest.value?.jobs ?? [])].map(({ type }) => type));
-  const add = useAddJob(queuePath(queue));
+  const { add, forgetId } = getAdder(['task', queue], queuePath(queue));
   // The fields that each type's schema has asked for. Only the server knows the schemas.
   const lacking = useRef(new Map<unknown, readonly string[]>()).current;
   const toJob = (
@@ -140,7 +140,14 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
           <button type="submit" class="button primary">
             Add task
           </button>
-          <Link class="button plain" to={queuePath(queue)} onLeave={reset}>
+          <Link
+            class="button plain"
+            to={queuePath(queue)}
+            onLeave={() => {
+              reset();
+              forgetId();
+            }}
+          >
             Cancel
           </Link>
           <Button
@@ -190,7 +197,7 @@ function JobForm(props: {
     start.set(undefined);
     props.onDone?.();
   };
-  const add = useAddJob();
+  const { add, forgetId } = getAdder(subject);
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
   const ownKeys = source ? withoutOwnKeys(known, source.type) : {};
   const toRequest = (values: object) =>
@@ -205,6 +212,9 @@ function JobForm(props: {
     initial: source ? { ...toCopy(source), ...ownKeys } : { payload: {}, ...initial },
     async send(values) {
       chooseQueue(known, form.text('type'), form.text('queue'));
+      // The input has no seconds, so the current minute is still allowed.
+      if (Date.parse(String(values['run_at'])) < clock.peek() - 60_000)
+        throw new Problem('This time has passed. Choose a later one, or “Now”.', 'run_at');
       await add(toRequest(values));
       done();
     },
@@ -268,6 +278,7 @@ function JobForm(props: {
               to={source ? jobPath(source.id) : pathTo('jobs')}
               onLeave={() => {
                 form.reset();
+                forgetId();
                 done();
               }}
             >
@@ -298,31 +309,42 @@ function toCopy(source: Job): Readonly<Record<string, unknown>> {
 }
 
 /**
- * Returns a function that enqueues the form's job. Every submission uses the same job id, so that a double click or a retry after
- * a lost response can't create a duplicate.
+ * Returns a function that enqueues the form's job. The job's id is a draft like the form's text, so that a second try after a
+ * lost response can't create a duplicate, even after a reload.
  *
  * @param next the page to open afterward. Default: the new job's
  */
-function useAddJob(next?: string) {
-  const id = useRef<string | null>(null);
-  return async (request: ApiInput<'enqueueJob'>): Promise<void> => {
-    const ours = (id.current ??= createIds({ now: () => clock.peek() }).uuidv7());
-    const added = await orOn(
-      'job_id_conflict',
-      undefined,
-      call('enqueueJob', { ...request, id: ours }),
-    );
+function getAdder(subject: unknown, next?: string) {
+  const id = getDraft<string>('job id', subject);
+  const forgetId = (): void => id.set(undefined);
+  const add = async (request: ApiInput<'enqueueJob'>): Promise<void> => {
+    const ours = id.peek() ?? createIds({ now: () => clock.peek() }).uuidv7();
+    id.set(ours);
+    const adding = call('enqueueJob', { ...request, id: ours });
+    const added = await orOn('job_id_conflict', undefined, adding).catch((error: unknown) => {
+      // An id is only good for a day.
+      if (!describe(error, { id: { label: '' } }).fields['id']) throw error;
+      forgetId();
+      throw new Problem(
+        'You tried to add this long ago. Check that it is not there, and try again.',
+      );
+    });
+    forgetId();
     if (!added)
-      throw new Problem(`Job ${shortId(ours)} was already added, without your latest changes.`);
+      throw new Problem(
+        `Job ${shortId(ours)} was already added, without your latest changes. If you try again, you add a second one.`,
+      );
     if (added.outcome === 'duplicate')
       throw new Problem(
         `Not added: job ${shortId(added.id)} has the same dedup key or unique key. Change the key under “More options”.`,
       );
-    notify(next ? 'Task added.' : 'Job added.');
+    if (next) notify('Task added.', false, { label: 'Open it', to: jobPath(added.id) });
+    else notify('Job added.');
     // The board shows the overview's tasks, and the stream sends the next one only after seconds.
     loadOverview();
     go(next ?? jobPath(added.id), 'replace');
   };
+  return { add, forgetId };
 }
 
 function getWarnings(

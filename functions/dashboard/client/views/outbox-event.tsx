@@ -1,12 +1,15 @@
 /** One event of the outbox: its id, its whole error, what people decided, and its payload. */
 import type { ApiResult } from '../../../../shared/client/connection.ts';
-import { useLive } from '../hooks.ts';
+import { isUuid } from '../../../../shared/lib/names.ts';
+import { call, may, session } from '../dashboard-state.ts';
+import { useLive, useResource } from '../hooks.ts';
 import { sentence } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { JsonSection } from '../parts/json-tree.tsx';
 import { Answer, Head, Terms } from '../parts/page.tsx';
-import { CopyButton, errorText, LoadStatus, Moment } from '../parts/parts.tsx';
+import { Button, CopyButton, errorText, LoadStatus, Moment } from '../parts/parts.tsx';
 import { pathTo } from '../router.ts';
+import { askResolve, type Verb } from './outbox-actions.ts';
 
 type OutboxEvent = ApiResult<'getEvent'>;
 
@@ -18,9 +21,19 @@ const STATES: Readonly<Record<string, string>> = {
 export function EventView({ id }: { readonly id: string }) {
   const loaded = useLive('getEvent', { id }, 'any_change');
   const event = loaded.value;
+  const resolve = (verb: Verb): void => askResolve(verb, [id], event ? [event] : [], loaded.reload);
   return (
     <>
-      <Head title={event?.type ?? 'Event'} crumb={{ name: 'Outbox', to: pathTo('outbox') }} />
+      <Head title={event?.type ?? 'Event'} crumb={{ name: 'Outbox', to: pathTo('outbox') }}>
+        {event?.state === 'quarantined' && may('operate') && (
+          <>
+            <Button onClick={() => resolve('skip')}>Skip</Button>
+            <Button class="primary" onClick={() => resolve('replay')}>
+              Send again
+            </Button>
+          </>
+        )}
+      </Head>
       <LoadStatus of={loaded} />
       {event && (
         <>
@@ -35,6 +48,17 @@ export function EventView({ id }: { readonly id: string }) {
       )}
     </>
   );
+}
+
+/** Returns the path of an event's page if this text is the id of an event. */
+export function useEventPath(id = ''): string | undefined {
+  return useResource([id], {
+    async load(signal) {
+      if (!isUuid(id) || session.queues !== null) return undefined;
+      await call('getEvent', { id }, { signal });
+      return pathTo('outbox', { event: id });
+    },
+  }).value;
 }
 
 export function EventDetails({ id }: { readonly id: string }) {

@@ -1,20 +1,19 @@
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 
 import { PROBLEM_ADVICE, describeProblem } from '../../../../shared/health/problems.ts';
 import type { OutboxEventSummary, OutboxMetrics } from '../../../../shared/api/outbox.ts';
 import { span } from '../../../../shared/lib/durations.ts';
-import { MAX_CHOSEN_EVENTS, MAX_PAGE_SIZE } from '../../../../shared/lib/limits.ts';
-import { REASON } from '../actions.ts';
-import { ask, call, clock, may, notifyError, overview } from '../dashboard-state.ts';
+import { MAX_PAGE_SIZE } from '../../../../shared/lib/limits.ts';
+import { call, clock, may, notifyError, overview } from '../dashboard-state.ts';
 import { total } from '../health.ts';
-import { useLive, useLoaded } from '../hooks.ts';
+import { useLive, useLoaded, useReloads, useResource } from '../hooks.ts';
 import { counted, plural, wholeNumber } from '../parts/format.ts';
 import { Answer, Head, Terms } from '../parts/page.tsx';
 import { Ago, Button, errorText, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { Check, MAX_SELECTED, SelectionBar, SkipToBar } from '../parts/selection.tsx';
 import { State, type Look } from '../parts/state.tsx';
 import { pathTo, type Filters } from '../router.ts';
-import { inParts } from './job/actions.ts';
+import { askResolve, type Verb } from './outbox-actions.ts';
 import { EventDetails, EventView } from './outbox-event.tsx';
 
 const LOOKS: Readonly<Record<string, Look>> = {
@@ -23,13 +22,21 @@ const LOOKS: Readonly<Record<string, Look>> = {
   quarantined: 'dead',
 };
 
+const QUARANTINED_PER_PAGE = 20;
+
 export function OutboxView({ query: { event } }: { readonly query: Filters }) {
   return event ? <EventView key={event} id={event} /> : <Outbox />;
 }
 
 function Outbox() {
   const metrics = useLive('readOutboxMetrics', {}, 'any_change');
-  const stopped = useLive('listEvents', { state: 'quarantined', limit: 20 }, 'any_change');
+  const shown = useRef(QUARANTINED_PER_PAGE);
+  const stopped = useResource([], { load: (signal) => readQuarantined(shown.current, signal) });
+  useReloads(stopped, 'any_change');
+  const showMore = (): void => {
+    shown.current += QUARANTINED_PER_PAGE;
+    stopped.reload();
+  };
   const held = useLive('listEvents', { state: 'held', limit: 200 }, 'any_change');
   const skipped = useLive('listEvents', { state: 'skipped', limit: 12 }, 'any_change');
   const latest = useLive('listEvents', { limit: 12 }, 'any_change');
@@ -46,10 +53,11 @@ function Outbox() {
           <div>
             <Problems />
             <Summary metrics={metrics.value} />
-            {stopped.value.events.length > 0 && (
+            {stopped.value.length > 0 && (
               <Quarantine
                 key="quarantined"
-                events={stopped.value.events}
+                events={stopped.value}
+                showMore={showMore}
                 metrics={metrics.value}
                 changed={reload}
               />
@@ -158,6 +166,7 @@ function Feed(props: { readonly title: string; readonly events: readonly OutboxE
 function Quarantine(props: {
   readonly events: readonly OutboxEventSummary[];
   readonly metrics: OutboxMetrics;
+  readonly showMore: () => void;
   readonly changed: () => void;
 }) {
   const { events, metrics } = props;
@@ -175,7 +184,8 @@ function Quarantine(props: {
   const selectAll = async (): Promise<void> => {
     if (loading) return;
     setLoading(true);
-    await readQuarantinedIds().then(setSelected, notifyError);
+    const found = await readQuarantined(MAX_SELECTED).catch(notifyError);
+    if (found) setSelected(new Set(found.map(({ id }) => id)));
     setLoading(false);
   };
   const resolve = (verb: Verb, ids: readonly string[]): void =>
@@ -213,6 +223,11 @@ function Quarantine(props: {
           />
         ))}
       </ul>
+      {hasMore && (
+        <Button class="load-more" onClick={props.showMore}>
+          Show more
+        </Button>
+      )}
       {selected.size > 0 && (
         <SelectionBar
           label="Selected events"
@@ -233,15 +248,17 @@ function Quarantine(props: {
   );
 }
 
-async function readQuarantinedIds(): Promise<Set<string>> {
-  const ids = new Set<string>();
+/** Returns up to this many quarantined events, oldest first. */
+async function readQuarantined(most: number, signal?: AbortSignal): Promise<OutboxEventSummary[]> {
+  const events: OutboxEventSummary[] = [];
   let cursor: string | undefined;
   do {
-    const page = await call('listEvents', { state: 'quarantined', limit: MAX_PAGE_SIZE, cursor });
-    for (const { id } of page.events) ids.add(id);
+    const limit = Math.min(MAX_PAGE_SIZE, most - events.length);
+    const page = await call('listEvents', { state: 'quarantined', limit, cursor }, { signal });
+    events.push(...page.events);
     cursor = page.next_cursor ?? undefined;
-  } while (cursor !== undefined && ids.size < MAX_SELECTED);
-  return ids;
+  } while (cursor !== undefined && events.length < most);
+  return events;
 }
 
 const SHOWN_BEHIND = 5;
@@ -333,62 +350,4 @@ function Quarantined(props: {
       )}
     </li>
   );
-}
-
-type Verb = 'replay' | 'skip';
-
-/**
- * Opens the dialog that replays or skips events with one reason.
- *
- * @param shown the events on the page, so that a single event can be named
- * @param done called with the events that are no longer quarantined, also if a later request failed
- */
-function askResolve(
-  verb: Verb,
-  ids: readonly string[],
-  shown: readonly OutboxEventSummary[],
-  done: (ids: readonly string[]) => void,
-): void {
-  const replay = verb === 'replay';
-  const isOne = ids.length === 1;
-  const event = isOne ? shown.find(({ id }) => id === ids[0]) : undefined;
-  const name = event?.type ?? plural(ids.length, 'event');
-  const effects = isOne
-    ? {
-        replay: 'It keeps its id, so the receiver can detect a duplicate.',
-        skip: 'The event will never be published.',
-      }
-    : {
-        replay: 'They keep their ids, so the receiver can detect duplicates.',
-        skip: 'These events will never be published.',
-      };
-  const aggregates = event ? `${event.aggregate_type} ${event.aggregate_id}` : 'their aggregates';
-  const run = inParts<{ readonly outcome: string }, string>(ids, MAX_CHOSEN_EVENTS);
-  const sent: string[] = [];
-  ask({
-    title: replay ? `Send ${name} again?` : `Skip ${name}?`,
-    effect: `${effects[verb]} Later events for ${aggregates} can then be published.`,
-    confirm: replay ? 'Send again' : `Skip ${isOne ? 'the event' : name}`,
-    danger: !replay,
-    fields: [{ ...REASON, hint: `Saved in ${isOne ? 'the' : 'each'} event’s history.` }],
-    async run({ reason = '' }, progress) {
-      const results = await run(async (part) => {
-        const { events } = await call(`${verb}Events`, { event_ids: [...part], reason });
-        sent.push(...part);
-        return events;
-      }, progress).finally(() => done(sent));
-      const gone = results.filter(({ outcome }) => outcome === 'not_quarantined').length;
-      return describeResolved(verb, results.length - gone, gone);
-    },
-  });
-}
-
-function describeResolved(verb: Verb, resolved: number, gone: number): string {
-  const others = `${plural(gone, 'event is', 'events are')} no longer quarantined.`;
-  if (resolved === 0) return `${others} Nothing changed.`;
-  const changed =
-    verb === 'replay'
-      ? `${plural(resolved, 'event')} will be sent again.`
-      : `${plural(resolved, 'event was', 'events were')} skipped.`;
-  return gone === 0 ? changed : `${changed} ${others}`;
 }

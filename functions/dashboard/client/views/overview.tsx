@@ -20,6 +20,7 @@ import { describeEvent } from '../event-log.ts';
 import {
   BUSY_SECONDS,
   byNeed,
+  countForPerson,
   getProblems,
   getSuccessRate,
   hasFinishedLately,
@@ -139,17 +140,19 @@ function Activity(props: {
 const OUTAGES = ['no_worker', 'failing', 'missed_schedule'] as const;
 
 function Summary({ seen }: { readonly seen: Overview }) {
-  const { queues, problems, left_out } = seen;
+  const { queues, problems, left_out, retrying_events: unsent } = seen;
   const needy = new Set(problems.flatMap(({ queue }) => queue ?? [])).size;
   // Mention the most severe problem overall, and the most severe problem that has no row in the queue table.
   const unlisted = problems.find(({ queue }) => !queues.some(({ name }) => name === queue));
   const outages = OUTAGES.map((kind) => problems.find((problem) => problem.kind === kind));
   const named = problems.filter((problem) => [problems[0], unlisted, ...outages].includes(problem));
   const paused = queues.filter((queue) => queue.paused !== null).length;
-  const { count, capped } = total(queues.map((queue) => queue.escalated));
+  const { count, capped } = total(queues.map(countForPerson));
   const retrying = total(queues.map((queue) => queue.retrying));
   const throttled = total(queues.flatMap((queue) => queue.delayed_by['limit'] ?? []));
-  const isNamed = named.some((each) => each.kind === 'unanswered' && each.count === count);
+  const isNamed = named.some(
+    (each) => (each.kind === 'unanswered' || each.kind === 'dead') && each.count === count,
+  );
   // An escalation only becomes a problem after some minutes, so that it doesn't alert at once. But all is not well until then.
   const needPerson = (
     <>
@@ -162,7 +165,18 @@ function Summary({ seen }: { readonly seen: Overview }) {
       {named.map((problem) => (
         <ProblemLink key={`${problem.kind} ${problem.queue}`} problem={problem} />
       ))}
-      {problems.length === 0 && <strong>{count > 0 ? needPerson : `${NO_PROBLEM}.`}</strong>}
+      {problems.length === 0 && (count > 0 || unsent.count === 0) && (
+        <strong>{count > 0 ? needPerson : `${NO_PROBLEM}.`}</strong>
+      )}
+      {unsent.count > 0 && !problems.some(({ kind }) => kind === 'stuck_relay') && (
+        <strong>
+          {' '}
+          <Link to={pathTo('outbox')}>
+            {plural(unsent.count, 'event', 'events', unsent.capped)}
+          </Link>{' '}
+          could not be sent, and will be tried again.
+        </strong>
+      )}
       {needy > 1 && (
         <strong>
           {needy} of {Math.max(needy, queues.length + left_out)} queues need attention.

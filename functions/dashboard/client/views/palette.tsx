@@ -15,6 +15,7 @@ import { jobPath, PAGE_NAMES, pathTo, queuePath } from '../router.ts';
 import { toHref } from '../session.ts';
 import { askResolveGroup } from './job/actions.ts';
 import { findJobs, SEARCH_HELP, withTyped, type FoundJobs } from './jobs/search.ts';
+import { useEventPath } from './outbox-event.tsx';
 import { askPause, askResume } from './queue/status.tsx';
 
 const TYPING_PAUSE_MS = 200;
@@ -138,6 +139,7 @@ function useSearch(text: string): Search {
 /** Groups the search results. Jobs are listed last because they load asynchronously and would otherwise shift the other rows. */
 function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Option[]][] {
   const [pins, togglePin] = usePins();
+  const eventPath = useEventPath(text);
   const to = pathTo('jobs', withTyped({}, text, clock.peek()));
   const found = jobs.map((job): Option => ({
     name: job.type,
@@ -156,6 +158,9 @@ function useGroups({ text, jobs, backTo, done }: Search): [string, readonly Opti
     Queues: matching(queueOptions(), text),
     Actions: matching(actionOptions(), text),
     Jobs: found,
+    Events: eventPath
+      ? [{ name: `Event ${shortId(text)}`, icon: 'outbox', to: eventPath } as const]
+      : [],
   }).filter(([, members]) => members.length > 0);
 }
 

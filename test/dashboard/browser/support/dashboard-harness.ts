@@ -129,9 +129,12 @@ export async function signIn(page: Page, token: string): Promise<void> {
   await page.waitForURL((url) => url.pathname === '/dashboard');
 }
 
-/** Signs out as a person does, and ends on the sign-in page. */
+/** Signs out as a person does, discarding any draft, and ends on the sign-in page. */
 export async function signOut(page: Page): Promise<void> {
-  await page.getByRole('button', { name: 'Sign out' }).click();
+  await page.getByRole('button', { name: 'Sign out', exact: true }).click();
+  const discard = page.getByRole('button', { name: 'Discard and sign out' });
+  await discard.or(page.getByRole('button', { name: 'Sign in' })).waitFor();
+  if (await discard.isVisible()) await discard.click();
   // The page also leaves when one of its calls gets a 401. That aborts the first navigation, which would fail `waitForURL`.
   await page.getByRole('button', { name: 'Sign in' }).waitFor();
 }

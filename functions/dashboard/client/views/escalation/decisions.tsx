@@ -1,7 +1,7 @@
 /** Dialogs for decisions that only a person can make. */
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { span } from '../../../../../shared/lib/durations.ts';
-import type { JsonValue } from '../../../../../shared/lib/json.ts';
+import { MAX_NOTE_CHARS } from '../../../../../shared/lib/limits.ts';
 import { askAssign, askCancel, isPullQueue, nameOfJob, stepsAfterRetry } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import {
@@ -14,20 +14,12 @@ import {
   session,
   type AskedAction,
 } from '../../dashboard-state.ts';
-import { readJson, secondsSince } from '../../parts/format.ts';
+import { secondsSince } from '../../parts/format.ts';
 import { Button, errorText } from '../../parts/parts.tsx';
+import { getResultFields, MAX_RESULT_CHARS, readResultFields } from '../../parts/result.ts';
 import { Ring } from '../../parts/state.tsx';
-import { Problem } from '../../problem.ts';
 import { withSteps } from '../job/retry.ts';
 import { getHolder, LEASE_SECONDS, report, takeJob, type Holder } from './lease-calls.ts';
-
-export const RESULT = {
-  name: 'result',
-  label: 'Result',
-  lines: 2,
-  max: 60_000,
-  hint: 'JSON or plain text. Everyone who opens the job can read it.',
-};
 
 interface Question {
   readonly message: string;
@@ -61,7 +53,15 @@ function askAnswer(id: string, question: string, choice?: string): void {
     confirm: 'Send the answer',
     fields:
       choice === undefined
-        ? [{ name: 'answer', label: 'Your answer', required: true, lines: 4, max: 4000 }]
+        ? [
+            {
+              name: 'answer',
+              label: 'Your answer',
+              required: true,
+              lines: 4,
+              max: MAX_RESULT_CHARS,
+            },
+          ]
         : [],
     async run({ answer }) {
       // With `lease: null`, `report` first claims the job, or reuses the user's lease if they already hold one. We didn't need to
@@ -83,9 +83,9 @@ export function askComplete(job: JobSummary, typed = ''): void {
       : undefined,
     confirm: 'Complete the job',
     // Whoever added a task expects an answer.
-    fields: [{ ...RESULT, initial: typed, required: isPullQueue(job.queue) }],
-    async run({ result }) {
-      await report(me(), job, 'complete', { result: jsonOrText(result) });
+    fields: getResultFields({ initial: typed, required: isPullQueue(job.queue) }),
+    async run(values) {
+      await report(me(), job, 'complete', { result: readResultFields(values) });
       return 'The job is complete.';
     },
   });
@@ -107,7 +107,7 @@ export function askSendBack(
         label: isBoardQuestion(job) ? 'Your answer' : 'Note for the next worker',
         required: true,
         lines: 4,
-        max: 4000,
+        max: MAX_NOTE_CHARS,
         initial: typed,
         hint: 'Agents read this note, so say what to do differently.',
       },
@@ -132,33 +132,25 @@ export function askResolveStep({ id, undos }: Job, name: string, happened: boole
       : `First check that it did not happen. The next attempt will run the step, so if you are wrong, it will happen twice.${final}`,
     confirm: `It ${outcome}`,
     danger: !happened,
-    fields: happened ? [RESULT] : [],
-    async run({ result }) {
-      await call('resolveStep', { id, name, happened, result: jsonOrText(result) });
+    fields: happened ? getResultFields() : [],
+    async run(values) {
+      await call('resolveStep', { id, name, happened, result: readResultFields(values) });
       return `Recorded that “${name}” ${outcome}.`;
     },
   });
-}
-
-/** Matches `{"a"`, `{a:`, `["a"` and `[1, `, but not `[done] Replied` or `[1] See below`. */
-const STARTS_LIKE_JSON = /^\s*(?:\{\s*(?:["']|\w+\s*:)|\[\s*(?:["{[]|[\d.]+\s*,))/;
-
-/**
- * Parses a field as JSON, falling back to plain text. A number that would be rounded also stays text, and an empty field gives
- * undefined. Throws a `Problem` if the text looks like a malformed object or array.
- */
-export function jsonOrText(text = ''): JsonValue | undefined {
-  const { value, problem } = readJson(text);
-  if (problem && STARTS_LIKE_JSON.test(text))
-    throw new Problem(`${problem} Plain text that begins with a bracket needs quotes around it.`);
-  return problem ? text || undefined : value;
 }
 
 /** Shows the actions that the user can take on an escalated job. A question can be answered without claiming it first. */
 export function EscalationActions({ job }: { readonly job: JobSummary }) {
   const { mine, mayAct } = useHolder(job);
   const assign = may('operate') ? <Button onClick={() => askAssign(job)}>Assign</Button> : null;
-  if (!mayAct) return assign;
+  if (!mayAct)
+    return (
+      <>
+        <WhyNot job={job} />
+        {assign}
+      </>
+    );
   const question = getQuestion(job);
   return (
     <>
@@ -182,6 +174,19 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
         </>
       ) : null}
     </>
+  );
+}
+
+/** Says why the user can't answer, if she can't. */
+export function WhyNot({ job }: { readonly job: JobSummary }) {
+  const { holder, mayAct, left } = useHolder(job);
+  if (mayAct) return null;
+  return (
+    <span class="quiet">
+      {may('human')
+        ? `${holder} has taken this. Nobody else can answer for ${span(left)}, unless they release it.`
+        : 'To answer, you need the “human” scope.'}
+    </span>
   );
 }
 

@@ -4,6 +4,7 @@ import type { Change, ChangePage } from '../../../../../shared/api/history.ts';
 import { describeLimit } from '../../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/event-types.ts';
+import { pathToEvents } from '../../actions.ts';
 import { stored } from '../../browser-ports.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';
 import { fitsLog } from '../../event-log.ts';
@@ -21,7 +22,7 @@ import {
   shortId,
   words,
 } from '../../parts/format.ts';
-import { ActorFilter, Answer, Fresh, type TabProps } from '../../parts/page.tsx';
+import { Answer, Fresh, type TabProps } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { Face } from '../../parts/state.tsx';
 import { Problem } from '../../problem.ts';
@@ -29,6 +30,7 @@ import { jobPath, pathTo, queuePath } from '../../router.ts';
 import { LIMIT_FIELDS } from '../limits.tsx';
 import { SETTINGS } from '../queue/settings.tsx';
 import { SCHEDULE_FIELDS } from '../schedules/schedule-form.tsx';
+import { ActorFilter } from './actor-filter.tsx';
 
 /** A row in the list: either a change, or the point when a new code version ran its first job. */
 type Line = Change | { readonly version: string; readonly at: string };
@@ -96,7 +98,7 @@ export function Changes({ query, change }: TabProps) {
       {changes.length === 0 && (
         <Empty title="No changes found">
           {actor
-            ? `Nothing was changed by “${actor}”. The name must match exactly, also in its case.`
+            ? `Nothing was changed by “${actor}”.`
             : 'Pauses, settings, limits, retries, schedules and new versions appear here.'}
         </Empty>
       )}
@@ -236,12 +238,16 @@ function Subject({ change }: { readonly change: Change }) {
     );
   const queueLink = <Link to={queuePath(queue)}>{queue}</Link>;
   if (count === null) return queueLink;
-  if (id === null || type === 'jobs_deleted')
+  if (id === null || type === 'jobs_deleted') {
+    const jobs = plural(count, jobType ? `${jobType} job` : 'job');
+    const hasEvents = ['retried', 'cancelled', 'edited'].includes(type);
     return (
       <>
-        {plural(count, jobType ? `${jobType} job` : 'job')} in {queueLink}
+        {hasEvents ? <Link to={pathToEvents(type, change.actor, queue)}>{jobs}</Link> : jobs} in{' '}
+        {queueLink}
       </>
     );
+  }
   return (
     <>
       <Link to={jobPath(id)}>
@@ -299,6 +305,7 @@ function askSetBack(change: Change, done: () => void): void {
   if (queue === null) return;
   ask({
     title: `Revert the change to ${schedule ?? queue}?`,
+    subject: change.id,
     effect: fields
       .map((field) => describeField(change, field))
       .map((texts) => `${texts.label} ${texts.new} → ${texts.old}.`)

@@ -19,17 +19,18 @@ import { useResource, type Loaded } from '../../hooks.ts';
 import { FilterSelect, QueueSelect } from '../../parts/filters.tsx';
 import {
   clockTime,
+  counted,
   localInput,
   MAX_LOCAL_INPUT,
   parseLocalInput,
   sentence,
   shortId,
-  wholeNumber,
 } from '../../parts/format.ts';
-import { ActorFilter, Answer, Columns, Head, type TabProps } from '../../parts/page.tsx';
+import { Answer, Columns, Head, type TabProps } from '../../parts/page.tsx';
 import { Button, Empty, Failure, Link, Loading, Moment } from '../../parts/parts.tsx';
 import { getStateLook, State } from '../../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters, type Query } from '../../router.ts';
+import { ActorFilter } from './actor-filter.tsx';
 import { Changes } from './changes.tsx';
 
 const TABS = [
@@ -74,6 +75,8 @@ function PastJobs({ query, change }: TabProps) {
   const [anHourAgo] = useState(new Date(clock.peek() - HOUR_MS).toISOString());
   const { at = anHourAgo, queue, state } = query;
   const choose = (ms: number): void => change({ at: new Date(ms).toISOString() });
+  // Back must return to the same moment.
+  useLayoutEffect(() => void (query['at'] ?? change({ at })), [query]);
   return (
     <>
       <div class="filters">
@@ -93,7 +96,11 @@ function PastJobs({ query, change }: TabProps) {
           </Button>
         ))}
       </div>
-      <Past key={JSON.stringify(query)} at={at} queue={queue} state={state} />
+      {Date.parse(at) > clock.peek() + 1000 ? (
+        <Empty title="This time has not come yet">Choose an earlier one.</Empty>
+      ) : (
+        <Past key={JSON.stringify([at, queue, state])} at={at} queue={queue} state={state} />
+      )}
     </>
   );
 }
@@ -129,14 +136,19 @@ function TimeFilter({
   );
 }
 
+/** The pages of the last view. The past doesn't change, so Back shows them again. */
+let lastPast: { readonly key: string; readonly pages: PastDashboard } | undefined;
+
 function Past(filter: {
   readonly at: string;
   readonly queue: string | undefined;
   readonly state: string | undefined;
 }) {
   const input = { ...filter, limit: 100 } as ApiInput<'readPastDashboard'>;
+  const key = JSON.stringify(input);
   const { value, error, reload, loadMore } = useResource<PastDashboard>([input], {
     async load(signal, before, first) {
+      if (!before && lastPast?.key === key) return lastPast.pages;
       const read = (from?: string) =>
         call('readPastDashboard', { ...input, before: from }, { signal });
       let page = await read(before);
@@ -144,11 +156,9 @@ function Past(filter: {
       // An empty page only means that none of the jobs that it examined match.
       for (let pages = 1; page.jobs.length === 0 && page.next_before && pages < MAX_PAGES; pages++)
         page = await read(page.next_before);
-      return {
-        ...head,
-        jobs: [...(first?.jobs ?? []), ...page.jobs],
-        next_before: page.next_before,
-      };
+      const jobs = [...(first?.jobs ?? []), ...page.jobs];
+      lastPast = { key, pages: { ...head, jobs, next_before: page.next_before } };
+      return lastPast.pages;
     },
     next: (page) => page.next_before,
   });
@@ -219,7 +229,8 @@ function Then({ first }: { readonly first: PastDashboard }) {
     return (
       count > 0 && (
         <span key={state}>
-          <State look={getStateLook(state)} /> <b>{wholeNumber(count)}</b>
+          <State look={getStateLook(state)} />{' '}
+          <b>{counted({ count, capped: first.capped === true })}</b>
         </span>
       )
     );
@@ -231,14 +242,19 @@ function Then({ first }: { readonly first: PastDashboard }) {
   return (
     <p class="then">
       {counts}
-      {first.capped === true && <span class="quiet">counted among the newest jobs only</span>}
+      {first.capped === true && (
+        <span class="quiet">
+          Only the newest jobs were counted, so other states may be missing. Choose a state to look
+          further back.
+        </span>
+      )}
       {pauses?.join('')}
     </p>
   );
 }
 
 /** The maximum number of pages that a search reads before it reports "No recent matches". */
-const MAX_PAGES = 5;
+const MAX_PAGES = 10;
 const NO_EVENTS: LogList = { events: [], older: null };
 
 /** Shows the event log, newest first. New events appear automatically unless the user is hovering over the list. */

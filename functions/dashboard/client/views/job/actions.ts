@@ -9,9 +9,11 @@ import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import {
   nameOfJob,
   nameOfJobs,
+  pathToEvents,
   REASON,
   requireChange,
   startedUndos,
+  startText,
   stepsAfterRetry,
   theJobs,
   type NamedJob,
@@ -25,7 +27,9 @@ import {
   go,
   notify,
   notifyError,
+  session,
   type AskedAction,
+  type NextPage,
 } from '../../dashboard-state.ts';
 import {
   localInput,
@@ -41,11 +45,27 @@ import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
 import { waitsInStep } from '../../parts/state.tsx';
 import { isRejected, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
+import { idempotent, inParts, progressText, stoppedText } from './in-parts.ts';
 import { MAX_NAMES, withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'cancel';
 type ResolvedJob = ActionResponse['results'][number];
+
+/**
+ * Kept small because cancelling a job takes two SQL statements, and a Cloudflare Worker on the free plan is limited to 50
+ * subrequests.
+ */
+const CANCELS_PER_CALL = 20;
+
+const getIds = (jobs: readonly NamedJob[]): string[] => jobs.map(({ id }) => id);
+
+/** Jobs leave the list in which they were found, so the result of a decision links to them. */
+function showResolved(decision: Decision, count: number, queue?: string): NextPage | undefined {
+  if (count === 1) return undefined;
+  const type = decision === 'retry' ? 'retried' : 'cancelled';
+  return { label: 'Show them', to: pathToEvents(type, session.actor, queue) };
+}
 
 function resolve(decision: Decision, body: object, options?: SendOptions): Promise<ActionResponse> {
   return decision === 'retry'
@@ -87,23 +107,61 @@ export function goOnAction(job: Job): AskedAction {
   };
 }
 
+/** Opens the dialog for all jobs of this job's type that wait for other code for the same reason. */
+export async function askGoOnAll(job: Job): Promise<void> {
+  const { queue, type } = job;
+  const isField = job.last_error?.code === 'unknown_field';
+  const filter = { queue, type, waits_for_code: isField ? 'unknown_field' : 'step_not_reached' };
+  const send = (body: object, options?: SendOptions) =>
+    resolve('retry', { filter, anyway: true, ...body }, options);
+  const found = await send({ dry_run: true }).then(toDryRun).catch(notifyError);
+  if (!found) return;
+  const { count } = found;
+  if (count === 0) return notify('These jobs no longer wait for code.');
+  const once = idempotent<ActionResponse>();
+  const total: ActionResponse = { count: 0, results: [] };
+  const one = goOnAction(job);
+  ask({
+    ...one,
+    title: `Retry ${plural(count, `${type} job`)} anyway?`,
+    subject: filter,
+    effect: `${one.effect.replace('The job', 'Each job')} If the number changes before you confirm, nothing happens.`,
+    confirm: `Retry ${theJobs(count)} anyway`,
+    next: showResolved('retry', count, queue),
+    async run({ reason = '' }, progress) {
+      await resolveMatching(
+        total,
+        (cursor) => once((options) => send({ reason, expected_count: count, cursor }, options)),
+        () => {
+          progress(progressText(total.count + total.results.length, count));
+          return true;
+        },
+      );
+      return resultText('retry', total.results, total.count);
+    },
+  });
+}
+
 export function resolveAction(
   decision: Decision,
   jobs: readonly NamedJob[],
   how: { readonly from_step?: string | undefined; readonly anyway?: true | undefined } = {},
 ): AskedAction {
-  const run = inParts<ResolvedJob>(jobs, MAX_RESOLVED_JOBS);
+  const { run, getLeft } = inParts<ResolvedJob, NamedJob>(jobs, MAX_RESOLVED_JOBS);
   const once = idempotent<ActionResponse>();
   return {
     ...wording(decision, jobs.length, how.from_step),
     title: `${sentence(decision)} ${nameOfJobs(jobs)}?`,
+    subject: getIds(jobs),
+    next: showResolved(decision, jobs.length),
+    getLeft,
     dismiss: decision === 'cancel' ? 'Go back' : undefined,
     async run({ reason = '' }, progress) {
       const outcomes = await run(async (part) => {
-        const body = { jobs: part.map(({ id }) => id), reason, ...how };
+        const body = { jobs: getIds(part), reason, ...how };
         return (await once((options) => resolve(decision, body, options))).results;
       }, progress);
-      return resultText(decision, outcomes);
+      return resultText(decision, outcomes) + stoppedText(getLeft().length);
     },
   };
 }
@@ -142,6 +200,8 @@ export async function askResolveGroup(
   const action: AskedAction = {
     ...words,
     title: `${sentence(decision)} ${plural(count, 'dead job')} ${fingerprint ? `with ${quoted(found.errors[0]?.message || fingerprint)}` : `in ${queue}`}?`,
+    subject: filter,
+    next: showResolved(decision, count, queue),
     dismiss: decision === 'cancel' ? 'Go back' : undefined,
     effect: `${type ? `${onlyType(type, queue)}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
     list: fingerprint ? listMessages(found) : undefined,
@@ -169,7 +229,8 @@ export async function askResolveGroup(
         await askResolveGroup(decision, group, reason);
         return '';
       }
-      return resultText(decision, total.results, total.count);
+      const left = total.next_cursor ? count - total.count - total.results.length : 0;
+      return resultText(decision, total.results, total.count) + stoppedText(left);
     },
   };
   ask(action);
@@ -190,6 +251,7 @@ export async function askRunRetries(group: ErrorGroup): Promise<void> {
   let done = 0;
   const action: AskedAction = {
     title: `Run ${plural(count, 'retrying job', 'retrying jobs', more)} now?`,
+    subject: filter,
     effect: `${onlyType(type, queue)}, after ${quoted(sample.message || fingerprint)}. If the cause has not been fixed, each job uses up an attempt.`,
     list: listMessages(found),
     confirm: `Run ${more ? 'all' : theJobs(count)} now`,
@@ -200,10 +262,12 @@ export async function askRunRetries(group: ErrorGroup): Promise<void> {
         );
         done += page.count;
         if (!page.more)
-          return `${plural(done, 'job')} can start now.${skipped(count - done, 'started or changed in the meantime')}`;
+          return (
+            startText(done, [queue]) + skipped(count - done, 'started or changed in the meantime')
+          );
         progress(progressText(done, count));
       }
-      return `${plural(done, 'job')} can start now.`;
+      return startText(done, [queue]) + stoppedText(count - done);
     },
   };
   ask(action);
@@ -324,9 +388,15 @@ export function runNowAction(jobs: Jobs): AskedAction {
         ? `${plural(planned, 'job is', 'jobs are')} scheduled for later, not retrying.`
         : undefined,
     confirm: `Run ${theJobs(jobs.length)} now`,
-    run: edit(jobs, 'can start now', () => ({
-      run_at: new Date(clock.peek()).toISOString(),
-    })),
+    ...edit(
+      jobs,
+      (count) =>
+        startText(
+          count,
+          jobs.map(({ queue }) => queue),
+        ),
+      () => ({ run_at: new Date(clock.peek()).toISOString() }),
+    ),
   };
 }
 
@@ -340,16 +410,24 @@ export function rescheduleAction(jobs: Jobs): AskedAction {
   return {
     title: `Reschedule ${nameOfJobs(jobs)}?`,
     effect: `Enter the time in your time zone, ${viewerZone()}. A time in the past means now.`,
-    warning: jobs.some(waitsInStep)
-      ? 'An earlier time does not end a sleep or a wait within the job.'
-      : undefined,
+    warning: [
+      jobs.some(waitsInStep) && 'A sleep within a job cannot be cut short.',
+      jobs.some(({ ordering_key }) => ordering_key !== null) &&
+        'Unless the queue uses fairShare, later jobs with the same ordering key wait until then too.',
+    ]
+      .filter(Boolean)
+      .join(' '),
     confirm: `Reschedule ${theJobs(jobs.length)}`,
     fields: [{ name: 'run_at', label: 'Run at', type: 'datetime-local', required: true, initial }],
-    run: edit(jobs, 'rescheduled', ({ run_at: at = '' }) => {
-      const chosen = new Date(parseLocalInput(at, Date.parse(shown))).toJSON() as string | null;
-      if (chosen === null) throw new Problem('Enter a date and a time.', 'run_at');
-      return { run_at: at === initial ? shown : chosen };
-    }),
+    ...edit(
+      jobs,
+      (count) => `${plural(count, 'job')} rescheduled.`,
+      ({ run_at: at = '' }) => {
+        const chosen = new Date(parseLocalInput(at, Date.parse(shown))).toJSON() as string | null;
+        if (chosen === null) throw new Problem('Enter a date and a time.', 'run_at');
+        return { run_at: at === initial ? shown : chosen };
+      },
+    ),
   };
 }
 
@@ -363,48 +441,61 @@ export function priorityAction(jobs: Jobs): AskedAction {
     fields: [
       { name: 'priority', label: 'Priority', choices: PRIORITY_NAMES, required: true, initial },
     ],
-    run: edit(jobs, 'changed', ({ priority }) => ({ priority })),
+    ...edit(
+      jobs,
+      (count) => `${plural(count, 'job')} changed.`,
+      ({ priority }) => ({ priority }),
+    ),
   };
 }
 
 /**
- * Returns an action that applies an edit to each job. It skips jobs that had the requested value when the dialog opened. Sending
+ * Returns the parts of an action that edits jobs. It skips jobs that had the requested value when the dialog opened. Sending
  * that value again could overwrite a colleague's change, and would make a due job lose its place in the queue.
  */
 function edit(
   jobs: Jobs,
-  done: string,
+  doneText: (count: number) => string,
   bodyOf: (values: Readonly<Record<string, string>>) => object,
-): AskedAction['run'] {
-  const run = inParts<string | undefined>(jobs, CALLS_AT_ONCE);
-  return async (values, progress) => {
+): Pick<AskedAction, 'subject' | 'getLeft' | 'run'> {
+  const { run, getLeft } = inParts<string | undefined, JobSummary>(jobs, MAX_RESOLVED_JOBS);
+  const editAll: AskedAction['run'] = async (values, progress) => {
     const body = bodyOf(values);
     const differs = (job: JobSummary): boolean =>
       Object.entries(body).some(([name, value]) => job[name as keyof JobSummary] !== value);
-    const ids = new Set(jobs.filter(differs).map(({ id }) => id));
-    if (ids.size === 0) return 'Nothing was changed.';
-    const send = async ({ id }: NamedJob): Promise<string | undefined> => {
-      if (!ids.has(id)) return 'rescheduled';
-      const result = await call('rescheduleJob', { job: id, ...body });
-      return (jobs.length === 1 ? requireChange(result) : result).outcome;
+    if (!jobs.some(differs)) return 'Nothing was changed.';
+    const send = async (part: Jobs): Promise<(string | undefined)[]> => {
+      const ids = getIds(part.filter(differs));
+      const chosen = jobs.length === 1 ? { job: ids[0] } : { jobs: ids };
+      const done = ids.length > 0 ? await call('rescheduleJob', { ...chosen, ...body }) : undefined;
+      const found = new Map(
+        done && requireChange(done).results.map((one) => [one.id, one.outcome]),
+      );
+      return part.map(({ id }) => found.get(id) ?? 'rescheduled');
     };
-    const outcomes = await run((part) => Promise.all(part.map(send)), progress);
-    const others = outcomes.filter((outcome) => outcome !== 'waiting');
+    const outcomes = await run(send, progress);
+    const count = (...names: string[]): number =>
+      outcomes.filter((outcome) => names.includes(outcome ?? '')).length;
     return (
-      changedText(
-        others.map((outcome) => outcome === 'rescheduled'),
-        done,
-      ) + skipped(outcomes.length - others.length, 'waiting for a signal, an answer or children')
+      doneText(count('rescheduled')) +
+      skipped(count('not_pending', 'not_found'), 'started or ended in the meantime') +
+      skipped(count('waiting'), 'sleeping, or waiting for a signal, an answer or children') +
+      skipped(count('internal'), 'only the app’s code may change them') +
+      stoppedText(getLeft().length)
     );
   };
+  return { subject: getIds(jobs), getLeft, run: editAll };
 }
 
 export function cancelAction(jobs: Jobs): AskedAction {
-  const run = inParts<boolean>(jobs, CANCELS_PER_CALL);
+  const { run, getLeft } = inParts<boolean, JobSummary>(jobs, CANCELS_PER_CALL);
   let undos = 0;
   const once = idempotent<ActionResponse>();
   return {
     title: `Cancel ${nameOfJobs(jobs)}?`,
+    subject: getIds(jobs),
+    next: showResolved('cancel', jobs.length),
+    getLeft,
     dismiss: 'Go back',
     effect:
       'Waiting jobs will not run. Running jobs will be asked to stop. Descendants will be cancelled too, and sagas will start their undos.',
@@ -413,12 +504,18 @@ export function cancelAction(jobs: Jobs): AskedAction {
     fields: [{ ...REASON, required: false }],
     async run({ reason }, progress) {
       const changed = await run(async (part) => {
-        const body = { jobs: part.map(({ id }) => id), reason: reason || undefined };
+        const body = { jobs: getIds(part), reason: reason || undefined };
         const { results } = await once((options) => call('cancelJobs', body, options));
         for (const result of results) undos += result.undos ?? 0;
         return results.map(({ outcome }) => outcome !== 'already_ended' && outcome !== 'not_found');
       }, progress);
-      return changedText(changed, 'cancelled') + startedUndos(undos);
+      const count = changed.filter(Boolean).length;
+      return (
+        `${plural(count, 'job')} cancelled.` +
+        skipped(changed.length - count, 'started or ended in the meantime') +
+        startedUndos(undos) +
+        stoppedText(getLeft().length)
+      );
     },
   };
 }
@@ -434,6 +531,7 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
   const signal_id = newUuid();
   return {
     title: `Send a signal to ${nameOfJobs([job])}?`,
+    subject: job.id,
     effect:
       names.length > 0
         ? `The job is waiting for ${names.join(' or ')}.`
@@ -457,63 +555,6 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
       return SIGNAL_OUTCOMES[outcome] ?? 'The job received the signal.';
     },
   };
-}
-
-// Helpers that apply an action to the selected jobs in small batches.
-
-const CALLS_AT_ONCE = 4;
-/**
- * Kept small because cancelling a job takes two SQL statements, and a Cloudflare Worker on the free plan is limited to 50
- * subrequests.
- */
-const CANCELS_PER_CALL = 20;
-
-type Progress = (text: string) => void;
-
-/**
- * Returns a function that calls `change` for each batch of `size` items, and stops if the user closes the dialog. Calling it again
- * after an error resumes from the batch that failed.
- */
-export function inParts<T, Item = NamedJob>(items: readonly Item[], size: number) {
-  const results: T[] = [];
-  return async (change: (part: readonly Item[]) => Promise<readonly T[]>, progress: Progress) => {
-    const dialog = asked.peek();
-    while (results.length < items.length && asked.peek() === dialog) {
-      if (items.length > size) progress(progressText(results.length, items.length));
-      results.push(...(await change(items.slice(results.length, results.length + size))));
-    }
-    return results;
-  };
-}
-
-/**
- * Returns a function that sends a dialog's requests idempotently. Suppose that a response gets lost, and the user confirms again.
- * The function then resends the earlier request, with the same `Idempotency-Key`, instead of the new request. So nothing is
- * applied twice, and the response has the correct count.
- */
-function idempotent<T>() {
-  let open: (() => Promise<T>) | undefined;
-  return async (send: (options: SendOptions) => Promise<T>): Promise<T> => {
-    const idempotencyKey = newUuid();
-    open ??= () => send({ idempotencyKey });
-    try {
-      const result = await open();
-      open = undefined;
-      return result;
-    } catch (error) {
-      if (isRejected(error, 400, 404, 'count_mismatch')) open = undefined;
-      throw error;
-    }
-  };
-}
-
-function progressText(done: number, all: number): string {
-  return `${wholeNumber(done)} of ${wholeNumber(all)} …`;
-}
-
-function changedText(results: readonly boolean[], done: string): string {
-  const changed = results.filter(Boolean).length;
-  return `${plural(changed, 'job')} ${done}.${skipped(results.length - changed, 'started or ended in the meantime')}`;
 }
 
 function skipped(count: number, why: string): string {

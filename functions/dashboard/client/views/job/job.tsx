@@ -47,6 +47,7 @@ import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../escalation/decisions.tsx';
 import {
+  askGoOnAll,
   askResolveChildren,
   askRetry,
   goOnAction,
@@ -509,7 +510,10 @@ function JobActions({ job }: { readonly job: Job }) {
         </Button>
       )}
       {state && job.wait_reason?.cause === 'other_code' && (
-        <Button onClick={() => ask(goOnAction(job))}>Retry anyway</Button>
+        <>
+          <Button onClick={() => ask(goOnAction(job))}>Retry anyway</Button>
+          <Button onClick={() => void askGoOnAll(job)}>Retry all like it</Button>
+        </>
       )}
       {state && canRetry(job) && (
         <Button

@@ -133,11 +133,13 @@ function explainPendingUndos(job: JobSummary & Partial<Job>): AskedAction {
   if (!undo_job_id)
     return {
       title,
+      subject: job.id,
       effect: 'Its undos are still running. Retry the job when they have finished.',
       ...leadTo('See the undos', job.id),
     };
   return {
     title,
+    subject: job.id,
     effect: is_pivot
       ? `It is unknown whether its pivot “${step}” happened. Answer that question, and then retry this job.`
       : `The undo of “${step}” is stuck, and the earlier undos are waiting for it. Resolve it, and then retry this job.`,
@@ -151,6 +153,7 @@ function explainNotUndone(job: JobSummary & Partial<Job>): AskedAction {
     .map(({ step }) => step);
   return {
     title: `${nameOfJob(job)} cannot be retried`,
+    subject: job.id,
     effect:
       'A retry would repeat work that was not undone: a pivot, a step whose undo has not run, or a spawned child that is still active. If it is a child, wait for it or cancel it, and then retry. Otherwise finish the work by hand, and cancel this job. Or undo the rest by hand, and start over with “Copy and edit”.',
     list: listRepeats(job),
@@ -208,6 +211,7 @@ export function rerunAction(job: Job): AskedAction {
   const id = createIds({ now: () => clock.peek() }).uuidv7();
   return {
     title: `Rerun ${nameOfJob(job)}?`,
+    subject: job.id,
     effect: 'This adds a new job with the same payload. This job and its result stay as they are.',
     warning:
       'All of its work is done again, with new idempotency keys. For example, a customer could be charged twice.',

@@ -8,9 +8,10 @@ import { useChanges, useLoaded } from '../../hooks.ts';
 import { OUTCOME_STEP, plural, relative } from '../../parts/format.ts';
 import { JsonSection } from '../../parts/json-tree.tsx';
 import { Button, endedWhy, Link } from '../../parts/parts.tsx';
+import { getResultFields, readResultFields, RESULT_HINT } from '../../parts/result.ts';
 import { State, type Look } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
-import { Answers, getQuestion, jsonOrText, me, RESULT } from '../escalation/decisions.tsx';
+import { Answers, getQuestion, me } from '../escalation/decisions.tsx';
 import { takeJob } from '../escalation/lease-calls.ts';
 import { askRetry } from './actions.ts';
 import { needsPerson } from './retry.ts';
@@ -193,17 +194,18 @@ export function OutcomeButtons({ job }: { readonly job: Job }) {
  */
 function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened: boolean): void {
   const outcome = `“${undoes?.step}” ${happened ? 'happened' : 'did not happen'}`;
-  const hint = `What the step would have returned. The undo gets it as undoes.result, so leave it empty only if the undo doesn't read it. ${RESULT.hint}`;
+  const hint = `What the step would have returned. The undo gets it as undoes.result, so leave it empty only if the undo doesn't read it. ${RESULT_HINT}`;
   ask({
     title: `Record that ${outcome}?`,
+    subject: id,
     effect: happened
       ? `Check with the external service first. ${type} will undo the step, and then the earlier undos will run.`
       : 'Check with the external service first, because this answer is final. If the step did happen, nothing will undo it, and a retry of the saga will run it a second time. The earlier undos run next.',
     confirm: happened ? 'Undo it' : 'Nothing to undo',
     danger: !happened,
-    fields: happened ? [{ ...RESULT, hint }] : [],
+    fields: happened ? getResultFields({ hint }) : [],
     async run(typed) {
-      const result = jsonOrText(typed['result']);
+      const result = readResultFields(typed);
       // Claim the job so that a colleague can't answer at the same time. Claiming it also lets this user answer without the
       // `operate` scope.
       const lease = escalated && may('human') && (await takeJob(me(), { job_id: id }));

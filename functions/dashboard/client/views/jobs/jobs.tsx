@@ -21,6 +21,7 @@ import {
   resolveAction,
   runNowAction,
 } from '../job/actions.ts';
+import { useEventPath } from '../outbox-event.tsx';
 import { JobTable } from './job-table.tsx';
 import { MatchCount } from './match-count.tsx';
 import { SEARCH_HELP, toFilter, TOKENS, toWords, withTyped } from './search.ts';
@@ -82,6 +83,7 @@ function Results({ filter }: { readonly filter: Filters }) {
   const state = list.state.value;
   const { rows, page, fresh, loading, error } = state;
   const isFiltered = Object.keys(filter).length > 0;
+  const eventPath = useEventPath(page && rows.length === 0 ? filter['search'] : undefined);
   const news =
     fresh.size > 0
       ? plural(fresh.size, 'new job', 'new jobs', fresh.size === MAX_FRESH_JOBS)
@@ -97,7 +99,13 @@ function Results({ filter }: { readonly filter: Filters }) {
         <Empty
           title={isFiltered ? `No ${page.next_cursor ? 'recent ' : ''}jobs match` : 'No jobs yet'}
         >
-          {filter['search'] && `${SEARCH_HELP} `}
+          {eventPath ? (
+            <>
+              This is the id of an event. <Link to={eventPath}>Open the event</Link> ·{' '}
+            </>
+          ) : (
+            filter['search'] && `${SEARCH_HELP} `
+          )}
           {isFiltered ? (
             <Link to={pathTo('jobs')}>Show all jobs</Link>
           ) : (
@@ -197,7 +205,8 @@ function toTokens(filter: Filters, now: number) {
   return [
     ...TOKENS.flatMap(([label, name]) => {
       const value = filter[name];
-      if (value === undefined) return [];
+      // The tabs show the state.
+      if (value === undefined || name === 'state') return [];
       const isTime = (name === 'from' || name === 'until') && Date.parse(value) > 0;
       return {
         label,
@@ -297,7 +306,7 @@ function askForSelected(list: StillList, { applies, dialog }: BulkAction): void 
       }
       mustCheck = false;
       const message = await action.run(...input);
-      list.select([]);
+      list.select((action.getLeft?.() ?? []).map(({ id }) => id));
       return message;
     },
   });

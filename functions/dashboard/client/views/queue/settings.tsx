@@ -129,7 +129,7 @@ export function Settings(props: { readonly queue: QueueDocument; readonly onSave
   };
   const form: Form = useForm(SETTINGS, {
     prefix: '',
-    subject: queue.name,
+    subject: [queue.name, queue.created_at],
     saved: queue,
     async send(values) {
       if (changes.length === 0) return;

@@ -48,6 +48,8 @@ export interface TakenJob {
   readonly state: 'held' | 'unreachable' | 'unconfirmed' | 'cancelling' | 'lost';
   /** The result, or the reason for a failure or a release, as far as the user has typed it. */
   readonly text: string;
+  /** Whether the user has chosen to send the result as JSON. */
+  readonly isJson?: boolean | undefined;
   /**
    * The report that was sent, until the server answers it. We repeat exactly this one, because the server would take a changed
    * report for a repeat too, and drop the change.
@@ -130,7 +132,10 @@ export async function takeNextJob(queue: string): Promise<boolean> {
   const [job] = (await call('claimFromQueue', claim)).jobs;
   unanswered.set(undefined);
   if (job === undefined) return false;
-  if (!findTaken(job)) setTakenJobs([...getTakenJobs(), { job, state: 'held', text: '' }]);
+  // If the user gets a task back that she had lost, she goes on with her text.
+  const lost = getTakenJobs().find((taken) => taken.job.id === job.id);
+  const taken: TakenJob = { job, state: 'held', text: lost?.text ?? '', isJson: lost?.isJson };
+  if (!findTaken(job)) setTakenJobs([taken, ...getTakenJobs().filter((other) => other !== lost)]);
   loadOverview();
   return true;
 }
@@ -176,8 +181,8 @@ export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
   }
 }
 
-export function saveText(job: LeasedJob, text: string): void {
-  change(job, { text });
+export function saveDraft(job: LeasedJob, draft: Partial<Pick<TakenJob, 'text' | 'isJson'>>): void {
+  change(job, draft);
 }
 
 export function dismissJob(job: LeasedJob): void {

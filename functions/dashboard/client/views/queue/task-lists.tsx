@@ -6,7 +6,7 @@ import { span } from '../../../../../shared/lib/durations.ts';
 import type { CappedCount } from '../../../../../shared/lib/fields.ts';
 import type { Board, BoardTask, QueueOverview } from '../../../../../shared/queues/schemas.ts';
 import { clock, session } from '../../dashboard-state.ts';
-import { total } from '../../health.ts';
+import { countForPerson, total } from '../../health.ts';
 import { counted, plural, secondsSince, sentence, shortId } from '../../parts/format.ts';
 import { Link } from '../../parts/parts.tsx';
 import { State, type Look } from '../../parts/state.tsx';
@@ -68,7 +68,7 @@ export function TaskLists(props: { readonly queue: QueueOverview; readonly board
 
 /** Leads to “Needs a person” in a narrow window, where the other lists push it off the first screen. */
 function StuckLink({ queue }: { readonly queue: QueueOverview }) {
-  const { count, capped } = total([queue.escalated, queue.dead]);
+  const { count, capped } = countForPerson(queue);
   if (count === 0) return null;
   return (
     <a class="note watch" href="#person-tasks">

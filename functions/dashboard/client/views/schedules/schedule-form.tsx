@@ -20,7 +20,7 @@ import {
   type Fields,
   type Form,
 } from '../../parts/form.tsx';
-import { dayText, minuteText, viewerZone } from '../../parts/format.ts';
+import { runText, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { chooseQueue, JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
@@ -51,7 +51,8 @@ export function ScheduleForm({ schedule, changed }: Props) {
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
   const form: Form = useForm(schedule ? SCHEDULE_FIELDS : { ...NAME_FIELD, ...SCHEDULE_FIELDS }, {
     prefix: 'schedule-',
-    subject: schedule?.name,
+    // A new schedule may get the name of a deleted one.
+    subject: schedule && [schedule.name, schedule.created_at],
     saved: schedule,
     initial: { cron: '30 7 * * *', time_zone: viewerZone(), payload: {} },
     async send(edits) {
@@ -166,6 +167,7 @@ function FormHead({ schedule, changed }: Props) {
 function askSwitch({ name, type, paused }: ScheduleAnswer, done: () => void): void {
   ask({
     title: `${paused ? 'Resume' : 'Pause'} ${name}?`,
+    subject: name,
     effect: paused
       ? `The schedule will add ${type} jobs again. Runs missed during the pause are skipped.`
       : 'The schedule will not add jobs until you resume it. Jobs that it has already added will still run.',
@@ -183,6 +185,7 @@ function askRun(schedule: ScheduleAnswer): void {
   const id = createIds({ now: () => clock.peek() }).uuidv7();
   ask({
     title: `Run ${schedule.name} now?`,
+    subject: schedule.name,
     effect: `This adds one ${schedule.type} job with the saved payload, even if an earlier one is still running. Scheduled runs are not affected.`,
     confirm: 'Add the job',
     async run() {
@@ -196,6 +199,7 @@ function askRun(schedule: ScheduleAnswer): void {
 function askDelete({ name }: ScheduleAnswer, done: () => void): void {
   ask({
     title: `Delete ${name}?`,
+    subject: name,
     effect: 'You cannot undo this. Jobs that it has already added will still run.',
     confirm: 'Delete the schedule',
     danger: true,
@@ -297,9 +301,7 @@ function Preview(props: {
       {isPaused && <p>Paused. It does not run until you resume it.</p>}
       <ol aria-label="Next runs">
         {(isPaused ? [] : runs).map((run) => (
-          <li key={run}>
-            <span>{dayText(run, timeZone)}</span> {minuteText(run, timeZone)}
-          </li>
+          <li key={run}>{runText(run, timeZone)}</li>
         ))}
       </ol>
     </div>

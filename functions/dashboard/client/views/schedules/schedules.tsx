@@ -4,7 +4,7 @@ import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { ScheduleSummary } from '../../../../../shared/schedules/schemas.ts';
 import { call, clock, may } from '../../dashboard-state.ts';
 import { useReloads, useResource } from '../../hooks.ts';
-import { dayText, midnight, minuteText, plural, shortId, viewerZone } from '../../parts/format.ts';
+import { dayText, midnight, runText, plural, shortId, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Columns, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
@@ -158,7 +158,7 @@ function NextRun({ schedule }: { readonly schedule: ScheduleSummary }) {
   if (next === null) return <span class="quiet">–</span>;
   return (
     <>
-      {dayText(next)} {minuteText(next)}
+      {runText(next)}
       <small>
         <Ago at={next} />
       </small>
