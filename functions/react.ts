@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from 'react';
 
 import { NO_OUTPUT, watch } from '../shared/client/watch.ts';
 import type { WatchedJob, WatchError, WatchOptions } from '../shared/client/watch.ts';
-import type { JobResult } from '../shared/jobs/job-status.ts';
+import type { SentResult } from '../shared/jobs/job-status.ts';
 import type { WatchToken } from '../shared/output/tokens.ts';
 
 export interface UsedJob<Result = unknown> extends Omit<WatchedJob<Result>, 'state'> {
@@ -38,8 +38,8 @@ const NOTHING: UsedJob<never> = {
 export function useJob<J = unknown>(
   token: WatchToken<J> | null | undefined,
   { url, refresh }: Omit<WatchOptions, 'signal'> = {},
-): UsedJob<JobResult<J>> {
-  const [[seenId, seen], show] = useState<readonly [string, UsedJob<JobResult<J>>]>(['', NOTHING]);
+): UsedJob<SentResult<J>> {
+  const [[seenId, seen], show] = useState<readonly [string, UsedJob<SentResult<J>>]>(['', NOTHING]);
   // Keep `refresh` in a ref. Callers usually define it inline, and a new function on each render must not reopen the connection.
   const newest = useRef(refresh);
   useEffect(() => void (newest.current = refresh));

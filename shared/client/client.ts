@@ -11,7 +11,7 @@ import type {
   CancelOptions,
   CancelOutcome,
   JobDetails,
-  JobResult,
+  SentResult,
   JobStatus,
   SingleResult,
 } from '../jobs/job-status.ts';
@@ -68,16 +68,16 @@ export interface Client<App = AnyApp, Values extends ValueKind = 'json'> extends
   get<Type extends JobType<App>>(
     job: TypedKey<Type>,
     options?: { readonly wait?: Duration },
-  ): Promise<Status<JobResult<JobOfType<AppJob<App>, Type>>, Values> | undefined>;
+  ): Promise<Status<SentResult<JobOfType<AppJob<App>, Type>>, Values> | undefined>;
   get<J = unknown>(
     job: ClientJobRef<App, J>,
     options?: { readonly wait?: Duration },
-  ): Promise<Status<JobResult<J>, Values> | undefined>;
+  ): Promise<Status<SentResult<J>, Values> | undefined>;
   get<Type extends JobType<App>>(
     type: Type,
     id: string,
     options?: { readonly wait?: Duration },
-  ): Promise<Status<JobResult<JobOfType<AppJob<App>, Type>>, Values> | undefined>;
+  ): Promise<Status<SentResult<JobOfType<AppJob<App>, Type>>, Values> | undefined>;
   /**
    * Cancels one or more jobs and their descendants. Running jobs are asked to stop. To cancel by filter, use `api.cancelJobs`.
    *

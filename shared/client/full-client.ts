@@ -1,6 +1,6 @@
 /** The `leasehold/pull` client. It extends client.ts with the features that don't fit in that client's 5 KB budget. */
 import type { Middleware } from '../handlers/context.ts';
-import type { JobResult, ResultOptions } from '../jobs/job-status.ts';
+import type { SentResult, ResultOptions } from '../jobs/job-status.ts';
 import { addThrough, pickChain } from '../jobs/middleware.ts';
 import { toJobDetails, waitForResult } from '../jobs/result.ts';
 import type { ReadJob } from '../jobs/result.ts';
@@ -47,13 +47,13 @@ export interface FullClient<App = AnyApp> extends Client<App, 'stored'> {
   result<Type extends JobType<App>>(
     job: TypedKey<Type>,
     options?: ResultOptions,
-  ): Promise<JobResult<JobOfType<AppJob<App>, Type>>>;
-  result<J = unknown>(job: ClientJobRef<App, J>, options?: ResultOptions): Promise<JobResult<J>>;
+  ): Promise<SentResult<JobOfType<AppJob<App>, Type>>>;
+  result<J = unknown>(job: ClientJobRef<App, J>, options?: ResultOptions): Promise<SentResult<J>>;
   result<Type extends JobType<App>>(
     type: Type,
     id: string,
     options?: ResultOptions,
-  ): Promise<JobResult<JobOfType<AppJob<App>, Type>>>;
+  ): Promise<SentResult<JobOfType<AppJob<App>, Type>>>;
 }
 
 /**

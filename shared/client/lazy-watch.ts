@@ -1,5 +1,5 @@
 // This wrapper is kept out of client.ts. Otherwise a bundler without code splitting would always bundle watch.ts with the client.
-import type { JobResult } from '../jobs/job-status.ts';
+import type { SentResult } from '../jobs/job-status.ts';
 import type { WatchToken } from '../output/tokens.ts';
 import type { WatchedJob, WatchOptions } from './watch.ts';
 
@@ -14,6 +14,6 @@ import type { WatchedJob, WatchOptions } from './watch.ts';
 export async function* watch<J>(
   token: WatchToken<J>,
   options?: WatchOptions,
-): AsyncGenerator<WatchedJob<JobResult<J>>, void> {
+): AsyncGenerator<WatchedJob<SentResult<J>>, void> {
   yield* (await import('./watch.ts')).watch(token, options);
 }

@@ -1,5 +1,5 @@
 /** Follows a job using a watch token, in a browser or any other runtime. The server side is shared/output/reader.ts. */
-import type { ChildCounts, JobProgress, JobResult } from '../jobs/job-status.ts';
+import type { ChildCounts, JobProgress, SentResult } from '../jobs/job-status.ts';
 import { decode } from '../lib/values.ts';
 import { webRandom, webTimer } from '../lib/web-ports.ts';
 import type { WatchUpdate } from '../output/reader.ts';
@@ -63,7 +63,7 @@ const FIRST_EVENT_MS = 5000;
 export async function* watch<J>(
   { jobId, token: first, path }: WatchToken<J>,
   { url = path, refresh, signal }: WatchOptions = {},
-): AsyncGenerator<WatchedJob<JobResult<J>>, void> {
+): AsyncGenerator<WatchedJob<SentResult<J>>, void> {
   const address = getAddress(url);
   const stop = new AbortController();
   let request = stop;

@@ -1,5 +1,6 @@
 /** What all kinds of steps and waits share: their scope, and `once`, through which each of them goes. */
 import type { ChangeOptions } from '../jobs/change-options.ts';
+import type { JobRequest } from '../jobs/enqueue.ts';
 import type { LoadedStep } from '../leases/store.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import type { StepKey, Task } from './calls.ts';
@@ -13,6 +14,11 @@ import { currentStep } from './step-function.ts';
 import type { SignalUrlPort, Steps } from './types.ts';
 
 export interface StepsInput<Context> extends StepRunInput {
+  readonly hooks:
+    | (StepRunInput['hooks'] & {
+        readonly listeners?: readonly Pick<JobRequest, '~options'>[] | undefined;
+      })
+    | undefined;
   readonly createSignalUrl?: SignalUrlPort | undefined;
   /** Builds the context for a loop iteration, replacing the handler's step functions with the given ones. */
   readonly toIterationContext: (steps: Steps<Context>) => Context;

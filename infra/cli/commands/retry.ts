@@ -34,6 +34,7 @@ Example
 const HANDLED_ADVICE = `
 error_handled: the handler or the parent job continued after the error, for example by issuing a refund.
 Start over as a new job with "leasehold rerun <id>", or run only the failed step with --anyway.
+If its join has cancelled the other children, --anyway is refused too.
 `;
 
 const ADVICE: Readonly<Record<string, string>> = {

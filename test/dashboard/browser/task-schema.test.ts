@@ -1,4 +1,4 @@
-/** “Add a task” in an app whose tasks have a schema. */
+/** The board of an app whose tasks have schemas. */
 import { expect, onTestFinished, test } from 'vitest';
 import * as z from 'zod';
 
@@ -13,7 +13,8 @@ const review = defineJob({
   queue: 'refunds',
   schema: z.object({ title: z.string(), order: z.number(), message: z.string() }),
 });
-const app = await useMountedApp('/leasehold', { jobs: [review] });
+const price = defineJob({ type: 'price', queue: 'prices' }).returns(z.object({ cents: z.int() }));
+const app = await useMountedApp('/leasehold', { jobs: [review, price] });
 
 withBrowser('a task with a schema', () => {
   test('the form names the fields that it lacks, and JSON has them next to the typed text', async () => {
@@ -54,5 +55,38 @@ withBrowser('a task with a schema', () => {
     await press('Add job');
     await page.getByRole('region', { name: 'Timeline' }).waitFor();
     await page.getByText('She phoned.').first().waitFor();
+  });
+
+  test('a wrong result is refused with its fields, and the task stays with its holder', async () => {
+    await app.leasehold.call('PUT', '/v1/queues/prices', { body: { delivery: 'pull' } });
+    const body = { queue: 'prices', type: price.type, payload: null };
+    const added = await app.leasehold.call('POST', '/v1/jobs', { body });
+    const read = async () =>
+      (await app.leasehold.call('GET', `/v1/jobs/${String(added.body['id'])}`)).body;
+    const browser = await launchChromium();
+    onTestFinished(() => browser.close());
+    const { page } = await newPerson(browser, { baseURL: app.url });
+    const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
+    await page.goto('/leasehold/queues/prices');
+    await page.getByLabel('Token').fill(await signToken('read work'));
+    await page.keyboard.press('Enter');
+    await press('Take the next task');
+    await page
+      .getByRole('region', { name: 'The result’s schema' })
+      .getByText('cents')
+      .first()
+      .waitFor();
+    const text = page.getByLabel('Result, or why it failed');
+    await text.fill('{"cents": "many"}');
+    await press('Complete');
+    await page
+      .getByText(/Result “cents”: .*expected number/)
+      .first()
+      .waitFor();
+    expect(await text.inputValue()).toBe('{"cents": "many"}');
+    expect(await read()).toMatchObject({ state: 'running' });
+    await text.fill('{"cents": 900}');
+    await press('Complete');
+    await expect.poll(read, { timeout: 10_000 }).toMatchObject({ result: { cents: 900 } });
   });
 });

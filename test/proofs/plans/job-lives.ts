@@ -199,6 +199,8 @@ async function children({ sql, run, start, claim, claimMany, spawn, join, ...c }
   parent = await claim();
   expect(await join(parent, 'parts', 'continue')).toBe('saved');
   await callSql(sql, 'load_children', { ...parent, name: 'parts/joined', after: 0 });
+  const parsed = [{ position: 2, result: 1 }];
+  await callSql(sql, 'save_parsed', { ...parent, name: 'parts/joined', parsed });
 
   await spawn(parent, 'call', [{}], true);
   await c.kill(await claim());

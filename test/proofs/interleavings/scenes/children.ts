@@ -103,6 +103,17 @@ export const CHILD_SCENES: Scenes = {
   dead_child_continue: withDeadChild('continue'),
   dead_child_fail: withDeadChild('fail'),
   dead_child_wait: withDeadChild('wait'),
+  // One child has died, and the parent is about to cancel the other.
+  dead_child_cancel: {
+    given: [
+      start('p', parentOf([['a'], ['b']], 'cancel')),
+      step('p'),
+      claim({ limit: 2 }),
+      step('p', 1),
+      die('a'),
+    ],
+    calls: { deferred, complete: complete('b'), retry: onList('retry', 'a'), cancel: cancel('p') },
+  },
   // The parent has ended without waiting for its child.
   ended_parent: {
     given: [
