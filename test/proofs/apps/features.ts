@@ -104,6 +104,14 @@ const FEATURES = {
       }
     },
   },
+  cancellingJoins: {
+    share: 0.2,
+    job: (job) => {
+      const join = findAction(job, 'join');
+      if (join) join.options = { onDeadChild: 'cancel' };
+    },
+  },
+  resultSchemas: { app: (plan) => (plan.parsesResults = true) },
   steps: {
     share: 0.4,
     job: (job, random) => {

@@ -39,6 +39,8 @@ export interface Plan {
   hasLongTimeouts?: boolean;
   /** If it is set, the app has the limits of `Use`. This is the concurrency of `seats` and `lines`. */
   permits?: number;
+  /** Each definition has a schema for its result, which counts how often it was applied. */
+  parsesResults?: boolean;
   losesResponses?: boolean;
   workers: number;
   /** The slots of each worker. */

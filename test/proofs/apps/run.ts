@@ -321,7 +321,8 @@ async function watchJobs(run: Run, signal: AbortSignal): Promise<void> {
   const watch = async (id: string): Promise<void> => {
     let last;
     for await (const update of app.jobs.watch(id, { signal })) last = update;
-    const answer = toAnswer(plan, String(last?.state), last?.result);
+    // A watcher gets the result as it was sent.
+    const answer = toAnswer({ ...plan, parsesResults: false }, String(last?.state), last?.result);
     if (!signal.aborted) note({ kind: 'watched', id, answer, text: last?.text ?? '' });
   };
   const jobs = (await readJobs(observer, plan)).filter(({ planned }) => planned !== undefined);
