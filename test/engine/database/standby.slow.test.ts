@@ -121,6 +121,7 @@ const WRITES: Write[] = [
   ['begin_undo', () => leased({ name: 'a', key: 'a', job: newJob(), settle_ms: 0 })],
   ['next_iteration', () => leased({ name: 'a', iteration: 0, value: '1' })],
   ['end_race', () => leased({ name: 'a', winner: 'b', losers: [] })],
+  ['save_parsed', joined],
   ['keep_errors', () => leased({ names: [] })],
   ['watch_gap', () => leased({ names: [], delay_ms: 9000 })],
   ['append_output', () => leased({ chunks: [{ seq: 1, kind: 'log', name: 'info' }] })],
@@ -331,6 +332,13 @@ async function leased(more: Args = {}) {
   const job = await queued();
   const { fencing_token } = await callRow(local, 'claim', job);
   return { ...job, fencing_token, ...more };
+}
+
+async function joined() {
+  const job = await leased();
+  await prepare('spawn', { ...job, name: 'a', jobs: [] });
+  await prepare('wait', { ...job, waits: [{ name: 'a/joined', kind: 'join' }] });
+  return { ...job, name: 'a/joined', parsed: [] };
 }
 
 async function batch(field: string, more: Args = {}) {

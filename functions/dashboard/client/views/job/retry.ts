@@ -88,6 +88,17 @@ export function withSteps(
   const failed = failed_step === null ? 'the step that failed last' : listSteps([failed_step]);
   const rerun = { label: 'Run again as a new job', run: runAsNewJob(job) };
   const mayRerun = may('operate') && undone_by !== 'parent';
+  if (
+    refused &&
+    job.steps?.some((one) => one.name === failed_step && one.options?.['has_cancelled'])
+  )
+    return {
+      ...plain,
+      title: `Run ${nameOfJob(job)} again?`,
+      effect: `A retry is not possible: ${failed} has cancelled the other children. A new job replaces this one, and runs all steps again.`,
+      confirm: rerun.label,
+      run: rerun.run,
+    };
   const isUndone = undone_by !== null;
   const why = isUndone
     ? `${UNDONE_BY[undone_by]}.`
