@@ -26,7 +26,8 @@ import { stating } from '../lib/parse.ts';
 import type { Overview } from '../queues/schemas.ts';
 import { FORWARDED } from '../dispatch/forward.ts';
 import type { DispatchDeps } from '../dispatch/platform.ts';
-import { runRelay, runWork } from '../dispatch/tasks.ts';
+import { runRelay } from '../dispatch/tasks.ts';
+import { runWork } from '../dispatch/work.ts';
 import { receiveWakeUp } from '../dispatch/wake-ups.ts';
 
 /**

@@ -3,7 +3,7 @@ import { createIdlePlatform } from '../../functions/app/resident.ts';
 import { migrate } from '../../infra/migrate.ts';
 import { tick } from '../../shared/dispatch/dispatcher.ts';
 import type { Platform } from '../../shared/dispatch/platform.ts';
-import { runWork } from '../../shared/dispatch/tasks.ts';
+import { runWork } from '../../shared/dispatch/work.ts';
 import { defineJob } from '../../shared/handlers/define-job.ts';
 import { openBackendTime } from './job-cost/backend-time.ts';
 import type { BenchDatabase } from './support/bench-database.ts';

@@ -6,7 +6,7 @@ import { callRow } from '../../../shared/database/call-sql.ts';
 import { collectDeclarations } from '../../../shared/dispatch/collect-declarations.ts';
 import { createDeclared } from '../../../shared/dispatch/declarations.ts';
 import { tick } from '../../../shared/dispatch/dispatcher.ts';
-import { runWork } from '../../../shared/dispatch/tasks.ts';
+import { runWork } from '../../../shared/dispatch/work.ts';
 import { enqueueBatch } from '../../../shared/jobs/enqueue.ts';
 import type { Sql } from '../../../shared/lib/ports.ts';
 import { useApp } from '../../support/app.ts';

@@ -1,6 +1,6 @@
 /** Steps that end together share a statement. */
 import { expect, test, vi } from 'vitest';
-import { createWorker } from '../../../shared/dispatch/tasks.ts';
+import { createWorker } from '../../../shared/dispatch/work.ts';
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import { createRegistry } from '../../../shared/handlers/registry.ts';

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { work } from '../../../shared/client/work.ts';
-import { createWorker } from '../../../shared/dispatch/tasks.ts';
+import { createWorker } from '../../../shared/dispatch/work.ts';
 import type { RecoveredJobs } from '../../../shared/worker/policy.ts';
 import type { Worker } from '../../../shared/worker/worker.ts';
 import { useApp } from '../../support/app.ts';

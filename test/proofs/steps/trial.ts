@@ -14,7 +14,7 @@ import { defineJob } from '../../../functions/package/index.ts';
 import { createPgSql } from '../../../functions/platforms/node/pg.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
 import type { Platform } from '../../../shared/dispatch/platform.ts';
-import { createWorker } from '../../../shared/dispatch/tasks.ts';
+import { createWorker } from '../../../shared/dispatch/work.ts';
 import type { Sql, SqlRow, Timer } from '../../../shared/lib/ports.ts';
 // Time would run away while the first step loads these.
 import '../../../shared/transaction/commit.ts';

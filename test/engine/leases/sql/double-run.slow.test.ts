@@ -3,7 +3,7 @@ import { describe, expect, test, vi } from 'vitest';
 import { z } from 'zod';
 
 import { callValue } from '../../../../shared/database/call-sql.ts';
-import { runWork } from '../../../../shared/dispatch/tasks.ts';
+import { runWork } from '../../../../shared/dispatch/work.ts';
 import { defineJob } from '../../../../shared/handlers/define-job.ts';
 import { createRegistry } from '../../../../shared/handlers/registry.ts';
 import { useApp } from '../../../support/app.ts';
