@@ -99,17 +99,11 @@ export const OLDEST_WRANGLER = '4.120';
 /**
  * Checks the version of the app's wrangler, for `init` and `dev`. Returns the problem and its remedy, or undefined if the version
  * is recent enough or unknown.
- *
- * @param node the version of Node that runs the app
  */
-export function checkWrangler(folder: string, node = process.versions.node): string | undefined {
+export function checkWrangler(folder: string): string | undefined {
   const version = findVersion(folder, 'wrangler');
   if (version === undefined || !isBefore(version, OLDEST_WRANGLER)) return undefined;
-  const update = `run "${findManager({ folder })} add -D wrangler@4"`;
-  // On an older Node, npm silently picks the last wrangler that supports it, so updating wrangler alone would change nothing.
-  const remedy = isBefore(node, '22')
-    ? `Those versions don't run on your Node ${node}. Install Node 22.19 or later, and then ${update}.`
-    : `To update it, ${update}.`;
+  const remedy = `To update it, run "${findManager({ folder })} add -D wrangler@4".`;
   return `Leasehold needs wrangler ${OLDEST_WRANGLER} or later, but this app has ${version}. ${remedy}`;
 }
 

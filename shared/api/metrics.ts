@@ -4,7 +4,6 @@ import * as z from 'zod';
 import { isCounted, JOB_STATES } from '../jobs/states.ts';
 import { DATABASE_ERRORS, operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
-import { groupBy } from '../lib/collections.ts';
 import { stating } from '../lib/parse.ts';
 import type {
   Metrics,
@@ -384,7 +383,7 @@ function sample(name: MeasureName, value: number, labels: Labels = {}): Sample {
 
 /** Formats samples as Prometheus text, grouping them by metric as the format requires. */
 export function prometheusText(samples: readonly Sample[]): string {
-  const lines = [...groupBy(samples, ({ name }) => name)].flatMap(([name, group]) => [
+  const lines = [...Map.groupBy(samples, ({ name }) => name)].flatMap(([name, group]) => [
     `# HELP ${name} ${MEASURES[name].help}`,
     // A gauge may not have the label `quantile`, and a summary needs a count that only grows.
     `# TYPE ${name} ${(MEASURES[name] as Measure).labels.includes('quantile') ? 'untyped' : 'gauge'}`,

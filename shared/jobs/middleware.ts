@@ -98,7 +98,8 @@ async function addWithHooks<Job extends Addable, Stored>(
             arrive({ ...job, headers: { ...adding.headers } });
             // This may run synchronously, before `stored` is assigned below, so yield first.
             await Promise.resolve();
-            return void (await stored);
+            await stored;
+            return;
           }
           let inner: Promise<void> | undefined;
           try {

@@ -1,6 +1,5 @@
 import * as z from 'zod';
 
-import { groupBy } from '../lib/collections.ts';
 import {
   anyJson,
   anyObject,
@@ -513,7 +512,7 @@ export const messageCounts = z.object({
 export type MessageCounts = z.infer<typeof messageCounts>;
 
 export function countMessages(messages: readonly string[]): MessageCounts {
-  const counts = [...groupBy(messages, (message) => message)]
+  const counts = [...Map.groupBy(messages, (message) => message)]
     .map(([message, { length }]) => ({ message, count: length }))
     .toSorted((left, right) => right.count - left.count);
   return { different: counts.length, most_common: counts.slice(0, 3) };

@@ -1,4 +1,4 @@
-/** `Uint8Array.prototype.toBase64` is missing on Node 20 and 22. */
+/** `Uint8Array.prototype.toBase64` is missing before Node 25. */
 
 /** A multiple of 3, so that only the last piece has padding. */
 const PIECE_BYTES = 8190;

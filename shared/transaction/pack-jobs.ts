@@ -10,7 +10,6 @@ import { toJobsJson } from '../jobs/batch.ts';
 import { APP, GROUPED, GROUPED_FROM, parseTimes, readGroups, UNGROUPED } from '../jobs/enqueue.ts';
 import type { EnqueuedGroup, EnqueuedJob } from '../jobs/enqueue.ts';
 import type { NewJob } from '../jobs/options.ts';
-import { groupBy } from '../lib/collections.ts';
 
 type Fields = Record<string, unknown>;
 
@@ -43,7 +42,7 @@ export function readEnqueued(jobs: readonly NewJob[], result: unknown): Enqueued
 
 function pack(jobs: readonly Fields[]) {
   const rows: unknown[][] = [];
-  const groups = groupBy([...jobs.entries()], ([, job]) =>
+  const groups = Map.groupBy([...jobs.entries()], ([, job]) =>
     JSON.stringify([job['type'], Object.keys(job)]),
   );
   const shapes = [...groups.values()].map((group, shape) => {

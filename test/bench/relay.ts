@@ -9,7 +9,6 @@ import pg from 'pg';
 import { nats } from '../../functions/package/nats.ts';
 import { leasehold } from '../../functions/package/node.ts';
 import { migrate } from '../../infra/migrate.ts';
-import { groupBy } from '../../shared/lib/collections.ts';
 import { startBroker, type Broker } from '../proofs/brokers/support/broker.ts';
 import type { BenchDatabase, BenchServer } from './support/bench-database.ts';
 import type { Bench } from './support/bench.ts';
@@ -174,7 +173,7 @@ async function runMinimal(pool: pg.Pool, url: string): Promise<number> {
         'select * from outbox where published_at is null order by position limit 100',
       );
       await Promise.all(
-        [...groupBy(rows, (row) => row.aggregate_id).values()].map(async (list) => {
+        [...Map.groupBy(rows, (row) => row.aggregate_id).values()].map(async (list) => {
           for (const { id, aggregate_id: order, payload } of list)
             await stream.publish(`events.order.${order}`, JSON.stringify(payload), { msgID: id });
         }),

@@ -17,7 +17,9 @@ async function findingsOf(check: string, env: Record<string, string> = {}) {
 
 async function changeForNow(change: string, undo: string): Promise<void> {
   await pool.query(change);
-  onTestFinished(async () => void (await pool.query(undo)));
+  onTestFinished(async () => {
+    await pool.query(undo);
+  });
 }
 
 test('the plans are fine in a small table, in which Postgres prefers a sort', async () => {

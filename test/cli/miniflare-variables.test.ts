@@ -162,14 +162,11 @@ const withWrangler = (version: string): string =>
     'node_modules/wrangler/package.json': JSON.stringify({ version }),
   });
 
-test('an old wrangler stops dev, and on Node 20 the remedy starts with Node', async () => {
+test('an old wrangler stops dev', async () => {
   const folder = withWrangler('4.86.0');
   const run = dev({ command: ['npm', 'run', 'dev'], folder, env: {}, print: () => undefined });
   await expect(run).rejects.toThrow(
     'needs wrangler 4.120 or later, but this app has 4.86.0. To update it',
-  );
-  expect(checkWrangler(folder, '20.20.2')).toMatch(
-    /Node 20\.20\.2\. Install Node 22\.19 or later, and then run "npm add/,
   );
   expect(checkWrangler(withWrangler('4.120.0'))).toBeUndefined();
 });

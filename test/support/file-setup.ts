@@ -1,7 +1,7 @@
 /** Runs before each test file. Files share their process, so this undoes what a file may leave behind. */
 import { crc32 } from 'node:zlib';
 import { types } from '@neondatabase/serverless';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeEach, expect, vi } from 'vitest';
 
 import { useAudit } from './audit.ts';

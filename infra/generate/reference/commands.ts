@@ -1,6 +1,5 @@
 import type { Argument, Command } from 'commander';
 
-import { groupBy } from '../../../shared/lib/collections.ts';
 import { createProgram } from '../../cli/program.ts';
 import type { Terminal } from '../../cli/terminal.ts';
 import { markdownTable } from '../../site/markdown.ts';
@@ -16,7 +15,7 @@ export function createSilentProgram(): Command {
 
 /** Builds the tables of CLI commands, grouped the same way as in the help text. */
 export function commandTables(): string {
-  const groups = groupBy(createSilentProgram().commands, (command) => command.helpGroup());
+  const groups = Map.groupBy(createSilentProgram().commands, (command) => command.helpGroup());
   return sections(
     [...groups].map(([heading, commands]) => [
       heading.replace(/:$/, ''),

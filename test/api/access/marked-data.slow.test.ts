@@ -115,7 +115,9 @@ test('only a caller who may add jobs chooses what a schedule adds', async () => 
 });
 
 test('a search by tag does not tell what other queues have', async () => {
-  onTestFinished(async () => void (await restore()));
+  onTestFinished(async () => {
+    await restore();
+  });
   const jobs = Array.from({ length: 1000 }, () => ({
     queue: 'other',
     type: 'task',

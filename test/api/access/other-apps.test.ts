@@ -143,9 +143,9 @@ test('the session lists the other apps that its token or their access allows', a
 
 test('the errors of an app without tables name it', async () => {
   await databases.us.pool.query('alter schema leasehold rename to away');
-  onTestFinished(
-    async () => void (await databases.us.pool.query('alter schema away rename to leasehold')),
-  );
+  onTestFinished(async () => {
+    await databases.us.pool.query('alter schema away rename to leasehold');
+  });
   const { jobs, send, approval } = open('us', { name: 'us' });
   for (const call of [() => jobs.start(), () => jobs.enqueue(approval), () => jobs.queues.list()])
     await expect(call()).rejects.toThrow(/^\[us\] \w.*migrate/);

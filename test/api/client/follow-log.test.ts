@@ -3,7 +3,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { Readable } from 'node:stream';
 import type { ReadableStream as NodeStream } from 'node:stream/web';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -68,7 +68,7 @@ const add = (queue = 'followed'): ReturnType<Client['enqueue']> =>
 describe('the event log', () => {
   test('a message is the same, however the network cuts it into chunks', async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.string({ unit: 'grapheme' }),
         fc.integer({ min: 1, max: 9 }),
         async (name, size) => {

@@ -2,7 +2,7 @@
  * The document allows every request that the service accepts. Otherwise a generated client would refuse a valid
  * request.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
 import { MESSAGES } from '../../../functions/http/openapi.ts';
@@ -50,13 +50,13 @@ describe(
   'S2.9 the document allows every request that the service accepts',
   { tags: 'slow' },
   () => {
-    test.each(requests)('$id', ({ name: message, schema, example }) => {
+    test.each(requests)('$id', async ({ name: message, schema, example }) => {
       const described = GENERATED['components'] as unknown as {
         schemas: Record<string, { properties: JsonObject }>;
       };
       const fields = Object.keys(described.schemas[message]?.properties ?? {});
       let taken = 0;
-      fc.assert(
+      await fc.assert(
         fc.property(
           fc.array(fc.tuple(fc.constantFrom(...fields, 'unknown'), VALUE), { maxLength: 3 }),
           fc.oneof(

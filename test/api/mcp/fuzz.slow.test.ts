@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { beforeEach, expect, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';
@@ -58,7 +58,7 @@ test(
       'content-type': 'application/json',
     };
     await fc.assert(
-      fc.asyncProperty(toolCall, async (params) => {
+      fc.property(toolCall, async (params) => {
         const message = { jsonrpc: '2.0', id: 1, method: 'tools/call', params };
         const response = await fuzzed.fetch(
           new Request('https://fuzz.test/mcp', {

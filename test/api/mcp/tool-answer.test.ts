@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 
 import { fitAnswer } from '../../../functions/mcp/fit.ts';
@@ -18,7 +18,7 @@ test('a worker that cannot read jobs gets its whole task, and a long one only on
   expect(JSON.stringify(long.content).length).toBeLessThan(200);
 });
 
-test('an answer of any shape is made to fit, and says so', () => {
+test('an answer of any shape is made to fit, and says so', async () => {
   const text = fc.nat(60_000).map((length) => 'x'.repeat(length));
   const { value } = fc.letrec((tie) => ({
     value: fc.oneof(
@@ -29,7 +29,7 @@ test('an answer of any shape is made to fit, and says so', () => {
       fc.record({ message: tie('value'), payload: tie('value') }),
     ),
   }));
-  fc.assert(
+  await fc.assert(
     fc.property(value, (part) => {
       const answer = { id: 'a', part };
       const fitted = fitAnswer(answer);

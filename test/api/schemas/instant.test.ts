@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 
 import { utcInstant } from '../../../shared/lib/time.ts';
@@ -13,13 +13,13 @@ test.each([
   expect(utcInstant(text)).toBe(instant);
 });
 
-test('a time in UTC with milliseconds does not change', () => {
+test('a time in UTC with milliseconds does not change', async () => {
   const instants = fc.date({
     min: new Date('1970-01-01T00:00:00Z'),
     max: new Date('9999-12-31T00:00:00Z'),
     noInvalidDate: true,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(instants, (at) => {
       expect(utcInstant(at.toISOString())).toBe(at.toISOString());
     }),

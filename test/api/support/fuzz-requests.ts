@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 import { ROUTES } from '../../../functions/http/app.ts';
 import { anyField, fieldOf, freshId, oddText, oddValue, QUEUES, uuid } from './fuzz-values.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { SignJWT } from 'jose';
 import type pg from 'pg';
 
@@ -54,8 +54,8 @@ export async function fuzz(options: {
   let state = await read();
   let count = 0;
 
-  const outcome = await fc.check(
-    fc.asyncProperty(fuzzRequest, async (request) => {
+  const checking = fc.assert(
+    fc.property(fuzzRequest, async (request) => {
       const answer = await answerTo(app, request, tokens);
       count += 1;
       options.onRequest?.(count);
@@ -75,9 +75,10 @@ export async function fuzz(options: {
     }),
     { seed: options.seed, numRuns: options.requests, endOnFailure: false },
   );
-  const fault = outcome.failed
-    ? `${String(outcome.errorInstance)}\n${fc.defaultReportMessage(outcome)}`
-    : undefined;
+  const fault = await checking.then(
+    () => undefined,
+    (error: Error) => `${String(error.cause)}\n${error.message}`,
+  );
   return { statuses, fault };
 }
 

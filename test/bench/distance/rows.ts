@@ -138,9 +138,12 @@ export function createCommands(row: Row, open: (handler: Handler) => System | Pr
     }
   });
   return {
-    fill: async (length: number) =>
-      void (await (await system).fill(Array.from({ length }, (_, index) => ({ index })))),
-    start: async () => void (await (await system).start()),
+    fill: async (length: number) => {
+      await (await system).fill(Array.from({ length }, (_, index) => ({ index })));
+    },
+    start: async () => {
+      await (await system).start();
+    },
     add: async (index: number) => {
       if (row.name === 'ten-steps') begin(index);
       const result = await (await system).add?.({ index });

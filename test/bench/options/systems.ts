@@ -43,7 +43,9 @@ async function openLeasehold({ row, payloads, work }: Setup): Promise<System> {
       if (row === 'combined') await ctx.step('one', () => 1);
       await work(payload);
       if (row === 'finish')
-        await ctx.finish(appPool, async (tx) => void (await tx.query('select 1')));
+        await ctx.finish(appPool, async (tx) => {
+          await tx.query('select 1');
+        });
     },
   });
   const list = () => payloads.map((payload) => job.job(payload));

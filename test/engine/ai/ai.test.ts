@@ -390,8 +390,9 @@ test.for([
         ...(name === 'TimeoutError'
           ? { timeout: { chunkMs: 500 } }
           : { abortSignal: abort.signal }),
-        onChunk: ({ chunk }) =>
-          void (chunk.type === 'text-delta' && chunk.text === 'two ' && abort.abort()),
+        onChunk: ({ chunk }) => {
+          if (chunk.type === 'text-delta' && chunk.text === 'two ') abort.abort();
+        },
         onAbort: () => void seen.push('onAbort'),
       });
       if (reads) await ai.stream(answer);

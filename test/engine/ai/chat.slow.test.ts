@@ -247,8 +247,9 @@ describe('data parts and metadata', () => {
             model: toModel(script.baseURL),
             tools,
             prompt: 'Hi',
-            onChunk: ({ chunk }) =>
-              void (chunk.type === 'tool-error' && setImmediate(() => read.open('calls'))),
+            onChunk: ({ chunk }) => {
+              if (chunk.type === 'tool-error') setImmediate(() => read.open('calls'));
+            },
             onToolExecutionStart: () => read.wait('calls'),
           });
           writer.merge(toUIMessageStream({ ...ui, stream: result.stream, tools }));

@@ -65,9 +65,9 @@ describe.for<[string, (app: App) => Promise<unknown>]>([
       'a missing schema',
       async () => {
         await db.pool.query('alter schema leasehold rename to gone');
-        onTestFinished(
-          async () => void (await db.pool.query('alter schema gone rename to leasehold')),
-        );
+        onTestFinished(async () => {
+          await db.pool.query('alter schema gone rename to leasehold');
+        });
       },
       /no Leasehold tables/,
     ],

@@ -294,10 +294,11 @@ const INCIDENTS: Record<Exclude<Alert['kind'], 'database'>, Incident> = {
       await app.deploy([mail]);
       await app.pool.query('alter function leasehold.stuck_undos rename to broken');
       let repaired: Promise<unknown> | undefined;
-      const repair = async () =>
-        void (await (repaired ??= app.pool.query(
+      const repair = async () => {
+        await (repaired ??= app.pool.query(
           'alter function leasehold.broken rename to stuck_undos',
-        )));
+        ));
+      };
       onTestFinished(repair);
       return repair;
     },
@@ -445,7 +446,9 @@ const OUTCOMES: [title: string, kind: Alert['kind'], words: RegExp, Scene][] = [
       });
       await (await steady(app, job, 100)).traffic();
       const busy = leasehold({ jobs: [job], database: app.pool }).runDue();
-      const remedy = async () => void (await (ended.resolve(), busy));
+      const remedy = async () => {
+        await (ended.resolve(), busy);
+      };
       onTestFinished(remedy);
       await expect.poll(() => started).toBe(2);
       return { remedy };

@@ -143,7 +143,9 @@ test('the monitor fires no event trigger', async () => {
     create function count_ddl() returns event_trigger language plpgsql as $$ begin perform nextval('public.fired'); end $$;
     create event trigger at_start on ddl_command_start execute function count_ddl();
     create event trigger at_end on ddl_command_end execute function count_ddl()`);
-  onTestFinished(async () => void (await pool.query('drop function count_ddl cascade')));
+  onTestFinished(async () => {
+    await pool.query('drop function count_ddl cascade');
+  });
   await forgetCheck();
   expect(await readMonitor()).toMatch(/^200/);
   expect((await pool.query('select is_called from fired')).rows).toEqual([{ is_called: false }]);

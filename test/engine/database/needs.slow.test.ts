@@ -157,7 +157,9 @@ describe('names the cause and the remedy', () => {
     await db.pool.query(
       `create database ${name} template template0 encoding 'LATIN1' locale 'C' locale_provider libc`,
     );
-    onTestFinished(async () => void (await db.pool.query(`drop database ${name} with (force)`)));
+    onTestFinished(async () => {
+      await db.pool.query(`drop database ${name} with (force)`);
+    });
     const url = urlWith({ pathname: name });
     const { code, text } = await migrateAt(url);
     expect([code, text]).toEqual([1, expect.stringMatching(/LATIN1.*encoding 'UTF8'/)]);

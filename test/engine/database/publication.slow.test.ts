@@ -64,9 +64,9 @@ test.each(['wake_parents', 'queues_to_free', 'log_end', 'quarantined_jobs', 'fre
       `insert into leasehold.queues (name, free_keys_after) values ('keyed', '');
        alter function leasehold.${task} rename to away`,
     );
-    onTestFinished(
-      async () => void (await db.pool.query(`alter function leasehold.away rename to ${task}`)),
-    );
+    onTestFinished(async () => {
+      await db.pool.query(`alter function leasehold.away rename to ${task}`);
+    });
     const { jobs, log, running, succeeds } = await startApp();
     const failures = () =>
       log.lines

@@ -182,11 +182,12 @@ test("a key's next job is left to the dispatcher if it is locked", async () => {
 });
 
 test('a job that has completed itself, as in `finish`, pokes the next of its key', async () => {
-  run = async () =>
-    void (await pool.query(
+  run = async () => {
+    await pool.query(
       `select leasehold.complete(job_id, owner, fencing_token, p_raise => true)
      from leasehold.job_state where lane = leasehold.lane('leased')`,
-    ));
+    );
+  };
   await add('key', 2);
   expect([await poke('parent'), await poke('parent')]).toEqual([['parent'], []]);
 });

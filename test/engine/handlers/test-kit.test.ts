@@ -1,6 +1,6 @@
 /** The test kit against Postgres: the same handler must end in the same way, and add the same jobs. */
 import { setTimeout } from 'node:timers/promises';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { z } from 'zod';
 
@@ -161,22 +161,19 @@ describe('the kit agrees with Postgres', () => {
       option: fc.oneof(pick(OPTIONS), fc.constantFrom('uniqueKey', 'dedupKey', 'replace')),
       over: fc.constantFrom(0, 0, 0, 0, 0, 0, 0, 1),
     });
-    const property = fc.asyncProperty(
-      fc.array(line, { minLength: 2, maxLength: 5 }),
-      async (lines) => {
-        await compare(async (ctx) => {
-          const seen: unknown[] = [];
-          for (const [at, { how, option, over }] of lines.entries()) {
-            // Its length tells the payloads apart. With the delay, no added job can end during a wait.
-            const name = 's'.repeat(at + 1);
-            const options = { delay: '1 day', ...OPTIONS[option]?.(over) } as const;
-            const call = ADDS[how]?.(ctx, name, options) ?? CALLS[how]?.(ctx, name, over);
-            seen.push(await call?.then(toOutcome, codeOf));
-          }
-          return seen;
-        });
-      },
-    );
+    const property = fc.property(fc.array(line, { minLength: 2, maxLength: 5 }), async (lines) => {
+      await compare(async (ctx) => {
+        const seen: unknown[] = [];
+        for (const [at, { how, option, over }] of lines.entries()) {
+          // Its length tells the payloads apart. With the delay, no added job can end during a wait.
+          const name = 's'.repeat(at + 1);
+          const options = { delay: '1 day', ...OPTIONS[option]?.(over) } as const;
+          const call = ADDS[how]?.(ctx, name, options) ?? CALLS[how]?.(ctx, name, over);
+          seen.push(await call?.then(toOutcome, codeOf));
+        }
+        return seen;
+      });
+    });
     await expect(fc.assert(property, { numRuns: 10 })).resolves.toBeUndefined();
   });
 });
@@ -355,7 +352,9 @@ test('clearJobs refuses a database of production', async () => {
   const adopt = (name: string | null) =>
     db.pool.query('update leasehold.installation set environment = $1', [name]);
   await adopt('production');
-  onTestFinished(async () => void (await adopt(null)));
+  onTestFinished(async () => {
+    await adopt(null);
+  });
   await expect(clearJobs(db.pool)).rejects.toThrow('belongs to "production"');
 });
 

@@ -183,7 +183,12 @@ describe('notifications', () => {
       });
       // The handler ends only after two hints: those of its claim and of its first heartbeat.
       let hints = 0;
-      const feed = { ...app.deps().feed, changed: () => void (++hints === 2 && beaten.resolve()) };
+      const feed = {
+        ...app.deps().feed,
+        changed: () => {
+          if (++hints === 2) beaten.resolve();
+        },
+      };
       const request = await app.request('POST', '/v1/work', { body: { queue: 'beating' } });
       const deps = app.deps({ feed, handlers: createRegistry([job]) });
       expect((await app.callApp({ deps }, request)).body).toMatchObject({ outcome: 'succeeded' });

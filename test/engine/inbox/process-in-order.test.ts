@@ -1,7 +1,7 @@
 /**
  * The strict policy with parked events. Events may arrive in any order; their effects follow the order of the versions.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
 import { processInOrder } from '../../../shared/inbox/inbox.ts';
@@ -74,7 +74,7 @@ describe('leasehold.park_event and leasehold.parked_event', () => {
           .map(([order, repeats]) => ({ count, order: [...repeats, ...order] })),
       );
     await fc.assert(
-      fc.asyncProperty(deliveries, async ({ count, order }) => {
+      fc.property(deliveries, async ({ count, order }) => {
         const events = orderEvents(count);
         const consumer = orderedConsumer(db.pool);
         for (const version of order) await processInOrder(consumer, at(events, version));

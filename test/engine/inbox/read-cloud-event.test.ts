@@ -1,7 +1,7 @@
 /** Reads events from our own publishers, and from the `cloudevents` package, which shares no code with them. */
 import { CloudEvent, HTTP, Kafka } from 'cloudevents';
 import type { Message } from 'cloudevents';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
 import { isOrdered, readCloudEvent } from '../../../shared/inbox/receive.ts';
@@ -64,7 +64,7 @@ describe.each(['structured', 'binary'] as const)('%s mode', (format) => {
   test('accepts any name of an aggregate and of a type', async () => {
     const name = fc.string({ unit: 'grapheme', minLength: 1, maxLength: 40 });
     await fc.assert(
-      fc.asyncProperty(name, name, name, async (aggregateType, aggregateId, type) => {
+      fc.property(name, name, name, async (aggregateType, aggregateId, type) => {
         const outcome = await overHttp(
           publishedEvent({ aggregateType, aggregateId, type }),
           format,
@@ -185,8 +185,8 @@ describe('a Kafka message', () => {
     expect(outcome).not.toHaveProperty('event.payload');
   });
 
-  test('of any other shape is invalid', () => {
-    fc.assert(
+  test('of any other shape is invalid', async () => {
+    await fc.assert(
       fc.property(fc.anything(), fc.anything(), (one, other) => {
         for (const message of [one, { headers: one, value: other }, { header: one, body: other }])
           expect(readCloudEvent(message as never).outcome).toBe('invalid');
@@ -195,9 +195,9 @@ describe('a Kafka message', () => {
   });
 });
 
-test('the text of `data` is found wherever it stands, and whatever stands around it', () => {
+test('the text of `data` is found wherever it stands, and whatever stands around it', async () => {
   const required = '"specversion": "1.0", "id": "1", "type": "t", "source": "/"';
-  fc.assert(
+  await fc.assert(
     fc.property(fc.json(), fc.json(), fc.boolean(), (data, other, isLast) => {
       const members = [
         `"data": ${other}`,

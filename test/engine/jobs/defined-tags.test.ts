@@ -107,7 +107,9 @@ test('the test kit shows the same tags', async () => {
   const adder = defineJob({
     type: 'adder',
     tags: ['adders'],
-    run: async (_job, ctx) => void (await ctx.enqueue(mail, ACME, { tags: ['call'] })),
+    run: async (_job, ctx) => {
+      await ctx.enqueue(mail, ACME, { tags: ['call'] });
+    },
   });
   expect((await runOnce(adder)).enqueued).toMatchObject([
     { options: { tags: ['tenant:acme', 'call'] } },

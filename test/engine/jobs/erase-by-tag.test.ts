@@ -37,21 +37,29 @@ const doomed = defineJob({
 const child = defineJob({
   type: 'child',
   schema,
-  run: async ({ payload }, ctx) => void (await ctx.spawn('child', [doomed.job(payload)])),
+  run: async ({ payload }, ctx) => {
+    await ctx.spawn('child', [doomed.job(payload)]);
+  },
 });
 const parent = defineJob({
   type: 'parent',
   schema,
-  run: async ({ payload }, ctx) => void (await ctx.spawn('child', [child.job(payload)])),
+  run: async ({ payload }, ctx) => {
+    await ctx.spawn('child', [child.job(payload)]);
+  },
 });
 const announce = defineJob({
   type: 'announce',
   schema,
-  run: async ({ payload }, ctx) => void (await ctx.publish('moved', moved, payload, { tags })),
+  run: async ({ payload }, ctx) => {
+    await ctx.publish('moved', moved, payload, { tags });
+  },
 });
 const waiter = defineJob({
   type: 'waiter',
-  run: async (_job, ctx) => void (await ctx.waitFor(paid, { key: 'k' })),
+  run: async (_job, ctx) => {
+    await ctx.waitFor(paid, { key: 'k' });
+  },
 });
 
 const createJobs = (...more) =>
@@ -168,8 +176,9 @@ describe.each([
   test.each([false, true])('S2.5 are reported and left (a listener: %s)', async (hasListener) => {
     const teller = defineJob({
       type: 'teller',
-      run: async (_job, ctx) =>
-        void (await publish(ctx, [moved.event(ADDRESS), paid.event(ADDRESS)], jobs)),
+      run: async (_job, ctx) => {
+        await publish(ctx, [moved.event(ADDRESS), paid.event(ADDRESS)], jobs);
+      },
     });
     const listener = defineJob({ type: 'listener', on: [moved], queue: 'elsewhere' });
     const jobs = createJobs(teller, ...(hasListener ? [listener] : []));

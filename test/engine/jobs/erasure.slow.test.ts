@@ -72,11 +72,9 @@ const order = defineJob({
     ctx.stream(mark('stream'));
     await ctx.step(mark('step'), () => mark('step_result'));
     await ctx.step('caught', () => die(mark('caught_code'))).catch(() => undefined);
-    await ctx.loop(
-      mark('loop'),
-      0,
-      async (_at, iteration) => void (await iteration.call('child', middle, mark('child'))),
-    );
+    await ctx.loop(mark('loop'), 0, async (_at, iteration) => {
+      await iteration.call('child', middle, mark('child'));
+    });
     await ctx.waitFor(paid, { key: mark('event_key') });
     await ctx.waitFor(mark('signal'));
     await ctx.askPerson('ok', mark('question'));

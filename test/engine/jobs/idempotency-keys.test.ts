@@ -139,7 +139,9 @@ describe.each(['finish', 'ctx.transaction'])('the callback of %s', (call) => {
   const commit = (ctx: JobContext, work: (tx: object) => Promise<unknown>) =>
     call === 'finish'
       ? ctx.finish(pool, work)
-      : ctx.transaction('save', pool, async (tx) => void (await work(tx)));
+      : ctx.transaction('save', pool, async (tx) => {
+          await work(tx);
+        });
 
   test('gives equal jobs different keys, across calls and within a list', async () => {
     const sent = await run((ctx) =>

@@ -245,7 +245,12 @@ describe('running', () => {
 
   test('the handler runs once and to its end, if a hook calls next twice and awaits neither', async () => {
     let runs = 0;
-    const careless: Middleware = { run: (_job, _context, next) => void [next(), next()] };
+    const careless: Middleware = {
+      run: (_job, _context, next) => {
+        void next();
+        void next();
+      },
+    };
     const run = async (): Promise<number> => (await countJobs()) && (runs += 1);
     expect(await runWith([careless], { run })).toMatchObject({ state: 'succeeded', result: 1 });
     expect(runs).toBe(1);
@@ -374,7 +379,9 @@ test('the client and a pull worker carry a tenant over HTTP', async () => {
   await tenant.run('globex', () => client.enqueue([{ type: 'pulled' }]));
   const seen: unknown[] = [];
   const stop = new AbortController();
-  const run = (): void => void (seen.push(tenant.getStore()) === 2 && stop.abort());
+  const run = (): void => {
+    if (seen.push(tenant.getStore()) === 2) stop.abort();
+  };
   await work(client, 'pulled', run, { signal: stop.signal, wait: '0 s' });
   expect(seen).toEqual(['acme', 'globex']);
 });
@@ -384,7 +391,9 @@ test('runOnce, runBatchOnce and rehearse take the same middleware', async () => 
   const parent = defineJob({
     type: 'parent',
     run: async (_job, ctx) => {
-      await ctx.step('add', async () => void (await ctx.enqueue(whoAmI)));
+      await ctx.step('add', async () => {
+        await ctx.enqueue(whoAmI);
+      });
       await ctx.spawn('children', [whoAmI.job()]);
       return tenant.getStore();
     },

@@ -1,7 +1,7 @@
 /** Ordinary things that apps bring along from other queues: pauses, slots, odd strings and their logger. */
 import { Console } from 'node:console';
 import { PassThrough } from 'node:stream';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { pino } from 'pino';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import winston from 'winston';
@@ -229,8 +229,8 @@ const oddText = fc.string({
   ),
 });
 
-test('any string survives as a value or a key, beside other types', () => {
-  fc.assert(
+test('any string survives as a value or a key, beside other types', async () => {
+  await fc.assert(
     fc.property(oddText, oddText, (key, text) => {
       const value = {
         [key]: new Map([[text, new Date(0)]]),
@@ -266,7 +266,7 @@ test(
       }),
     });
     const app = createApp([parent, child]);
-    const texts = ['😀'.slice(0, 1), ...fc.sample(oddText, { numRuns: 10 })];
+    const texts = ['😀'.slice(0, 1), ...(await fc.sample(oddText, { numRuns: 10 }))];
     const added = await app.enqueue(texts.map((text) => parent.job({ text })));
     for (const [at, { id }] of added.entries()) await app.sendSignal(id, 'go', texts[at]);
     await app.runDue();

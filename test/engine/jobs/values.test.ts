@@ -1,5 +1,5 @@
 /** Dates, big integers, maps, sets and bytes keep their types on every way into a job and out of it. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
 import { beforeEach, describe, expect, expectTypeOf, test } from 'vitest';
 import { z } from 'zod';
@@ -324,7 +324,7 @@ describe('types survive', () => {
   test(
     'in any value, and its JSON is that of JSON.stringify if it has no annotations',
     { tags: 'slow' },
-    () => {
+    async () => {
       const key = fc.oneof(fc.string(), fc.constantFrom('__proto__', 'length', 'toJSON', '0'));
       const { value } = fc.letrec<{ value: unknown }>((tie) => ({
         value: fc.oneof(
@@ -346,8 +346,8 @@ describe('types survive', () => {
         const [text = '', types = null] = encode(given);
         expect(decode(JSON.parse(text), JSON.parse(JSON.stringify(types)))).toEqual(given);
       };
-      fc.assert(fc.property(value, roundTrip), { numRuns: 200 });
-      fc.assert(
+      await fc.assert(fc.property(value, roundTrip), { numRuns: 200 });
+      await fc.assert(
         fc.property(fc.jsonValue(), (json) => {
           expect(encode(json)).toEqual([JSON.stringify(json), undefined]);
         }),

@@ -1,5 +1,5 @@
 import { createParser } from 'eventsource-parser';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
 import { EventStreamParser } from '../../../shared/lib/event-stream.ts';
@@ -18,7 +18,7 @@ describe('EventStreamParser', () => {
     expect(parser.lastEventId).toBe('1_j3');
   });
 
-  test('reads the same as another parser, wherever the text is split', () => {
+  test('reads the same as another parser, wherever the text is split', async () => {
     const line = fc.constantFrom(
       'data: a',
       'data:b',
@@ -35,7 +35,7 @@ describe('EventStreamParser', () => {
     const text = fc
       .array(fc.tuple(line, fc.constantFrom('\n', '\r\n', '\r')), { maxLength: 30 })
       .map((lines) => lines.flat().join(''));
-    fc.assert(
+    await fc.assert(
       fc.property(text, fc.array(fc.nat(200), { maxLength: 5 }), (whole, cuts) => {
         const expected: { event: string; data: string }[] = [];
         const other = createParser({

@@ -1,10 +1,10 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 
 import { isExactJsonNumber } from '../../../shared/lib/json.ts';
 
-test('every double is accepted, in any notation', () => {
-  fc.assert(
+test('every double is accepted, in any notation', async () => {
+  await fc.assert(
     fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), (number) => {
       expect(isExactJsonNumber(JSON.stringify(number))).toBe(true);
       expect(isExactJsonNumber(number.toExponential())).toBe(true);
@@ -12,8 +12,8 @@ test('every double is accepted, in any notation', () => {
   );
 });
 
-test('an integer is accepted if a double keeps all its digits', () => {
-  fc.assert(
+test('an integer is accepted if a double keeps all its digits', async () => {
+  await fc.assert(
     fc.property(fc.bigInt({ min: -(2n ** 60n), max: 2n ** 60n }), (integer) => {
       const back = String(Number(integer)) === String(integer);
       expect(isExactJsonNumber(String(integer))).toBe(back);

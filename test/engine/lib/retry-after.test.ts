@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
 import { parseRetryAfter } from '../../../shared/lib/http.ts';
@@ -63,13 +63,13 @@ describe('Retry-After', () => {
     expect(parseRetryAfter('Friday, 01-Jan-00 00:00:00 GMT', atCenturysEnd)).toBe(60);
   });
 
-  test('any text gives a whole number of seconds or nothing', () => {
+  test('any text gives a whole number of seconds or nothing', async () => {
     const pieces = fc.constantFrom('Mon', ', ', '30', ' ', 'Nov', '2026', '08:51:37', ' GMT', '-');
     const header = fc.oneof(
       fc.string(),
       fc.array(pieces).map((parts) => parts.join('')),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(header, (text) => {
         const seconds = parseRetryAfter(text, NOW) ?? 0;
         expect(Number.isInteger(seconds) && seconds >= 0).toBe(true);
@@ -77,8 +77,8 @@ describe('Retry-After', () => {
     );
   });
 
-  test('dates of the next years are read to the second', () => {
-    fc.assert(
+  test('dates of the next years are read to the second', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 0, max: 300_000_000 }), (seconds) => {
         expect(parseRetryAfter(new Date(NOW + seconds * 1000).toUTCString(), NOW)).toBe(seconds);
       }),

@@ -71,7 +71,9 @@ test('the jobs of a list skip the wait list of a free key, unless they share it'
 
 test('a step that has paid the right cost ends without the lock of its key', async () => {
   const other = await begin();
-  const lockKey = async () => void (await other.query(`select leasehold.lock_limits('{api:}')`));
+  const lockKey = async () => {
+    await other.query(`select leasehold.lock_limits('{api:}')`);
+  };
   const flow = defineJob({
     type: 'flow',
     run: (_, ctx) => ctx.step('call', lockKey, { limit: api }),

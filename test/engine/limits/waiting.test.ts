@@ -198,7 +198,9 @@ test('the answer of a chat waits for the limit of its model', { tags: 'slow' }, 
     type: 'chat',
     access: () => true,
     load: () => saved,
-    save: (stored) => void (stored.version > (saved?.version ?? 0) && (saved = stored)),
+    save: (stored) => {
+      if (stored.version > (saved?.version ?? 0)) saved = stored;
+    },
     answer: ({ messages, ai }) => streamText({ model: ai.model(model, { limit }), messages }),
   });
   const { jobs, pass } = createApp([plain, chat.job], [api]);

@@ -1,6 +1,6 @@
 /** `publisher(send)`: what the app's function gets, and what its errors do to an event. */
 import { HTTP } from 'cloudevents';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 
 import { readCloudEvent } from '../../../functions/package/inbox.ts';
@@ -69,7 +69,7 @@ test('a RetryAfter delays the retry', async () => {
 
 test('any RetryAfter up to a day reaches the relay unchanged', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.integer({ min: 1, max: 86_400 }), async (seconds) => {
+    fc.property(fc.integer({ min: 1, max: 86_400 }), async (seconds) => {
       const target = create(() => Promise.reject(new RetryAfter(`${seconds} s`)));
       expect(await target.publish(publishedEvent(), new AbortController())).toMatchObject({
         retryAfterMs: seconds * 1000,

@@ -1,5 +1,5 @@
 import { Cron } from 'croner';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
 import { CRON_RULE, cronProblem, ZONE_RULE, zoneProblem } from '../../../shared/schedules/cron.ts';
@@ -120,9 +120,9 @@ describe('valid cron expressions are accepted', () => {
   });
 });
 
-test('no expression takes long to check, and every accepted expression fires', () => {
+test('no expression takes long to check, and every accepted expression fires', async () => {
   let slowestMs = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fields(), fc.constantFrom('UTC', 'America/New_York'), (expression, zone) => {
       const before = cpuMs();
       const accepted = cronProblem(expression) === undefined;

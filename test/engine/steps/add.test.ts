@@ -122,7 +122,10 @@ test.each<[string, string, number, Script]>([
     'no name in a loop',
     CURE,
     0,
-    (ctx) => ctx.loop('a', 0, async (_, inner) => void (await inner.enqueue([mail.job('a')]))),
+    (ctx) =>
+      ctx.loop('a', 0, async (_, inner) => {
+        await inner.enqueue([mail.job('a')]);
+      }),
   ],
   [
     'no name in a transaction that is no step',
@@ -167,7 +170,10 @@ test.each<[string, number, Script]>([
   [
     'in a loop',
     0,
-    (ctx) => ctx.loop('a', 0, async () => void (await jobs.enqueue([mail.job('a')]))),
+    (ctx) =>
+      ctx.loop('a', 0, async () => {
+        await jobs.enqueue([mail.job('a')]);
+      }),
   ],
 ])(
   'a call on `jobs` %s fails in its first run with the same cure',

@@ -178,7 +178,11 @@ describe('renamedFrom', () => {
         ctx.loop(
           name,
           0,
-          async (_, it) => void (await step(it, 'a'), await rest(it), await step(it, 'b')),
+          async (_, it) => {
+            await step(it, 'a');
+            await rest(it);
+            await step(it, 'b');
+          },
           options,
         );
     await start(loop('old'));

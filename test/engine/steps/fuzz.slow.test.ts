@@ -49,7 +49,9 @@ test.each([
     await db.pool.query(`
     create function fault() returns trigger language plpgsql as $$ begin ${statement}; return null; end $$;
     create trigger fault after insert on leasehold.job_events for each row when (new.type = 'claimed') execute function fault()`);
-    onTestFinished(async () => void (await db.pool.query('drop function fault cascade')));
+    onTestFinished(async () => {
+      await db.pool.query('drop function fault cascade');
+    });
     expect(await findFault(fault)).toBeDefined();
   },
   120_000,

@@ -144,11 +144,17 @@ test.each<[string, Script]>([
   ['a query', () => pool.query('select pg_sleep(0.05)')],
   [
     'a long finish',
-    (ctx) => ctx.finish(pool, async (tx) => void (await tx.query('select pg_sleep(1.3)'))),
+    (ctx) =>
+      ctx.finish(pool, async (tx) => {
+        await tx.query('select pg_sleep(1.3)');
+      }),
   ],
   [
     'a long iteration',
-    (ctx) => ctx.loop('copy', 0, async () => void (await pool.query('select pg_sleep(1.3)'))),
+    (ctx) =>
+      ctx.loop('copy', 0, async () => {
+        await pool.query('select pg_sleep(1.3)');
+      }),
   ],
 ])('a wait that has lost does not suspend the job during %s', async (what, goOn) => {
   await add(async (ctx) => {

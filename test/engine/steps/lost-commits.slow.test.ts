@@ -17,8 +17,9 @@ import type { Script } from '../../support/flow-app.ts';
 const { add, run, runToEnd, app, jobs, pool, errors } = await useFlowApp();
 await pool.query('create table ledger (entry text)');
 
-const write = (entry: string) => async (tx: pg.ClientBase) =>
-  void (await tx.query('insert into ledger values ($1)', [entry]));
+const write = (entry: string) => async (tx: pg.ClientBase) => {
+  await tx.query('insert into ledger values ($1)', [entry]);
+};
 const book = (ctx: JobContext, entry: string) => ctx.transaction(entry, pool, write(entry));
 const column = async (text: string, ...values: string[]) =>
   (await pool.query<[unknown]>({ text, values, rowMode: 'array' })).rows.flat();

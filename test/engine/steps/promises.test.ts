@@ -258,7 +258,10 @@ test.each<[string, Script]>([
   ['call', (ctx) => ctx.call('inner', double, 1)],
 ])('a %s inside a step fails at once, and names both', async (_kind, inner) => {
   const id = await add((ctx) =>
-    ctx.step('outer', async () => void (await pool.query('select'), await inner(ctx))),
+    ctx.step('outer', async () => {
+      await pool.query('select');
+      await inner(ctx);
+    }),
   );
   expect(await run()).toMatchObject({ outcome: 'dead', code: 'nested_step' });
   expect((await jobs.get(id))?.error?.message).toContain('"inner" inside of "outer"');

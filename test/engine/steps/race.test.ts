@@ -145,7 +145,9 @@ describe('ctx.race', () => {
       });
       decided.resolve();
       // This waits for the end of that transaction.
-      await ctx.step('lock', async () => void (await pool.query('begin; lock bookings; commit')));
+      await ctx.step('lock', async () => {
+        await pool.query('begin; lock bookings; commit');
+      });
     });
     expect(await run()).toMatchObject({ outcome: 'succeeded' });
     expect((await pool.query('select from bookings')).rowCount).toBe(0);

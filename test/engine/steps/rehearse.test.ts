@@ -344,7 +344,9 @@ test.each<[string, Script]>([
   ],
 ])('rehearse accepts slow code %s', { tags: 'slow' }, async (_where, script) => {
   const fetch = () => setTimeout(20, new Response());
-  const job = jobOf(async (ctx) => void (await script(ctx)));
+  const job = jobOf(async (ctx) => {
+    await script(ctx);
+  });
   await expect(
     rehearse(job, undefined, { signals: [{ signal: 'go' }], fetch }),
   ).resolves.toBeDefined();

@@ -126,7 +126,10 @@ const REFUNDS: [string, Script][] = [
   ['its grandparent', (ctx) => ctx.call('pack', pack).catch(() => step(ctx, 'refund'))],
   [
     'a past iteration',
-    (ctx) => ctx.loop('l', 0, async (_, iteration) => void (await refund(iteration))),
+    (ctx) =>
+      ctx.loop('l', 0, async (_, iteration) => {
+        await refund(iteration);
+      }),
   ],
 ];
 for (const [who, handler] of REFUNDS) {

@@ -85,13 +85,22 @@ const http = neon(app.http.connectionString);
 test.each<[string, Script]>([
   [
     'transaction',
-    (ctx) => ctx.transaction('book', pool, async (tx) => void (await tx.query(INSERT, ['late']))),
+    (ctx) =>
+      ctx.transaction('book', pool, async (tx) => {
+        await tx.query(INSERT, ['late']);
+      }),
   ],
   [
     'transaction with a list',
     (ctx) => ctx.transaction('book', http, [http.query(INSERT, ['late'])]),
   ],
-  ['finish', (ctx) => ctx.finish(pool, async (tx) => void (await tx.query(INSERT, ['late'])))],
+  [
+    'finish',
+    (ctx) =>
+      ctx.finish(pool, async (tx) => {
+        await tx.query(INSERT, ['late']);
+      }),
+  ],
   ['finish with a list', (ctx) => ctx.finish(http, [http.query(INSERT, ['late'])])],
 ])('%s commits no rows after a cancel is committed, and the job ends at once', async (_, write) => {
   const id = await add(async (ctx) => {

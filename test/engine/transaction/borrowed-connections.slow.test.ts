@@ -68,7 +68,12 @@ describe('a connection that the app has released inside a transaction', () => {
 
   test('does not swallow the report of a finished job', async () => {
     const pool = createPool({ max: 1 });
-    const leaking = defineJob({ type: 'leak', run: async () => void (await withLeak(pool)) });
+    const leaking = defineJob({
+      type: 'leak',
+      run: async () => {
+        await withLeak(pool);
+      },
+    });
     const { log } = createApp(pool);
     const jobs = leasehold({ jobs: [leaking], database: pool, logger: log });
     const running = await jobs.start();

@@ -29,7 +29,9 @@ let pool: pg.Pool, jobs: NodeJobs, tenant: number, insert: string, tooEarly: unk
 /** What Citus has sent to other nodes for `pool`. */
 const sent: string[] = [];
 
-const writeRow = async (tx: Tx) => void (await tx.query(insert));
+const writeRow = async (tx: Tx) => {
+  await tx.query(insert);
+};
 const idle = defineJob({ type: 'idle', run: () => undefined });
 const finishing = defineJob({ type: 'finishing', run: (_, ctx) => ctx.finish(pool, writeRow) });
 const stepping = defineJob({
@@ -94,10 +96,9 @@ describe.skipIf(citusBinaries() === undefined)('on a Citus cluster', () => {
   });
 
   test("migrate doesn't trust the distributed table of another user", async () => {
-    const giveTo = async (user: string) =>
-      void (await coordinator.admin.query(
-        `alter table leasehold_citus.two_phase owner to ${user}`,
-      ));
+    const giveTo = async (user: string) => {
+      await coordinator.admin.query(`alter table leasehold_citus.two_phase owner to ${user}`);
+    };
     await coordinator.admin.query('create role stranger');
     onTestFinished(() => giveTo('app'));
     await giveTo('stranger');

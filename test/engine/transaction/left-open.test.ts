@@ -148,9 +148,11 @@ describe('a conflict in `finish` that the handler catches', () => {
 
   test('does not count once another `finish` has committed', async () => {
     const handler = (ctx: JobContext) =>
-      ctx
-        .finish(pool, deadlock)
-        .catch(() => ctx.finish(pool, async (tx) => void (await tx.query(INSERT))));
+      ctx.finish(pool, deadlock).catch(() =>
+        ctx.finish(pool, async (tx) => {
+          await tx.query(INSERT);
+        }),
+      );
     const { working } = await start('a cancel', handler);
     expect([(await working).body, await notes(pool)]).toMatchObject([
       { outcome: 'succeeded' },

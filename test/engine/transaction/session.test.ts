@@ -35,8 +35,9 @@ await pool.query(`
     for each row when (new.note like 'own %') execute function check_role()`);
 
 const execute = (tx: unknown, text: string) => toAdapter(tx).run({ text, values: [] });
-const write = async (tx: unknown, note: string) =>
-  void (await execute(tx, `insert into public.notes (note) values ('${note}')`));
+const write = async (tx: unknown, note: string) => {
+  await execute(tx, `insert into public.notes (note) values ('${note}')`);
+};
 const SUCCEEDED = { state: 'succeeded' };
 
 async function run(handler: typeof script) {
@@ -242,7 +243,11 @@ test.each([
   ['set transaction read only', 'read-only transaction'],
   [`set local role ${TENANT}; insert into notes (note) values ('foreign')`, 'row-level security'],
 ])('Postgres explains its own refusal (%#)', { tags: 'slow' }, async (text, reason) => {
-  const job = await run((ctx) => ctx.finish(pool, async (tx) => void (await tx.query(text))));
+  const job = await run((ctx) =>
+    ctx.finish(pool, async (tx) => {
+      await tx.query(text);
+    }),
+  );
   expect(JSON.stringify(job)).toContain(reason);
 });
 

@@ -31,8 +31,9 @@ const { pool, pgUrl } = app.database;
 await createNotes(pool);
 
 const execute = (tx: unknown, text: string) => toAdapter(tx).run({ text, values: [] });
-const write = async (tx: unknown, note: string) =>
-  void (await execute(tx, `insert into public.notes (note) values ('${note}')`));
+const write = async (tx: unknown, note: string) => {
+  await execute(tx, `insert into public.notes (note) values ('${note}')`);
+};
 const SUCCEEDED = { state: 'succeeded' };
 
 async function run(handler: typeof script, job: typeof brief | typeof timed) {

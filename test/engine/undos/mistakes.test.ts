@@ -59,7 +59,13 @@ test.for<[string, (ctx: JobContext) => unknown]>([
 
 test.for<[string, (ctx: JobContext) => unknown]>([
   ['in a race', (ctx) => issue(ctx)],
-  ['in a loop in a race', (ctx) => ctx.loop('all', 0, async (_, one) => void (await issue(one)))],
+  [
+    'in a loop in a race',
+    (ctx) =>
+      ctx.loop('all', 0, async (_, one) => {
+        await issue(one);
+      }),
+  ],
 ])('a pivot %s does not run', async ([, script]) => {
   const id = await start((ctx) => book(ctx, 'card').then(() => hide(ctx, () => script(ctx))));
   await expectError(id, 'escalated', 'Put it after the race');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
 import { attemptError, describeError } from '../../../shared/jobs/attempt-error.ts';
@@ -34,8 +34,8 @@ const isStorable = (error: JsonValue): boolean =>
   jsonTextBytes(error) <= MAX_ERROR_BYTES && parseJsonString(JSON.stringify(error)).ok;
 
 describe('every reported value becomes an error that can be stored', () => {
-  test('values of any shape and length', () => {
-    fc.assert(
+  test('values of any shape and length', async () => {
+    await fc.assert(
       fc.property(reported, (given) => {
         const error = attemptError(given);
         expect(error.code).not.toBe('');
@@ -45,8 +45,8 @@ describe('every reported value becomes an error that can be stored', () => {
     );
   });
 
-  test('errors whose properties a handler has changed', () => {
-    fc.assert(
+  test('errors whose properties a handler has changed', async () => {
+    await fc.assert(
       fc.property(text, reported, (code, cause) => {
         const thrown = Object.assign(new PermanentError('No.', { code: 'declined' }), {
           code,

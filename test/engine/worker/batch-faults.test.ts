@@ -19,7 +19,9 @@ const batch = defineJob({
   type: 'batch',
   lease: '1 s',
   maxAttempts: 1,
-  runBatch: async (all, ctx) => void (all.length === 2 && (await script(all as Pair, ctx))),
+  runBatch: async (all, ctx) => {
+    if (all.length === 2) await script(all as Pair, ctx);
+  },
 });
 const { pool } = (await useApp()).database;
 const start = () => leasehold({ jobs: [batch, next], database: pool, logger: new RecordingLog() });

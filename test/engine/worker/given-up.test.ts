@@ -79,10 +79,9 @@ test('the running statement of Postgres.js 4 is cancelled', async () => {
   const sql = postgres4(app.database.pgUrl);
   onTestFinished(() => sql.end({ timeout: 0.1 }));
   const attempt = await start('its timeout', (ctx) =>
-    ctx.finish(
-      sql as unknown as pg.Pool,
-      async (tx) => void (await (tx as unknown as typeof sql)`select pg_sleep(600)`),
-    ),
+    ctx.finish(sql as unknown as pg.Pool, async (tx) => {
+      await (tx as unknown as typeof sql)`select pg_sleep(600)`;
+    }),
   );
   await expect.poll(countSleeping).toBe(1);
   await attempt.end();

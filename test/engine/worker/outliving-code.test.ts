@@ -233,7 +233,9 @@ test("while its workflow goes on, a branch of a step that has thrown isn't taken
       throw new Error('no stock');
     };
     await ctx.step('fan out', fanOut, { maxAttempts: 1 }).catch(() => hasThrown.resolve());
-    await ctx.step('after', async () => void (await late));
+    await ctx.step('after', async () => {
+      await late;
+    });
   });
   expect([(await working).body, await countAdded()]).toMatchObject([{ outcome: 'succeeded' }, 2]);
 });

@@ -412,7 +412,9 @@ test.each(['returns', 'throws', 'ends a step'])(
     const late = defineJob({
       type: 'late',
       run: async (_, ctx) => {
-        const wait = async () => void (await run({ payload: 'late' }));
+        const wait = async () => {
+          await run({ payload: 'late' });
+        };
         await (how === 'ends a step' ? ctx.step('wait', wait) : wait());
         if (how === 'throws') throw new Error('too late');
         return 'done';

@@ -21,12 +21,14 @@ test.for([
   async ([by, switches]) => {
     const shop = await deploy({ options: { use: [{ switches }] } });
     await shop.add({ type: 'email.send', name: 'first', ms: 0 });
+    let beforeCron: unknown[] = [];
     if (by === 'the cron') {
       await pause(1000);
-      expect(await shop.select('select 1 from leasehold.attempts')).toEqual([]);
+      beforeCron = await shop.select('select 1 from leasehold.attempts');
       await shop.host.fireCron();
     }
     await shop.finish();
+    expect(beforeCron).toEqual([]);
     expect(await shop.select('select 1 from leasehold.attempts')).toHaveLength(1);
   },
 );

@@ -43,7 +43,9 @@ test.for(['Queues', 'Leasehold'])(
             { name: 'failed' },
           ]
         : [],
-      log: (line) => void (line.startsWith('mail ') && mails.push(line.slice(5))),
+      log: (line) => {
+        if (line.startsWith('mail ')) mails.push(line.slice(5));
+      },
     });
     const send = (to: string, delaySeconds?: number) =>
       fetch(url, { method: 'POST', body: JSON.stringify({ to, delaySeconds }) });
@@ -87,7 +89,9 @@ test.for([
     queues: jobs
       ? []
       : [{ name: 'mail', ...DEFAULTS, deadLetterQueue: 'failed' }, { name: 'failed' }],
-    log: (line) => void (line.startsWith('mail ') && mails.push(line.slice(5))),
+    log: (line) => {
+      if (line.startsWith('mail ')) mails.push(line.slice(5));
+    },
   });
   const all = ['ada', 'bob', 'eve'];
   for (const to of all) await fetch(url, { method: 'POST', body: JSON.stringify({ to }) });
@@ -146,14 +150,18 @@ test(
       }),
       env: { DATABASE_URL: db.httpUrl },
       storage: createFolder(),
-      log: (line) => void (line === 'ack' && ++acks === 92 && halfway.resolve()),
+      log: (line) => {
+        if (line === 'ack' && ++acks === 92) halfway.resolve();
+      },
     };
     const bridge = await start(options);
     const queue = await start({
       build: await bundleWorker({ 'main.ts': QUEUE }),
       env: { BRIDGE: `${bridge.url}/batch` },
       queues: [{ name: 'mail', maxBatchSize: 10, maxRetries: 100, retryDelay: 1 }],
-      log: (line) => void (line === 'done' && ++done),
+      log: (line) => {
+        if (line === 'done') ++done;
+      },
     });
     await fetch(queue.url);
     await halfway.promise;

@@ -32,7 +32,9 @@ export async function createTrial(
 ) {
   const database = `test_${randomBytes(6).toString('hex')}`;
   await asAdmin(`create database ${database}`);
-  onEnd(async () => void (await asAdmin(`drop database ${database} with (force)`)));
+  onEnd(async () => {
+    await asAdmin(`drop database ${database} with (force)`);
+  });
   const databaseUrl = `${(await testServer()).url}/${database}`;
   const folder = mkdtempSync(join(realpathSync(tmpdir()), 'leasehold-accept-'));
   onEnd(() => rmSync(folder, { recursive: true, force: true }));

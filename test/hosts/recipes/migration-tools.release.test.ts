@@ -49,7 +49,9 @@ test.for(TOOLS)('$name installs the schema that migrate does', LONG, async (tool
     await createTestDatabase({ clock: 'running' }),
     await createTestDatabase({ clock: 'running' }),
   ];
-  onTestFinished(async () => void (await Promise.all([migrated.drop(), db.drop()])));
+  onTestFinished(async () => {
+    await Promise.all([migrated.drop(), db.drop()]);
+  });
   await db.pool.query('drop schema leasehold cascade');
   const env = { DATABASE_URL: db.pgUrl, CHECKPOINT_DISABLE: '1' };
   for (const command of [...readRecipe('run/migrations.md', tool.name).commands, ...tool.push]) {

@@ -58,7 +58,10 @@ export async function startDatabaseProxy(databaseUrl: string, delayMs = 0): Prom
     let held: typeof hold;
     database.on('data', (bytes) => {
       for (let at = 0; (at = bytes.indexOf(READY_FOR_QUERY, at) + 1) > 0;) responses += 1;
-      if (isLosing) return void (bytes.includes(READY_FOR_QUERY) && app.destroy());
+      if (isLosing) {
+        if (bytes.includes(READY_FOR_QUERY)) app.destroy();
+        return;
+      }
       if (hold !== undefined && bytes.includes(hold.text)) [held, hold] = [hold, undefined];
       // Pgpool-II reads the rows before it lets the statement commit, so only the end of the response is held back.
       if (held === undefined || !bytes.includes(READY_FOR_QUERY)) return void app.write(bytes);

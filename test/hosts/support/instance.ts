@@ -56,8 +56,10 @@ export function startInstance(
       const ended = Promise.withResolvers<InvocationEnd>();
       open.set(id, ended.resolve);
       child.kill('SIGCONT');
-      const fail = (): void =>
-        void (response.headersSent ? response.destroy() : response.writeHead(500).end());
+      const fail = (): void => {
+        if (response.headersSent) response.destroy();
+        else response.writeHead(500).end();
+      };
       const port = await Promise.race([started.promise, exit]);
       const timer = setTimeout(() => {
         ended.resolve('timeout');

@@ -46,7 +46,9 @@ export const nodeHost: Host<NodeDeployment> = {
           START_OPTIONS: '{ "pollInterval": false }',
           ...variables,
         });
-        const stop = async () => void (await Promise.all([web.stop(), worker.stop()]));
+        const stop = async () => {
+          await Promise.all([web.stop(), worker.stop()]);
+        };
         await Promise.all([web.ready(), worker.ready()]).catch(async (error: unknown) => {
           await stop();
           throw error;

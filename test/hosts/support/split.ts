@@ -146,8 +146,9 @@ export function overUrl(frontHost: Layout, workerHost: Layout): Layout {
             url: front.url,
             output: () => `${front.output()}\n${worker.output()}`,
             violations: async () => [...(await front.violations()), ...(await worker.violations())],
-            stop: async () =>
-              void (await Promise.all([front.stop(), worker.stop(), domain.close()])),
+            stop: async () => {
+              await Promise.all([front.stop(), worker.stop(), domain.close()]);
+            },
           };
         },
       };

@@ -208,7 +208,7 @@ async function startWorkers(run: Run, url: string, notes: Note[]): Promise<Worke
     stop: async () => {
       await Promise.all([
         killProcess?.(),
-        (await first)?.stop({ timeout }),
+        first.then((running) => running?.stop({ timeout })),
         second?.stop({ timeout }),
       ]);
     },

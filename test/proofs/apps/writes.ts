@@ -202,9 +202,14 @@ async function send(
 ): Promise<void> {
   const { way } = how;
   const letters = names.map((to) => letter.job({ to }));
-  if (way === 'named') return void (await ctx.enqueue(`letters ${first}`, letters));
-  if (way === 'list' || way === 'finish')
-    return void (await ctx.enqueue(letters, { tx: how.tx ?? null }));
+  if (way === 'named') {
+    await ctx.enqueue(`letters ${first}`, letters);
+    return;
+  }
+  if (way === 'list' || way === 'finish') {
+    await ctx.enqueue(letters, { tx: how.tx ?? null });
+    return;
+  }
   for (const [index, to] of names.entries()) {
     if (way === 'uniqueKey')
       await ctx.enqueue(letter, { to }, { uniqueKey: `${how.key} ${first + index}`, tx: null });

@@ -2,7 +2,7 @@
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Kafka, Partitioners, type Message } from 'kafkajs';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
@@ -270,7 +270,7 @@ describe('changeDataCapture', () => {
       const step = fc.constantFrom('add', 'look', 'look', 'read', 'drop', 'start');
       let orders = 0;
       await fc.assert(
-        fc.asyncProperty(fc.array(step, { minLength: 15, maxLength: 25 }), async (steps) => {
+        fc.property(fc.array(step, { minLength: 15, maxLength: 25 }), async (steps) => {
           let isReading = false;
           for (const name of steps) {
             if (name === 'add') await add(String((orders += 1)));

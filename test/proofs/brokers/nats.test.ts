@@ -1,6 +1,6 @@
 /** The publisher for NATS JetStream, with a real server. */
 import type { JetStreamManager } from '@nats-io/jetstream';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createNatsPublisher, natsSubject } from '../../../functions/extensions/nats.ts';
@@ -93,7 +93,7 @@ withBroker('publishing to NATS', () => {
     const names = fc.record({ aggregateType: name, aggregateId: name, type: name });
     const subjects = new Map<string, string>();
     await fc.assert(
-      fc.asyncProperty(names, async (given) => {
+      fc.property(names, async (given) => {
         const event = publishedEvent(given);
         expect(await publisher.publish(event, { signal })).toEqual({ outcome: 'published' });
         const subject = natsSubject('events', event);

@@ -118,7 +118,9 @@ export async function openStage(cleanup: AsyncDisposableStack): Promise<Stage> {
     gaps: await installGaps(owner, MANY_ENTRIES),
     plant: async (faults) =>
       void (stage.gaps = await installGaps(owner, [...MANY_ENTRIES, ...faults])),
-    save: async () => void (await admin.query(`select gaps.save('scene')`)),
+    save: async () => {
+      await admin.query(`select gaps.save('scene')`);
+    },
     restore: async (to) => {
       restores += 1;
       if (restores % RESTORES_PER_TRUNCATE === 0) await admin.query(`truncate ${tables.join()}`);

@@ -260,11 +260,16 @@ testRows('docs/guides/coming-from-bullmq.md', bullmq, ours, {
   ],
   'getFailed, retry': [
     afterEnd(fail),
-    { act: async ({ api }) => void (await (await api.getFailed())[0].retry()) },
+    {
+      act: async ({ api }) => {
+        await (await api.getFailed())[0].retry();
+      },
+    },
     {
       define: { maxAttempts: 1 },
-      act: async ({ api, job }) =>
-        void (await api.retry((await api.list(job, { state: 'dead' })).jobs[0].id)),
+      act: async ({ api, job }) => {
+        await api.retry((await api.list(job, { state: 'dead' })).jobs[0].id);
+      },
     },
     [undefined, [1, 1]],
   ],

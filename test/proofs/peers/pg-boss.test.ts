@@ -257,10 +257,17 @@ testRows('docs/guides/coming-from-pg-boss.md', openPgBoss(boss, db), openLeaseho
   ],
   retry: [
     afterEnd(fail),
-    { define: { retryLimit: 1 }, act: async ({ name }, id) => void (await boss.retry(name, id)) },
+    {
+      define: { retryLimit: 1 },
+      act: async ({ name }, id) => {
+        await boss.retry(name, id);
+      },
+    },
     {
       define: { maxAttempts: 2, backoff: '0 s' },
-      act: async ({ api }, id) => void (await api.retry(id)),
+      act: async ({ api }, id) => {
+        await api.retry(id);
+      },
     },
     [undefined, [1, 1, 1]],
     [undefined, [1, 1, 1, 1]],

@@ -172,7 +172,9 @@ export function startHost(
         timer,
         untilSent: (publishing) => {
           const { promise, resolve } = Promise.withResolvers<void>();
-          const release = (): void => void (unsent.delete(release) && resolve());
+          const release = (): void => {
+            if (unsent.delete(release)) resolve();
+          };
           unsent.add(release);
           void time.track(promise);
           return publishing.finally(release);

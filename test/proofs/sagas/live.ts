@@ -307,7 +307,12 @@ async function startProcess(databaseUrl: string, bankUrl: string): Promise<Host>
     const exit = once(child, 'exit');
     const [url] = (await Promise.race([once(child, 'message'), exit])) as unknown[];
     if (typeof url !== 'string') throw new Error('A process of the app did not start.');
-    return { url, stop: async () => void (child.kill('SIGKILL') && (await exit)) };
+    return {
+      url,
+      stop: async () => {
+        if (child.kill('SIGKILL')) await exit;
+      },
+    };
   };
   const host: Host = {
     ...(await start()),

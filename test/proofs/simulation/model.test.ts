@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createTestDatabase, type OwnDatabase } from '../../support/database.ts';
 import { replay } from './event-replay.ts';
@@ -18,7 +18,7 @@ describe('the job model', () => {
     let runs = 0;
     // A failure prints its seed and path. Add them to the options below to repeat it.
     await fc.assert(
-      fc.asyncProperty(steps, fc.constantFrom(null, 2, 3), async (sequence, escalateAfter) => {
+      fc.property(steps, fc.constantFrom(null, 2, 3), async (sequence, escalateAfter) => {
         await runSequence(db.pool, db.sql, sequence, escalateAfter);
         runs += 1;
       }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 import { FAILURE_CLASSES } from '../../../shared/jobs/errors.ts';
 import type { FailureClass } from '../../../shared/jobs/errors.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, test } from 'vitest';
 import { checkWatermarks, noCoverage } from './check-watermarks.ts';
 import { WATERMARK_FAULTS } from './watermark-faults.ts';
@@ -18,9 +18,7 @@ describe('low watermarks', () => {
       const coverage = noCoverage();
       // A failure prints its seed and path. Add them to the options below to repeat it.
       await fc.assert(
-        fc.asyncProperty(watermarkSteps, (sequence) =>
-          checkWatermarks(sound.pool, sequence, coverage),
-        ),
+        fc.property(watermarkSteps, (sequence) => checkWatermarks(sound.pool, sequence, coverage)),
         { numRuns: SEQUENCES },
       );
       // The sequences often reached situations in which watermarks matter.

@@ -487,7 +487,7 @@ const LINES: Readonly<Record<string, readonly [Look, string]>> = {
  */
 function Feed() {
   const live = latestEvents.value;
-  void clock.value; // Re-render every second to catch up after a hover ends.
+  Reflect.get(clock, 'value'); // Re-render every second to catch up after a hover ends.
   const { value, error, reload } = useLoaded('readEventLog', { order: 'newest', limit: 50 });
   const list = useRef<HTMLOListElement>(null);
   const shown = useRef<readonly LogEvent[]>([]);

@@ -179,7 +179,14 @@ export const RUNNING: readonly Feature[] = [
       const stop = new AbortController();
       let left = n;
       const options = { signal: stop.signal, concurrency: 10, logger: SILENT_LOGGER };
-      return work(client, 'plain', () => void (--left === 0 && stop.abort()), options);
+      return work(
+        client,
+        'plain',
+        () => {
+          if (--left === 0) stop.abort();
+        },
+        options,
+      );
     },
     count: countEnded('succeeded'),
     peer: bossWork,

@@ -41,7 +41,9 @@ test(
   'doctor names each other role with a right, and migrate keeps what was granted on purpose',
   { tags: 'slow' },
   async () => {
-    onTestFinished(async () => void (await db.pool.query(`drop owned by ${ANALYST}`)));
+    onTestFinished(async () => {
+      await db.pool.query(`drop owned by ${ANALYST}`);
+    });
     await db.pool.query(`grant select on leasehold.jobs to ${ANALYST};
     grant execute on function leasehold.get_job to ${ANON}`);
     expect(await closedFinding()).toMatch(new RegExp(`"fail".*${ANALYST}.*jobs.*${ANON}.*get_job`));
@@ -53,9 +55,9 @@ test(
 );
 
 test('a user with default privileges keeps its role, and gains no other', async () => {
-  onTestFinished(
-    async () => void (await db.select(`select leasehold.revoke_role('signaler', $1)`, ANON)),
-  );
+  onTestFinished(async () => {
+    await db.select(`select leasehold.revoke_role('signaler', $1)`, ANON);
+  });
   await db.pool.query(
     `select leasehold.grant_role('signaler', '${ANON}'); drop function leasehold.cancel, leasehold.signal`,
   );

@@ -229,9 +229,9 @@ async function addOldJobs({ jobs = 1, events = 1, days = 40, queue = 'q' }): Pro
 
 /** Stands in for `statement_timeout`, on a machine of any speed: a statement that changes more rows gets the same error. */
 async function timeOutAbove(rows: number, write: 'insert' | 'delete', table: string) {
-  onTestFinished(
-    async () => void (await db.pool.query('drop function if exists cancel_large_write cascade')),
-  );
+  onTestFinished(async () => {
+    await db.pool.query('drop function if exists cancel_large_write cascade');
+  });
   await db.pool.query(`
     create function cancel_large_write() returns trigger language plpgsql as $$ begin
       if (select count(*) from changed) > ${rows} then raise query_canceled; end if;

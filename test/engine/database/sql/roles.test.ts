@@ -111,7 +111,9 @@ describe('leasehold.grant_role and revoke_role', () => {
 
   test('a role opens the schema to a user that could only create in it', async () => {
     const user = await userWith(db.pool);
-    onTestFinished(async () => void (await rows(`drop owned by ${user}`)));
+    onTestFinished(async () => {
+      await rows(`drop owned by ${user}`);
+    });
     await rows(`grant create on schema leasehold to ${user}`);
     await rows(`select leasehold.grant_role('producer', '${user}')`);
     expect(await schemaRights(user)).toEqual(['CREATE', 'USAGE']);
@@ -120,7 +122,9 @@ describe('leasehold.grant_role and revoke_role', () => {
   test('a user with default privileges cannot create in the schema, and gets no role of another user', async () => {
     await userWith(db.pool, 'producer');
     const user = await userWith(db.pool);
-    onTestFinished(async () => void (await rows(`drop owned by ${user}`)));
+    onTestFinished(async () => {
+      await rows(`drop owned by ${user}`);
+    });
     await rows(`alter default privileges grant all on schemas to ${user};
       grant all on schema leasehold to ${user};
       select leasehold.grant_role('signaler', '${user}')`);

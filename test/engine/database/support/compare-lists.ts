@@ -2,7 +2,7 @@
  * Sends a list to a routine and rolls back, then sends its items one by one and rolls back. Both ways must give the same
  * responses, make the same changes to every table, and leave the jobs in the same order.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type pg from 'pg';
 import { expect } from 'vitest';
 
@@ -122,7 +122,7 @@ export async function compareOn(db: Session, scene: Scene, deploy: Session) {
     let hadEffect = false;
     await db.query(`select ${sequences?.reset}`);
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         property.list(scene),
         property.shared?.(scene) ?? fc.constant({}),
         async (items, shared) => {

@@ -1,5 +1,5 @@
 /** For each routine that takes a list: how to draw the list, and what the single call is. A key starts with the routine's name. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 import type { RoutineName } from '../../../../shared/database/call-sql.ts';
 import { START_MS } from '../../../support/conditions.ts';

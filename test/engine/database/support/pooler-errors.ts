@@ -317,7 +317,12 @@ async function overTcp(error: ErrorResponse, usesAppsPool = false): Promise<Link
   return {
     ...pooler,
     database: usesAppsPool ? pool : () => pooler.url,
-    booking: [pool, async (tx) => void (await tx.query(BOOK))],
+    booking: [
+      pool,
+      async (tx) => {
+        await tx.query(BOOK);
+      },
+    ],
     fail: (moment, name) => pooler.fail(error, moment, name),
   };
 }

@@ -1,5 +1,5 @@
 /** A random database in the middle of its work, built only through routines, and the generators of what a caller may send to it. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type pg from 'pg';
 
 import { callSql } from '../../../../shared/database/call-sql.ts';
@@ -233,17 +233,15 @@ const anyProgress = fc.oneof(
 );
 
 export type Scene = Awaited<ReturnType<typeof buildScene>>;
-type Draw = <Value>(arbitrary: fc.Arbitrary<Value>) => Value;
+type Draw = <Value>(arbitrary: fc.Arbitrary<Value>) => Promise<Value>;
 
 /** Commits a scene, and returns generators of references to it. Some of the references are stale or unknown. */
 export async function buildScene(db: Session, seed: number) {
   const random = seededRandom(seed);
-  const draw: Draw = (arbitrary) =>
-    fc.sample(arbitrary, {
-      seed: Math.floor(random() * 2 ** 31),
-      numRuns: 1,
-      unbiased: true,
-    })[0] as never;
+  const draw: Draw = async (arbitrary) => {
+    const options = { seed: Math.floor(random() * 2 ** 31), numRuns: 1, unbiased: true };
+    return (await fc.sample(arbitrary, options))[0] as never;
+  };
   await declare(db, draw);
   const { added, leases } = await runJobs(db, draw);
   const events = await relayEvents(db, draw);
@@ -306,16 +304,21 @@ async function declare(db: Session, draw: Draw): Promise<void> {
     seconds: 3600,
     schedules: {},
     queues: {
-      plain: draw(settings),
-      ordered: draw(settings),
-      fair: { ...draw(settings), key_mode: 'fair' },
-      limited: { ...draw(settings), ...draw(limited), on_exhausted: 'escalate', escalate_after: 1 },
+      plain: await draw(settings),
+      ordered: await draw(settings),
+      fair: { ...(await draw(settings)), key_mode: 'fair' },
+      limited: {
+        ...(await draw(settings)),
+        ...(await draw(limited)),
+        on_exhausted: 'escalate',
+        escalate_after: 1,
+      },
     },
     details: {
       limits: {
         types: ['t'],
         values: {
-          pool: { concurrency: draw(pick(1, 2, 4)) },
+          pool: { concurrency: await draw(pick(1, 2, 4)) },
           rate: { units: 6, per_ms: 600_000, burst: 6 },
         },
       },
@@ -328,14 +331,14 @@ async function runJobs(db: Session, draw: Draw) {
   const added: Row[] = [];
   const leases: Lease[] = [];
   const add = async (count: number) => {
-    const jobs = Array.from({ length: count }, () => draw(anyJob));
+    const jobs = await Array.fromAsync({ length: count }, () => draw(anyJob));
     added.push(...jobs);
     await db.call('enqueue_batch', { jobs });
   };
   const claim = async (options: object) => {
     const jobs = await db.call<{ job_id: string; fencing_token: string }>('claim', {
       ...options,
-      claim_id: draw(anyId),
+      claim_id: await draw(anyId),
     });
     const started = jobs.map(({ job_id, fencing_token }) => ({
       job_id,
@@ -352,37 +355,43 @@ async function runJobs(db: Session, draw: Draw) {
       const options = {
         queue,
         limit: 4,
-        lease_seconds: draw(mostly(pick(3600), pick(20, 60))),
-        owner: draw(rarely('other')) ?? 'worker',
+        lease_seconds: await draw(mostly(pick(3600), pick(20, 60))),
+        owner: (await draw(rarely('other'))) ?? 'worker',
       };
       for (const lease of await claim(options)) {
-        for (const call of draw(fc.array(anyProgress, { maxLength: 2 }))) await act(lease, call);
-        if (draw<unknown>(ends)) await act(lease, draw(anyEnd));
+        for (const call of await draw(fc.array(anyProgress, { maxLength: 2 })))
+          await act(lease, call);
+        if (await draw<unknown>(ends)) await act(lease, await draw(anyEnd));
       }
     }
-    for (const routine of draw(
+    for (const routine of await draw(
       fc.subarray<RoutineName>(['wake_parents', 'continue_cancel', 'promote_waiting']),
     ))
       await db.call(routine);
-    await advanceClock(db.client, draw(pick(1000, 33_000, 33_000, 420_000)));
+    await advanceClock(db.client, await draw(pick(1000, 33_000, 33_000, 420_000)));
   }
   await add(10);
   // A parent, children and grandchildren that have only just started.
-  const root = { id: draw(anyId), queue: 'children', type: 't', priority: 'urgent' };
+  const root = { id: await draw(anyId), queue: 'children', type: 't', priority: 'urgent' };
   await db.call('enqueue_batch', { jobs: [root] });
   for (const limit of [1, 3, 3]) {
     const started = await claim({ queue: 'children', limit });
-    const jobs = draw(listOf(anyChild, 4));
+    const jobs = await draw(listOf(anyChild, 4));
     if (started[0])
-      await act(started[0], { routine: 'spawn', name: 'late', jobs, is_call: draw(fc.boolean()) });
+      await act(started[0], {
+        routine: 'spawn',
+        name: 'late',
+        jobs,
+        is_call: await draw(fc.boolean()),
+      });
   }
   // No worker or tick has noticed these yet. One pending cancel turns some fast paths off, so half of the scenes get none.
-  const news = draw(
+  const news = await draw(
     pick<RoutineName[][]>(['signal'], ['signal', 'cancel_at_commit', 'cancel_at_commit']),
   );
   for (const lease of leases) {
-    const routine = draw(sometimes(...news));
-    if (routine) await act(lease, { ...draw(anySignal), routine });
+    const routine = await draw(sometimes(...news));
+    if (routine) await act(lease, { ...(await draw(anySignal)), routine });
   }
   return { added, leases };
 }
@@ -400,18 +409,18 @@ async function relayEvents(db: Session, draw: Draw) {
   const aggregates = await db.query<{ id: string }>(
     `select id::text from generate_series(1, 400) id where leasehold.outbox_shard('order', id::text) = 0 limit 8`,
   );
-  const ids = Array.from({ length: 16 }, () => draw(anyId));
+  const ids = await Array.fromAsync({ length: 16 }, () => draw(anyId));
   for (const id of ids)
     await db.call('append_event', {
       id,
       aggregate_type: 'order',
-      aggregate_id: draw(pick(...aggregates)).id,
+      aggregate_id: (await draw(pick(...aggregates))).id,
       type: 'placed',
     });
   const claim = (limit: number) =>
-    db.call<ClaimedEvent>('claim_events', { claim_id: draw(anyId), limit });
+    db.call<ClaimedEvent>('claim_events', { claim_id: await draw(anyId), limit });
   const first = await claim(10);
-  const results = draw(anyResults(first));
+  const results = await draw(anyResults(first));
   await db.call('acknowledge_events', { ...first[0], results });
   await advanceClock(db.client, 2000);
   return {

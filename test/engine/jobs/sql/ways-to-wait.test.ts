@@ -70,8 +70,12 @@ type Way = (job: object) => Promise<(() => Promise<unknown>) | void>;
 
 const WAYS: Record<(typeof TABLE)[number][0], Way> = {
   'a delay': (job) => add({ ...job, delay_ms: WAIT_MS }),
-  'a snooze': async (job) => void (await scene.call('snooze', await start(job), WAIT_MS)),
-  'a backoff': async (job) => void (await failAs(sql, await start(job), 'transient')),
+  'a snooze': async (job) => {
+    await scene.call('snooze', await start(job), WAIT_MS);
+  },
+  'a backoff': async (job) => {
+    await failAs(sql, await start(job), 'transient');
+  },
   'a refusal': async (job) => {
     const error = { code: 'busy', is_refusal: true };
     await callRow(sql, 'fail', { ...(await start(job)), ...REFUSAL, error });

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { useDatabase } from '../../../support/fixture.ts';
 import { withSeededRandom } from '../../../support/sql/seeded-random.ts';
@@ -29,7 +29,7 @@ describe('leasehold.retry_delay', () => {
   test('is never negative, above the cap or an error, for any number of attempts', async () => {
     const days30 = 2_592_000_000;
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.integer({ min: -5, max: 2_147_483_647 }),
         fc.integer({ min: 0, max: days30 }),
         fc.integer({ min: 0, max: days30 }),

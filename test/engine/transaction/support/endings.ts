@@ -41,7 +41,9 @@ export async function useEndings() {
     batch: defineJob({
       type: `batch.${timeout.replace(' ', '')}`,
       timeout,
-      runBatch: async (all, ctx) => void (await batchScript(all, ctx)),
+      runBatch: async (all, ctx) => {
+        await batchScript(all, ctx);
+      },
     }),
   });
   const [brief, long] = [define('8 s'), define('100 s')];

@@ -25,7 +25,9 @@ const task =
   kind === 'batched'
     ? defineJob({
         ...options,
-        runBatch: async (jobs) => void (await Promise.all(jobs.map((job) => run(job.payload)))),
+        runBatch: async (jobs) => {
+          await Promise.all(jobs.map((job) => run(job.payload)));
+        },
       })
     : defineJob({ ...options, run: (job) => run(job.payload) });
 

@@ -82,8 +82,9 @@ export async function startFunctions(
       if (outcome === 'timeout') counts.timeouts += 1;
     });
   });
-  const kill = async (): Promise<void> =>
-    void (await Promise.all(instances.splice(0).map((one) => one.kill())));
+  const kill = async (): Promise<void> => {
+    await Promise.all(instances.splice(0).map((one) => one.kill()));
+  };
   const url = `${origin}${prefix}`;
   return {
     url,

@@ -41,7 +41,9 @@ export function play(scenario: Scenario, open: Open, side: Side): Promise<unknow
       await run?.(n);
       return await side.handle?.(job, context, queue);
     });
-    onTestFinished(async () => void (await queue.close()));
+    onTestFinished(async () => {
+      await queue.close();
+    });
     return { ...queue, ran, times, act: async (id = '') => await side.act?.(queue, id) };
   });
 }

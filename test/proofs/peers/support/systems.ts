@@ -114,7 +114,9 @@ export function openLeasehold({ pool }: TestDatabase): Open {
     const job: Untyped = Object.hasOwn(options, 'batchSize')
       ? defineJob({
           ...options,
-          runBatch: async (jobs) => void (await run(Number(jobs[0]?.payload.n), jobs, undefined)),
+          runBatch: async (jobs) => {
+            await run(Number(jobs[0]?.payload.n), jobs, undefined);
+          },
         })
       : defineJob({ ...options, run: (one, ctx) => run(one.payload.n, one, ctx) });
     const api: Untyped = leasehold({

@@ -76,7 +76,9 @@ function PastJobs({ query, change }: TabProps) {
   const { at = anHourAgo, queue, state } = query;
   const choose = (ms: number): void => change({ at: new Date(ms).toISOString() });
   // Back must return to the same moment.
-  useLayoutEffect(() => void (query['at'] ?? change({ at })), [query]);
+  useLayoutEffect(() => {
+    if (query['at'] === undefined) change({ at });
+  }, [query]);
   return (
     <>
       <div class="filters">
