@@ -146,7 +146,7 @@ export async function compareOn(db: Session, scene: Scene, deploy: Session) {
         },
       ),
       // The bias would spend our few runs on the shortest lists.
-      { seed, numRuns: runs, unbiased: true },
+      { seed, numRuns: runs, plugins: [fc.unbiased()] },
     );
     return hadEffect;
   };

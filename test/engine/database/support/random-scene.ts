@@ -239,7 +239,7 @@ type Draw = <Value>(arbitrary: fc.Arbitrary<Value>) => Promise<Value>;
 export async function buildScene(db: Session, seed: number) {
   const random = seededRandom(seed);
   const draw: Draw = async (arbitrary) => {
-    const options = { seed: Math.floor(random() * 2 ** 31), numRuns: 1, unbiased: true };
+    const options = { seed: Math.floor(random() * 2 ** 31), numRuns: 1, plugins: [fc.unbiased()] };
     return (await fc.sample(arbitrary, options))[0] as never;
   };
   await declare(db, draw);
@@ -417,8 +417,8 @@ async function relayEvents(db: Session, draw: Draw) {
       aggregate_id: (await draw(pick(...aggregates))).id,
       type: 'placed',
     });
-  const claim = (limit: number) =>
-    db.call<ClaimedEvent>('claim_events', { claim_id: await draw(anyId), limit });
+  const claim = async (limit: number) =>
+    await db.call<ClaimedEvent>('claim_events', { claim_id: await draw(anyId), limit });
   const first = await claim(10);
   const results = await draw(anyResults(first));
   await db.call('acknowledge_events', { ...first[0], results });
