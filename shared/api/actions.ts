@@ -21,6 +21,7 @@ import type { Ref } from '../jobs/keys.ts';
 import { jobOptions, messageCounts, retryRepeats } from '../jobs/schemas.ts';
 import {
   arrayOf,
+  checkedUuid,
   count,
   instant,
   integer,
@@ -248,7 +249,7 @@ const signalRequest = named(
       name: keyText(MAX_TAG_CHARS),
       payload: jsonWithin(MAX_PAYLOAD_BYTES).optional(),
       payload_types: typeAnnotations.optional(),
-      signal_id: z.uuid(stating('must be a UUID')).optional(),
+      signal_id: checkedUuid().optional(),
     },
     stating('must be an object with "job" and "name"'),
   ),

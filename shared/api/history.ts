@@ -13,6 +13,7 @@ import { defined } from '../lib/collections.ts';
 import {
   anyJson,
   bigIntText,
+  checkedUuid,
   count,
   instant,
   instantText,
@@ -252,7 +253,7 @@ export const LOG_API = {
         at: instant,
         queue: queueName.optional(),
         state: oneOf(JOB_STATES).optional(),
-        before: z.uuid(stating('must be the next_before of an earlier response')).optional(),
+        before: checkedUuid('must be the next_before of an earlier response').optional(),
         limit: pageLimit,
       }),
       responses: { 200: { description: 'The dashboard as it was.', body: pastDashboard } },

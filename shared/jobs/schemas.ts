@@ -4,6 +4,7 @@ import {
   anyJson,
   anyObject,
   bigIntText,
+  checkedUuid,
   count,
   instantText,
   named,
@@ -322,7 +323,7 @@ const retryPreview = named(
     repeats: retryRepeats.nullable(),
     undone: z.array(z.string()).meta({ description: 'lists the steps whose undos have succeeded' }),
     children: z
-      .array(z.uuid())
+      .array(checkedUuid())
       .meta({ description: 'lists the dead child jobs that would be retried along with this job' }),
     undone_by: z.enum(['handler', 'parent']).nullable().meta({
       description: "identifies what may have undone the job's work or continued without it",

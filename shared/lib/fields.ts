@@ -251,6 +251,14 @@ export const instantText = z.string().meta({ format: 'date-time' });
 
 export const uuidText = z.string().meta({ format: 'uuid' });
 
+/** The pattern is part of the API's contract, so it must not change with zod's. */
+const UUID_PATTERN =
+  /^([0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[1-8][0-9a-fA-F]{3}-[89abAB][0-9a-fA-F]{3}-[0-9a-fA-F]{12}|00000000-0000-0000-0000-000000000000|ffffffff-ffff-ffff-ffff-ffffffffffff)$/;
+
+/** A UUID that is checked, unlike `uuidText`. */
+export const checkedUuid = (rule = 'must be a UUID') =>
+  z.stringFormat('uuid', UUID_PATTERN, stating(rule));
+
 /** A 64-bit integer, sent as a string because a JavaScript number would lose precision. */
 export const bigIntText = z.string().meta({ pattern: '^[0-9]{1,19}$' });
 
