@@ -124,6 +124,9 @@ test('a new error in each minute of two hours sends five alerts', { tags: 'slow'
   expect(await told()).toHaveLength(5);
 });
 
+/** Only code declares a listener, so no caller can choose its name. */
+const listenerName = (kind: string) => kind === 'missing_listener' && { type: 'crm' };
+
 test('an alert quotes no text that a caller has chosen', async () => {
   const text = 'evil.example';
   const names = { queue: text, type: text, schedule: text, error: text, key: text, step: text };
@@ -134,6 +137,7 @@ test('an alert quotes no text that a caller has chosen', async () => {
     count: 1,
     keys: 1,
     ...names,
+    ...listenerName(kind),
   }));
   await record(0, [], { problems });
   const messages = (await readAlerts()).map(({ message }) => message);
@@ -189,12 +193,19 @@ test('a new error fires after 2 minutes, then four times as long, up to an hour'
 test('each name is quoted only if it comes from the code itself, whatever its queue', async () => {
   await recordEach(
     0,
-    ...PROBLEM_KINDS.map((kind) => ({ kind, type: 'evil', schedule: 'evil', error: 'evil' })),
+    ...PROBLEM_KINDS.map((kind) => ({
+      kind,
+      type: 'evil',
+      schedule: 'evil',
+      error: 'evil',
+      ...listenerName(kind),
+    })),
   );
   await recordEach(2, { kind: 'missed_schedule', queue: 'evil', schedule: 'q101' });
   const text = (await readAlerts()).map(({ message }) => message).join();
   expect(text).not.toContain('evil');
   expect(text).toContain('q101');
+  expect(text).toContain('remove-listener "crm"');
 });
 
 test('the end tells the worst count, and the next incident counts anew', async () => {

@@ -67,6 +67,7 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ['delete', 'dead', (id) => jobs.delete(id)],
   ['cancelMany', 'new', () => jobs.cancelMany({ where: { type: order } })],
   ['retryMany', 'dead', () => jobs.retryMany({ where: { type: order } })],
+  ['runRetries', 'retrying', () => jobs.runRetries({ where: { type: order } })],
   ['deleteMany', 'dead', () => jobs.deleteMany({ where: { type: order } })],
   ['reschedule', 'new', (id) => jobs.reschedule(id, { delay: '1 hour' })],
   ['sendSignal', 'waiting', (id) => jobs.sendSignal(id, 'go')],

@@ -273,7 +273,7 @@ test('a job is rejected if its function returns a limit that is not declared', a
 });
 
 test.for([
-  ['its own', ['api:', 'plan:']],
+  ['its own', ['plan:']],
   ['that of its step', ['api:']],
 ] as const)('a RetryAfter pauses one key, if the job throws %s', async ([whose, paused]) => {
   const busy = defineJob({
@@ -282,7 +282,8 @@ test.for([
     async run(_, ctx) {
       const refuse = () => Promise.reject(new RetryAfter('1 min'));
       if (whose !== 'its own') await ctx.step('call', refuse, { limit: api });
-      await ctx.step('last', refuse, { limit: api, maxAttempts: 1 }).catch(refuse);
+      const fail = () => Promise.reject(new Error('Down.'));
+      await ctx.step('last', fail, { limit: api, maxAttempts: 1 }).catch(refuse);
     },
   });
   const { jobs, pass } = createApp([busy], [api, plan]);

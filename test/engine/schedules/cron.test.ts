@@ -185,7 +185,7 @@ describe('the check accepts what the library can calculate, and nothing else', (
     }
   };
 
-  test('each form of each field', () => {
+  test('each form of each field', async () => {
     const value = fc.constantFrom(
       '',
       ...'* * 0 1 05 6 7 8 12 13 23 24 31 32 59 60 61 sun MON Sat JAN jul DEC L LW'.split(' '),
@@ -199,13 +199,12 @@ describe('the check accepts what the library can calculate, and nothing else', (
         maybe(fc.constantFrom('L', 'w', '#', '#0', '#5', '#6', '#l', '1')),
       )
       .map((parts) => parts.join(''));
-    const expressions = fc
-      .sample(fc.array(item, { minLength: 1, maxLength: 2 }), { seed: 1, numRuns: 500 })
-      .flatMap((items) =>
-        [0, 1, 2, 3, 4].map((field) =>
-          Array<string>(5).fill('*').with(field, items.join(',')).join(' '),
-        ),
-      );
+    const lists = fc.array(item, { minLength: 1, maxLength: 2 });
+    const expressions = (await fc.sample(lists, { seed: 1, numRuns: 500 })).flatMap((items) =>
+      [0, 1, 2, 3, 4].map((field) =>
+        Array<string>(5).fill('*').with(field, items.join(',')).join(' '),
+      ),
+    );
     expect(expressions.filter((expression) => !agrees(expression))).toEqual([]);
   });
 

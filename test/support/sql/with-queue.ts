@@ -134,9 +134,12 @@ class QueueCalls {
     return await this.claim();
   }
 
-  /** Claims a waiting job before its timeout, after an operator has made it due. */
+  /** Claims a waiting job before its timeout. */
   async resumeEarly({ job_id: jobId }: Lease) {
-    await this.value(`leasehold.edit_job($1, now(), null, 'maria')`, jobId);
+    await this.value(
+      `select leasehold.edit_pending(s, now(), null, 'maria') from leasehold.job_state s where s.job_id = $1`,
+      jobId,
+    );
     return await this.claim();
   }
 

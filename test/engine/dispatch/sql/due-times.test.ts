@@ -31,13 +31,13 @@ const OTHER_TIMES = {
   'goes into the next check for alerts':
     'alerts(fired_at sent_at gone_at) job_types(refused_since refused_until) outbox_owner(refused_since refused_until)',
   'only matters to a call that comes anyway': `job_state(retry_until) idempotency_keys(claimed_until) maintenance(at restart_at)
-    limit_flows(min_due_at) claim_watermarks(watermarks lease_watermark)`,
+    limit_flows(min_due_at) ended_sessions(expires_at) claim_watermarks(watermarks lease_watermark)`,
   'records what has happened': `installation(rejected_at) migrations(run_on) queues(created_at paused_at) jobs(created_at)
     job_state(started_at cancel_requested_at stopped_at) job_events(at since run_at) queue_events(at) stats(at first_at last_at)
     backlog_stats(at) worker_stats(first_at last_at) tickets(since joined_at) limit_flows(joined_at served_at stalled_at passed_at) steps(started_at ended_at)
     signals(at) keyed_events(at) overtaken_keys(at) children(ended_at) rollbacks(ended_at) outputs(at progress_at) output_chunks(at)
     idempotency_keys(created_at) schedules(paused_at decided_until created_at updated_at) schedule_slots(slot_at requested_at)
-    builds(first_seen_at) code_versions(first_seen_at started_at seen_at) claim_watermarks(full_at) quarantine(since)
+    limits(changed_at) builds(first_seen_at) code_versions(first_seen_at started_at seen_at) claim_watermarks(full_at) quarantine(since)
     outbox_events(occurred_at created_at payload_dropped_at) outbox_pending(due_since) outbox_shards(claimed_at batch_at full_at)
     outbox_holds(first_failed_at last_failed_at quarantined_at) outbox_slot(checked_at moved_at lost_at) outbox_published(at) outbox_log(at) inbox_events(at) inbox_versions(skipped_at) inbox_parked(parked_at)`,
 };

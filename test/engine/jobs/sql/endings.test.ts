@@ -226,6 +226,10 @@ const ATTEMPTS: Record<string, Ending> = {
     gives: { attempt: 'escalated', state: 'escalated', reason: 'asked_for_human' },
   },
   'a wait': { call: sleep, gives: { attempt: 'suspended', state: 'waiting' } },
+  'a gap that the worker watches': {
+    call: call('watch_gap', { names: ['audit'], delay_ms: 60_000 }),
+    gives: { attempt: 'suspended', state: 'scheduled' },
+  },
   'a pause between steps': {
     call: call('pause'),
     gives: { attempt: 'suspended', state: 'queued' },

@@ -51,7 +51,7 @@ const TABLE = [
   ['a permit',               'waiting limit -',                   'new',   'expired', 'starts', 'commit', 'late', 'late'],
   ['the limit of a step',    'waiting limit -',                   'new',   'expired', 'starts', 'timer',  '-',    'late'],
   ['a later limited step',   'waiting limit -',                   'begun', 'stays',   'starts', 'timer',  '-',    'late'],
-  ['a sleep',                'waiting sleep -',                   'begun', 'stays',   'starts', 'timer',  '-',    'late'],
+  ['a sleep',                'waiting sleep -',                   'begun', 'stays',   'refuses', 'timer',  '-',    'late'],
   ['a signal',               'waiting signal -',                  'begun', 'stays',   'starts', 'commit', '-',    'late'],
   ['a child',                'waiting join -',                    'begun', 'stays',   'starts', 'commit', '-',    'late'],
   ['a person',               'waiting question -',                'begun', 'stays',   'starts', 'commit', 'unanswered', 'late unanswered'],
@@ -263,7 +263,7 @@ describe.for(TABLE)('a job that waits for %s', (row) => {
 
   test(`${runNow} if it is rescheduled to now`, async () => {
     const { id } = await wait();
-    await reschedule(id, 0);
+    await reschedule(id, 0, runNow === 'refuses' ? 'waiting' : 'edited');
     expect(await isClaimed(id)).toBe(runNow === 'starts');
   });
 
@@ -331,8 +331,6 @@ describe('a cheap step behind a costly one', () => {
       await failAs(sql, first, 'permanent');
       await callValue(sql, 'delete_jobs', { job_ids: [first.job_id], ...BY_MARIA });
     },
-    'no longer fits': () =>
-      scene.value(`leasehold.set_limit('api', '', '{"units": 9, "per_ms": 9e7, "burst": 9}')`),
   };
 
   async function startCostly(): Promise<Lease> {
@@ -368,10 +366,18 @@ describe('a cheap step behind a costly one', () => {
   });
 });
 
-test('a waiting job is rejected at once when its cost no longer fits', async () => {
-  await WAYS['a limit since enqueue']({});
-  await scene.value(`leasehold.set_limit('api', '', '{"units": 0.5, "per_ms": 9e7}')`);
-  expect(await acquire(await scene.claim(), '')).toMatchObject({ outcome: 'rejected' });
+test('a waiting job whose cost no longer fits starts once the bucket is full', async () => {
+  await pool.query(`update leasehold.limits set burst = 2 where id = 'api'`);
+  await spendRate();
+  const id = uuidv7();
+  const limits = [{ key_id: 'api:', cost: 2 }];
+  await add({ id, limits });
+  await scene.value(`leasehold.set_limit('api', '', '{"units": 1, "per_ms": 60000, "burst": 1}')`);
+  await dispatch();
+  expect(await isClaimed(id)).toBe(false);
+  await advanceClock(pool, '1 min');
+  await dispatch();
+  expect(await acquire(await scene.claim(), '', limits)).toMatchObject({ outcome: 'acquired' });
 });
 
 test.for(['a limit since a claim', 'the limit of a step'] as const)(

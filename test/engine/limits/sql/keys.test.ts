@@ -169,8 +169,8 @@ test('neither idle time nor a refund fills a bucket beyond its burst', async () 
 });
 
 test('a cost may be as high as the burst of its own key, and no higher', async () => {
-  const job = await scene.start();
   await set('api', 'a', { units: 10, per_ms: 1000, burst: 20 });
+  const job = await scene.start();
   expect(await acquire(job, { cost: 21 })).toBe('never_fits');
   expect(await acquire(job, { cost: 20, key_id: 'api:b' })).toBe('never_fits');
   expect(await acquire(job, { cost: 20 })).toBe('acquired');
