@@ -20,18 +20,14 @@ jobs:
       matrix: { group: [check, quick, slow, pooled] }
     runs-on: ubuntu-latest
     # .ci/run installs PgBouncer, Pgpool-II, nats-server, kcat, Chromium and Prometheus from Debian.
-    container: node:22-bookworm
+    container: node:26-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       # The checkout belongs to a user outside of the container, and some tests call git.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # It installs cfn-lint, and a faster build of Postgres.
-      - uses: mamba-org/setup-micromamba@v2
-        with: { init-shell: none }
-      # Fail if it is missing, because .ci/run would only skip cfn-lint.
-      - run: micromamba --version
+      - uses: ./.github/actions/install-toolchains
       - if: matrix.group == 'slow'
         uses: ./.github/actions/install-citus
       - run: bash .ci/run ${{ matrix.group }}
@@ -50,7 +46,7 @@ jobs:
     needs: package
     strategy:
       fail-fast: false
-      matrix: { os: [ubuntu-latest, macos-latest, windows-latest], node: [24, 26] }
+      matrix: { os: [ubuntu-latest, macos-latest, windows-latest], node: [22, 24, 26] }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 15
     steps:
@@ -88,12 +84,13 @@ jobs:
   release:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-latest
-    container: node:22-bookworm
+    container: node:26-bookworm
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: ./.github/actions/install-toolchains
       - uses: ./.github/actions/install-citus
       - run: bash .ci/run release
 
@@ -132,11 +129,11 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-node@v6
-        with: { node-version: 24, package-manager-cache: false }
+        with: { node-version: 26, package-manager-cache: false }
       - run: node infra/package/release.ts "$GITHUB_REF_NAME"
       # The tarball that this step has checked is what gets published.
       - run: npm run package
-      # Trusted publishing needs npm 11.5.1 or later, which comes with Node 24.
+      # Trusted publishing needs npm 11.5.1 or later.
       - run: |
           # npm refuses to publish a prerelease without a tag.
           if [[ "$GITHUB_REF_NAME" = *-* ]]; then tag=next; else tag=latest; fi

@@ -113,7 +113,7 @@ Conditions:
 
 Globals:
   Function:
-    Runtime: nodejs24.x
+    Runtime: nodejs24.x # `sam build` 1.170 rejects nodejs26.x
     Architectures: [arm64]
     CodeUri: ../../dist/service/ # written by `npm run service`
     MemorySize: !Ref MemoryMegabytes

@@ -1,13 +1,15 @@
 /** What holds for every SAM template: that of the service, those of examples, and those in the guides. */
-import { spawnSync } from 'node:child_process';
-import { globSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { globSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 
 import { readIfPresent, ROOT } from '../../../infra/generate/source-files.ts';
+import { findPeer, hasPeer } from '../../support/peers.ts';
+import { startProgram } from '../../support/program.ts';
+import { runSam } from '../support/lambda/sam.ts';
 import { nodesOf, parseTemplate } from '../support/lambda/template.ts';
 import type { Node } from '../support/lambda/template.ts';
+import { createFolder } from '../support/sample-app.ts';
 
 const templates = globSync(['docs/**/*.{md,yaml}', 'infra/aws/*.yaml'], {
   cwd: ROOT,
@@ -20,22 +22,39 @@ const templates = globSync(['docs/**/*.{md,yaml}', 'infra/aws/*.yaml'], {
   return texts.filter((text) => text.includes('AWS::Serverless')).map((text) => ({ path, text }));
 });
 
-test('cfn-lint finds no error and no warning', ({ skip }) => {
-  const python = process.env['TEST_CFN_LINT'] ?? '';
-  skip(python === '', 'Set TEST_CFN_LINT to a Python that has cfn-lint.');
-  const cwd = mkdtempSync(join(tmpdir(), 'leasehold-templates-'));
-  onTestFinished(() => rmSync(cwd, { recursive: true }));
-  const files = templates.map(({ path, text }, index) => {
-    const file = `${path.replaceAll('/', '-')}-${index}.yaml`;
-    writeFileSync(join(cwd, file), text);
-    return file;
-  });
-  expect(files.length).toBeGreaterThan(2);
-  // The command of conda-forge's package imports a module that cfn-lint no longer has.
-  const args = ['-c', 'from cfnlint.runner import main; main()', '--template', ...files];
-  const { status, stdout, stderr } = spawnSync(python, args, { cwd, encoding: 'utf8' });
-  expect({ status, report: (stdout + stderr).trim() }).toEqual({ status: 0, report: '' });
+const LONG = { timeout: 300_000 };
+
+test('there are templates to check', () => {
+  expect(templates.length).toBeGreaterThan(2);
 });
+
+// SAM brings an older cfn-lint.
+test.runIf(hasPeer('cfn-lint'))(
+  'the latest cfn-lint finds no error and no warning',
+  LONG,
+  async () => {
+    const cwd = createFolder();
+    const files = templates.map(({ path, text }, index) => {
+      const file = `${path.replaceAll('/', '-')}-${index}.yaml`;
+      writeFileSync(join(cwd, file), text);
+      return file;
+    });
+    const command = join(findPeer('cfn-lint'), 'bin/cfn-lint');
+    const env = { AWS_EC2_METADATA_DISABLED: 'true' };
+    const linter = startProgram(command, ['--template', ...files], { cwd, env });
+    expect([await linter.exit, linter.output().trim()]).toEqual([0, '']);
+  },
+);
+
+test.runIf(hasPeer('sam')).for(templates)(
+  '`sam validate --lint` accepts $path',
+  LONG,
+  async ({ text }) => {
+    const folder = createFolder();
+    writeFileSync(join(folder, 'template.yaml'), text);
+    expect(await runSam(['validate', '--lint'], folder)).toContain('is a valid SAM Template');
+  },
+);
 
 test.for(templates)('$path has no fixed name that a second stack would need too', ({ text }) => {
   const resources = [...nodesOf(parseTemplate(text).Resources as unknown as Node)];

@@ -3,15 +3,16 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 
 import { packedPackage } from '../package/support/packed-package.ts';
 import { createTestDatabase } from '../../support/database.ts';
+import { hasPeer } from '../../support/peers.ts';
 import { startCloud } from '../support/lambda/cloud.ts';
 import { bufferedResponse, functionUrlEvent } from '../support/lambda/http-events.ts';
-import { samBuild } from '../support/lambda/sam-build.ts';
+import { samBuild } from '../support/lambda/sam.ts';
 import { readTemplate } from '../support/lambda/template.ts';
 
 const LONG = { timeout: 300_000 };
 const SOON = { timeout: 60_000 };
 
-test(
+test.runIf(hasPeer('sam'))(
   'the example builds, signs a user up, and survives a connection that closed in a freeze',
   LONG,
   async () => {

@@ -8,6 +8,7 @@ import { FEED_PACE_MS } from '../../../shared/lib/limits.ts';
 import { view } from '../../engine/history/support/viewer.ts';
 import { addJob } from '../../support/sql/lease-core.ts';
 import { advanceClock } from '../../support/clock.ts';
+import { hasPeer } from '../../support/peers.ts';
 import { ROOT } from '../../../infra/generate/source-files.ts';
 import { serviceSuite, TEST_JOB, useReceiver } from '../acceptance/service-suite.ts';
 import { useHost, type DeploySettings, type Shop } from '../support/deploy.ts';
@@ -17,6 +18,7 @@ import { serviceOnLambda, WORKER } from '../support/lambda/service.ts';
 import type { ServiceDeployment, StackOptions } from '../support/lambda/service.ts';
 import { readTemplate, type Node } from '../support/lambda/template.ts';
 
+const withSam = describe.runIf(hasPeer('sam'));
 const TICK = { leasehold: 'tick' };
 const PULLED_JOB = { queue: 'pulled', type: 'write', payload: null };
 
@@ -33,7 +35,7 @@ function logged({ host }: Shop<ServiceDeployment>, event: string): Record<string
     .map((line) => JSON.parse(line) as Record<string, unknown>);
 }
 
-describe('C.1 C.6 the service on Lambda', { timeout: 60_000 }, () => {
+withSam('C.1 C.6 the service on Lambda', { timeout: 60_000 }, () => {
   serviceSuite(deploy, receiver);
 
   test("the commands of the service's page send a first request from a checkout", async () => {
@@ -121,7 +123,7 @@ describe('C.1 C.6 the service on Lambda', { timeout: 60_000 }, () => {
   });
 });
 
-describe('C.6 the schedule of the SAM template', { timeout: 120_000 }, () => {
+withSam('C.6 the schedule of the SAM template', { timeout: 120_000 }, () => {
   const { Parameters: parameters, Resources: resources } = readTemplate();
   const schedule = resources['SafetySweepSchedule']?.Properties ?? {};
   const fire = async ({ host }: Shop<ServiceDeployment>): Promise<void> => {
@@ -162,7 +164,7 @@ describe('C.6 the schedule of the SAM template', { timeout: 120_000 }, () => {
   });
 });
 
-describe('C.1 the settings of a container', { timeout: 60_000 }, () => {
+withSam('C.1 the settings of a container', { timeout: 60_000 }, () => {
   test('that are invalid are logged by name, and every event is rejected', async () => {
     const service = await deploy({ variables: { LEASEHOLD_ACCOUNT_CONCURRENCY: 'many' } });
     const response = await service.api.send('GET', '/v1/health');

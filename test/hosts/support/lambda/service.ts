@@ -5,7 +5,7 @@ import { ROOT } from '../../../../infra/generate/source-files.ts';
 import { AUTH_SECRET, type Host, type Settings } from '../host.ts';
 import { startCloud } from './cloud.ts';
 import { openFunctionUrl, type LambdaDeployment } from './host.ts';
-import { samBuild } from './sam-build.ts';
+import { samBuild } from './sam.ts';
 import { readTemplate, TEMPLATE_PATH } from './template.ts';
 
 /** A test passes these with its settings. */
