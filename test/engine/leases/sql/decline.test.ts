@@ -150,3 +150,25 @@ describe('leasehold.decline', () => {
     ).toMatchObject({ outcome: 'scheduled' });
   });
 });
+
+test('retention keeps the record of a wait for code that a worker is just renewing', async () => {
+  await addJob(db.sql, { queue: 'new' });
+  const changed = { code: 'step_not_reached', message: 'M.' };
+  await callRow(db.sql, 'decline', { ...(await claimJob(db.sql, 'new')), error: changed });
+  await passMinutes(1);
+  const lease = await claimJob(db.sql, 'new');
+  await passMinutes(0.1);
+  await db.pool.query(`update leasehold.quarantine set retry_at = since`);
+
+  const worker = await db.pool.connect();
+  try {
+    await worker.query('begin');
+    const values = [lease.job_id, lease.owner, lease.fencing_token, changed];
+    await worker.query('select leasehold.decline($1, $2, $3, $4)', values);
+    await callRow(db.sql, 'retain', { limit: 10, key_hours: 24 });
+  } finally {
+    await worker.query('commit');
+    worker.release();
+  }
+  expect((await db.pool.query('select from leasehold.quarantine')).rowCount).toBe(1);
+});
