@@ -4,9 +4,10 @@
  * installs the peers.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { installPackages } from '../../infra/dev/install-packages.ts';
+import { readManifest } from '../../infra/dev/state-folder.ts';
 import { BENCHES } from './benches.ts';
 import type { Bench, Parameters } from './support/bench.ts';
 import { openBenchServer, type BenchServer } from './support/bench-database.ts';
@@ -77,7 +78,7 @@ async function runOne(
     bench: bench.name,
     command: `npm run bench -- ${process.argv.slice(2).join(' ')}`,
     parameters,
-    versions: peerVersions(),
+    versions: { leasehold: getOwnVersion(), ...peerVersions() },
     server,
     startedAt,
     seconds: (performance.now() - begun) / 1000,
@@ -91,6 +92,12 @@ async function runOne(
     const name = [bench.name, chart.suffix].filter((part) => part !== undefined).join('-');
     writeFileSync(join(RESULTS, `${name}.svg`), chartSvg(chart));
   }
+}
+
+/** The docs print this beside each result. */
+function getOwnVersion(): string {
+  const tarball = process.env['TEST_PACKAGE'];
+  return tarball ? basename(tarball) : readManifest().version;
 }
 
 function peerVersions(): Readonly<Record<string, string>> {

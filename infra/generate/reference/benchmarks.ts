@@ -4,7 +4,7 @@
  */
 import { markdownTable } from '../../site/markdown.ts';
 import type { Table } from './results.ts';
-import { formatCell, readBench, readBenchTable } from './table.ts';
+import { describeSetup, formatCell, readBench, readBenchTable } from './table.ts';
 
 export const BENCHMARK_TABLES = {
   'functions-bench': () => describeRun('functions', readBench('functions').tables),
@@ -60,9 +60,8 @@ function describeWide(): string {
 /** For capacity planning, in docs/run/costs.md. */
 function describeLoadPerJob(): string {
   const { columns, rows } = readBenchTable('wide', 'WAL, kB');
-  const { processors, model } = readBench('wide').machine;
   const cells = rows.map((row) => row.map(formatCell));
-  return `${markdownTable(columns, cells)}\n\nMeasured by [\`npm run bench -- wide\`](../benchmarks/README.md#every-feature-through-every-interface), on ${processors} cores of ${model}.\n`;
+  return `${markdownTable(columns, cells)}\n\nMeasured by [\`npm run bench -- wide\`](../benchmarks/README.md#every-feature-through-every-interface), with ${describeSetup('wide')}.\n`;
 }
 
 /** The stored table has a row for each call. The targets hold the slowest call of each page. */
@@ -75,10 +74,11 @@ function describeDashboard(): string {
 }
 
 function describeRun(bench: string, tables: readonly Table[]): string {
-  const { processors, model, loadAtStart } = readBench(bench).machine;
+  const { processors, loadAtStart } = readBench(bench).machine;
+  const busy = loadAtStart > processors ? ', so other programs were competing for the cores' : '';
   return [
     ...tables.map(formatTable),
-    `Machine: ${processors} cores of ${model}, load average ${loadAtStart} at the start. [All results](${bench}.json).\n`,
+    `Measured with ${describeSetup(bench)}. The load average was ${loadAtStart} at the start${busy}. [All results](${bench}.json).\n`,
   ].join('\n');
 }
 

@@ -1,6 +1,6 @@
 /** Builds the tables in docs/run/costs.md by multiplying the counts from `npm run bench -- bill` by list prices. */
 import { markdownTable } from '../../site/markdown.ts';
-import { readBenchTable } from './table.ts';
+import { describeSetup, readBenchTable } from './table.ts';
 
 const NOTED = 'December 2026';
 const SECOND_HAND = 'second hand';
@@ -132,7 +132,7 @@ export function readBill(host: string, load: string) {
 }
 
 function jobTable(): string {
-  return markdownTable(
+  const table = markdownTable(
     ['jobs', 'statements', 'billed calls', 'a million jobs', 'free jobs a day'],
     Object.entries(BILLED).flatMap(([host, billed]) => [
       [`**${host}**`, '', Object.keys(billed).join(' + '), '', ''],
@@ -152,6 +152,7 @@ function jobTable(): string {
       }),
     ]),
   );
+  return `${table}\n\nMeasured with ${describeSetup('bill')}.\n`;
 }
 
 /**

@@ -1,16 +1,25 @@
-/** Generates the numbers in the README and at the top of the benchmarks page from stored benchmark results. */
+/** Generates the numbers in the README, from the migrations and from stored benchmark results. */
+import { readRelease } from '../../../functions/platforms/node/migrations/release.ts';
 import { markdownTable } from '../../site/markdown.ts';
 import { readBill } from './costs.ts';
-import { formatCell, readBenchTable } from './table.ts';
+import { formatCell, readBench, readBenchTable } from './table.ts';
 
 export const README_TABLES = {
-  'function-speed': functionTable,
-  throughput: throughputTable,
-  'start-latency': describeStartLatency,
-  'function-hosts': hostTable,
+  'schema-size': describeSchema,
+  speed: () => `${describeFunctions()}\n\n${describeNode()}\n\n${describeCost()}\n`,
 };
 
-function functionTable(): string {
+/** Counts what `migrate` installs. The counts are rounded down, so that a new routine rarely changes the page. */
+function describeSchema(): string {
+  const { migrations, routines } = readRelease();
+  const sql = migrations.map(({ text }) => text).join('\n');
+  const count = (pattern: RegExp): number => sql.match(pattern)?.length ?? 0;
+  const tables = count(/^create (?:unlogged )?table /gm) - count(/^drop table /gm);
+  const below = (value: number, step: number): number => Math.floor((value - 1) / step) * step;
+  return `\`migrate\` installs one schema, and no roles. Empty, it takes about 6 MB, with more than ${below(tables, 10)} tables and ${below(routines.size, 100)} SQL functions.\n`;
+}
+
+function describeFunctions(): string {
   const labels = {
     'ten-slots': 'jobs of 20 ms, Postgres 5 ms away',
     'ten-slots-far': 'jobs of 20 ms, Postgres 50 ms away',
@@ -24,62 +33,25 @@ function functionTable(): string {
       ...systems.map((system) => readMedian('functions', load, system)),
     ]),
   );
-  const bill = (host: string) => readBill(host, '1-per-second').perMillion;
-  return `${table}\n\nAt one job a second, a million jobs [cost](docs/run/costs.md) ${bill('Cloudflare')} on Cloudflare, ${bill('AWS Lambda')} on Lambda and ${bill('Vercel with Queues')} with Vercel Queues, plus your plan, compute time and database. Infrequent jobs cost more each.\n`;
+  return `[Measured](docs/benchmarks/README.md) on two cores after a warm-up, with a concurrency of 10. **In functions** (${readBench('functions').versions.leasehold}, on Cloudflare's workerd), each job gets an invocation, unless you set [\`jobsPerInvocation\`](docs/run/deploy-cloudflare.md#many-short-jobs). The minimal queue only claims, runs and deletes.\n\n${table}`;
 }
 
-function throughputTable(): string {
-  const labels: Readonly<Record<string, string>> = {
-    'io-20ms': 'jobs of 20 ms per second',
-    empty: 'empty jobs per second',
-    'ten-steps': 'a workflow of ten steps, in ms',
-  };
+function describeNode(): string {
   const { columns, rows } = readBenchTable('distance', 'at 5 ms');
-  const peers = columns.slice(1).filter((name) => !name.startsWith('Leasehold'));
-  const shown = ['Leasehold', ...peers];
-  return markdownTable(
-    ['', ...shown],
-    Object.entries(labels).map(([name, label]) => [
-      label,
-      ...shown.map((system) => {
-        const cell = rows.find(([first]) => first === name)?.[columns.indexOf(system)];
-        if (cell === undefined) throw new Error(`distance.json lacks ${name} for ${system}.`);
-        return formatCell(cell);
-      }),
-    ]),
-  );
-}
-
-function describeStartLatency(): string {
-  const latency = (system: string) => readMedian('package', system, 'other-process');
-  return `With Postgres on the same machine, and another process adding 10 jobs a second, the median time from enqueue to start is ${latency('Leasehold')} ms, or ${latency('Leasehold with wakeUrl')} ms with an HTTP wake-up (graphile-worker: ${latency('graphile-worker')} ms). Without the wake-up, an idle worker takes up to 2 s.\n`;
-}
-
-function hostTable(): string {
-  // Maps each host's name in the `bill` benchmark to its name in the `burst` benchmark.
-  const hosts = {
-    Cloudflare: 'Cloudflare, paid plan',
-    'Vercel with Queues': 'Vercel with Queues',
-    'AWS Lambda': 'Lambda',
+  const read = (name: string, system: string): string => {
+    const cell = rows.find(([first]) => first === name)?.[columns.indexOf(system)];
+    if (!cell) throw new Error(`distance.json lacks ${name} for ${system}.`);
+    return formatCell(cell);
   };
-  const table = markdownTable(
-    [
-      'host',
-      'burst throughput ÷ ideal',
-      'ramp-up to 90 % concurrency',
-      'a million jobs, 1 a second',
-      'a million that each wake an idle app',
-    ],
-    Object.entries(hosts).map(([host, inBurst]) => [
-      host,
-      `${Math.round(100 * Number(readMedian('burst', inBurst, '÷ ideal')))} %`,
-      `${readMedian('burst', inBurst, 's until 90 % run')} s`,
-      readBill(host, '1-per-second').perMillion,
-      readBill(host, 'alone').perMillion,
-    ]),
-  );
-  const start = (row: string) => readMedian('cold-start', row, 'ms');
-  return `${table}\n\nA cold start in Node takes ${start('leasehold/node and pg')} ms of CPU time with \`pg\` (pg-boss: ${start('pg-boss')} ms), and ${start('leasehold/node, and adding a first job')} ms including the first enqueue.\n`;
+  const compare = (name: string, unit: string, ...peers: string[]): string =>
+    `${read(name, 'Leasehold')} ${unit} (${peers.map((peer) => `${peer}: ${read(name, peer)}`).join(', ')})`;
+  const queues = ['graphile-worker', 'pg-boss'];
+  return `**In one Node process** (${readBench('distance').versions.leasehold}, with Postgres 5 ms away), it runs ${compare('io-20ms', 'jobs of 20 ms per second', ...queues)}, or ${compare('empty', 'empty ones', ...queues)}. Both peers use batches. A workflow of ten steps takes ${compare('ten-steps', 'ms', 'OpenWorkflow', 'DBOS')}.`;
+}
+
+function describeCost(): string {
+  const bill = (host: string) => readBill(host, '1-per-second').perMillion;
+  return `At one job a second, a million jobs [cost](docs/run/costs.md) ${bill('Cloudflare')} on Cloudflare, ${bill('AWS Lambda')} on Lambda and ${bill('Vercel with Queues')} with Vercel Queues, plus your plan, compute time and database. Infrequent jobs cost more each.`;
 }
 
 /** Reads the median from a table cell, dropping the range in parentheses that may follow it. */

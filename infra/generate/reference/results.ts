@@ -9,6 +9,7 @@ export interface StoredResult {
     readonly model: string;
     readonly loadAtStart: number;
   };
+  readonly versions: { readonly leasehold: string };
   readonly tables: readonly Table[];
   readonly targets: readonly (Target & { readonly reached: boolean })[];
   readonly notes: readonly string[];

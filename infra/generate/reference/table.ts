@@ -14,6 +14,12 @@ export function readBenchTable(bench: string, column?: string): Table {
   return table;
 }
 
+/** Says on which code and machine a benchmark's stored result was measured. */
+export function describeSetup(bench: string): string {
+  const { versions, startedAt, machine } = readBench(bench);
+  return `Leasehold ${versions.leasehold} on ${startedAt.slice(0, 10)}, on ${machine.processors} cores of ${machine.model}`;
+}
+
 export function formatCell(cell: string | number | null): string {
   return typeof cell === 'number' ? cell.toLocaleString('en-GB') : (cell ?? '–');
 }

@@ -40,11 +40,12 @@ export interface Row {
 const QUEUES = ['leasehold', 'graphile', 'pg-boss', 'bullmq'] as const;
 const WORKFLOWS = ['leasehold', 'dbos', 'openworkflow'] as const;
 
+/** On workerd, the benchmark `functions` measures the loads `io-20ms` and `ordering-key`. */
 export const ROWS: readonly Row[] = [
   { name: 'empty', systems: QUEUES, backlog: 10_000, slots: SLOTS },
   {
     name: 'io-20ms',
-    systems: [...QUEUES, 'dbos', 'openworkflow', 'workerd'],
+    systems: [...QUEUES, 'dbos', 'openworkflow'],
     backlog: 1000,
     slots: SLOTS,
     waitMs: 20,
@@ -52,7 +53,7 @@ export const ROWS: readonly Row[] = [
   { name: '30-types', systems: QUEUES, backlog: 1000, slots: SLOTS, waitMs: 20, types: 30 },
   {
     name: 'ordering-key',
-    systems: [...QUEUES, 'dbos', 'workerd', 'cron-host'],
+    systems: [...QUEUES, 'dbos', 'cron-host'],
     backlog: 100,
     slots: 1,
     keys: 1,

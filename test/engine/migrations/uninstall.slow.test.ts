@@ -41,15 +41,19 @@ async function install() {
   return { run: (text: string) => client.query(text), select, before, bytes };
 }
 
-test("the README's figures for the schema are right to within a tenth, and it needs no extension", async () => {
+test("the README's figures for the schema are right, and it needs no extension", async () => {
   const { select, bytes } = await install();
-  const promised = /about (\d+) MB, with (\d+) tables and (\d+) SQL functions/.exec(readme) ?? [];
+  const promised =
+    /about (\d+) MB, with more than (\d+) tables and (\d+) SQL functions/.exec(readme) ?? [];
   const found = await select(`select (pg_database_size(current_database()) - ${bytes}) / 1024.0 ^ 2
     union all select count(*) from pg_tables where schemaname = 'leasehold'
     union all select count(*) from pg_proc where pronamespace = 'leasehold'::regnamespace`);
-  const isNear = (figure: string, at: number) =>
-    Math.abs(Number(figure) / Number(promised[at + 1]) - 1) < 0.1;
-  expect(found.filter(isNear)).toEqual(found);
+  const [size = NaN, tables = NaN, functions = NaN] = found.map(
+    (figure, at) => Number(figure) - Number(promised[at + 1]),
+  );
+  // The size may be off by a tenth. The counts are rounded down to tens and hundreds.
+  expect(Math.abs(size / Number(promised[1]))).toBeLessThan(0.1);
+  expect([Math.ceil(tables / 10), Math.ceil(functions / 100)]).toEqual([1, 1]);
   expect(await select('select extname from pg_extension')).toEqual(['plpgsql']);
 });
 

@@ -165,7 +165,7 @@ async function followReadme({ call, listTypes, origin }: Awaited<ReturnType<type
 
 /** Returns the first `curl` of a page, for the port that this run got. */
 function readCurl(page: string, origin: string): string {
-  const command = /^curl [^`]+/m.exec(readIfPresent(page) ?? '')?.[0] ?? 'false';
+  const command = /^curl .*127\.0\.0\.1:8787[^`]+/m.exec(readIfPresent(page) ?? '')?.[0] ?? 'false';
   return command.replaceAll('http://127.0.0.1:8787', origin);
 }
 
