@@ -127,8 +127,8 @@ export async function createTestQueue(
 }
 
 /**
- * Only the skipped time counts against `ms`. Otherwise the last of three sleeps of a day would
- * end just after three days, by the time that the jobs took.
+ * Only the skipped time counts against `ms`, and not the time that jobs take. Otherwise advancing
+ * three days would stop just before the end of the third one-day sleep.
  */
 async function advance(
   ms: number,

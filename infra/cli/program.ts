@@ -9,8 +9,9 @@
  *    or JSON.
  * 4. If the action throws, `reportError` prints the error and chooses the exit code (errors.ts).
  *
- * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `rename-app`, `remove-listener` and `doctor` connect to Postgres, and `dev`
- * starts a Postgres server. Those commands load their code lazily, to keep startup fast.
+ * Most commands only call the HTTP API. `dashboard`, `migrate`, `adopt`, `rename-app`,
+ * `remove-listener` and `doctor` connect to Postgres, and `dev` starts a Postgres server.
+ * Those commands load their code lazily, to keep startup fast.
  *
  * Job data is untrusted. Always print it through `printable` or `table` (terminal.ts), which escape control characters.
  */

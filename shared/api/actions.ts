@@ -2,8 +2,9 @@
  * The HTTP endpoints that change existing jobs. Each one authorizes the caller and then runs its action from `shared/actions/`.
  *
  * Every endpoint accepts a `job`, identified by id or by key. Cancel, retry and delete also accept a list of `jobs` or a
- * `filter`, and reschedule a list. The response has a count and a list of outcomes. An unknown job gets the outcome `not_found` rather than an HTTP
- * error. So does the id of a job that the caller can't access.
+ * `filter`. Reschedule accepts a list too. The response has a count and a list of outcomes. An
+ * unknown job gets the outcome `not_found` rather than an HTTP error. So does the id of a job that
+ * the caller can't access.
  *
  * To retry, cancel or delete dead jobs, the caller must give a reason. Selecting dead jobs by filter takes two requests: a dry
  * run counts the matches, and the real request must confirm that count. Repeating a request with the same `Idempotency-Key` is a

@@ -1,8 +1,8 @@
 import { isLoopback } from '../lib/http.ts';
 
 /**
- * Translates a provider's URL, which is written for libpq, for the `pg` driver. No check of another machine's certificate gets
- * weaker.
+ * Translates a provider's URL, which is written for libpq, for the `pg` driver. It never weakens
+ * the check of another machine's certificate.
  *
  * - `sslrootcert=system` asks for a full check against the public CAs, but `pg` would look for a file named "system".
  * - `pg` 8 treats `prefer`, `require` and `verify-ca` as `verify-full`, and prints a long warning that version 9 won't. So we name

@@ -142,7 +142,7 @@ export function defineEvent<const Type extends string, Input = undefined, Output
   };
 }
 
-/** A job, as far as it names events. */
+/** The options in which a job names events. */
 interface NamesEvents {
   readonly '~options': {
     readonly on?: readonly { readonly type: string }[];

@@ -11,7 +11,7 @@ import { markHandled } from '../lib/async.ts';
 import { createAsyncStorage } from '../lib/web-ports.ts';
 import { isInCallback } from './tx.ts';
 
-/** We can't tell a forgotten helper from the loser of a race, so this speaks to both. */
+/** We can't tell a forgotten helper from the loser of a race, so the advice covers both. */
 export const CUT_OFF_ADVICE =
   'The handler ended first, so the rest of this code never runs. Await every async function, also in forEach. For a race, use ctx.race.';
 

@@ -255,7 +255,7 @@ export interface ActionField {
   readonly initial?: string;
   readonly required?: boolean;
   readonly lines?: number;
-  /** The most characters. Default: 1,000. */
+  /** The maximum number of characters. Default: 1,000. */
   readonly max?: number;
   readonly type?: 'datetime-local' | 'number';
   /** If set, the field shows radio buttons instead of a text input. Maps each value to its label. */

@@ -177,7 +177,7 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
   );
 }
 
-/** Says why the user can't answer, if she can't. */
+/** Says why the user can't answer, if that is so. */
 export function WhyNot({ job }: { readonly job: JobSummary }) {
   const { holder, mayAct, left } = useHolder(job);
   if (mayAct) return null;

@@ -9,8 +9,8 @@ import { Button } from '../../parts/parts.tsx';
 const MAX_OFFERED = 8;
 
 /**
- * Filters the history by who made a change. The API needs the exact name, so we look a part of a
- * name up among those who made the latest changes.
+ * Filters the history by who made a change. The API needs the exact name, so we look up a partial
+ * name among the people who made the latest changes.
  */
 export function ActorFilter({ query, change }: TabProps) {
   const { actor = '' } = query;

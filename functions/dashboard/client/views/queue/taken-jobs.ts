@@ -132,7 +132,7 @@ export async function takeNextJob(queue: string): Promise<boolean> {
   const [job] = (await call('claimFromQueue', claim)).jobs;
   unanswered.set(undefined);
   if (job === undefined) return false;
-  // If the user gets a task back that she had lost, she goes on with her text.
+  // A user who takes a lost task again keeps the text that they had typed.
   const lost = getTakenJobs().find((taken) => taken.job.id === job.id);
   const taken: TakenJob = { job, state: 'held', text: lost?.text ?? '', isJson: lost?.isJson };
   if (!findTaken(job)) setTakenJobs([taken, ...getTakenJobs().filter((other) => other !== lost)]);
