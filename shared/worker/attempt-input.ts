@@ -51,4 +51,3 @@ export interface AttemptInput {
     success?: ClaimedJob,
   ) => Promise<unknown> | undefined;
 }
-

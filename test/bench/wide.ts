@@ -14,6 +14,8 @@ import { EVENTS } from './wide/features/events.ts';
 import { MANAGING } from './wide/features/managing.ts';
 import { READING } from './wide/features/reading.ts';
 import { RUNNING } from './wide/features/running.ts';
+import { TESTING } from './wide/features/testing.ts';
+import { WEBHOOKS } from './wide/features/webhooks.ts';
 import { WORKFLOWS } from './wide/features/workflows.ts';
 import { openMeter } from './wide/meter.ts';
 import type { Cost, Meter } from './wide/meter.ts';
@@ -26,6 +28,8 @@ const FEATURES = [
   ...RUNNING,
   ...WORKFLOWS,
   ...EVENTS,
+  ...WEBHOOKS,
+  ...TESTING,
   ...READING,
   ...MANAGING,
   ...CAPACITY,

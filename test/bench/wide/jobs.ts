@@ -37,7 +37,7 @@ export async function addRows({ sql }: Round, rows: readonly object[]): Promise<
 /** Adds the round's jobs with the tag `all`, ends them if asked to, and updates the statistics. */
 export async function addJobs(
   round: Round,
-  state: 'queued' | 'succeeded' | 'dead' = 'queued',
+  state: 'queued' | keyof typeof ENDS = 'queued',
   fields?: (index: number) => object,
 ): Promise<void> {
   const rows = toRows(round, (index) => ({ tags: ['all'], ...fields?.(index) }));
@@ -59,6 +59,8 @@ export async function settle({ sql }: Pick<Round, 'sql'>): Promise<void> {
 
 const ENDS = {
   succeeded: `select count(*) from leasehold.complete_batch('bench', $1)`,
+  retrying: `select count(*) from jsonb_to_recordset($1) c (job_id uuid, fencing_token bigint),
+    leasehold.fail(c.job_id, 'bench', c.fencing_token, '{"code": "down"}', 'transient', p_retry_after_ms => 3600000)`,
   dead: `select count(*) from jsonb_to_recordset($1) c (job_id uuid, fencing_token bigint),
     leasehold.fail(c.job_id, 'bench', c.fencing_token, '{"code": "refused"}', 'permanent')`,
 };

@@ -83,6 +83,29 @@ export const EVENTS: readonly Feature[] = [
     ),
   },
   {
+    name: 'publish-one',
+    size: 20,
+    app: { jobs: LISTENERS },
+    code: (round) => each(items(round), (item) => round.jobs.publish(placed, item)),
+    http: (round) =>
+      each(items(round), (item) =>
+        round.api.publishEvent({ type: 'placed', payload: { ...item } }),
+      ),
+    sql: (round) =>
+      each(items(round), (item) =>
+        round.sql(`select from leasehold.publish_event(leasehold.new_job_id(), 'placed', $1)`, [
+          item,
+        ]),
+      ),
+    cli: (round) => each(items(round), (item) => round.cli(['publish', 'placed', '-'], item)),
+    // SQL only stores a delivery, from which the app adds the job.
+    count: async ({ jobs }) => {
+      await jobs.runDue();
+      return (await jobs.count({ type: 'listener-0' })).succeeded;
+    },
+    peer: insertEach,
+  },
+  {
     name: 'publish-to-waits',
     size: 100,
     app: { jobs: [waiting], suspendGrace: '0 s' },

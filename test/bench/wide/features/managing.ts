@@ -107,6 +107,14 @@ export const MANAGING: readonly Feature[] = [
     http: (round) => changeAll(round, 'cancelJobs', { state: 'dead' }),
   },
   {
+    name: 'run-retries',
+    ...retrying,
+    size: 100,
+    prepare: (round) => addJobs(round, 'retrying'),
+    code: ({ jobs }) => jobs.runRetries({ where: { tag: 'all' } }),
+    sql: ({ sql }) => sql(`select leasehold.run_retries('plain', 'bench')`),
+  },
+  {
     name: 'retry-by-ids',
     ...retrying,
     size: 100,

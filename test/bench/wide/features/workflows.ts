@@ -42,6 +42,15 @@ const waiting = defineJob({
   run: async (_, ctx) => assert.ok(await ctx.waitFor('go', { signals: ['go'], timeout: '1 h' })),
 });
 
+type Progress = { children: { total: number } };
+const fanOut = defineFlow(async (n, ctx) => {
+  await ctx.spawn(
+    'all',
+    items({ n, text: '' }).map((item) => plain.job(item, { delay: '1 h' })),
+  );
+  return (await ctx.join('all')).length;
+});
+
 export const WORKFLOWS: readonly Feature[] = [
   workflow(
     'steps-in-a-row',
@@ -98,6 +107,20 @@ export const WORKFLOWS: readonly Feature[] = [
     },
     dbos((n, _, child) => sumAtOnce(n, () => child(1))),
   ),
+  {
+    name: 'fan-out-progress',
+    size: 300,
+    app: { jobs: [fanOut, plain], suspendGrace: '0 s' },
+    prepare: async ({ jobs, ids, n }) => {
+      ids.push((await jobs.enqueue(fanOut, n)).id);
+      await jobs.runDue();
+    },
+    code: async ({ jobs, ids: [id = ''] }) => (await jobs.get(id))?.children?.total,
+    http: async ({ client, ids: [id = ''] }) => (await client.get(id))?.children?.total,
+    cli: async ({ cli, ids: [id = ''] }) => (await cli<Progress>(['get', id])).children.total,
+    mcp: async ({ mcp, ids: [id] }) =>
+      (await mcp<Progress>('get_job', { job_id: id })).children.total,
+  },
   {
     name: 'rehearse',
     size: 10,

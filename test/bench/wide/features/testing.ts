@@ -1,0 +1,46 @@
+import { PGlite } from '@electric-sql/pglite';
+import { defineJob, unchecked } from '../../../../functions/package/index.ts';
+import { leasehold } from '../../../../functions/package/node.ts';
+import { createTestQueue } from '../../../../functions/testing/pglite.ts';
+import type { TestQueue } from '../../../../functions/testing/pglite.ts';
+import type { NodeJobs } from '../../../../functions/platforms/node/leasehold.ts';
+import { SILENT_LOGGER } from '../../support/silent-logger.ts';
+import { each, range } from '../feature.ts';
+import type { Feature } from '../feature.ts';
+
+const drip = defineJob({
+  type: 'drip',
+  schema: unchecked<number>(),
+  run: (job, ctx) => each(range(job.payload), (index) => ctx.sleep(`s${index}`, '1 h')),
+});
+
+async function withQueue<Value>(use: (jobs: NodeJobs, queue: TestQueue) => Promise<Value>) {
+  const jobs = leasehold({ jobs: [drip], logger: SILENT_LOGGER });
+  const database = new PGlite();
+  const queue = await createTestQueue(jobs, database);
+  try {
+    return await use(jobs, queue);
+  } finally {
+    await queue.close();
+    if (!database.closed) await database.close();
+  }
+}
+
+export const TESTING: readonly Feature[] = [
+  {
+    name: 'create-test-queue',
+    size: 2,
+    kit: ({ n }) => each(range(n), () => withQueue((_, queue) => queue.list())),
+  },
+  {
+    // This includes creating one queue.
+    name: 'advance',
+    size: 10,
+    kit: ({ n }) =>
+      withQueue(async (jobs, queue) => {
+        const job = await jobs.enqueue(drip, n);
+        await queue.advance(`${n + 1} h`);
+        return await jobs.result(job);
+      }),
+  },
+];
