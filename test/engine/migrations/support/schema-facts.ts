@@ -16,7 +16,10 @@ export async function describeSchema(pool: pg.Pool, schema?: string): Promise<st
     union all select concat_ws(' ', nspname, nspacl) from pg_namespace where nspname = 'leasehold'
     union all select concat_ws(' ', relname, relkind, relacl, reloptions) from pg_class where relnamespace = 'leasehold'::regnamespace
     union all select concat_ws(' ', c.relname, a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, a.attcollation::regcollation,
-        a.attidentity, a.attstorage, a.attoptions, a.attacl, pg_get_expr(d.adbin, d.adrelid),
+        a.attidentity, a.attstorage, a.attacl,
+        -- Postgres 18.7 stamps each column with an option whose value differs in each database.
+        (select array_agg(o) from unnest(a.attoptions) o where not starts_with(o, 'pg_attver=')),
+        pg_get_expr(d.adbin, d.adrelid),
         case when c.relkind <> 'r' then row_number() over (partition by c.oid order by a.attnum) end)
       from pg_class c join pg_attribute a on a.attrelid = c.oid left join pg_attrdef d on (d.adrelid, d.adnum) = (c.oid, a.attnum)
       where c.relnamespace = 'leasehold'::regnamespace and a.attnum > 0 and not a.attisdropped
