@@ -1,7 +1,8 @@
 /** A React hook that wraps `watch`. */
 import { useEffect, useRef, useState } from 'react';
 
-import { NO_OUTPUT, watch } from '../shared/client/watch.ts';
+import { watch } from '../shared/client/watch.ts';
+import { NO_OUTPUT } from '../shared/client/watched-job.ts';
 import type { WatchedJob, WatchError, WatchOptions } from '../shared/client/watch.ts';
 import type { SentResult } from '../shared/jobs/job-status.ts';
 import type { WatchToken } from '../shared/output/tokens.ts';

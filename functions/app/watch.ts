@@ -2,7 +2,12 @@
  * Implements `jobs.watch`, which follows a job from the app's server. It reads the database directly, whereas browsers call
  * `GET /v1/watch`.
  */
-import { append, describeStatus, NO_OUTPUT, toWatchedJob } from '../../shared/client/watch.ts';
+import {
+  append,
+  describeStatus,
+  NO_OUTPUT,
+  toWatchedJob,
+} from '../../shared/client/watched-job.ts';
 import type { WatchedJob, WatchOptions } from '../../shared/client/watch.ts';
 import { noSuchJob, findIds, parseRef } from '../../shared/jobs/keys.ts';
 import type { JobRef } from '../../shared/jobs/keys.ts';

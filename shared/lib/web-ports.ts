@@ -53,10 +53,10 @@ export const webTimer: Timer = {
   },
   sleep: (milliseconds, signal) =>
     new Promise((resolve, reject) => {
-      if (signal?.aborted) return reject(toAbortError(signal));
+      signal?.throwIfAborted();
       const onAbort = (): void => {
         cancel();
-        if (signal) reject(toAbortError(signal));
+        reject(signal?.reason as Error);
       };
       const cancel = webTimer.after(milliseconds, () => {
         signal?.removeEventListener('abort', onAbort);
@@ -65,11 +65,6 @@ export const webTimer: Timer = {
       signal?.addEventListener('abort', onAbort);
     }),
 };
-
-function toAbortError(signal: AbortSignal): Error {
-  const reason: unknown = signal.reason;
-  return reason instanceof Error ? reason : new DOMException('The wait was aborted.', 'AbortError');
-}
 
 /** Omits `lookup`, because the web APIs don't provide DNS resolution. */
 export const webOutbound: Outbound = { fetch: (request) => fetch(request) };
@@ -159,4 +154,12 @@ export function createAsyncScope<Entry extends object>() {
 /** Returns a random number that fits in a Postgres `int`. It isn't cryptographically secure. */
 export function createNonce(): number {
   return Math.floor(Math.random() * 1e9);
+}
+
+/** Like `webTimer.after`, but doesn't keep a script from ending. */
+export function afterInBackground(ms: number, callback: () => unknown): () => void {
+  const timeout = setTimeout(callback, ms);
+  // Edge runtimes have no `unref`.
+  (timeout as { unref?: () => void }).unref?.();
+  return () => clearTimeout(timeout);
 }

@@ -28,7 +28,8 @@ import { readPayload } from '../../functions/platforms/node/sql-endpoint/request
 import { sourceFiles } from '../../infra/generate/source-files.ts';
 import { connect } from '../../shared/client/connection.ts';
 import { followLog } from '../../shared/client/follow-log.ts';
-import { NO_OUTPUT, watch } from '../../shared/client/watch.ts';
+import { watch } from '../../shared/client/watch.ts';
+import { NO_OUTPUT } from '../../shared/client/watched-job.ts';
 import type { WatchedJob } from '../../shared/client/watch.ts';
 import { readStart } from '../../shared/lib/http.ts';
 import { webClock, webTimer } from '../../shared/lib/web-ports.ts';
