@@ -89,11 +89,14 @@ export function reportedText(max: number): z.ZodType<string, string | null> {
     .meta({ description: `${rule}; ${max} characters are kept` });
 }
 
+/** For the OpenAPI document. It avoids `\P{Cc}`, which Python's regular expressions don't know. */
+export const NO_CONTROLS_PATTERN = '^[^\\x00-\\x1f\\x7f-\\x9f]*$';
+
 /** A key or tag. Control characters aren't allowed, because these values are used for matching. */
 export function keyText(max: number): z.ZodType<string, string> {
   const rule = `must be 1 to ${max} characters, with no control characters`;
   const isValid = (value: string) => fits(value, 1, max) && !/\p{Cc}/u.test(value);
-  return checkedText(rule, isValid, { minLength: 1, maxLength: max, pattern: '^\\P{Cc}*$' });
+  return checkedText(rule, isValid, { minLength: 1, maxLength: max, pattern: NO_CONTROLS_PATTERN });
 }
 
 /**

@@ -10,6 +10,7 @@ import {
   nextCursor,
   text,
   uuidText,
+  NO_CONTROLS_PATTERN,
 } from '../lib/fields.ts';
 import { stating } from '../lib/parse.ts';
 
@@ -19,7 +20,7 @@ const UNITS_RULE = 'must be a number above 0, and at most 1e12';
 export const limitName = z.string(stating(NAME_RULE)).regex(/^[\w.-]{1,100}$/, NAME_RULE);
 export const limitKey = text(0, 200)
   .refine((key) => !/\p{Cc}/u.test(key), 'must have no control characters')
-  .meta({ pattern: '^\\P{Cc}*$' });
+  .meta({ pattern: NO_CONTROLS_PATTERN });
 export const limitCursor = text(1, 301).optional();
 const units = z.number(stating(UNITS_RULE)).min(1e-6, UNITS_RULE).max(1e12, UNITS_RULE);
 

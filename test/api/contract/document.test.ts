@@ -39,6 +39,10 @@ describe('S2.9 the OpenAPI document', () => {
     expect(refs.filter((ref) => lookUp(GENERATED, ref) === undefined)).toEqual([]);
   });
 
+  test('has no pattern with a Unicode property, which Python rejects', () => {
+    expect([...strings(GENERATED)].filter((text) => /\\p\{/i.test(text))).toEqual([]);
+  });
+
   test('has a unique name for each operation', () => {
     expect(new Set(OPERATIONS.map(({ id }) => id)).size).toBe(OPERATIONS.length);
   });
