@@ -62,8 +62,10 @@ export function publisher(
           return { outcome: 'published' };
         } catch (thrown) {
           if (isKind(thrown, ClassedError)) return fromClassedError(thrown, clock.now());
-          log.warn('publisher_failed', { event_id: event.id, ...errorFields(thrown) });
-          return fromOtherError(thrown);
+          const chain = listCauses(thrown);
+          const cause = chain.length > 1 ? errorFields(chain.at(-1))['error'] : undefined;
+          log.warn('publisher_failed', { event_id: event.id, ...errorFields(thrown), cause });
+          return fromOtherError(chain);
         }
       },
     }),
@@ -96,21 +98,29 @@ function fromClassedError(thrown: ClassedError, nowMs: number): PublishOutcome {
 }
 
 /** An error's causes can form a cycle, so we only follow this many. */
-const MAX_CAUSES = 5;
+const MAX_CAUSES = 10;
+
+/** Returns an error and its causes, from the outside in. An `AggregateError` of retries counts as caused by the last one. */
+function listCauses(thrown: unknown): Record<string, unknown>[] {
+  const chain: Record<string, unknown>[] = [];
+  let error = thrown;
+  while (chain.length <= MAX_CAUSES && typeof error === 'object' && error) {
+    const fields = error as Record<string, unknown>;
+    chain.push(fields);
+    error = fields['cause'] ?? (error instanceof AggregateError ? error.errors.at(-1) : undefined);
+  }
+  return chain;
+}
 
 /**
  * A client's message may contain a URL with a password, or the payload. So we store only the names and codes of the error and its
  * causes. Clients wrap the real error, as in "retries exceeded", so the innermost one becomes the code that an alert shows.
  */
-function fromOtherError(thrown: unknown): PublishOutcome {
-  const labels: string[] = [];
-  let error = thrown;
-  for (let depth = 0; depth <= MAX_CAUSES && typeof error === 'object' && error; depth += 1) {
-    const { name, code, cause } = error as Record<string, unknown>;
-    const parts = [name, code].filter(isLabel);
-    if (parts.length > 0) labels.push(parts.join(':'));
-    error = cause;
-  }
+function fromOtherError(chain: readonly Record<string, unknown>[]): PublishOutcome {
+  const labels = chain
+    // In @platformatic/kafka, all of the broker's errors share one code, and `apiId` tells them apart.
+    .map(({ name, code, apiId }) => [name, apiId ?? code].filter(isLabel).join(':'))
+    .filter((label, at, all) => label !== '' && label !== all[at - 1]);
   const what = labels.join(', caused by ') || 'an error';
   const message = `The publisher's function threw ${what}. The log has its message.`;
   return { outcome: 'failed', error: { code: labels.at(-1) ?? SEND_FAILED, message } };

@@ -86,8 +86,9 @@ export type CloudEventMessage =
         | Readonly<
             Record<string, string | Uint8Array | readonly (string | Uint8Array)[] | undefined>
           >
+        | ReadonlyMap<string | Uint8Array | undefined, string | Uint8Array | undefined>
         | undefined;
-      readonly value: string | Uint8Array | null;
+      readonly value: string | Uint8Array | null | undefined;
     };
 
 interface TextMessage {
@@ -102,7 +103,7 @@ interface TextMessage {
  * the sender included them. Never throws.
  *
  * @example readCloudEvent({ header: (name) => request.headers.get(name), body: await request.text() })
- * @example consumer.run({ eachMessage: async ({ message }) => handle(readCloudEvent(message)) })
+ * @example for await (const message of messages) await handle(readCloudEvent(message))
  */
 export function readCloudEvent(message: CloudEventMessage): ReadOutcome {
   // The body of a queue's message can be any value, whatever its declared type.
@@ -121,8 +122,11 @@ function toTextMessage(message: CloudEventMessage): TextMessage {
   if ('header' in message && typeof message.header === 'function')
     return { header: (name) => toText(message.header(name)), body: toText(message.body) ?? '' };
   const { headers, value } = message as Extract<CloudEventMessage, { value: unknown }>;
+  const entries = headers instanceof Map ? [...headers] : Object.entries(headers ?? {});
   // Kafka allows a header to repeat. Its own clients then read the last value.
-  return { header: (name) => toText([headers?.[name]].flat().at(-1)), body: toText(value) ?? '' };
+  const header = (name: string) =>
+    toText([entries.findLast(([key]) => toText(key) === name)?.[1]].flat().at(-1));
+  return { header, body: toText(value) ?? '' };
 }
 
 function toText(value: unknown): string | undefined {
@@ -209,7 +213,15 @@ function unquote(value: string | undefined): string | undefined {
 /** Kafka's headers aren't percent-encoded. Kafka Connect parses a constant header as a number, so it may write `1.0` as `1`. */
 function readKafkaHeader(header: TextMessage['header'], name: string): string | undefined {
   const value = header(`ce_${name}`);
+  if (name === 'traceparent') return value ?? readCapturedTraceparent(header);
   return name === 'specversion' && value === '1' ? '1.0' : value;
+}
+
+/** Debezium can't split a column into several headers, so it sends all of an event's headers as JSON, in one. */
+function readCapturedTraceparent(header: TextMessage['header']): string | undefined {
+  const headers = tryParse(header('headers') ?? '{}');
+  const value = headers !== undefined && isJsonObject(headers) ? headers['traceparent'] : undefined;
+  return typeof value === 'string' ? value : undefined;
 }
 
 function toReceivedEvent(

@@ -167,6 +167,10 @@ describe('a Kafka message', () => {
       };
       expect(readCloudEvent({ headers, value: text })).toMatchObject(expected);
       expect(readCloudEvent({ headers: bytes, value: toBytes(text) })).toMatchObject(expected);
+      for (const toKey of [String, toBytes]) {
+        const map = new Map(Object.entries(bytes).map(([name, value]) => [toKey(name), value]));
+        expect(readCloudEvent({ headers: map, value: text })).toMatchObject(expected);
+      }
       expect(readCloudEvent({ header: (name) => bytes[name], body: toBytes(text) })).toMatchObject(
         expected,
       );
@@ -183,6 +187,22 @@ describe('a Kafka message', () => {
     const outcome = readCloudEvent({ headers, value: null });
     expect(outcome).toMatchObject({ outcome: 'event', event: { id: 'new' } });
     expect(outcome).not.toHaveProperty('event.payload');
+  });
+
+  test.each([
+    ['{"traceparent": "00-ab-cd-01"}', '00-ab-cd-01'],
+    ['{"traceparent": 1}', undefined],
+    ['null', undefined],
+    ['{', undefined],
+  ])('from Debezium, with the headers %s, has the trace context %s', (text, traceparent) => {
+    const headers = {
+      ce_specversion: '1',
+      ce_id: 'e',
+      ce_type: 't',
+      ce_source: '/',
+      headers: text,
+    };
+    expect(readCloudEvent({ headers, value: undefined })).toMatchObject({ event: { traceparent } });
   });
 
   test('of any other shape is invalid', async () => {

@@ -88,6 +88,8 @@ test.each<[string, unknown]>([
   ['ECONNREFUSED', refused],
   ['ECONNREFUSED', new TypeError('hush', { cause: refused })],
   ['LibrdKafkaError:-195', { name: 'LibrdKafkaError', code: -195, message: 'hush' }],
+  ['ECONNREFUSED', new AggregateError([new Error('hush'), new AggregateError([refused])], 'hush')],
+  ['MESSAGE_TOO_LARGE', { code: 'PLT_KFK_PROTOCOL', apiId: 'MESSAGE_TOO_LARGE', message: 'hush' }],
   ['RangeError', ownCause],
   ['busy', new TransientError('The broker is busy.', { code: 'busy', cause: refused })],
   ['send_failed', Object.assign(new Error('hush'), { name: 'password hush', code: 'sk_hush' })],
