@@ -19,7 +19,7 @@ jobs:
       fail-fast: false
       matrix: { group: [check, quick, slow, pooled] }
     runs-on: ubuntu-latest
-    # .ci/run installs PgBouncer, Pgpool-II, nats-server, kcat, Chromium and Prometheus from Debian.
+    # .ci/run installs PgBouncer, Pgpool-II, nats-server, Chromium and Prometheus from Debian.
     container: node:26-bookworm
     timeout-minutes: 60
     steps:

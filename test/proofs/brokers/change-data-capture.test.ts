@@ -1,9 +1,12 @@
-/** Checks docs/guides/brokers.md on a real Postgres: what a reader of change data capture gets from the table. */
+/**
+ * What a reader of change data capture gets from the table, and when its events count as published.
+ * The tests read the slot themselves, so that they choose each moment. test/hosts/recipes/ runs
+ * Debezium.
+ */
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
-import { Kafka, Partitioners, type Message } from 'kafkajs';
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
@@ -20,7 +23,6 @@ import { NODE_PORTS } from '../../support/node-ports.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
 import { decodePgoutput } from './support/decode-pgoutput.ts';
 import type { InsertedRow } from './support/decode-pgoutput.ts';
-import { HAS_KCAT, startKafka, startService } from './support/kafka.ts';
 
 const PAGE = readIfPresent('docs/guides/brokers.md') ?? '';
 
@@ -130,23 +132,6 @@ test('S4.10 an event in a long transaction appears when it is committed, and is 
     changes.map((change) => (typeof change === 'string' ? change : change.columns['aggregate_id']));
   expect(ids(before)).toEqual(['early']);
   expect(ids(after)).toEqual(['late']);
-});
-
-test('S4.10 the publication has each column that the router of Debezium needs', async () => {
-  const { rows } = await pool.query<{ attnames: string[] }>(
-    `select attnames::text[] from pg_publication_tables where pubname = 'leasehold_outbox'`,
-  );
-  const columns = rows[0]?.attnames ?? [];
-  const lines = block('properties').split('\n');
-  const namedColumns = lines.flatMap((line) => {
-    const [, name = '', value = ''] = /^transforms\.outbox\.([\w.]+)=(.*)$/.exec(line) ?? [];
-    if (name === 'table.fields.additional.placement') {
-      return value.split(',').map((placement) => placement.split(':')[0] ?? '');
-    }
-    return /^(?:table\.field\.event\.|route\.by\.field)/.test(name) ? [value] : [];
-  });
-  expect(namedColumns.length).toBeGreaterThan(8);
-  expect(namedColumns.filter((column) => !columns.includes(column))).toEqual([]);
 });
 
 describe('changeDataCapture', () => {
@@ -314,35 +299,6 @@ describe('changeDataCapture', () => {
     ]);
   });
 
-  test.runIf(HAS_KCAT)(
-    'S4.10 the consumer of the Kafka recipe applies what the reader sends, once',
-    LONG,
-    async () => {
-      const broker = await startKafka();
-      const stock = await startService('stock.ts', broker);
-      await add('before the slot');
-      await startReader();
-      await add('50%25 after it');
-      await read();
-      await startReader();
-      expect(sent).toHaveLength(4);
-      const producer = new Kafka({ brokers: [broker] }).producer({
-        createPartitioner: Partitioners.DefaultPartitioner,
-      });
-      await producer.connect();
-      onTestFinished(() => producer.disconnect());
-      await producer.send({ topic: 'outbox.event.order', messages: sent.map(route) });
-      const inbox =
-        'select count(*)::int as events, sum(duplicates)::int as duplicates from leasehold.inbox_events';
-      await expect
-        .poll(async () => (await stock.pool.query<object>(inbox)).rows, POLLING)
-        .toEqual([{ events: 2, duplicates: 2 }]);
-      await expect
-        .poll(() => stock.reserved.toSorted(), POLLING)
-        .toEqual(['50%25 after it', 'before the slot']);
-    },
-  );
-
   test(
     'S4.10 a running app alerts about the slot, and later marks the events by itself',
     LONG,
@@ -407,28 +363,4 @@ function setting(name: string): string {
     .find((one) => one.startsWith(`${name}=`));
   if (line === undefined) throw new Error(`The page has no setting ${name}.`);
   return line.slice(name.length + 1);
-}
-
-/** Turns a row into a Kafka message, as Debezium's documentation says that the page's transforms do. */
-function route(row: InsertedRow['columns']): Message {
-  const field = (name: string) =>
-    row[setting(`transforms.outbox.table.field.event.${name}`)] ?? null;
-  const placed = setting('transforms.outbox.table.fields.additional.placement')
-    .split(',')
-    .map((placement) => {
-      const [column = '', , alias = column] = placement.split(':');
-      return [alias, row[column] ?? ''];
-    });
-  const inserted = setting('transforms')
-    .split(',')
-    .slice(1)
-    .map((name) => [
-      setting(`transforms.${name}.header`),
-      setting(`transforms.${name}.value.literal`),
-    ]);
-  return {
-    key: field('key'),
-    value: field('payload'),
-    headers: Object.fromEntries([...placed, ...inserted] as [string, string][]),
-  };
 }

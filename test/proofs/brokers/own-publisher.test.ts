@@ -9,11 +9,15 @@ import { webOutbound } from '../../../shared/lib/web-ports.ts';
 import { bundleWorker, openDatabase, readSample } from '../../hosts/support/sample-app.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
 import { startWorker } from '../../support/start-worker.ts';
-import { HAS_KCAT, startKafka, startService, STOCK_JOB } from './support/kafka.ts';
 import { publishedEvent } from './support/published-event.ts';
 
 const LONG = { timeout: 240_000 };
 const POLLING = { timeout: 120_000, interval: 250 };
+
+/** The job of the outbox guide. It prints each order that it reserves. */
+const STOCK_JOB = `${readSample('guides/outbox.md', 'const applyOrderEvent').replace('export const', 'const')}
+  async function reserve({ orderId }) { console.log('reserved ' + orderId); }
+`;
 
 /** Appends three events about one order, and then one with a schema version that the stock service doesn't know. */
 async function placeOrders(pool: pg.Pool): Promise<void> {
@@ -31,48 +35,10 @@ async function readInbox(pool: pg.Pool): Promise<unknown> {
   return rows[0];
 }
 
-const producerFor = (broker: string) =>
-  new Kafka({ brokers: [broker], logLevel: logLevel.NOTHING, retry: { retries: 0 } }).producer({
-    createPartitioner: Partitioners.DefaultPartitioner,
-  });
-
-test.runIf(HAS_KCAT)(
-  'through Kafka, events are applied in order and once, and an unknown version dies visibly',
-  LONG,
-  async () => {
-    const broker = await startKafka();
-    const stock = await startService('stock.ts', broker);
-    const shop = await startService('shop.ts', broker);
-    await placeOrders(shop.pool);
-    await expect.poll(() => stock.reserved, POLLING).toEqual(['a', 'b', 'c']);
-
-    // Send a message that is no event, and then an event again, with its attributes in headers.
-    const { rows } = await shop.pool.query<{ id: string }>(
-      'select id from leasehold.outbox_events limit 1',
-    );
-    const headers = {
-      ce_specversion: '1.0',
-      ce_id: rows[0]?.id,
-      ce_type: 'order.placed',
-      ce_source: '/shop',
-    };
-    const producer = producerFor(broker);
-    await producer.connect();
-    onTestFinished(() => producer.disconnect());
-    const messages = [
-      { key: '42', value: null },
-      { key: '42', value: '{"orderId": "a"}', headers },
-    ];
-    await producer.send({ topic: 'outbox.event.order', messages });
-    await expect
-      .poll(() => readInbox(stock.pool), POLLING)
-      .toEqual({ events: 4, hasDuplicates: true, senders: ['shop'], dead: 1 });
-    expect(stock.reserved).toEqual(['a', 'b', 'c']);
-  },
-);
-
 test('if Kafka is down, the stored error names the cause', async () => {
-  const producer = producerFor(`127.0.0.1:${await freePort()}`);
+  const brokers = [`127.0.0.1:${await freePort()}`];
+  const kafka = new Kafka({ brokers, logLevel: logLevel.NOTHING, retry: { retries: 0 } });
+  const producer = kafka.producer({ createPartitioner: Partitioners.DefaultPartitioner });
   const target = publisher(() => producer.connect());
   const sender = target.createPublisher?.({}, { ...NODE_PORTS, outbound: webOutbound });
   expect(await sender?.publish(publishedEvent(), new AbortController())).toMatchObject({

@@ -26,8 +26,8 @@ test('the TypeScript samples have no type errors', { timeout: 120_000 }, async (
   );
   expect(samples.length).toBeGreaterThan(20);
   for (const [at, { path, text }] of samples.entries()) {
-    // This project doesn't install amqplib. The test of that recipe does, and checks its types.
-    if (text.includes("from 'amqplib'")) continue;
+    // This project doesn't install these clients. The tests of their recipes do, and check their types.
+    if (/from '(?:amqplib|@platformatic\/kafka)'/.test(text)) continue;
     mkdirSync(join(folder, dirname(path)), { recursive: true });
     // A page may show several versions of a file. The other samples import the first.
     const name = existsSync(join(folder, path)) ? path.replace(/\.tsx?$/, `.${at}$&`) : path;
