@@ -6,4 +6,4 @@ export type {
   WorkerApp,
   WorkerWithJobs,
 } from '../platforms/cloudflare/leasehold.ts';
-export type { Visitor } from '../http/route.ts';
+export type { Visitor } from '../http/visitor.ts';

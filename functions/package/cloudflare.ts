@@ -7,4 +7,4 @@ export type {
   WorkerWithJobs,
 } from '../platforms/cloudflare/leasehold.ts';
 export { LeaseholdTimer } from '../platforms/cloudflare/timer.ts';
-export type { Visitor } from '../http/route.ts';
+export type { Visitor } from '../http/visitor.ts';

@@ -20,7 +20,6 @@ const TYPES = join(DIST, 'types');
  */
 const LIBRARIES: Readonly<Record<string, string>> = {
   zod: 'node_modules/zod',
-  hono: 'node_modules/hono/dist',
 };
 /** Matches import paths. It also matches block comments, so that imports inside comments are left unchanged. */
 const IMPORT = /\/\*[^]*?\*\/|(?<=\b(?:from |import[( ])['"])[^'"]+/g;
