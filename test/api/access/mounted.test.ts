@@ -3,7 +3,7 @@ import type { HttpDeps } from '../../../functions/http/route.ts';
 import { describe, expect, test } from 'vitest';
 
 import { PAGES } from '../../../functions/dashboard/client/router.ts';
-import type { Visitor } from '../../../functions/http/route.ts';
+import type { Visitor } from '../../../functions/http/visitor.ts';
 import { createApp } from '../../../functions/http/app.ts';
 import { toAddress, mountedRequest, parseMount } from '../../../functions/http/mount.ts';
 import { ALL_ROUTES, useApp, signToken } from '../../support/app.ts';

@@ -67,13 +67,6 @@ const WRITES: Write[] = [
   ['signal', () => queued({ name: 'go', signal_id: id(), autocommit: false })],
   ['signal_by_key', () => queued({ name: 'go', signal_id: id(), dedup_key: 'key' })],
   [
-    'signal_by_reference',
-    async () => {
-      const { queue } = await queued({ dedup_key: 'key' });
-      return { job: { queue, dedup_key: 'key' }, name: 'go', signal_id: id(), autocommit: true };
-    },
-  ],
-  [
     'publish_keyed_events',
     () => ({ events: [{ id: id(), topic: 'paid=1', payload: '{}' }], actor: 'ada' }),
   ],

@@ -139,9 +139,10 @@ test(
       calls += 1;
       response.writeHead(calls % 5 === 0 ? 429 : 200, { 'retry-after': '1' }).end();
     });
+    const limit = defineLimit({ name: 'api', rate: { units: 10, per: '1 s' } });
     const sync = defineJob({
       type: 'sync',
-      limit: api,
+      limit,
       maxAttempts: 1,
       run: async () => {
         const response = await fetch(provider.url('/'));
@@ -149,7 +150,7 @@ test(
       },
     });
     await setRandom(db.pool, 'real');
-    const { jobs, pass, log } = createApp([sync], [api]);
+    const { jobs, pass, log } = createApp([sync], [limit]);
     await jobs.enqueue(Array.from({ length: 500 }, () => sync.job()));
     const count = () => jobs.count(sync);
     while ((await count()).succeeded + (await count()).dead < 500) await pass('2 s');

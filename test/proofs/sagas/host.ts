@@ -217,7 +217,7 @@ export function startHost(
     return {
       query: async <Row extends SqlRow>(...[text, values]: Parameters<Sql['query']>) => {
         const routine = /leasehold\.(\w+)/.exec(text)?.[1] ?? '';
-        if (text.includes('append_event')) [...unsent][0]?.();
+        if (text.includes('publish_events')) [...unsent][0]?.();
         const prepared = { name: hash('sha1', text), text, values: [...values] };
         const send = () =>
           time

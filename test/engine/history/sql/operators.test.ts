@@ -37,6 +37,11 @@ const CHANGES: Record<string, [event: string, setUp: () => Promise<object>, args
   cancel_at_commit: ['cancelled', aJob],
   cancel_batch: ['cancelled', async () => ({ job_ids: [(await aJob()).job_id] })],
   cancel_dead: ['cancelled', aDeadJob],
+  cancel_selected: [
+    'cancelled',
+    async () => ({ jobs: [(await aJob()).job_id] }),
+    { filter: null, options: {} },
+  ],
   cancel_matching: ['cancelled', aJob, { queue }],
   claim_as_person: ['claimed', anEscalatedJob, { owner: 'maria', claim_id: uuidv7() }],
   complete_as_person: ['completed', aTakenJob],
@@ -53,6 +58,11 @@ const CHANGES: Record<string, [event: string, setUp: () => Promise<object>, args
   replay_events: ['replayed', aRejectedEvent],
   rerun: ['rerun', aDeadJob],
   rerun_succeeded: ['created', aSucceededJob, { id: uuidv7() }],
+  reschedule_by_reference: [
+    'edited',
+    async () => ({ job: (await aJob()).job_id }),
+    { run_at: null, priority: 'high' },
+  ],
   resolve_step: ['step_resolved', anUncertainStep, { name: 'pay', happened: true, result: '1' }],
   retry: ['retried', aDeadJob],
   run_retries: ['edited', async () => ({ job_id: await addRetrying(sql, { queue }) }), { queue }],
@@ -67,6 +77,7 @@ const CHANGE_NOTHING = [
   'claim_history',
   'has_deferred_work',
   'lock_job_key',
+  'lock_job_keys',
   'reject_list',
 ];
 
