@@ -90,7 +90,7 @@ test('no secret of an endpoint reaches the database or the log', async () => {
   const headers = { authorization: 'Bearer token/one+1' };
   const [echoed] = await send(
     register('ok', '/200?token=query-token', { headers }),
-    register('refusing', '/401?token=query-token', { headers }),
+    register('refusing', '/401/path-token?token=query-token', { headers }),
     register('wrong header', '/200', { headers: { authorization: 'line\nbreak' } }),
     register('wrong key', '/200', { secrets: ['no-key'] }),
   );
@@ -104,7 +104,9 @@ test('no secret of an endpoint reaches the database or the log', async () => {
      union all select s::text from leasehold.job_state s`,
   );
   const all = JSON.stringify([stored, log.lines, errors.map(String)]);
-  expect(secrets.filter((secret) => all.includes(secret) || all.includes('break'))).toEqual([]);
+  expect(
+    [...secrets, 'path-token'].filter((secret) => all.includes(secret) || all.includes('break')),
+  ).toEqual([]);
 });
 
 test.for([
