@@ -1,5 +1,5 @@
 /** `onAlert` in an app: retries, deployments, full slots, and the timer. Also what a monitor sees. */
-import { beforeEach, expect, test, vi } from 'vitest';
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 
 import { createCore } from '../../../functions/app/leasehold.ts';
 import type { Runtime } from '../../../functions/app/leasehold.ts';
@@ -16,6 +16,7 @@ import { claimJob } from '../../support/sql/lease-core.ts';
 import { advanceClock, NO_GRACE } from '../../support/clock.ts';
 import { createFunctionApp } from '../../support/function-app.ts';
 import { RecordingLog } from '../../support/recording-log.ts';
+import pg from 'pg';
 
 const db = await useDatabase({ clock: 'shared' });
 let told: string[];
@@ -347,4 +348,68 @@ test('an alert arrives although the host starts no worker', async () => {
   await jobs.enqueue(plain);
   for (let round = 0; round < 20 && told.length === 0; round += 1) await fireAll();
   expect(told).toEqual(['firing no_worker']);
+});
+
+test(
+  'a read-only database fails the monitor, and has recovered only after a write',
+  { tags: 'slow' },
+  async () => {
+    let mode = 'on';
+    const database = new pg.Pool({ connectionString: db.pgUrl, maxUses: 1 });
+    database.on(
+      'connect',
+      (client) => void client.query(`set default_transaction_read_only = ${mode}`),
+    );
+    const options = { ...getOptions(), database };
+    const jobs = leasehold(options);
+    const token = await signToken('read');
+    onTestFinished(() => database.end());
+    expect(await (await monitor(jobs, token)).json()).toMatchObject({
+      status: 503,
+      detail: expect.stringContaining('read-only') as string,
+    });
+    expect((await monitor(jobs, token, '')).status).toBe(200);
+    expect(options.logger.events).toContain('database_unavailable');
+    expect(options.logger.events).not.toContain('database_recovered');
+    mode = 'off';
+    expect((await monitor(jobs, token)).status).toBe(200);
+    await jobs.enqueue(plain);
+    expect(options.logger.events).toContain('database_recovered');
+  },
+);
+
+test('a pool that is used up is critical, although no job is due', { tags: 'slow' }, async () => {
+  const database = new pg.Pool({
+    connectionString: db.pgUrl,
+    max: 1,
+    connectionTimeoutMillis: 1000,
+  });
+  const alerts: Alert[] = [];
+  const options = { ...getOptions(), database };
+  const running = await leasehold({ ...options, onAlert: (alert) => alerts.push(alert) }).start({
+    pollInterval: '100 ms',
+  });
+  // The worker's first statements may keep the connection for longer than the pool waits.
+  const held = await vi.waitFor(() => database.connect(), 20_000);
+  const connect = vi.spyOn(database, 'connect');
+  try {
+    for (let minute = 0; minute < 4; minute += 1) {
+      connect.mockClear();
+      await expect
+        .poll(() => connect.mock.settledResults.some(({ type }) => type === 'rejected'), {
+          timeout: 20_000,
+        })
+        .toBe(true);
+      await advanceClock(db.pool, '1 min');
+    }
+    await expect
+      .poll(() => alerts, { timeout: 20_000 })
+      .toMatchObject([
+        { severity: 'critical', message: expect.stringContaining('no free connection') as string },
+      ]);
+  } finally {
+    held.release();
+    await running.stop();
+    await database.end();
+  }
 });

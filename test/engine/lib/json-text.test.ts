@@ -2,7 +2,12 @@ import { describe, expect, test } from 'vitest';
 
 import { parseJsonBytes } from '../../../shared/lib/json.ts';
 import type { JsonTextOutcome } from '../../../shared/lib/json.ts';
-import { MAX_FIELD_PROBLEMS, MAX_JSON_DEPTH } from '../../../shared/lib/limits.ts';
+import {
+  MAX_FIELD_PROBLEMS,
+  MAX_JSON_DEPTH,
+  MAX_JSON_KEYS,
+  MAX_JSON_VALUES,
+} from '../../../shared/lib/limits.ts';
 
 function parse(text: string): JsonTextOutcome {
   return parseJsonBytes(new TextEncoder().encode(text));
@@ -122,4 +127,22 @@ test('a key named __proto__ is normal data', () => {
   if (!outcome.ok) throw new Error('refused');
   expect(JSON.stringify(outcome.value)).toBe('{"__proto__":{"admin":true},"constructor":1}');
   expect(Object.getPrototypeOf(outcome.value)).toBe(Object.prototype);
+});
+
+describe('invalid JSON is reported, and never causes a crash', { tags: 'slow' }, () => {
+  test('accepts the largest number of keys and values, not one more', () => {
+    const object = (keys: number): string =>
+      `{${Array.from({ length: keys }, (_, key) => `"${key}":0`).join(',')}}`;
+    const list = (values: number): string => `[${Array(values).fill('0').join(',')}]`;
+    expect(parse(object(MAX_JSON_KEYS)).ok).toBe(true);
+    expect(parse(object(MAX_JSON_KEYS + 1))).toMatchObject({
+      ok: false,
+      problems: [
+        { path: '$', message: expect.stringContaining(`${MAX_JSON_KEYS} keys`) as string },
+      ],
+    });
+    expect(parse(list(MAX_JSON_VALUES)).ok).toBe(true);
+    expect(parse(list(MAX_JSON_VALUES + 1)).ok).toBe(false);
+    expect(parse(JSON.stringify(':,'.repeat(MAX_JSON_VALUES))).ok).toBe(true);
+  });
 });

@@ -165,3 +165,39 @@ async function stored(): Promise<{ concurrency: number }> {
   );
   return rows[0] as { concurrency: number };
 }
+
+test(
+  'a process that does not poll wakes up when a killed version is gone',
+  { tags: 'slow' },
+  async () => {
+    await (await start('old')).stop();
+    await (await start('new')).stop();
+    // What a killed process of the new version leaves behind.
+    await db.pool.query(
+      `insert into leasehold.processes select app, hash, 0, 'killed', now() + '2 s' from leasehold.code_versions
+     where schedules ? 'added'`,
+    );
+    await start('old');
+    await expect.poll(stored, { timeout: 20_000 }).toEqual(OLD);
+  },
+);
+
+test(
+  'a job that reaches the old queue after the move follows without a poll',
+  { tags: 'slow' },
+  async () => {
+    const deploy = (queue: string) => {
+      const job = defineJob({ type: 'late', queue, run: () => queue });
+      return {
+        job,
+        jobs: leasehold({ jobs: [job], database: db.pool, logger: new RecordingLog() }),
+      };
+    };
+    const [old, next] = [deploy('before'), deploy('after')];
+    await (await old.jobs.start()).stop();
+    const running = await next.jobs.start({ pollInterval: false });
+    onTestFinished(() => running.stop());
+    await next.jobs.result(await next.jobs.enqueue(next.job, undefined, { delay: '300 ms' }));
+    expect(await next.jobs.result(await old.jobs.enqueue(old.job))).toBe('after');
+  },
+);
