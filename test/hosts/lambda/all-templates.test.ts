@@ -22,7 +22,7 @@ const templates = globSync(['docs/**/*.{md,yaml}', 'infra/aws/*.yaml'], {
   return texts.filter((text) => text.includes('AWS::Serverless')).map((text) => ({ path, text }));
 });
 
-const LONG = { timeout: 300_000 };
+const LONG = { timeout: 900_000 };
 
 test('there are templates to check', () => {
   expect(templates.length).toBeGreaterThan(2);

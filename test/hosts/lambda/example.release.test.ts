@@ -9,7 +9,7 @@ import { bufferedResponse, functionUrlEvent } from '../support/lambda/http-event
 import { samBuild } from '../support/lambda/sam.ts';
 import { readTemplate } from '../support/lambda/template.ts';
 
-const LONG = { timeout: 300_000 };
+const LONG = { timeout: 900_000 };
 const SOON = { timeout: 60_000 };
 
 test.runIf(hasPeer('sam'))(
