@@ -86,6 +86,8 @@ export const EVENTS: readonly Feature[] = [
     name: 'publish-one',
     size: 20,
     app: { jobs: LISTENERS },
+    // `clearJobs` has forgotten the listeners, and a worker stores them again.
+    prepare: (round) => round.work(),
     code: (round) => each(items(round), (item) => round.jobs.publish(placed, item)),
     http: (round) =>
       each(items(round), (item) =>

@@ -1,4 +1,3 @@
-import { PGlite } from '@electric-sql/pglite';
 import { defineJob, unchecked } from '../../../../functions/package/index.ts';
 import { leasehold } from '../../../../functions/package/node.ts';
 import { createTestQueue } from '../../../../functions/testing/pglite.ts';
@@ -16,6 +15,7 @@ const drip = defineJob({
 
 async function withQueue<Value>(use: (jobs: NodeJobs, queue: TestQueue) => Promise<Value>) {
   const jobs = leasehold({ jobs: [drip], logger: SILENT_LOGGER });
+  const { PGlite } = await import('@electric-sql/pglite');
   const database = new PGlite();
   const queue = await createTestQueue(jobs, database);
   try {
