@@ -77,6 +77,11 @@ export function closeDrafts(api: string, actor: string): void {
   deleteOtherDrafts(api, actor);
 }
 
+/** Deletes everyone's stored drafts. This tab goes on storing new ones. */
+export function deleteDrafts(api: string): void {
+  deleteOtherDrafts(api, '');
+}
+
 function deleteOtherDrafts(api: string, actor: string): void {
   for (const key of browserStorage.list(getPrefix(api)))
     if (!key.startsWith(getPrefix(api, actor)) || nowMs() - (read(key)?.at ?? 0) > KEEP_MS)

@@ -82,6 +82,14 @@ export function describe(error: unknown, labels: Labels = {}): Described {
   return { fields, what, remedy: '' };
 }
 
+/** Whether a failed write may have taken effect, because no answer of ours says otherwise. */
+export function mayHaveWorked(error: unknown): boolean {
+  return (
+    error instanceof LeaseholdApiError &&
+    ['no_response', 'unexpected_response'].includes(error.code)
+  );
+}
+
 /** The database and the check of a job's keys name their field only in the message, as `field: problem`. */
 function getFieldProblems({ problems, message }: LeaseholdApiError): readonly FieldProblem[] {
   if (problems.length > 0) return problems;

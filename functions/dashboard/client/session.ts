@@ -1,6 +1,6 @@
 import type { Mount } from '../../http/mount.ts';
 import { browserStorage, newUuid } from './browser-ports.ts';
-import { closeDrafts, openDrafts } from './drafts.ts';
+import { closeDrafts, deleteDrafts, openDrafts } from './drafts.ts';
 
 /** The session returned by `GET /dashboard/session`. */
 export interface Session {
@@ -114,6 +114,8 @@ export async function signOut(mount: Mount, release: () => Promise<boolean>): Pr
   browserStorage.write(getSignOutName(mount), newUuid());
   const response = await fetch(`${mount.dashboard}/sign-out`, { method: 'POST' }).catch(() => null);
   if (!response?.ok) {
+    // The session may have ended anyway, and then nobody would delete them.
+    deleteDrafts(mount.api);
     browserStorage.write(getSignOutName(mount), before);
     tab = 'open';
     throw new Error('Could not end the session.');

@@ -133,6 +133,31 @@ withBrowser('typed text', () => {
     expect((await dashboard.worker.job(id ?? '')).result).toBe('Half of it');
   });
 
+  test('a sign-out whose response is lost still discards what she typed', async () => {
+    const page = await open(`/needs-a-person?job=${await addQuestion('leaving')}`);
+    await page.locator('#answer').fill('A private note');
+    await page.route('**/sign-out', (route) => route.fetch().then(() => route.abort()));
+    await press(page, 'Sign out');
+    await press(page, 'Discard and sign out');
+    await expect
+      .poll(() => page.evaluate('JSON.stringify(localStorage)').catch(() => 'private'))
+      .not.toContain('private');
+  });
+
+  test('a dialog whose response is lost says that it may have worked', async () => {
+    await agent.call('PUT', '/v1/schedules/lost', {
+      cron: '0 3 * * *',
+      queue: 'lost',
+      type: 'lost',
+    });
+    const page = await open('/schedules?edit=lost');
+    await page.route('**/run', (route) => route.fetch().then(() => route.fulfill({ status: 502 })));
+    await press(page, 'Run now');
+    await press(page, 'Add the job');
+    await page.getByRole('dialog').getByText('It may have worked anyway.').waitFor();
+    expect(await listIds(agent, 'queue=lost')).toHaveLength(1);
+  });
+
   test("saving a limit's rate keeps a colleague's concurrency", async () => {
     await query(`insert into leasehold.limits values ('llm', 10, 1000, null, 8)`);
     await agent.call('PUT', '/v1/limits/llm', { key: '', concurrency: 6 });

@@ -15,7 +15,7 @@ import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/page.tsx';
 import { Button } from '../parts/parts.tsx';
-import { describe, findLengthProblem, Problem } from '../problem.ts';
+import { describe, mayHaveWorked, findLengthProblem, Problem } from '../problem.ts';
 
 /** Shows the dialog for the current action. Only one dialog can be open at a time. */
 export function ActionDialog() {
@@ -23,6 +23,9 @@ export function ActionDialog() {
   const key = useMemo(newUuid, [action]);
   return action === undefined ? null : <OpenDialog key={key} action={action} />;
 }
+
+const MAY_HAVE_WORKED =
+  'It may have worked anyway. Try again in this dialog, or check before you start over.';
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
   const { fields = [], instead = [] } = action;
@@ -118,7 +121,9 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
               />
             );
           })}
-          {rejected?.what && <ProblemLine>{`${rejected.what} ${rejected.remedy}`}</ProblemLine>}
+          {rejected?.what && (
+            <ProblemLine>{`${rejected.what} ${mayHaveWorked(error) ? MAY_HAVE_WORKED : rejected.remedy}`}</ProblemLine>
+          )}
         </div>
         <div class="dialog-foot">
           <Button onClick={discard}>{action.dismiss ?? 'Cancel'}</Button>
