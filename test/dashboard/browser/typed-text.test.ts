@@ -147,6 +147,8 @@ withBrowser('typed text', () => {
   test('a dialog whose response is lost says that it may have worked', async () => {
     await agent.call('PUT', '/v1/schedules/lost', {
       cron: '0 3 * * *',
+      time_zone: 'UTC',
+      payload: {},
       queue: 'lost',
       type: 'lost',
     });
