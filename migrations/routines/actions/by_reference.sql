@@ -27,7 +27,7 @@ stable
 as $$
   select r.nth::int - 1, (r.job #>> '{}')::uuid, 1::bigint
   from jsonb_array_elements(p_jobs) with ordinality r (job, nth)
-  where r.job #>> '{}' ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$'
+  where r.job #>> '{}' ~* '^[0-9a-f]{8}(-?[0-9a-f]{4}){4}[0-9a-f]{8}$'
   union all
   select * from leasehold.find_by_keys((
     select jsonb_agg(case jsonb_typeof(r.job) when 'object' then r.job else '{}' end order by r.nth)
