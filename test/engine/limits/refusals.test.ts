@@ -11,7 +11,7 @@ import { useDatabase } from '../../support/fixture.ts';
 import { startLoopbackServer } from '../../support/loopback-server.ts';
 import { withLimits } from './support/with-limits.ts';
 
-const { db, createApp } = withLimits(await useDatabase());
+const { db, createApp, countClaims } = withLimits(await useDatabase());
 const api = defineLimit({ name: 'api', rate: { units: 1000, per: '1 s' } });
 
 let calls = 0;
@@ -158,6 +158,27 @@ test(
     expect(log.lines.filter(({ event }) => event.startsWith('problem'))).toEqual([]);
   },
 );
+
+test('after a pause, a second one sends only a few jobs back to the list', async () => {
+  const job = defineJob({ type: 'call', limit: api, run: refuse(Infinity) });
+  const { jobs, pass } = createApp([job], [api]);
+  await jobs.enqueue(Array.from({ length: 60 }, () => job.job()));
+  await pass('0 s');
+  const before = Number(await countClaims());
+  await pass('2 s');
+  // Ten are promoted, and two more for each of their starts. The first ten come back by themselves.
+  expect(Number(await countClaims()) - before).toBeLessThanOrEqual(40);
+});
+
+test('after a pause, the pace recovers without waiting for a timer', async () => {
+  const job = defineJob({ type: 'call', limit: api, run: refuse(1) });
+  const { jobs, pass } = createApp([job], [api]);
+  await jobs.enqueue(job);
+  await pass('0 s');
+  await jobs.enqueue(Array.from({ length: 60 }, () => job.job()));
+  await pass('2 s');
+  expect(await jobs.count(job)).toMatchObject({ succeeded: 61 });
+});
 
 test('in a rehearsal, a refused step uses no attempt either', async () => {
   const job = defineJob({ type: 'call', maxAttempts: 1, ...PLACES['a step'](refuse(3)) });
