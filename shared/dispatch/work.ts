@@ -13,6 +13,7 @@ import type { HandOver } from './pass-slot.ts';
 import type { DispatchDeps, Task } from './platform.ts';
 import { createSuccessorWaker } from './successors.ts';
 import { onFailure } from './task-failure.ts';
+import { wakeAndClaim } from './wake-and-claim.ts';
 import { afterCommit, armBeforeClaim, armWithin, rememberWatchdog, wakeHere } from './wake-ups.ts';
 
 /**
@@ -111,7 +112,29 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
   const { handlers, platform, declared } = deps;
   const wake = (): void => wakeHere(deps, { dispatch: true });
   const { maxConcurrency } = deps.config;
-  const wakeSuccessors = createSuccessorWaker(deps);
+  const store = createSqlStore(deps, {
+    owner: options.owner ?? platform.workerName,
+    invocationId: options.mode === 'invocation' ? deps.ids.uuidv7() : undefined,
+    launchId: options.launch_id,
+    isEarly: options.is_early,
+    // A worker that runs several jobs passes its slot on only after the last.
+    extendReport: (sql, slot) => {
+      const isLast = options.maxCalls === 1 || worker.hasNoMoreJobs(slot.hasClaim ? 1 : 0);
+      return withPassedSlot(deps, sql, slot, isLast ? options.handOver : undefined);
+    },
+    suspendGraceMs: deps.config.suspendGraceMs ?? platform.suspendGraceMs ?? SUSPEND_GRACE_MS,
+    heldSteps: platform.heldSteps,
+    guardClaim: (queue, claim) =>
+      declared?.guardClaim?.(deps, { queue, declarer: platform.declarer, wake }, async (setting) =>
+        declared.isRefused?.(queue) ? [] : await claim(setting),
+      ) ?? claim(),
+    onClaim: options.onClaim,
+    wake: (changed) => afterCommit(deps, changed),
+    keepAlive: (task) => platform.waitUntil(task),
+  });
+  const wakeSuccessors = createSuccessorWaker(deps, (queue) =>
+    wakeAndClaim(deps.sql, worker, store, queue),
+  );
   const worker: Worker = new Worker(
     { ...deps, fetch: guardedFetch(deps.outbound) },
     {
@@ -124,28 +147,7 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
         platform.waitUntil(onFailure(deps, { task: 'work', queue }, error)),
       ...options,
       concurrency: Math.min(options.concurrency, maxConcurrency ?? Infinity),
-      store: createSqlStore(deps, {
-        owner: options.owner ?? platform.workerName,
-        invocationId: options.mode === 'invocation' ? deps.ids.uuidv7() : undefined,
-        launchId: options.launch_id,
-        isEarly: options.is_early,
-        // A worker that runs several jobs passes its slot on only after the last.
-        extendReport: (sql, slot) => {
-          const isLast = options.maxCalls === 1 || worker.hasNoMoreJobs(slot.hasClaim ? 1 : 0);
-          return withPassedSlot(deps, sql, slot, isLast ? options.handOver : undefined);
-        },
-        suspendGraceMs: deps.config.suspendGraceMs ?? platform.suspendGraceMs ?? SUSPEND_GRACE_MS,
-        heldSteps: platform.heldSteps,
-        guardClaim: (queue, claim) =>
-          declared?.guardClaim?.(
-            deps,
-            { queue, declarer: platform.declarer, wake },
-            async (setting) => (declared.isRefused?.(queue) ? [] : await claim(setting)),
-          ) ?? claim(),
-        onClaim: options.onClaim,
-        wake: (changed) => afterCommit(deps, changed),
-        keepAlive: (task) => platform.waitUntil(task),
-      }),
+      store,
       getQueue: (queue) => handlers.getQueue(queue),
       onEnd: (job, outcome) => {
         if (outcome.isPaused && !outcome.nextQueue && options.handsOver?.())

@@ -49,20 +49,20 @@ async function poke(
   query: Sql['query'] = sql.query.bind(sql),
 ): Promise<string[]> {
   app.launched.length = app.wakes.length = 0;
-  await runTask(app.deps({ sql: { query }, platform }), { task: 'work', queue });
+  await runTask({ ...app.deps({ sql: { query }, platform }), deploy: 1 }, { task: 'work', queue });
   await app.backgroundDone();
   const queues = app.launched.map((task) => (task.task === 'work' ? task.queue : task.task));
   return app.wakes.some((at) => at <= Date.now()) ? [...queues, 'dispatcher'] : queues;
 }
 
-test('a call takes two more functions, seven statements in a row, and no dispatcher', async () => {
+test('a call takes two more functions, six statements in a row, and no dispatcher', async () => {
   await add();
   expect(await poke('parent')).toEqual(['child']);
   expect(await poke('child')).toEqual(['parent']);
   expect(await poke('parent')).toEqual([]);
   // The first wait runs beside the claim of the child.
   expect(statements.slice(statements.indexOf('spawn')).join(' ')).toBe(
-    'spawn wait claim_as_app complete wake_successors claim_as_app load_steps wait complete wake_successors',
+    'spawn wait claim_as_app complete wake_successors claim_as_app load_steps complete wake_successors',
   );
 });
 
@@ -259,22 +259,51 @@ test('the dispatcher takes over if the statement fails', async () => {
   expect(await poke('child')).toEqual(['dispatcher']);
 });
 
-test('a process resumes a parent without a poll', async () => {
+/** Lets a process run the child of a waiting parent. Returns the statements until the call returns. */
+async function resumeInProcess(query: Sql['query'] = sql.query.bind(sql)): Promise<string[]> {
   await add();
   await poke('parent');
-  statements = [];
-  const resumed = new Promise((resolve) => (run = (ctx) => ctx.call('call', child).then(resolve)));
-  const loop = createLoop(app.deps({ sql }), {
-    concurrency: 2,
-    poll: async () => Date.now() + 60_000,
-  });
+  const sent: string[] = [];
+  const record: Sql['query'] = async (text, values, options) => {
+    const rows = await query(text, values, options);
+    // An empty claim holds nothing up.
+    if (rows.length > 0) sent.push(text.match(/(?<=leasehold\.)\w+(?=\()/g)?.join('+') ?? '');
+    return rows as never[];
+  };
+  const resumed = Promise.withResolvers<string[]>();
+  run = (ctx) => ctx.call('call', child).then(() => resumed.resolve([...sent]));
+  const loop = createLoop(
+    { ...app.deps({ sql: { query: record } }), deploy: 1 },
+    {
+      concurrency: 2,
+      poll: async () => Date.now() + 60_000,
+    },
+  );
   await loop.platform.launch([{ task: 'work', queue: 'child' }]);
-  await resumed;
+  await resumed.promise;
   await loop.stop(5000);
-  expect(statements.filter((name) => name !== 'claim_as_app').slice(0, 4)).toEqual([
+  return await resumed.promise;
+}
+
+test('in a process, a call takes its spawn and four more statements, and no poll', async () => {
+  expect(await resumeInProcess()).toEqual([
+    'claim_as_app',
     'complete',
-    'wake_parents',
+    'wake_parents+claim_after_report',
     'load_steps',
-    'wait',
   ]);
+});
+
+const cut = () => Promise.reject(new Error('No response.'));
+test.for<[string, (send: () => Promise<unknown>) => Promise<unknown>]>([
+  ['is lost', cut],
+  ['loses its response', (send) => send().then(cut)],
+  ['arrives twice', (send) => send().then(send)],
+])('a parent resumes once if the statement that wakes and claims it %s', async ([, fault]) => {
+  await resumeInProcess((text, values, options) => {
+    const send = () => sql.query(text, values, options);
+    return (text.includes('claim_after_report') ? fault(send) : send()) as Promise<never[]>;
+  });
+  const { rows } = await pool.query(`select type from leasehold.job_events where type = 'claimed'`);
+  expect(rows).toHaveLength(3);
 });

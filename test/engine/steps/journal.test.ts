@@ -20,26 +20,34 @@ async function load(...steps: object[]) {
   const store = {
     load: (_lease: unknown, { after = 0 }) => Promise.resolve(rows.slice(after, after + 1)),
   };
+  const lease = { mayReplay: true, fencing_token: '2', noteSeen: vi.fn<() => void>() };
   const journal = new StepJournal({
     clock,
     timer: clock.timer,
     log,
     store,
     hooks: {},
-    lease: { mayReplay: true },
+    lease,
+    onProgress: () => undefined,
     local: { stopAt: 1000 },
     startedAt: 0,
     deadlineAt: 1000,
     stepBudget: { left: 1 },
   } as never);
   await journal.load();
-  return { journal, clock, log, store };
+  return { journal, clock, log, store, lease };
 }
 
 test('a replay reads all pages, and sorts their results across holes', async () => {
   const { journal } = await load({ position: 7 }, {}, {});
   expect(journal.results.map(({ position }) => position)).toEqual([2, 3, 7]);
   expect(journal.knownUpTo).toBe(7);
+});
+
+test('a result that the load has stored is progress, and a failover must not lose it', async () => {
+  const { journal, lease } = await load({ fencing_token: '1' }, { fencing_token: '2' });
+  expect(journal).toMatchObject({ hasProgress: true, seenUpTo: 1, loadedUpTo: 2 });
+  expect(lease.noteSeen.mock.calls).toEqual([[{ name: 's1', position: 2 }]]);
 });
 
 test('a job pauses at half of its time, but only after a result', async () => {

@@ -230,6 +230,18 @@ export function completeAndClaim(name: string, more?: Args): Call {
   };
 }
 
+/** Wakes parents and claims in one statement. If that leaves the claim out, it is sent alone. */
+export const wakeAndClaim: Call = async (app) => {
+  const args = { queue: 'q', owner: 'w', claim_id: randomUUID() };
+  const rows = await app.query(`
+    with woken as materialized (select leasehold.wake_parents())
+    select c.*, c.ordinality is not null and c.job_id is null as is_left_out from woken
+    left join ${toCall('claim_after_report', args).slice(0, -1)}, p_is_reported => (select true from woken)) with ordinality c on true`);
+  if (rows[0]?.['is_left_out']) await app.claim(args);
+  else app.run(rows.filter((row) => row['job_id'] !== null));
+  app.wake();
+};
+
 /** Makes the n-th call of a running job's handler, counted from 0. */
 export function step(name: string, at = 0): Call {
   return async (app) => {

@@ -1,7 +1,8 @@
 /** What a later attempt learns about the steps of its job. */
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 
 import { callRow, callSql } from '../../../../shared/database/call-sql.ts';
+import type { Args } from '../../../../shared/database/call-sql.ts';
 import { advanceClock } from '../../../support/clock.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { newJob } from '../../../support/sql/lease-core.ts';
@@ -47,4 +48,56 @@ test('a join still lists a child as dead after its retry', async () => {
     after: 1,
   });
   expect(JSON.parse(String(page.result))).toMatchObject([{ state: 'dead', result: null }]);
+});
+
+describe('a load after the only child has ended', () => {
+  const code = { deploy: 1, handler: 1 };
+  const JOIN = { name: 'part/joined', kind: 'join', options: { on_dead_child: 'fail' } };
+
+  async function resume({ is_call = true, others = [] as object[] } = {}) {
+    const first = await scene.start();
+    const jobs = [newJob({ queue: scene.queue })];
+    await callRow(db.sql, 'spawn', { ...first, name: 'part', jobs, is_call, code });
+    await callRow(db.sql, 'wait', { ...first, waits: [...others, JOIN], code });
+    await callRow(db.sql, 'complete', await scene.claim());
+    await scene.wakes();
+    return await scene.claim();
+  }
+  const loadJoin = async (args: Args<'load_steps'>) =>
+    (await callSql(db.sql, 'load_steps', { code, ...args })).find(({ name }) => name === JOIN.name);
+
+  test('ends a call under the new lease, and can be repeated', async () => {
+    const parent = await resume();
+    const ended = { state: 'done', position: 2, fencing_token: '2' };
+    expect([await loadJoin(parent), await loadJoin(parent)]).toMatchObject([ended, ended]);
+  });
+
+  test.for([
+    ['the join is no call', { is_call: false }, code],
+    ['another wait is open', { others: [{ name: 'nap', kind: 'sleep', timeout_ms: 9000 }] }, code],
+    ['the deploy has changed', {}, { ...code, deploy: 2 }],
+    ['the handler has changed', {}, { ...code, handler: 2 }],
+    ['the worker names no code', {}, undefined],
+  ] as const)('leaves the wait to the replay if %s', async ([, options, loader]) => {
+    const parent = await resume(options as object);
+    expect(await loadJoin({ ...parent, code: loader })).toMatchObject({ state: 'open' });
+  });
+
+  test('leaves the wait to the replay if the job is being cancelled', async () => {
+    const parent = await resume();
+    await scene.value(`(select count(*) from leasehold.cancel($1, 'no', 'maria'))`, parent.job_id);
+    expect(await loadJoin(parent)).toMatchObject({ state: 'open' });
+  });
+
+  test("doesn't wait for the job's lock", async () => {
+    const parent = await resume();
+    const client = await db.pool.connect();
+    try {
+      await client.query('begin; select from leasehold.job_state for update');
+      expect(await loadJoin(parent)).toMatchObject({ state: 'open' });
+    } finally {
+      await client.query('rollback');
+      client.release();
+    }
+  });
 });

@@ -1,4 +1,5 @@
 /** Parents and their children, and cancels that go down a tree. */
+import type { App } from '../app.ts';
 import {
   add,
   call,
@@ -21,6 +22,7 @@ import {
   reschedule,
   start,
   step,
+  wakeAndClaim,
 } from '../calls.ts';
 import type { Scene, Scenes } from '../scene.ts';
 
@@ -31,6 +33,24 @@ const TREE = [
   step('p'),
   claim(),
   step('p', 1),
+];
+
+const CODE = { deploy: 1, handler: 1 };
+/** The child of `p`'s only call has ended. */
+const CALLED = [
+  start('p', {
+    steps: [
+      ['call', 'c', [['a']]],
+      ['join', 'c', 'fail'],
+    ],
+  }),
+  step('p'),
+  async (app: App) => {
+    const waits = [{ name: 'c/joined', kind: 'join', options: { on_dead_child: 'fail' } }];
+    await app.call('wait', { ...app.forget(app.held('p')), waits, code: CODE });
+  },
+  claim(),
+  complete('a'),
 ];
 
 function withDeadChild(onDeadChild: string): Scene {
@@ -61,6 +81,30 @@ export const CHILD_SCENES: Scenes = {
       cancel_tx: cancelInTransaction('p'),
       cancel_a: cancel('a'),
     },
+  },
+  called: {
+    queue: { concurrency: 2 },
+    given: CALLED,
+    calls: {
+      resume: wakeAndClaim,
+      deferred,
+      claim: claim(),
+      cancel: cancel('p'),
+      cancel_tx: cancelInTransaction('p'),
+    },
+    races: (a, b) => [a, b].includes('resume'),
+  },
+  resumed: {
+    given: [...CALLED, wakeAndClaim],
+    calls: {
+      load: async (app) => {
+        await app.rows('load_steps', { ...app.held('p').lease, code: CODE });
+      },
+      deferred,
+      cancel: cancel('p'),
+      cancel_tx: cancelInTransaction('p'),
+    },
+    races: (a, b) => [a, b].includes('load'),
   },
   joined: {
     given: [...TWO_CHILDREN, step('p', 1), complete('a')],
