@@ -17,7 +17,7 @@ import {
 import type { LeasedJob } from '../../../shared/api/claims.ts';
 import type { SendOptions } from '../../../shared/client/connection.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
-import { useApp } from '../../support/app.ts';
+import { signToken, useApp } from '../../support/app.ts';
 import { advanceClock } from '../../support/clock.ts';
 import { withClient } from '../../support/with-client.ts';
 
@@ -196,6 +196,15 @@ describe('a repeat after a lost answer is safe', () => {
   });
 });
 
+test('an event without an id is published once, and needs no idempotency key', async () => {
+  const token = await signToken('outbox', { claims: { events: ['paid'] } });
+  network.befall('/events', 'lost');
+  const event = { type: 'paid', aggregate_type: 'order', aggregate_id: '1' };
+  expect(await network.clientWith({ token }).api.publishEvent(event)).toMatchObject({ version: 1 });
+  expectSameRequests(2);
+  expect(network.sent[0]?.key).toBeNull();
+});
+
 test('only a POST without ids of its own gets an idempotency key', async () => {
   const { client } = network;
   const job = await leaseNewJob('keys');
@@ -207,6 +216,8 @@ test('only a POST without ids of its own gets an idempotency key', async () => {
   await client.api.enqueueJob(withId());
   await client.api.enqueueJobs({ jobs: [withId(), withId()] });
   await client.api.enqueueJobs({ jobs: [withId(), JOB] });
+  await client.api.claimFromQueue({ queue: 'keys' });
+  await client.api.claimFromQueues({ queues: ['keys'] });
   await client.api.pauseQueue({ queue: 'keys' });
   const keyed = network.sent.map(({ path, key }) => [path.split('/').at(-1), key !== null]);
   expect(keyed).toEqual([
@@ -217,6 +228,8 @@ test('only a POST without ids of its own gets an idempotency key', async () => {
     ['jobs', false],
     ['batch', false],
     ['batch', true],
+    ['claims', false],
+    ['claims', false],
     ['pause', true],
   ]);
   const keys = network.sent.flatMap(({ key }) => key ?? []);
