@@ -6,35 +6,18 @@ import { markdownTable } from '../../site/markdown.ts';
 import type { Table } from './results.ts';
 import { describeSetup, formatCell, readBench, readBenchTable } from './table.ts';
 
+const SERIAL_ROWS = ['ordering-key', 'limit-of-5', 'two-tenants'];
+
 export const BENCHMARK_TABLES = {
   'functions-bench': () => describeRun('functions', readBench('functions').tables),
-  'distance-bench': () => describeColumns('distance', 'at 5 ms', 'at 50 ms', 'leases lost'),
+  'distance-bench': describeDistance,
   'package-bench': () => describeColumns('package', 'empty', 'other-process'),
   'options-bench': () => describeColumns('options', 'rate ÷ plain', 'pg-boss'),
   'wide-bench': describeWide,
   'load-per-job': describeLoadPerJob,
-  'neighbour-bench': () => describeFirstTable('neighbour'),
-  'burst-bench': () => describeFirstTable('burst'),
-  'limits-bench': () => describeRun('limits', readBench('limits').tables),
-  'relay-bench': () => describeFirstTable('relay'),
   'idle-costs': () => describeColumns('bill', 'counted'),
   'claim-cost-bench': () => describeTitles('claim-cost', /p50|^Pages/),
-  'old-snapshot-bench': () => describeFirstTable('old-snapshot'),
-  'job-cost-bench': () => describeFirstTable('job-cost'),
-  'tick-bench': () => describeFirstTable('tick'),
-  'worker-cost-bench': () => describeFirstTable('worker-cost'),
-  'cold-start-bench': () => describeFirstTable('cold-start'),
-  'shared-keys-bench': () => describeFirstTable('shared-keys'),
-  'tx-bench': () => describeFirstTable('tx'),
-  'citus-bench': () => describeRun('citus', readBench('citus').tables),
-  'dashboard-bench': describeDashboard,
-  'watch-bench': () => describeFirstTable('watch'),
-  'chat-bench': () => describeFirstTable('chat'),
 };
-
-function describeFirstTable(bench: string): string {
-  return describeRun(bench, [readBenchTable(bench)]);
-}
 
 /** Shows the first table that has each of the columns. */
 function describeColumns(bench: string, ...columns: string[]): string {
@@ -51,6 +34,20 @@ function describeTitles(bench: string, pattern: RegExp): string {
   );
 }
 
+/** Round trips only say something about jobs that run one after another. */
+function describeDistance(): string {
+  const read = (column: string): Table => readBenchTable('distance', column);
+  const trips = read('round trips');
+  const rows = trips.rows.filter(([name]) => SERIAL_ROWS.includes(String(name)));
+  const keep = (_: unknown, at: number): boolean => rows.some((row) => row[at] !== null);
+  return describeRun('distance', [
+    read('at 5 ms'),
+    read('at 50 ms'),
+    { ...trips, columns: trips.columns.filter(keep), rows: rows.map((row) => row.filter(keep)) },
+    read('leases lost'),
+  ]);
+}
+
 /** The stored table has more than a hundred rows, worst first. */
 function describeWide(): string {
   const table = readBenchTable('wide');
@@ -62,15 +59,6 @@ function describeLoadPerJob(): string {
   const { columns, rows } = readBenchTable('wide', 'WAL, kB');
   const cells = rows.map((row) => row.map(formatCell));
   return `${markdownTable(columns, cells)}\n\nMeasured by [\`npm run bench -- wide\`](../benchmarks/README.md#every-feature-through-every-interface), with ${describeSetup('wide')}.\n`;
-}
-
-/** The stored table has a row for each call. The targets hold the slowest call of each page. */
-function describeDashboard(): string {
-  const rows = readBench('dashboard').targets.map(({ name, measured }) => [
-    name.replace(/^(?:S\d|C)\.\d+ /, ''),
-    measured,
-  ]);
-  return describeRun('dashboard', [{ title: 'Response times', columns: ['call', 'ms'], rows }]);
 }
 
 function describeRun(bench: string, tables: readonly Table[]): string {

@@ -1,4 +1,4 @@
-/** Builds the tables in docs/run/costs.md by multiplying the counts from `npm run bench -- bill` by list prices. */
+/** Builds the figures of docs/run/costs.md from list prices, and the benchmarks `bill` and `wide`. */
 import { markdownTable } from '../../site/markdown.ts';
 import { describeSetup, readBenchTable } from './table.ts';
 
@@ -51,6 +51,8 @@ const ROUND_TRIP_MS = 5;
 const LOADS = {
   alone: 'alone',
   '1-per-second': '1 a second',
+  'ordering-keys': '1 a second, with ordering keys',
+  'behind-a-rate': 'behind a rate of 1 a second',
   burst: 'in a burst',
   'five-steps': 'five steps, alone',
 };
@@ -60,6 +62,7 @@ export const COST_TABLES = {
   'drain-costs': drainTable,
   'job-costs': jobTable,
   'wait-costs': waitTable,
+  capacity: describeCapacity,
   prices: () =>
     markdownTable(
       [`list price, noted in ${NOTED}`, 'US dollars', 'source'],
@@ -174,6 +177,27 @@ function waitTable(): string {
       `$${(seconds * price(each)).toFixed(2)}`,
     ]),
   );
+}
+
+/** Adds maintenance to the rows of the table "Load per job", and says what one core can handle. */
+function describeCapacity(): string {
+  const { columns, rows } = readBenchTable('wide', 'WAL, kB');
+  const total = (job: string, column: string): number => {
+    if (!rows.some(([name]) => name === job)) throw new Error(`wide.json has no row ${job}.`);
+    return rows
+      .filter(([name]) => name === job || String(name).startsWith('maintenance:'))
+      .reduce((sum, row) => sum + Number(row[columns.indexOf(column)]), 0);
+  };
+  const cpuMs = total('plain', 'CPU, ms');
+  const diskKb = total('plain', 'disk, kB');
+  // Half a core is 500 ms a second. Rounding down leaves a margin.
+  const perSecond = Math.floor(500 / cpuMs / 50) * 50;
+  const millionsPerDay = (perSecond * 86_400) / 1e6;
+  const batchGain = Math.floor(cpuMs / total('batches of 50', 'CPU, ms'));
+  return `A plain job costs Postgres about **${round(cpuMs)} ms of CPU time, ${round(total('plain', 'WAL, kB'))} kB of write-ahead log (WAL) and ${round(diskKb)} kB of disk**, from adding it to deleting it, without vacuum. So plan for a core that is half busy to handle ${perSecond} jobs per second, or ${round(millionsPerDay)} million per day. [In batches](../guides/batches.md), it handles about ${batchGain} times as many.
+
+Check the disk first: that many jobs, kept for the default of 7 days, take about ${round(millionsPerDay * 7 * diskKb)} GB.
+`;
 }
 
 function round(value: number): string {
