@@ -14,12 +14,7 @@ const db = await useDatabase({ clock: 'running' });
 const cloud = await startCloud({ copies: () => 0 });
 for (const name of ['work', 'work:live', 'work:next'])
   cloud.deploy({ name, folder: '', handler: '', env: {}, timeoutMs: 0, log: () => {} });
-afterAll(() => {
-  vi.unstubAllEnvs();
-  // The AWS clients remember this cloud's address, and the next file may have its own.
-  vi.resetModules();
-  return cloud.close();
-});
+afterAll(() => cloud.close());
 let invokedBefore = 0;
 beforeEach(() => {
   invokedBefore = cloud.invocations.length;

@@ -22,12 +22,7 @@ const WAKE = {
 
 // This account accepts events, and delivers none.
 const cloud = await startCloud({ copies: () => 0 });
-afterAll(() => {
-  vi.unstubAllEnvs();
-  // The AWS clients remember this cloud's address, and the next file may have its own.
-  vi.resetModules();
-  return cloud.close();
-});
+afterAll(() => cloud.close());
 cloud.deploy({ name: 'work', folder: '', handler: '', env: {}, timeoutMs: 0, log: () => {} });
 const service = cloud.scheduler;
 vi.stubEnv('AWS_ENDPOINT_URL', cloud.url);
