@@ -1,5 +1,5 @@
 /**
- * Runs the tests, and starts and stops all that they need. `vitest.config.ts` says which file is in which group.
+ * Runs the tests, and starts and stops all that they need. `vitest.config.ts` says which test is in which group.
  *
  * - `npm test`: the core, in a few minutes.
  * - `npm test -- --slow`: all else that a change must pass, such as the API, hosts, the browser, installations and kills.

@@ -98,8 +98,12 @@ function tally(report: Report | undefined, exitCode: number, titles?: RegExp): T
 /** Vitest also reports a test as skipped if its tag puts it in another group than the tests of its file that ran. */
 function listSkipped(results: readonly Result[]): Result[] {
   const ran = results.filter(({ status }) => status === 'passed' || status === 'failed');
-  const groups = new Set(ran.map(({ tags }) => tags.includes('slow')));
+  const groups = new Set(ran.map(getGroupTag));
   return results.filter(
-    (one) => !ran.includes(one) && (ran.length === 0 || groups.has(one.tags.includes('slow'))),
+    (one) => !ran.includes(one) && (ran.length === 0 || groups.has(getGroupTag(one))),
   );
+}
+
+function getGroupTag({ tags }: Result): string | undefined {
+  return ['release', 'slow'].find((tag) => tags.includes(tag));
 }

@@ -71,3 +71,27 @@ describe('S1.15 S3.6 taking jobs from several queues', () => {
     }
   });
 });
+
+describe('S1.15 S3.6 the shares of two queues, over many claims', { tags: 'release' }, () => {
+  test.each([
+    [1, 1],
+    [3, 1],
+  ])('a very long queue leaves the other its share, weights %i : %i', async (flooded, other) => {
+    const [x, y] = [`flood ${flooded}`, `share ${flooded}`];
+    const claims = 600;
+    await addJobs(x, 5000);
+    await addJobs(y, claims);
+    const random = seededRandom(flooded);
+    const queues = [
+      { name: x, weight: flooded },
+      { name: y, weight: other },
+    ];
+    let ofOther = 0;
+    for (let at = 0; at < claims; at += 1) {
+      const [job] = await claim({ queues }, random);
+      if (job?.queue === y) ofOther += 1;
+    }
+    const share = other / (flooded + other);
+    expect(Math.abs(ofOther / claims / share - 1)).toBeLessThan(0.1);
+  });
+});

@@ -38,7 +38,8 @@ const received: Received[] = [];
 /** What the next requests get, whatever their path. */
 const statuses: number[] = [];
 
-// The receiver responds with the status in the path. `/endless` never stops, and `/breaks` closes the connection.
+// The receiver responds with the status in the path. `/endless` never stops, `/breaks` closes the
+// connection, `/falls-silent` stops in mid-body, and `/silent` never responds.
 receiver.serve((request, response) => {
   const { method, url, headers } = request;
   const more = (): void => {
@@ -49,10 +50,12 @@ receiver.serve((request, response) => {
     if (url === '/endless') {
       response.on('drain', more);
       more();
+    } else if (url === '/falls-silent') {
+      response.writeHead(200).write('begun');
     } else if (url === '/breaks') {
       response.writeHead(200, { 'content-length': '100' });
       response.write('only the sta', () => response.destroy());
-    } else {
+    } else if (url !== '/silent') {
       const status = statuses.shift() ?? Number(url?.slice(1, 4));
       response.writeHead(status, HEADERS[status] ?? {}).end(`answer ${status}\u0000`);
     }
@@ -260,5 +263,29 @@ describe('the request and its response', () => {
       body: { type: 'http.request', payload },
     });
     expect(body['detail']).toContain('does not match its schema');
+  });
+});
+
+describe('a receiver that falls silent, in real time', { tags: 'slow' }, () => {
+  const limitAttempts = (seconds: number) =>
+    app.call('PUT', '/v1/queues/http', { body: { timeout_seconds: seconds } });
+
+  test.each([
+    ['with enough time', 900],
+    ['near the time limit of the queue', 3],
+  ])('a 200 whose body stops in the middle counts as a success, %s', async (_name, seconds) => {
+    await limitAttempts(seconds);
+    const { work, job } = await run({ url: receiver.url('/falls-silent') });
+    expect(work).toMatchObject({ outcome: 'succeeded' });
+    expect(job['result']).toEqual({ status: 200, body: 'begun' });
+    expect(received).toHaveLength(1);
+  });
+
+  test('a receiver that never answers is a failed attempt at the time limit of the queue', async () => {
+    await limitAttempts(2);
+    expect((await run({ url: receiver.url('/silent') })).work).toMatchObject({
+      outcome: 'retrying',
+      code: 'run_deadline_exceeded',
+    });
   });
 });

@@ -32,52 +32,53 @@ async function duplicatesOf({ event }: Receipt): Promise<number | undefined> {
   return rows[0]?.duplicates;
 }
 
-describe.each(listLibraries())('in a transaction of %s', (name) => {
-  let driver: Driver;
-  beforeAll(async () => {
-    driver = await openDriver(name, db.pgUrl);
-  });
-  afterAll(() => driver.close());
+for (const [name, group] of listLibraries({ tags: 'release' }))
+  describe(`in a transaction of ${name}`, group, () => {
+    let driver: Driver;
+    beforeAll(async () => {
+      driver = await openDriver(name, db.pgUrl);
+    });
+    afterAll(() => driver.close());
 
-  const apply = (one: Receipt, note: string): ReturnType<typeof processOnceIn<string>> =>
-    driver.transact(({ transaction, write }) =>
-      processOnceIn(transaction, one, async () => {
-        await write(note);
-        return `wrote ${note}`;
-      }),
-    );
+    const apply = (one: Receipt, note: string): ReturnType<typeof processOnceIn<string>> =>
+      driver.transact(({ transaction, write }) =>
+        processOnceIn(transaction, one, async () => {
+          await write(note);
+          return `wrote ${note}`;
+        }),
+      );
 
-  test('S4.5 the effect and the record of the event are committed together, once', async () => {
-    const one = receipt();
-    expect(await apply(one, 'first')).toEqual({ outcome: 'applied', value: 'wrote first' });
-    expect(await apply(one, 'again')).toEqual({ outcome: 'duplicate' });
-    expect(await duplicatesOf(one)).toBe(1);
-    expect(await notes(db.pool)).toEqual(['first']);
-  });
+    test('S4.5 the effect and the record of the event are committed together, once', async () => {
+      const one = receipt();
+      expect(await apply(one, 'first')).toEqual({ outcome: 'applied', value: 'wrote first' });
+      expect(await apply(one, 'again')).toEqual({ outcome: 'duplicate' });
+      expect(await duplicatesOf(one)).toBe(1);
+      expect(await notes(db.pool)).toEqual(['first']);
+    });
 
-  test('both are rolled back together', async () => {
-    const one = receipt();
-    const failing = driver.transact(({ transaction, write }) =>
-      processOnceIn(transaction, one, async () => {
-        await write('lost');
-        throw new Error('no stock');
-      }),
-    );
-    await expect(failing).rejects.toThrow('no stock');
-    expect(await duplicatesOf(one)).toBeUndefined();
-    expect(await apply(one, 'kept')).toMatchObject({ outcome: 'applied' });
-    expect(await notes(db.pool)).toEqual(['kept']);
-  });
+    test('both are rolled back together', async () => {
+      const one = receipt();
+      const failing = driver.transact(({ transaction, write }) =>
+        processOnceIn(transaction, one, async () => {
+          await write('lost');
+          throw new Error('no stock');
+        }),
+      );
+      await expect(failing).rejects.toThrow('no stock');
+      expect(await duplicatesOf(one)).toBeUndefined();
+      expect(await apply(one, 'kept')).toMatchObject({ outcome: 'applied' });
+      expect(await notes(db.pool)).toEqual(['kept']);
+    });
 
-  test('a stale version and a gap have no effect', async () => {
-    const one = receipt({ policy: 'strict' });
-    expect(await apply(later(one, 2), 'two')).toEqual({ outcome: 'gap', expectedVersion: 1 });
-    expect(await apply(one, 'one')).toMatchObject({ outcome: 'applied' });
-    expect(await apply(later(one, 1), 'old')).toEqual({ outcome: 'stale' });
-    expect(await apply(later(one, 9), 'nine')).toEqual({ outcome: 'gap', expectedVersion: 2 });
-    expect(await notes(db.pool)).toEqual(['one']);
+    test('a stale version and a gap have no effect', async () => {
+      const one = receipt({ policy: 'strict' });
+      expect(await apply(later(one, 2), 'two')).toEqual({ outcome: 'gap', expectedVersion: 1 });
+      expect(await apply(one, 'one')).toMatchObject({ outcome: 'applied' });
+      expect(await apply(later(one, 1), 'old')).toEqual({ outcome: 'stale' });
+      expect(await apply(later(one, 9), 'nine')).toEqual({ outcome: 'gap', expectedVersion: 2 });
+      expect(await notes(db.pool)).toEqual(['one']);
+    });
   });
-});
 
 describe('in one batch over HTTP', () => {
   let driver: OfficialDriver;

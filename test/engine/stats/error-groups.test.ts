@@ -286,3 +286,23 @@ test('a list shows the start of small payloads, and only on request', async () =
   ]);
   expect((await api.listJobs({ queue: 'peek' })).jobs[2]).not.toHaveProperty('payload_preview');
 });
+
+test(
+  'behind 5,000 other failures, a search for a message continues by cursor',
+  { tags: 'release' },
+  async () => {
+    const id = await failJob('deep', 'A needle');
+    // Ids are in order only from one millisecond to the next.
+    await advanceClock(pool, 1);
+    await pool.query(
+      `with added as (
+       insert into leasehold.jobs (id, run_at, created_at, max_attempts, home_lane, queue, type, created_by, payload)
+       select leasehold.new_job_id(), now(), now(), 1, 3, 'deep', 't', 'test', '0' from generate_series(1, 5100) returning id
+     )
+     insert into leasehold.job_state (job_id, max_attempts, home_lane, run_at, lane, queue, stop_reason, stopped_at, error)
+     select id, 1, 3, now(), 8, 'deep', 'permanent_failure', now(), '{"message": "Hay"}' from added`,
+    );
+    expect((await api.listJobs({ search: 'needle' })).jobs).toEqual([]);
+    expect((await cli.run(['list', 'needle', '--all'])).out).toContain(id);
+  },
+);

@@ -208,3 +208,22 @@ test('the tick rolls up, and asks for another pass only while each call was full
   expect(await app.database.select('select max(done)::int from leasehold.stats')).toEqual([3]);
   expect(app.launched).toEqual([]);
 });
+
+test(
+  'the tick rolls up, and asks for another pass only while it is behind',
+  { tags: 'release' },
+  async () => {
+    const count = MAX_ROLL_UP_CALLS_PER_PASS * MAX_ROLL_UP_EVENTS + 1;
+    await addCompletions(pool, await addJob(sql, { queue: 'flood' }), count);
+    await waitForStableLog(sql);
+    await tick(app.deps());
+    await app.backgroundDone();
+    expect(app.launched.splice(0)).toEqual([{ task: 'maintenance' }]);
+    await runTask(app.deps(), { task: 'maintenance' });
+    const { rows } = await pool.query(
+      `select distinct done::int from leasehold.stats where queue = 'flood'`,
+    );
+    expect(rows).toEqual([{ done: count }]);
+    expect(app.launched).toEqual([]);
+  },
+);

@@ -56,63 +56,66 @@ test.for<[string, RegExp, (tx: object) => Promise<unknown>]>([
   await expect(jobs.transaction(pool, call)).rejects.toThrow(fault);
 });
 
-test.each(listLibraries())(
-  'with %s, each write counts after a commit, and not after a rollback',
-  async (library) => {
-    const driver = await openDriver(library, pgUrl);
-    onTestFinished(() => driver.close());
-    const ours: typeof driver.begin = (run) => driver.save(jobs, run as never);
-    for (const transact of [driver.begin, ours]) {
-      const name = uuidv7();
-      const [byId, byKey, byTag, moved] = await jobs.enqueue([
-        remind.job(),
-        remind.job(undefined, { dedupKey: name }),
-        remind.job(undefined, { tags: [name] }),
-        remind.job(undefined, { dedupKey: `${name}.moved` }),
-      ]);
-      for (const one of ['old', 'paused'])
-        await jobs.schedules.upsert(`${name}.${one}`, remind, DAILY);
-      await jobs.schedules.pause(`${name}.paused`);
-      const write = async ({ tx }: { tx: object }) => {
-        const key = { job: remind, dedupKey: `${name}.moved` };
-        const results = [
-          await jobs.cancel([byId, { job: remind, dedupKey: name }, uuidv7()], {
-            tx,
-            unlessStarted: true,
-          }),
-          await jobs.cancelMany({ where: { tag: name } }, { tx, reason: 'Why?' }),
-          await jobs.reschedule(key, { delay: '1 day', priority: 'high', tx }),
-          await jobs.sendSignal(key, 'go', { at: new Date() }, { tx }),
-          await jobs.sendSignal(moved, 'go', undefined, { tx }),
-        ];
-        expect(results.map(({ count }) => count)).toEqual([2, 1, 1, 1, 1]);
-        await jobs.schedules.upsert(`${name}.new`, remind, { ...DAILY, tx });
-        await jobs.schedules.pause(`${name}.new`, { tx });
-        await jobs.schedules.resume(`${name}.paused`, { tx });
-        await jobs.schedules.delete(`${name}.old`, { tx });
-      };
-      const read = async () => [
-        (await Promise.all([byId, byKey, byTag, moved].map(stateOf))).join(),
-        (await pool.query('select from leasehold.signals where job_id = $1', [moved.id])).rowCount,
-        await Promise.all(
-          ['new', 'paused', 'old'].map(
-            async (one) => (await jobs.schedules.get(`${name}.${one}`))?.paused,
+for (const [library, group] of listLibraries({ tags: 'release' }))
+  test(
+    `with ${library}, each write counts after a commit, and not after a rollback`,
+    group,
+    async () => {
+      const driver = await openDriver(library, pgUrl);
+      onTestFinished(() => driver.close());
+      const ours: typeof driver.begin = (run) => driver.save(jobs, run as never);
+      for (const transact of [driver.begin, ours]) {
+        const name = uuidv7();
+        const [byId, byKey, byTag, moved] = await jobs.enqueue([
+          remind.job(),
+          remind.job(undefined, { dedupKey: name }),
+          remind.job(undefined, { tags: [name] }),
+          remind.job(undefined, { dedupKey: `${name}.moved` }),
+        ]);
+        for (const one of ['old', 'paused'])
+          await jobs.schedules.upsert(`${name}.${one}`, remind, DAILY);
+        await jobs.schedules.pause(`${name}.paused`);
+        const write = async ({ tx }: { tx: object }) => {
+          const key = { job: remind, dedupKey: `${name}.moved` };
+          const results = [
+            await jobs.cancel([byId, { job: remind, dedupKey: name }, uuidv7()], {
+              tx,
+              unlessStarted: true,
+            }),
+            await jobs.cancelMany({ where: { tag: name } }, { tx, reason: 'Why?' }),
+            await jobs.reschedule(key, { delay: '1 day', priority: 'high', tx }),
+            await jobs.sendSignal(key, 'go', { at: new Date() }, { tx }),
+            await jobs.sendSignal(moved, 'go', undefined, { tx }),
+          ];
+          expect(results.map(({ count }) => count)).toEqual([2, 1, 1, 1, 1]);
+          await jobs.schedules.upsert(`${name}.new`, remind, { ...DAILY, tx });
+          await jobs.schedules.pause(`${name}.new`, { tx });
+          await jobs.schedules.resume(`${name}.paused`, { tx });
+          await jobs.schedules.delete(`${name}.old`, { tx });
+        };
+        const read = async () => [
+          (await Promise.all([byId, byKey, byTag, moved].map(stateOf))).join(),
+          (await pool.query('select from leasehold.signals where job_id = $1', [moved.id]))
+            .rowCount,
+          await Promise.all(
+            ['new', 'paused', 'old'].map(
+              async (one) => (await jobs.schedules.get(`${name}.${one}`))?.paused,
+            ),
           ),
-        ),
-      ];
-      await expect(
-        transact((open) => write(open).then(() => Promise.reject(new Error('No stock.')))),
-      ).rejects.toThrow('No stock.');
-      expect(await read()).toEqual(['queued,queued,queued,queued', 0, [undefined, true, false]]);
-      await transact(write);
-      expect(await read()).toEqual([
-        'cancelled,cancelled,cancelled,scheduled',
-        2,
-        [true, false, undefined],
-      ]);
-    }
-  },
-);
+        ];
+        await expect(
+          transact((open) => write(open).then(() => Promise.reject(new Error('No stock.')))),
+        ).rejects.toThrow('No stock.');
+        expect(await read()).toEqual(['queued,queued,queued,queued', 0, [undefined, true, false]]);
+        await transact(write);
+        expect(await read()).toEqual([
+          'cancelled,cancelled,cancelled,scheduled',
+          2,
+          [true, false, undefined],
+        ]);
+      }
+    },
+  );
 
 test.each<[string, (options: { tx?: null }) => Promise<unknown>]>([
   ['enqueue', (options) => jobs.enqueue(remind, undefined, options)],

@@ -49,38 +49,40 @@ const { pool, pgUrl } = app.database;
 describe.each(Object.entries(HOSTS))('on %s', (_host, startHost) => {
   beforeEach(() => startClock(pool, 'running'));
 
-  test.each(listLibraries())(
-    'with %s, a job runs after a commit and not after a rollback, with its schema, keys and middleware',
-    async (name) => {
-      const host = await startHost({
-        jobs: [mail],
-        database: pool,
-        use: [{ enqueue: (job, next) => ((job.headers['tenant'] = AWKWARD), next()) }],
-      });
-      onTestFinished(() => host.stop());
-      const { jobs } = host;
-      const driver = await openDriver(name, pgUrl);
-      onTestFinished(() => driver.close());
-      const [kept, id] = [unique(), uuidv7()];
-      await host.request(async () => {
-        const failing = driver.begin(async ({ tx }) => {
-          await jobs.enqueue(mail, unique(), { tx, id });
-          await jobs.enqueue(mail, { name: 1 as never }, { tx });
+  for (const [name, group] of listLibraries({ tags: 'release' }))
+    test(
+      `with ${name}, a job runs after a commit and not after a rollback, with its schema, keys and middleware`,
+      group,
+      async () => {
+        const host = await startHost({
+          jobs: [mail],
+          database: pool,
+          use: [{ enqueue: (job, next) => ((job.headers['tenant'] = AWKWARD), next()) }],
         });
-        await expect(failing).rejects.toMatchObject({ code: 'invalid_request' });
-        await driver.begin(async ({ tx }) => {
-          const first = await jobs.enqueue(mail, kept, { tx });
-          expect(await jobs.enqueue(mail, kept, { tx })).toEqual({
-            ...first,
-            outcome: 'duplicate',
+        onTestFinished(() => host.stop());
+        const { jobs } = host;
+        const driver = await openDriver(name, pgUrl);
+        onTestFinished(() => driver.close());
+        const [kept, id] = [unique(), uuidv7()];
+        await host.request(async () => {
+          const failing = driver.begin(async ({ tx }) => {
+            await jobs.enqueue(mail, unique(), { tx, id });
+            await jobs.enqueue(mail, { name: 1 as never }, { tx });
           });
-          expect(await jobs.get(first)).toBeUndefined();
+          await expect(failing).rejects.toMatchObject({ code: 'invalid_request' });
+          await driver.begin(async ({ tx }) => {
+            const first = await jobs.enqueue(mail, kept, { tx });
+            expect(await jobs.enqueue(mail, kept, { tx })).toEqual({
+              ...first,
+              outcome: 'duplicate',
+            });
+            expect(await jobs.get(first)).toBeUndefined();
+          });
         });
-      });
-      await expect.poll(() => ran.get(kept.name), { interval: 10 }).toBe(AWKWARD);
-      expect(await jobs.get(id)).toBeUndefined();
-    },
-  );
+        await expect.poll(() => ran.get(kept.name), { interval: 10 }).toBe(AWKWARD);
+        expect(await jobs.get(id)).toBeUndefined();
+      },
+    );
 
   test('a transaction may hold the only connection of the pool', { tags: 'slow' }, async () => {
     const single = new pg.Pool({ connectionString: pgUrl, max: 1 });

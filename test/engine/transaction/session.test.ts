@@ -52,39 +52,41 @@ async function readLogs(id: unknown): Promise<unknown[]> {
   return (await pool.query<{ message: unknown }>(text, [id])).rows.map(({ message }) => message);
 }
 
-test.each(listLibraries())(
-  'with %s, steps and `finish` commit once at serializable, as a tenant, with output and concurrent steps',
-  async (library) => {
-    const driver = await openDriver(library, pgUrl);
-    onTestFinished(() => driver.close());
-    const [db, transaction] = [driver.db as pg.Pool, toSerializable(library)];
-    const job = await run(async (ctx) => {
-      const begun = Promise.withResolvers<void>();
-      const save = (note: string) => async (tx: unknown) => {
-        await execute(tx, `set local role ${TENANT}`);
-        await write(tx, `own ${note}`);
-        begun.resolve();
-        ctx.log.info(note);
-        ctx.progress(note);
-      };
-      await Promise.all([
-        ctx.transaction('a', db, save('step'), { transaction }),
-        ctx.transaction('b', db, save('step'), { transaction }),
-        ctx.step('plain', () => begun.promise),
-      ]);
-      await ctx.finish(db, save('end'), transaction);
-    });
-    expect(job).toMatchObject(SUCCEEDED);
-    expect(await notes(pool)).toEqual(['own step', 'own step', 'own end']);
-    expect(await readLogs(job?.id)).toEqual(['step', 'step', 'end']);
+for (const [library, group] of listLibraries({ tags: 'release' }))
+  test(
+    `with ${library}, steps and \`finish\` commit once at serializable, as a tenant, with output and concurrent steps`,
+    group,
+    async () => {
+      const driver = await openDriver(library, pgUrl);
+      onTestFinished(() => driver.close());
+      const [db, transaction] = [driver.db as pg.Pool, toSerializable(library)];
+      const job = await run(async (ctx) => {
+        const begun = Promise.withResolvers<void>();
+        const save = (note: string) => async (tx: unknown) => {
+          await execute(tx, `set local role ${TENANT}`);
+          await write(tx, `own ${note}`);
+          begun.resolve();
+          ctx.log.info(note);
+          ctx.progress(note);
+        };
+        await Promise.all([
+          ctx.transaction('a', db, save('step'), { transaction }),
+          ctx.transaction('b', db, save('step'), { transaction }),
+          ctx.step('plain', () => begun.promise),
+        ]);
+        await ctx.finish(db, save('end'), transaction);
+      });
+      expect(job).toMatchObject(SUCCEEDED);
+      expect(await notes(pool)).toEqual(['own step', 'own step', 'own end']);
+      expect(await readLogs(job?.id)).toEqual(['step', 'step', 'end']);
 
-    const adding = driver.begin(async ({ tx }) => {
-      await execute(tx, `set local role ${TENANT}`);
-      await jobs.enqueue(mail, undefined, { tx });
-    });
-    await expect(adding).rejects.toThrow(`select leasehold.grant_role('producer', '<role>');`);
-  },
-);
+      const adding = driver.begin(async ({ tx }) => {
+        await execute(tx, `set local role ${TENANT}`);
+        await jobs.enqueue(mail, undefined, { tx });
+      });
+      await expect(adding).rejects.toThrow(`select leasehold.grant_role('producer', '<role>');`);
+    },
+  );
 
 for (const isolationLevel of ['repeatable read', 'serializable'] as const) {
   describe(

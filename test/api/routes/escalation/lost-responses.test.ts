@@ -100,3 +100,20 @@ test.each(['retry', 'cancel_dead'])(
     });
   },
 );
+
+test(
+  'each page of a retry by filter keeps its jobs when it is cut off and repeated',
+  { tags: 'slow' },
+  async () => {
+    await addDeadJobs('paged', 1000);
+    await addDeadJobs('paged', 2);
+    const api = createUnluckyClient('paged', true);
+    const request = { filter: { queue: 'paged' }, expected_count: 1002, reason: 'r' };
+    const first = await api.retryJobs(request);
+    const cursor = 'next_cursor' in first ? first.next_cursor : undefined;
+    const second = await api.retryJobs({ ...request, cursor });
+    expect([first, second]).toMatchObject([{ count: 1000 }, { count: 2 }]);
+    expect(second).not.toHaveProperty('next_cursor');
+    expect(await retriesPerJob('paged')).toEqual([1]);
+  },
+);

@@ -141,3 +141,32 @@ describe('behind many newer jobs', () => {
     expect((await pages({ state: 'queued', type: 'Refund.issue' })).flat()).toEqual([refund]);
   });
 });
+
+test(
+  'unfinished jobs and whole ids come on the first page, and others by cursor',
+  { tags: 'release' },
+  async () => {
+    await addRows(100_000, 1);
+    for (const [filter, id] of [
+      [{ state: 'queued' }, refund],
+      [{ state: 'scheduled' }, retrying],
+      [{ state: 'running' }, running],
+      [{ state: 'dead' }, dead],
+      [{ fingerprint: 'permanent' }, dead],
+      [{ fingerprint: 'transient' }, retrying],
+      [{ search: refund }, refund],
+    ] as const) {
+      expect(await pages(filter)).toEqual([[id]]);
+    }
+    const found = await pages({ queue: 'billing' });
+    expect(found[0]).toEqual([]);
+    expect(found.flat()).toEqual([refund]);
+  },
+);
+
+test('a backlog lists each of its jobs once, newest first', { tags: 'release' }, async () => {
+  await addBacklog();
+  const ids = (await pages({ state: 'queued' })).flat();
+  expect(ids).toHaveLength(5101);
+  expect(ids).toEqual([...new Set(ids)].sort().reverse());
+});

@@ -1,2 +1,0 @@
-/** The same tests with each other database library (see `listLibraries`). */
-import './abandoned.test.ts';

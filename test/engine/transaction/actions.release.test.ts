@@ -1,2 +1,0 @@
-/** The same tests with each other database library (see `listLibraries`). */
-import './actions.test.ts';
