@@ -59,8 +59,8 @@ as $$
   select coalesce((
     select jsonb_build_object('build_app', b.app, 'build', b.build)
     from leasehold.code_versions v
-    cross join jsonb_object_keys(v.processes) p (key)
-    join leasehold.builds b on (b.app, b.build) = (v.app, split_part(p.key, ' ', 1)::int)
+    cross join leasehold.processes_of(v) p
+    join leasehold.builds b on (b.app, b.build) = (v.app, p.build)
     where s.declared is not null and v.app = coalesce(s.declared_by, '') and v.is_merged and v.schedules -> s.name = s.declared
     order by b.first_seen_at
     limit 1

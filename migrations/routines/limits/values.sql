@@ -35,7 +35,7 @@ as $$
   insert into leasehold.limits as x (id, units, per_ms, burst, concurrency, has_stale_lists)
   select distinct on (d.key) d.key, l.units, l.per_ms, l.burst, l.concurrency, true
   from leasehold.code_versions v, jsonb_each(v.limits -> 'values') d, jsonb_populate_record(null::leasehold.limits, d.value) l
-  where v.processes <> '{}'
+  where leasehold.has_process(v)
   order by d.key, v.first_seen_at desc
   on conflict (id) do update
   set (units, per_ms, burst, concurrency, has_stale_lists, changed_at)
@@ -73,7 +73,7 @@ begin
         where (
           select every((v.limits -> 'values' ? g.name and (g.type = '' or v.limits -> 'types' ? g.type)) is not true)
           from leasehold.code_versions v
-          where v.processes <> '{}' and (v.types ? g.type or g.type = '' and jsonb_path_query_array(v.types, '$.*') ? g.queue)
+          where leasehold.has_process(v) and (v.types ? g.type or g.type = '' and jsonb_path_query_array(v.types, '$.*') ? g.queue)
         )
       )
       for update skip locked

@@ -148,7 +148,7 @@ test.each([
 });
 
 test('a queue whose handler is gone opens with the delivery pull', async () => {
-  await pool.query(`update leasehold.code_versions set processes = '{}'`);
+  await pool.query(`delete from leasehold.processes`);
   expect(await send('POST queues/listener/claims', {}, [])).toContain('delivery to pull');
   await send('PUT queues/listener', { delivery: 'pull' }, []);
   expect(await send('POST queues/listener/claims', {}, [])).toBe('ok');

@@ -81,7 +81,7 @@ test('clearJobs leaves only the tables of the set-up, and one that the app has a
          select from pg_locks where pid = pg_backend_pid() and relation = oid and mode = 'RowExclusiveLock') order by 1`,
     );
     expect(rows.map(({ relname }) => relname).join(' ')).toBe(
-      'builds code_versions installation job_types maintenance migrations notes outbox_owner outbox_shards outbox_slot queue_events queues schedules',
+      'builds code_versions installation job_types maintenance migrations notes outbox_owner outbox_shards outbox_slot processes queue_events queues schedules',
     );
   } finally {
     await client.query('rollback');

@@ -376,7 +376,7 @@ test('clearJobs names each of our tables, except those of the installation and t
   await clearJobs({ query: async (text) => (sent = text) });
   const cleared: string[] = /'\{([^}]+)\}'/.exec(sent)?.[1]?.match(/\w+/g) ?? [];
   const kept =
-    'installation queues queue_events schedules builds code_versions job_types listeners maintenance outbox_owner outbox_shards outbox_slot';
+    'installation queues queue_events schedules builds code_versions processes job_types listeners maintenance outbox_owner outbox_shards outbox_slot';
   const ours = readRelease().migrations.flatMap(
     ({ text }) => text.match(/(?<=^create (?:unlogged )?table leasehold\.)\w+/gm) ?? [],
   );

@@ -319,7 +319,7 @@ test('a queue cannot be deleted while running code declares its settings', async
   const remove = `select leasehold.delete_queue($1, 'maria')`;
   expect(await select(remove, 'plain')).toEqual(['deleted']);
   expect(await select(remove, 'narrow')).toEqual(['is_declared']);
-  await select(`update leasehold.code_versions set processes = '{}'`);
+  await select(`delete from leasehold.processes`);
   expect(await select(remove, 'narrow')).toEqual(['deleted']);
 });
 

@@ -99,7 +99,7 @@ test('maintenance keeps only keys with a debt, a pause or a wait list, and own v
   const readLimits = () => select('select id from leasehold.limits order by 1');
   expect(await readLimits()).toEqual(['api', 'api:debt', 'plan']);
   await select(
-    `update leasehold.code_versions set processes = '{}', seen_at = seen_at - interval '8 days'`,
+    `with stopped as (delete from leasehold.processes) update leasehold.code_versions set seen_at = seen_at - interval '8 days'`,
   );
   await retain();
   expect(await readLimits()).toEqual(['api', 'api:debt']);

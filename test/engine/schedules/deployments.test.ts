@@ -174,7 +174,7 @@ test(
     await (await start('new')).stop();
     // What a killed process of the new version leaves behind.
     await db.pool.query(
-      `update leasehold.code_versions set processes = jsonb_build_object('killed', extract(epoch from now()) + 2)
+      `insert into leasehold.processes select app, hash, 0, 'killed', now() + '2 s' from leasehold.code_versions
      where schedules ? 'added'`,
     );
     await start('old');

@@ -20,6 +20,7 @@ const MAX_ROWS = 40;
 /** Tables that stay small, and lists of work that the calls rightly take as a whole. */
 const NOT_COPIED = [
   'code_versions',
+  'processes',
   'installation',
   'migrations',
   'maintenance',
