@@ -28,6 +28,11 @@ export interface ActionContext extends WaitPorts, KeyPorts {
    */
   readonly isInTransaction?: boolean;
   /**
+   * True if that transaction is a list of queries. The action may then send only one statement, and
+   * gets its result after the commit. See `in-list.ts`.
+   */
+  readonly isInList?: boolean;
+  /**
    * Who is acting: the token's subject, or a name supplied by the app. This is the name that goes into the history. It never
    * comes from a request body.
    */

@@ -36,6 +36,7 @@ export async function setLimit(
     key,
     values,
     is_partial,
+    raise: context.isInList,
     actor: context.actor,
     declared: findDeclared(context, name),
   });
@@ -66,7 +67,7 @@ export async function listLimitKeys(
  * Returns a limit's values as declared in the app's code. They are needed as a fallback, because the database doesn't have them
  * until the dispatcher first runs.
  */
-export function findDeclared({ handlers }: ActionContext, name: string): object | undefined {
+function findDeclared({ handlers }: ActionContext, name: string): object | undefined {
   const listed = handlers.limits?.filter((limit) => limit.name === name);
   return collectLimits(listed ?? [], [])?.values[name];
 }

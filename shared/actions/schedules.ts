@@ -9,6 +9,9 @@ import { slotTimes } from '../schedules/slots.ts';
 import { allowsQueue, throwNotFound } from './context.ts';
 import type { ActionContext } from './context.ts';
 
+/** If our clock is at most this far ahead of the database's, one statement stores a schedule. */
+const CLOCK_MARGIN_MS = 600_000;
+
 type SchedulePage = { schedules: ScheduleSummary[]; next_cursor: string | null };
 
 export async function listSchedules(
@@ -32,29 +35,31 @@ export async function getAllowedSchedule(call: ActionContext, name: string): Pro
 /**
  * Stores a schedule along with its next run time.
  *
- * We compute that time from our own clock, which may be ahead of the database's. If we think it is 9:00:01 while the database
- * says 8:59:59, we would skip the 9:00 run. So we compute the time again from the stored `decided_until`, the time up to which
- * the database has handled all runs. If that gives an earlier run, we store the schedule a second time.
+ * We compute that time from our own clock, which may be ahead of the database's. If we think it is
+ * 9:00:01 while the database says 8:59:59, we would skip the 9:00 run. So we also send the recent
+ * runs, and the database picks the next one by its clock. If the clocks are even further apart, the
+ * stored `decided_until` shows that, and we store the schedule again. A list can't do that.
  */
 export async function storeSchedule<
   Fields extends { readonly cron: string; readonly time_zone: string },
 >(
-  { sql, clock, actor, changed }: ActionContext,
+  { sql, clock, actor, changed, isInList }: ActionContext,
   schedule: Fields,
   options?: { readonly must_exist: true },
 ): Promise<Schedule> {
+  const times = slotTimes(schedule.cron, schedule.time_zone);
+  const now = clock.now();
+  const recent = times.between(now - CLOCK_MARGIN_MS, now, CLOCK_MARGIN_MS / 60_000);
+  const args = { schedule, recent_slots: recent.map((at) => new Date(at)), actor, ...options };
   const put = async (slot: number | null) => {
     const next_slot_at = slot === null ? null : new Date(slot).toISOString();
-    return requireStored(
-      await callValue(sql, 'put_schedule', { schedule, next_slot_at, actor, ...options }),
-    );
+    return requireStored(await callValue(sql, 'put_schedule', { ...args, next_slot_at }));
   };
-  const times = slotTimes(schedule.cron, schedule.time_zone);
-  const stored = await put(times.nextAfter(clock.now()));
+  const stored = await put(times.nextAfter(now));
   const next = times.nextAfter(Date.parse(stored.decided_until));
   const isLate =
     next !== null && stored.next_slot_at !== null && Date.parse(stored.next_slot_at) > next;
-  const result = isLate ? await put(next) : stored;
+  const result = isLate && !isInList ? await put(next) : stored;
   await changed(wakeAtNextSlot(result));
   return result;
 }
@@ -64,15 +69,15 @@ export async function setSchedulePaused(
   context: ActionContext,
   { name, paused }: { readonly name: string; readonly paused: boolean },
 ): Promise<Schedule> {
-  await getAllowedSchedule(context, name);
-  const stored = requireStored(
-    await callValue(context.sql, 'set_schedule_paused', {
-      name,
-      paused,
-      actor: context.actor,
-      request_id: context.ids.uuidv7(),
-    }),
-  );
+  if (context.onlyQueues !== undefined) await getAllowedSchedule(context, name);
+  const stored: Schedule | null = await callValue(context.sql, 'set_schedule_paused', {
+    name,
+    paused,
+    actor: context.actor,
+    request_id: context.ids.uuidv7(),
+    raise: context.isInList,
+  });
+  if (stored === null) return await throwNotFound(context, 'schedule', name);
   await context.changed(paused ? {} : wakeAtNextSlot(stored));
   return stored;
 }
@@ -126,17 +131,19 @@ export async function runSchedule(
 
 /** Deletes a schedule. Returns false if there was no schedule with this name. */
 export async function deleteSchedule(
-  { sql, actor, changed }: ActionContext,
+  { sql, actor, changed, isInTransaction }: ActionContext,
   { name }: { readonly name: string },
 ): Promise<boolean> {
-  // Check for the schedule first. If the delete is retried after a lost response, it can't tell whether the schedule existed.
-  if ((await callValue(sql, 'get_schedule', { name })) === null) return false;
-  await callValue(sql, 'delete_schedule', { name, actor });
+  // Outside of a transaction, the delete is retried after a lost response, and then can't tell
+  // whether the schedule existed. So check that first.
+  if (!isInTransaction && (await callValue(sql, 'get_schedule', { name })) === null) return false;
+  const isDeleted = await callValue(sql, 'delete_schedule', { name, actor });
+  if (isInTransaction && !isDeleted) return false;
   await changed({});
   return true;
 }
 
-export function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
+function wakeAtNextSlot({ next_slot_at: nextSlotAt }: Schedule): Changed {
   return nextSlotAt === null ? {} : { runAt: [new Date(nextSlotAt)] };
 }
 

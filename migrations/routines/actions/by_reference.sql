@@ -1,7 +1,8 @@
 -- Actions in the app's transaction, or in its list of queries. A list commits before the app sees
 -- any result, so each of these routines both finds its jobs and changes them.
 --
--- A reference is a job's id as a JSON string, or a key as leasehold.find_by_keys takes it.
+-- A reference is a job's id as a JSON string, or a key as leasehold.find_by_keys takes it. A JSON
+-- null refers to no job. The caller sends it in place of text that isn't a UUID.
 
 -- leasehold.lock_job_keys: calls leasehold.lock_job_key for each reference that has a dedup or
 -- debounce key. A later statement then sees the job of a transaction that we had to wait for.
@@ -18,8 +19,7 @@ $$;
 comment on function leasehold.lock_job_keys is 'roles: operator; internal';
 
 -- leasehold.find_referenced: returns the jobs of each reference, with its index in "at". The newest
--- has the lowest "place". Text that is no UUID refers to no job. For p_stopped, see
--- leasehold.find_by_keys. Internal.
+-- has the lowest "place". For p_stopped, see leasehold.find_by_keys. Internal.
 create or replace function leasehold.find_referenced(p_jobs jsonb, p_stopped text default null)
 returns table (at int, id uuid, place bigint)
 language sql
@@ -27,7 +27,7 @@ stable
 as $$
   select r.nth::int - 1, (r.job #>> '{}')::uuid, 1::bigint
   from jsonb_array_elements(p_jobs) with ordinality r (job, nth)
-  where r.job #>> '{}' ~* '^[0-9a-f]{8}(-?[0-9a-f]{4}){4}[0-9a-f]{8}$'
+  where jsonb_typeof(r.job) = 'string'
   union all
   select * from leasehold.find_by_keys((
     select jsonb_agg(case jsonb_typeof(r.job) when 'object' then r.job else '{}' end order by r.nth)
@@ -55,6 +55,51 @@ end
 $$;
 comment on function leasehold.reschedule_by_reference is 'roles: operator; internal';
 
+-- leasehold.signal_by_reference: sends a signal to the job of a reference. The other parameters and
+-- the result are as in leasehold.signal. Returns no row if the lookup finds no job.
+--
+-- It runs with the caller's rights, because a signaler may look up a key only if it is also a
+-- reader. Postgres checks that when a statement runs, so each lookup has a statement of its own.
+-- Example: select * from leasehold.signal_by_reference('{"queue": "orders", "dedup_key": "order-17"}', 'paid', gen_random_uuid(), 'maria');
+create or replace function leasehold.signal_by_reference(
+  p_job jsonb, p_name text, p_signal_id uuid, p_actor text, p_payload json default null, p_payload_types jsonb default null
+)
+returns table (outcome text, job_id uuid, queue text, is_due boolean)
+language plpgsql
+set search_path = pg_catalog, pg_temp
+set jit = off
+-- The migrator adds the settings of an entry point only to a "security definer" function.
+set enable_seqscan = off
+as $$
+declare
+  v_job_id uuid;
+begin
+  if p_job ? 'dedup_key' then
+    if p_job ? 'type' then
+      -- A dedup key applies to a whole queue, so it may belong to a job of another type.
+      perform from leasehold.find_by_key(p_job ->> 'queue', p_dedup_key => p_job ->> 'dedup_key') k where k.type <> p_job ->> 'type';
+      if found then
+        return;
+      end if;
+    end if;
+    return query
+    select s.outcome, s.job_id, s.queue, s.is_due
+    from leasehold.signal_by_key(p_job ->> 'queue', p_job ->> 'dedup_key', p_name, p_payload, p_signal_id, p_actor, p_payload_types) s;
+    return;
+  elsif jsonb_typeof(p_job) = 'object' then
+    select k.job_id into v_job_id from leasehold.find_by_keys(jsonb_build_array(p_job)) k limit 1;
+  else
+    v_job_id := p_job #>> '{}';
+  end if;
+  if v_job_id is not null then
+    return query
+    select s.outcome, s.job_id, s.queue, s.is_due
+    from leasehold.signal(v_job_id, p_name, p_payload, p_signal_id, p_actor, p_payload_types) s;
+  end if;
+end
+$$;
+comment on function leasehold.signal_by_reference is 'roles: signaler; internal';
+
 -- leasehold.cancel_selected: cancels the jobs of some references, or all that match a filter.
 --
 --   p_jobs     a JSON array of references, or null to use p_filter
@@ -68,7 +113,10 @@ comment on function leasehold.reschedule_by_reference is 'roles: operator; inter
 --   outcomes          [{"id", "outcome"}]. For a filter, only of up to 1,000 jobs that weren't changed
 --   effects           those of leasehold.cancel_effects
 -- Example: select leasehold.cancel_selected(null, '{"tag": "user:7"}', '{}', 'maria');
-create or replace function leasehold.cancel_selected(p_jobs jsonb, p_filter jsonb, p_options jsonb, p_actor text) returns jsonb
+create or replace function leasehold.cancel_selected(
+  p_jobs jsonb default null, p_filter jsonb default null, p_options jsonb default '{}', p_actor text default session_user
+)
+returns jsonb
 language plpgsql
 security definer
 as $$

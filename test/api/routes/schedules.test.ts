@@ -186,6 +186,7 @@ test('a misspelt name is refused, with a suggestion that the token may see', asy
 describe('schedules use the clock of the database', () => {
   test.each([
     ['minutes ahead', 200_000],
+    ['an hour ahead', 3_600_000],
     ['minutes behind', -200_000],
   ])('a function with a clock %s misses no run', async (_, skew) => {
     const clock: Clock = { now: () => Date.now() + skew };

@@ -172,8 +172,13 @@ const WRITES: [string, string[], (target: Target) => Promise<unknown>][] = [
   ['sendSignal', ['signaler'], ({ id, tx }) => jobs.sendSignal(id, 'go', 1, { tx })],
   [
     'sendSignal by key',
-    ['reader', 'signaler'],
+    ['signaler', 'reader'],
     ({ key, tx }) => jobs.sendSignal({ job: mail, dedupKey: key }, 'go', 1, { tx }),
+  ],
+  [
+    'sendSignal by unique key',
+    ['signaler', 'reader'],
+    ({ key, tx }) => jobs.sendSignal({ job: mail, uniqueKey: key }, 'go', 1, { tx }),
   ],
   ['reschedule', ['operator'], ({ id, tx }) => jobs.reschedule(id, { runAt: RUN_AT, tx })],
   ['cancel', ['operator'], ({ id, tx }) => jobs.cancel(id, { tx })],

@@ -24,6 +24,14 @@ export const HARMLESS: readonly Excuse[] = [
     what: /cancel_requested/,
   },
   {
+    name: "a signal in the app's transaction hears ended, because its job has just been replaced",
+    reason:
+      "It doesn't lock the key, which would block producers. Sent a moment earlier, it would have stayed unread with the same job.",
+    kind: 'outcome',
+    where: /^references: signal_by_key \/ replace$/,
+    what: /^a: cancelled replaced; b: succeeded; a\.onCancel: succeeded$/,
+  },
+  {
     name: 'a job that dies during an uncommitted cancel runs onDead, and then ends as cancelled',
     reason:
       "The report can't see the cancel, and must not wait for it. docs/reference/guarantees.md says so.",

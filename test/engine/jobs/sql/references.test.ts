@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 
+import { withApp } from '../../../../shared/jobs/keys.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { addJob } from '../../../support/sql/lease-core.ts';
 
@@ -7,7 +8,8 @@ const db = await useDatabase();
 
 test('a reference may be an id in capitals, or without its dashes', async () => {
   const id = await addJob(db.sql);
-  const references = JSON.stringify([id.toUpperCase(), id.replaceAll('-', ''), 'no id']);
+  const given = [id.toUpperCase(), id.replaceAll('-', ''), 'no id'];
+  const references = JSON.stringify(given.map((ref) => withApp(db, ref)));
   const found = await db.select('select id from leasehold.find_referenced($1)', references);
   expect(found).toEqual([id, id]);
 });

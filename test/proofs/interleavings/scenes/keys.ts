@@ -24,6 +24,7 @@ import {
   rerun,
   reschedule,
   retain,
+  SAME_ID,
   signal,
   signalInTransaction,
   snooze,
@@ -34,6 +35,7 @@ import {
 import type { JobOptions } from '../app.ts';
 import type { Scenes } from '../scene.ts';
 
+const REFERENCE = { queue: 'q', type: 't', dedup_key: 'd' };
 const WAITS: JobOptions = { ...KEY, steps: [['signal', 's', 600_000]] };
 const HAS_STEP: JobOptions = { ...DEDUP, steps: [['step', 'x']] };
 const DEBOUNCE = { ...KEY, debounce_key: 'd', debounce_seconds: 5, max_wait_seconds: 6 };
@@ -181,6 +183,31 @@ export const KEY_SCENES: Scenes = {
       others,
       signal: call('signal_by_key', { queue: 'q', dedup_key: 'd', name: 'go', autocommit: true }),
     },
+  },
+  // Each of these routines first finds the job of a key, and then changes it.
+  references: {
+    given: [add('a', DEDUP)],
+    calls: {
+      signal_by_key: (app) =>
+        app.callInTransaction('signal_by_reference', {
+          job: REFERENCE,
+          name: 'go',
+          signal_id: SAME_ID,
+          actor: 'app',
+        }),
+      reschedule_by_key: (app) =>
+        app.callInTransaction('reschedule_by_reference', {
+          job: REFERENCE,
+          run_at: null,
+          priority: 'high',
+          actor: 'app',
+        }),
+      cancel_by_key: async (app) => {
+        await app.callInTransaction('cancel_selected', { jobs: [REFERENCE], actor: 'app' });
+      },
+      replace: add('b', REPLACE),
+    },
+    races: (a, b) => (a === 'replace') !== (b === 'replace'),
   },
   dedup_running: {
     given: [start('a', HAS_STEP)],
