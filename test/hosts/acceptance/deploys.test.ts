@@ -36,6 +36,9 @@ test('a deploy, its rollback and the next try each take over a busy timer', LONG
   await app.host.deploy({ version: SECOND });
   await app.add({ type: 'fresh', name: 'again', ms: 0, delay: '1 s' });
   await app.expectStart('again@second');
+  // A worker may pass its slot to that job before the timer has restarted: if the code that we
+  // rolled back has just called the timer, its next look for a deploy is up to five seconds away.
+  await expect.poll(app.timers, { timeout: 30_000 }).toHaveLength(4);
   await app.stopTraffic();
   await app.finish();
   expect(await app.timers()).toEqual([FIRST, SECOND, FIRST, SECOND]);
