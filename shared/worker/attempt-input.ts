@@ -1,12 +1,13 @@
 /** What a worker gives to an attempt. */
 import type { GuardedFetch } from '../handlers/guarded-fetch.ts';
 import type { QueueJobs, RegisteredJob } from '../handlers/registry.ts';
+import type { HandlerResult } from '../leases/handler-result.ts';
 import type { ClaimedJob, Store } from '../leases/store.ts';
 import type { WaitPorts } from '../lib/ports.ts';
 import type { StepBudget } from '../steps/journal.ts';
 import type { BatchCall } from './batch.ts';
 import type { LiveJobs } from './live-code.ts';
-import type { Completer } from './report.ts';
+import type { Completer, Failer } from './report.ts';
 
 /** The dependencies shared by all of a worker's attempts. */
 export interface AttemptDeps extends WaitPorts {
@@ -29,6 +30,7 @@ export interface AttemptInput {
   readonly queue: Pick<QueueJobs, 'hooks'>;
   readonly store: Store;
   readonly complete: Completer;
+  readonly fail?: Failer | undefined;
   /** When the claim was sent, in milliseconds on the local clock. */
   readonly claimSentAt: number;
   /**
@@ -43,11 +45,11 @@ export interface AttemptInput {
    * that promise.
    *
    * @param stillRunning set if the handler ignored its abort signal. Resolves when the handler finishes
-   * @param success the job, if its report will be a success
+   * @param result what the report will say
    */
   readonly onHandled?: (
+    job: ClaimedJob,
+    result: HandlerResult,
     stillRunning: Promise<unknown> | undefined,
-    hasLease: boolean,
-    success?: ClaimedJob,
   ) => Promise<unknown> | undefined;
 }

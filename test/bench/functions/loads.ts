@@ -76,6 +76,7 @@ export const VIRTUAL_LOADS: readonly Load[] = [
   { name: 'ten-slots', jobs: 200, jobMs: 20, slots: 10 },
   { name: 'one-key', jobs: 60, jobMs: 0, slots: 1, hasKey: true },
   { name: 'tenants', jobs: 200, jobMs: 20, slots: 10 },
+  { name: 'fails-once', jobs: 100, jobMs: 20, slots: 10 },
 ];
 
 /** What Cloudflare bills for Durable Objects, apart from their time. It doesn't bill a Worker for calling itself. */

@@ -54,27 +54,35 @@ let starts: number[] = [];
 /** Another invocation doesn't inherit its caller's async context. */
 const outside = AsyncLocalStorage.snapshot();
 
+const countRuns = (type: string): number => (type === 'fails-once' ? 2 : 1);
 const define = (type: string, options: object) =>
   defineJob({
     type,
     schema: unchecked<{ index: number; ms: number }>(),
     ...options,
-    run: async ({ payload }) => {
+    run: async ({ payload, attempt }) => {
       starts.push(getNow());
       if (payload.ms > 0) await sleep(payload.ms);
+      if (attempt < countRuns(type)) throw new Error('Busy.');
     },
   });
 const types = [
   define('ten-slots', { concurrency: 10 }),
+  define('fails-once', { concurrency: 10, backoff: '1 ms' }),
   define('one-key', { orderingKey: () => 'key' }),
   define('tenants', { fairShare: ({ index }: { index: number }) => `tenant-${index % 2}` }),
 ];
 const print = (...line: unknown[]): void => void process.stderr.write(`${JSON.stringify(line)}\n`);
-const logger = { ...SILENT_LOGGER, warn: print, error: print };
+const warn = (event: string, ...more: unknown[]): void => {
+  if (event !== 'job_failed') print(event, ...more);
+};
+const logger = { ...SILENT_LOGGER, warn, error: print };
 const options = { jobs: types, queues: { tenants: { keyConcurrency: 5 } }, logger };
 
 const database = new pg.Client(process.env['DATABASE_URL']);
 await database.connect();
+// Workers start early only if their user has a session to spare, as it has behind a real pool.
+await new pg.Client(process.env['DATABASE_URL']).connect();
 new Response(''); // Node loads its fetch classes on first use, and they must get the real timers.
 useVirtualTime();
 globalThis.fetch = (_, init) => sendStatement(JSON.parse(init?.body as string) as Statement);
@@ -99,9 +107,10 @@ async function runLoad({ name, jobs, jobMs, slots }: Load): Promise<Simulated> {
   // Lengths vary by a quarter around the mean, because equal jobs would end together and share their wake-ups.
   const getMs = (index: number): number => jobMs * (0.75 + ((7 * index) % 11) / 20);
   await add(Array.from({ length: jobs }, (_, index) => type.job({ index, ms: getMs(index) })));
-  while (starts.length < jobs && getNow() < deadline) await sleep(100);
+  const runs = jobs * countRuns(name);
+  while (starts.length < runs && getNow() < deadline) await sleep(100);
   await sleep(REST_MS);
-  if (starts.length !== jobs)
+  if (starts.length !== runs)
     throw new Error(`${host} ran ${starts.length} handlers for the ${jobs} jobs of ${name}.`);
   // The first job of each slot is left out, because its start is the ramp-up.
   const steady = starts.slice(slots);

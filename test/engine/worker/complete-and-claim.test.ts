@@ -1,4 +1,4 @@
-/** A success that frees a key or a limited slot carries its worker's next claim. */
+/** A report that frees a key or a limited slot carries its worker's next claim. */
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 
@@ -32,7 +32,7 @@ function openApp(list: Job[], intercept: Intercept = (send) => send(), max = 10)
       const text = config.text ?? '';
       if (text.includes('claim_after_report')) return intercept(send, (sent.shared += 1), query);
       if (text.includes('claim_as_app')) sent.claims += 1;
-      if (text.includes('leasehold.complete')) sent.reports += 1;
+      if (/leasehold\.(?:complete|fail|report_batch)/.test(text)) sent.reports += 1;
       return query(config, ...more);
     }) as never;
   });
@@ -54,8 +54,11 @@ function defineChain(options: object, during?: (n: number) => unknown) {
     run: async ({ payload }) => {
       seen.order.push(payload);
       seen.peak = Math.max(seen.peak, (running += 1));
-      await during?.(payload);
-      running -= 1;
+      try {
+        await during?.(payload);
+      } finally {
+        running -= 1;
+      }
     },
   });
   return { job, seen, all: NUMBERS.map((n) => job.job(n)) };
@@ -63,6 +66,13 @@ function defineChain(options: object, during?: (n: number) => unknown) {
 
 const listEnds = () => db.select(`select state || ' ' || attempt from leasehold.finished_jobs`);
 const ALL_AT_ONCE = NUMBERS.map(() => 'succeeded 1');
+
+const cut = () => Promise.reject(Object.assign(new Error('reset'), { code: 'ECONNRESET' }));
+const FAULTS: [string, (send: Send) => Promise<unknown>][] = [
+  ['is lost', cut],
+  ['loses its response', (send) => send().then(cut)],
+  ['arrives twice', (send) => send().then(send)],
+];
 
 describe.for([
   { chain: 'an ordering key', options: { orderingKey: () => 'key' } },
@@ -78,12 +88,7 @@ describe.for([
     expect(sent.claims).toBeLessThanOrEqual(4);
   });
 
-  const cut = () => Promise.reject(Object.assign(new Error('reset'), { code: 'ECONNRESET' }));
-  test.for<[string, (send: Send) => Promise<unknown>]>([
-    ['is lost', cut],
-    ['loses its response', (send) => send().then(cut)],
-    ['arrives twice', (send) => send().then(send)],
-  ])('a statement that %s repeats and reorders nothing', async ([, fault]) => {
+  test.for(FAULTS)('a statement that %s repeats and reorders nothing', async ([, fault]) => {
     const { job, seen, all } = defineChain(options);
     const { jobs } = openApp([job], (send, n) => (n % 3 === 2 ? fault(send) : send()));
     await jobs.enqueue(all);
@@ -128,6 +133,34 @@ describe.for([
     await jobs.runDue();
     expect(seen).toEqual({ order: NUMBERS, peak: 1 });
     expect(await listEnds()).toEqual(ALL_AT_ONCE);
+  });
+});
+
+describe('jobs that fail behind a limit of one', () => {
+  const defineFailing = () =>
+    defineChain({ concurrency: 1, maxAttempts: 2, backoff: '1 hour' }, () => {
+      throw new Error('Busy.');
+    });
+  const listAttempts = () => db.select(`select outcome || ' ' || attempt from leasehold.attempts`);
+  const ALL_FAILED_ONCE = NUMBERS.map(() => 'failed 1');
+
+  test('each take one statement', async () => {
+    const { job, seen, all } = defineFailing();
+    const { jobs, sent } = openApp([job]);
+    await jobs.enqueue(all);
+    await jobs.runDue();
+    expect(seen).toEqual({ order: NUMBERS, peak: 1 });
+    expect(sent).toMatchObject({ shared: NUMBERS.length, reports: 0 });
+    expect(await listAttempts()).toEqual(ALL_FAILED_ONCE);
+  });
+
+  test.for(FAULTS)('lose no attempt to a statement that %s', async ([, fault]) => {
+    const { job, seen, all } = defineFailing();
+    const { jobs } = openApp([job], (send, n) => (n % 3 === 2 ? fault(send) : send()));
+    await jobs.enqueue(all);
+    await jobs.runDue();
+    expect(seen).toEqual({ order: NUMBERS, peak: 1 });
+    expect(await listAttempts()).toEqual(ALL_FAILED_ONCE);
   });
 });
 

@@ -211,18 +211,31 @@ export function passSlot(name: string, isEarly = false): Call {
   };
 }
 
-/** Reports a success and claims in one statement. Whatever that statement leaves out is sent alone. */
-export function completeAndClaim(name: string, more?: Args): Call {
+export const completeAndClaim = (name: string) =>
+  reportAndClaim('complete_batch', name, (lease) => ({
+    owner: 'w',
+    reports: [lease],
+    wait: false,
+  }));
+export const failAndClaim = (name: string) =>
+  reportAndClaim('fail', name, (lease) => ({ ...lease, error: '"no"', class: 'transient' }));
+
+/** Reports and claims in one statement. Whatever that statement leaves out is sent alone. */
+function reportAndClaim(
+  routine: 'complete_batch' | 'fail',
+  name: string,
+  toArgs: (lease: Args) => Args,
+): Call {
   return async (app) => {
-    const reports = { owner: 'w', reports: [app.forget(app.held(name))], wait: false };
-    const claimArgs = { queue: 'q', owner: 'w', claim_id: randomUUID(), ...more };
-    const isReported = `(select bool_or(outcome in ('succeeded', 'cancelled')) from ended)`;
+    const reports = toArgs(app.forget(app.held(name)));
+    const claimArgs = { queue: 'q', owner: 'w', claim_id: randomUUID() };
+    const isReported = `(select bool_or(outcome not in ('lease_lost', 'locked')) from ended)`;
     const rows = await app.query(`
-      with ended as materialized (select * from ${toCall('complete_batch', reports)})
+      with ended as materialized (select * from ${toCall(routine, reports)})
       select e.outcome, c.*, c.ordinality is not null and c.job_id is null as is_left_out from ended e
       left join ${toCall('claim_after_report', claimArgs).slice(0, -1)}, p_is_reported => ${isReported}) with ordinality c on true`);
     const isLocked = rows[0]?.['outcome'] === 'locked';
-    const outcome = isLocked ? await app.call('complete_batch', reports) : rows[0]?.['outcome'];
+    const outcome = isLocked ? await app.call(routine, reports) : rows[0]?.['outcome'];
     if (rows[0]?.['is_left_out']) await app.claim(claimArgs);
     else app.run(rows.filter((row) => row['job_id'] !== null));
     app.wake();

@@ -21,6 +21,7 @@ import {
   die,
   dispatch,
   fail,
+  failAndClaim,
   heartbeat,
   inBatch,
   inTurn,
@@ -245,12 +246,15 @@ export const LEASE_SCENES: Scenes = {
     calls: {
       next_a: completeAndClaim('a'),
       next_b: completeAndClaim('b'),
+      next_failed: failAndClaim('b'),
       claim: claim({ limit: 2 }),
       add: add('f', KEY),
       cancel: cancel('c'),
       cancel_tx: cancelInTransaction('a'),
     },
-    races: (a, b) => a.startsWith('next') && a !== b,
+    // One lease gets one report.
+    races: (a, b) =>
+      a.startsWith('next') && a !== b && [a, b].toSorted().join() !== 'next_b,next_failed',
   },
   last_slot: {
     queue: { concurrency: 1 },
