@@ -4,6 +4,7 @@
  */
 import { LambdaClient } from '@aws-sdk/client-lambda';
 import type { InvokeCommand } from '@aws-sdk/client-lambda';
+import { decodeJwt } from 'jose';
 import { vi } from 'vitest';
 
 import type { MessageQueue } from '../../../../functions/app/extension.ts';
@@ -38,6 +39,11 @@ export const HOSTS = {
   },
   'a cron': {
     deploy: (world, options) => deployFunction(world, options, 'cron'),
+    lateMs: 60_000,
+    recoveryMs: 120_000,
+  },
+  Netlify: {
+    deploy: (world, options) => deployFunction(world, options, 'cron', actAsNetlify),
     lateMs: 60_000,
     recoveryMs: 120_000,
   },
@@ -167,20 +173,31 @@ export function deployLambdaContainers(world: World, options: LeaseholdOptions):
   return createContainer;
 }
 
-async function deployFunction(
-  world: World,
-  options: LeaseholdOptions,
-  timer: 'queue' | 'cron',
-): Promise<Jobs> {
-  const url = 'https://shop.test';
-  const secret = 'a-secret-of-the-test';
-  vi.stubEnv('CRON_SECRET', secret);
+function actAsVercel(): void {
   vi.stubEnv('VERCEL_REGION', 'fra1');
   vi.stubGlobal(Symbol.for('@vercel/request-context'), {
     get: () => ({ waitUntil: () => undefined }),
   });
+}
+
+function actAsNetlify(): void {
+  const deploy = { context: 'production', id: 'first' };
+  vi.stubGlobal('Netlify', { context: { waitUntil: () => undefined, deploy } });
+}
+
+async function deployFunction(
+  world: World,
+  options: LeaseholdOptions,
+  timer: 'queue' | 'cron',
+  actAsHost = actAsVercel,
+): Promise<Jobs> {
+  const url = 'https://shop.test';
+  const secret = 'a-secret-of-the-test';
+  vi.stubEnv('CRON_SECRET', secret);
+  actAsHost();
   const deliver = (payload: unknown): void => {
     world.bill.invocations += 1;
+    if (world.isLost(decodeJwt(String(payload))['message'] as object)) return;
     const request = new Request(url, { headers: { payload: String(payload) } });
     world.after(world.getStartMs(), () => void jobs.queueRoute.POST(request));
   };
@@ -205,6 +222,8 @@ async function deployFunction(
   vi.stubGlobal('fetch', async (address: string, init: RequestInit) => {
     world.bill.invocations += 1;
     await world.callHost('launch fails');
+    if (world.isLost(JSON.parse(init.body as string) as object))
+      return new Response(null, { status: 202 });
     return await jobs.fetch(new Request(address, { ...init, signal: null }));
   });
   const runCron = (): void => {
