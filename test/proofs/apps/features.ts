@@ -530,6 +530,7 @@ const FEATURES = {
     app: (plan, random) => (plan.actsIn = random.pick(['ours', 'its own'] as const)),
   },
   lists: { app: (plan) => (plan.passesLists = true) },
+  eventsFromSql: { share: 0.4, app: (plan) => (plan.publishesInSql = true) },
   dryRuns: { share: 0.4, app: (plan) => (plan.countsFirst = true) },
   watch: { app: (plan) => (plan.watches = true) },
 

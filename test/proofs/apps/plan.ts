@@ -53,6 +53,8 @@ export interface Plan {
   actsIn?: 'ours' | 'its own';
   /** The app passes lists to `cancel` and to a named `publish`. */
   passesLists?: boolean;
+  /** Replies and withdrawals are published in SQL, by a producer that lacks their definitions. */
+  publishesInSql?: boolean;
   /** Whenever the app is at rest, it tries dry runs and expected counts on its jobs. */
   countsFirst?: boolean;
   /** A signal names its job by a key, if it has one. */

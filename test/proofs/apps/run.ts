@@ -404,7 +404,7 @@ async function disturb(
       );
       return await cancel(
         keyed.map(({ id }) => id),
-        () => jobs.publish(withdrawn, key),
+        () => publish(run, withdrawn, key),
       );
     }
     case 'answer':
@@ -645,10 +645,20 @@ function reply(run: Run, name: string, id: string): Promise<unknown> {
     plan,
   } = run;
   return findAction(getJob(plan, name), 'waitFor')?.isEvent
-    ? jobs.publish(replied, id)
+    ? publish(run, replied, id)
     : withTx(run, (tx) =>
         jobs.sendSignal(id, 'signal', getSignalPayload(getJob(plan, name)), { tx }),
       );
+}
+
+/** @param data also the event's key */
+async function publish({ app, plan, observer }: Run, event: typeof replied, data: string) {
+  if (!plan.publishesInSql) return await app.jobs.publish(event, data);
+  await observer.query(
+    'select leasehold.publish_event(leasehold.new_job_id(), $1, to_jsonb($2::text), p_key => $2)',
+    [event.type, data],
+  );
+  return await app.jobs.wake();
 }
 
 async function waitForRest(
