@@ -6,7 +6,7 @@
 import { toCall } from '../database/call-sql.ts';
 import type { ClaimedJob } from '../leases/store.ts';
 import type { Sql, SqlValue } from '../lib/ports.ts';
-import type { SendClaim } from '../worker/complete-and-claim.ts';
+import type { SendClaim } from '../worker/report-and-claim.ts';
 import type { SqlStore } from '../worker/sql-store.ts';
 import type { Worker } from '../worker/worker.ts';
 
