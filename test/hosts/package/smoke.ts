@@ -2,7 +2,7 @@
  * Installs a tarball in an empty folder, and runs two job types under `leasehold dev`. That starts its own Postgres, unless
  * `DATABASE_URL` names one. The workflow runs this on macOS and Windows, so it uses nothing but Node and npm.
  *
- *     node test/hosts/package/smoke.ts dist/leasehold-1.0.0-rc.5.tgz
+ *     node test/hosts/package/smoke.ts dist/leasehold-1.0.0-rc.6.tgz
  */
 import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
