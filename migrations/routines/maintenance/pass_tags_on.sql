@@ -4,6 +4,12 @@ create or replace function leasehold.pass_tags_on(p_job_ids uuid[]) returns void
 language plpgsql
 as $$
 begin
+  -- Usually no job has a child left, and two lookups for the whole list cost less than two per tag.
+  if not exists (select from leasehold.jobs j where j.added_by = any (p_job_ids) and j.origin ? 'parent_id')
+    and not exists (select from leasehold.children x where x.parent_id = any (p_job_ids) and x.step_id < 0)
+  then
+    return;
+  end if;
   with recursive heirs (id, tag) as (
     select j.id, unnest(j.tags) from leasehold.jobs j where j.id = any (p_job_ids) and j.tags is not null
     union

@@ -166,7 +166,7 @@ test('after a pause, a second one sends only a few jobs back to the list', async
   await pass('0 s');
   const before = Number(await countClaims());
   await pass('2 s');
-  // Ten are promoted, and two more for each of their starts. The first ten come back by themselves.
+  // Ten are promoted, and each start before the next pause makes room for two more.
   expect(Number(await countClaims()) - before).toBeLessThanOrEqual(40);
 });
 
