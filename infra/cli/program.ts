@@ -139,7 +139,7 @@ function apiCommand(program: CliCommand): void {
   program.hook('preSubcommand', async (_, command) => {
     if (command !== api) return;
     const { addCalls, listCalls } = await import('./commands/api.ts');
-    addCalls(api);
+    addCalls(api, program.args[1]);
     // A bare `leasehold api` lists the API calls. Register that action only if there are no more arguments. Otherwise Commander
     // would pass a misspelled subcommand to the action as an argument, instead of suggesting the right name.
     if (program.args.length === 1) api.runs(async (cli) => listCalls(cli, api));

@@ -42,13 +42,18 @@ Examples
 
 const JSON_HELP = 'JSON, @file, or - for standard input';
 
-const CALLS = OPERATIONS.map((call) => ({ call, fields: readFields(call) }));
-
-/** Adds a subcommand for each API call, grouped by OpenAPI tag. */
-export function addCalls(api: CliCommand): void {
+/**
+ * Adds a subcommand for each API call, grouped by OpenAPI tag.
+ *
+ * @param named if this is a call's name, only that call is added, because reading the fields of all
+ * takes longer than the request
+ */
+export function addCalls(api: CliCommand, named?: string): void {
   api.usage('<call> [arguments] [options]').addHelpText('after', HELP);
   api.configureHelp({ showGlobalOptions: true, subcommandTerm: callTerm });
-  for (const { call, fields } of CALLS) addCall(api.commandsGroup(`${call.tag}:`), call, fields);
+  const only = OPERATIONS.find(({ id }) => dashed(id) === named);
+  for (const call of only ? [only] : OPERATIONS)
+    addCall(api.commandsGroup(`${call.tag}:`), call, readFields(call));
 }
 
 /** Lists the API calls by printing the help for `leasehold api`, or a JSON list with `--json`. */
