@@ -5,7 +5,7 @@ import { callRow, callValue } from '../../../../shared/database/call-sql.ts';
 import { useDatabase } from '../../../support/fixture.ts';
 import { countCalls } from '../../../support/sql/count-calls.ts';
 import { addDead, addEscalated, BY_MARIA } from '../../../support/sql/job-states.ts';
-import { addJob } from '../../../support/sql/lease-core.ts';
+import { addJob, claimJob } from '../../../support/sql/lease-core.ts';
 import { withQueue } from '../../../support/sql/with-queue.ts';
 
 const db = await useDatabase();
@@ -64,6 +64,25 @@ test('plain jobs and plain children are deleted together', async () => {
   // One for the children, one for their parent, and one for the rest.
   expect(calls['remove_jobs']).toBe(3);
   expect(await db.select('select id from leasehold.jobs')).toEqual([]);
+});
+
+test('small trees are deleted together, but a parent that stays keeps its child', async () => {
+  for (let count = 0; count < 5; count += 1)
+    for (const job of (await scene.family()).toReversed()) await callRow(db.sql, 'complete', job);
+  const listParents = () =>
+    db.select<string>(`select distinct added_by from leasehold.jobs where added_by is not null`);
+  const job_ids = await listParents();
+  const statement = `select leasehold.delete_jobs('maria', 'r', '${JSON.stringify(job_ids)}')`;
+  expect((await countCalls(db.pool, statement))['remove_jobs']).toBe(2);
+  expect(await listParents()).toEqual([]);
+
+  const parent = await scene.start();
+  await scene.spawn(parent, [{ queue: 'open' }]);
+  await callRow(db.sql, 'complete', await claimJob(db.sql, 'open'));
+  await callRow(db.sql, 'complete', parent);
+  const page = await remove({ job_ids: [parent.job_id], internal: [scene.queue] });
+  expect(page).toMatchObject({ deleted: 0, kept: [{ id: parent.job_id, reason: 'internal' }] });
+  expect(await listParents()).toEqual([parent.job_id]);
 });
 
 test('a repeat by tag finds a child that was still running', async () => {
