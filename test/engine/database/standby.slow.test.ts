@@ -170,6 +170,8 @@ const WRITES: Write[] = [
 const EXEMPT = {
   'they only read or lock, or run in a transaction that the app commits':
     'announce_commit cancel_at_commit cancel_selected lock_job_keys reschedule_by_reference signal_by_reference check_cancelled check_environment has_due is_from_newer_build is_unlocked lock_job_key lock_uncancelled may_be_replaced needs_dispatcher new_job_id reject_list',
+  "it only copies the result of a child whose end the standby has, so a failover can't change it":
+    'load_steps',
   'nobody is told of their work, which is done again if a failover loses it': `acknowledge_events add_launches apply_declarations
     begin_maintenance begin_retention check_writes confirm_captured_events continue_cancel deliver elect_leader expire_jobs fire_schedule free_keys move_jobs note_permission note_problems pass_slot promote_waiting
     quarantine_broken quarantine_schedule reap record_alerts record_stall refresh_idle_watermarks release_limits

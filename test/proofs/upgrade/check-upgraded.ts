@@ -25,8 +25,11 @@ export async function checkUpgraded(
     accepted: ids,
     drained: true,
     eventEffects: `select 'upgraded' as consumer, 'shop' as sender, event_id, aggregate, version, place as applied_order from applied`,
+    slowSends: 'table slow_sends',
     mostFaults: SHOWN,
   });
+  // Its trigger would make the schema differ from a new installation's.
+  await pool.query('drop function public.keep_slow_send cascade');
   for (const { rule, job, text } of history.faults) faults.push(`${rule}: ${job ?? ''} ${text}`);
   const { rows: events } = await pool.query<{ appended: number }>(
     'select count(*)::int as appended from leasehold.outbox_events',

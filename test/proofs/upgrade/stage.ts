@@ -15,6 +15,7 @@ import {
 import type { NextRelease } from '../../engine/migrations/support/next-release.ts';
 import type { WorkerBuild } from '../../support/build-worker.ts';
 import { NODE_PORTS } from '../../support/node-ports.ts';
+import { WATCH_SLOW_SENDS } from '../simulation/history/check-outbox.ts';
 import { Fleet } from './fleet.ts';
 import { packCheckout } from './pack-checkout.ts';
 import { unpackPreviousRelease } from './previous-release.ts';
@@ -78,6 +79,7 @@ export async function setStage(): Promise<Stage> {
   const eventKey = signingKey();
   const receiver = await Receiver.start({ pool, keys: [eventKey], library: release.library });
   await configureQueues(pool);
+  await pool.query(WATCH_SLOW_SENDS);
   const authSecret = randomBytes(32).toString('base64url');
   const env = {
     LEASEHOLD_AUTH_SECRET: authSecret,
