@@ -10,17 +10,19 @@ import type { SendClaim } from '../worker/report-and-claim.ts';
 import type { SqlStore } from '../worker/sql-store.ts';
 import type { Worker } from '../worker/worker.ts';
 
+export type Caller = Pick<ClaimedJob, 'queue' | 'job_id'>;
+
 type Row = ClaimedJob & { woken: string[] | null; claim_row: string | null };
 
 /**
- * Returns the queues of the woken jobs. Undefined means that the statement wasn't sent or has
- * failed, so the caller must wake the parents itself.
+ * Returns the queues of the woken jobs that still need a claim. Undefined means that the statement
+ * wasn't sent or has failed, so the parents must be woken without it.
  */
 export function wakeAndClaim(
   sql: Sql,
   worker: Worker,
   store: SqlStore,
-  queue: string,
+  { queue, job_id }: Caller,
 ): Promise<string[] | undefined> {
   const { promise, resolve } = Promise.withResolvers<string[] | undefined>();
   const send: SendClaim = async (args, sendAlone) => {
@@ -36,7 +38,10 @@ export function wakeAndClaim(
         values,
       )
       .catch(() => undefined);
-    resolve(rows && (rows[0]?.woken ?? []));
+    const woken = rows?.[0]?.woken ?? [];
+    // Leave out the caller if we have it, or its queue would get an empty claim.
+    const taken = rows?.some((row) => row.job_id === job_id) ? woken.indexOf(queue) : -1;
+    resolve(rows && woken.filter((_, at) => at !== taken));
     const jobs = rows?.filter((row) => row.claim_row !== null);
     // With the same id, the claim also fetches the jobs of a lost response.
     return jobs === undefined || jobs[0]?.job_id === null ? await sendAlone() : jobs;

@@ -132,8 +132,8 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
     wake: (changed) => afterCommit(deps, changed),
     keepAlive: (task) => platform.waitUntil(task),
   });
-  const wakeSuccessors = createSuccessorWaker(deps, (queue) =>
-    wakeAndClaim(deps.sql, worker, store, queue),
+  const wakeSuccessors = createSuccessorWaker(deps, (caller) =>
+    wakeAndClaim(deps.sql, worker, store, caller),
   );
   const worker: Worker = new Worker(
     { ...deps, fetch: guardedFetch(deps.outbound) },

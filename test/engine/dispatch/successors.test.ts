@@ -266,8 +266,9 @@ async function resumeInProcess(query: Sql['query'] = sql.query.bind(sql)): Promi
   const sent: string[] = [];
   const record: Sql['query'] = async (text, values, options) => {
     const rows = await query(text, values, options);
-    // An empty claim holds nothing up.
-    if (rows.length > 0) sent.push(text.match(/(?<=leasehold\.)\w+(?=\()/g)?.join('+') ?? '');
+    // The child's queue may get an empty claim, which holds nothing up.
+    if (rows.length > 0 || values?.[0] !== 'child')
+      sent.push(text.match(/(?<=leasehold\.)\w+(?=\()/g)?.join('+') ?? '');
     return rows as never[];
   };
   const resumed = Promise.withResolvers<string[]>();
