@@ -121,6 +121,17 @@ describe('doctor', () => {
     expect(out).toMatch(/^skipped +database .*\n +→ To check the database, set DATABASE_URL/m);
   });
 
+  test("doesn't list what an older schema lacks", async () => {
+    const findings = await findingsWhile(
+      `update leasehold.migrations set version = 0 where version = ${SCHEMA_VERSION};
+       alter index leasehold.outbox_events_by_adder rename to other`,
+      `update leasehold.migrations set version = ${SCHEMA_VERSION} where version = 0;
+       alter index leasehold.other rename to outbox_events_by_adder`,
+      'database.indexes',
+    );
+    expect(findings).toMatchObject([{ status: 'ok' }]);
+  });
+
   test.each<[check: string, status: string, todo: RegExp, change: string, undo: string]>([
     [
       'database.schema',

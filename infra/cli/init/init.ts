@@ -92,7 +92,7 @@ async function askForHost({ terminal: { ask } }: Cli, { found }: UnknownHost): P
   const choices = `${HOST_NAMES.join(', ')} ("server" is a long-running process, such as a container)`;
   if (ask === undefined)
     throw usageError(
-      `${reason} Nothing has changed. Run init again with --host and one of: ${choices}.`,
+      `${reason} Nothing has changed. Run init again with --host and one of: ${choices}. To apply its changes, also add --yes.`,
     );
   const answer = (await ask(`${reason}\nChoose one of: ${choices}.\nHost: `)).trim();
   if (answer === '') throw rejected('declined', 'Nothing has changed.');
