@@ -73,8 +73,8 @@ afterAll(async () => {
   await asAdmin(`drop role ${BILLING.owner}, ${BILLING.user}`);
 });
 
-test('each routine still takes and returns what the last release sends and reads', async () => {
-  const { url, select } = await open(RELEASES.at(-1));
+test('each routine still takes and returns what the previous release sends and reads', async () => {
+  const { url, select } = await open(EARLIER.at(-1));
   const list = () =>
     select(`select proname as name, pronargs - pronargdefaults as required,
         array(select concat_ws(' ', a.name, a.type::regtype)
