@@ -65,6 +65,8 @@ export interface Deployment {
   loseWakeUps(): Promise<void>;
   /** Ends all running code without notice. Stored wake-ups survive. Resolves when `url` takes requests again. */
   kill(): Promise<void>;
+  /** Like `kill`, but a new deploy takes over. Only set where a new process keeps its deploy's id. */
+  redeploy?(): Promise<void>;
   /** Each limit of the host that the app has run into, in words. The suite expects none. */
   violations(): Promise<string[]>;
   /** All that the app has logged. */

@@ -142,6 +142,13 @@ async function start(app: App, hasQueues: boolean, settings: Settings): Promise<
     ],
     loseWakeUps: async () => queues.lose(),
     kill: vercel.crash,
+    redeploy: async () => {
+      await vercel.crash();
+      // Otherwise its messages would start the old deployment again.
+      queues.lose();
+      vercel.deploy();
+      await fireCron();
+    },
     violations: async () =>
       counts.timeouts > 0 ? ['A function was killed at its maxDuration.'] : [],
     output: vercel.output,
