@@ -35,6 +35,16 @@ function routed(address: string, path = PATH): string | undefined {
 }
 
 describe('the request of an app that mounts Leasehold', () => {
+  test('may be a stand-in with only the usual fields, as in @hono/node-server 1', async () => {
+    const real = new Request(`${HOST}/leasehold/v1/jobs`, { method: 'POST', body: 'text' });
+    const fields = (['url', 'method', 'headers', 'body', 'signal'] as const).map((name) => [
+      name,
+      { value: real[name] },
+    ]);
+    const standIn = Object.create(Request.prototype, Object.fromEntries(fields));
+    expect(await mountedRequest(standIn, PATH)?.text()).toBe('text');
+  });
+
   test.each([
     ['/leasehold', '/dashboard'],
     ['/leasehold/', '/dashboard/'],
