@@ -102,7 +102,7 @@ test('the latest done tasks and their count stay right from one roll-up to the n
 
 test(
   'behind 100,000 newer tasks, a board is right and reads few pages',
-  { timeout: 120_000 },
+  { tags: 'slow', timeout: 120_000 },
   async () => {
     const { pool } = app.database;
     await finish('old');

@@ -71,5 +71,6 @@ test('a user with default privileges keeps its role, and gains no other', async 
     { proname: 'announce_commit' },
     { proname: 'signal' },
     { proname: 'signal_by_key' },
+    { proname: 'signal_by_reference' },
   ]);
 });
