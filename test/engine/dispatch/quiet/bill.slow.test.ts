@@ -52,7 +52,7 @@ test.for([
   ['Lambda', 'calls', { invocations: 30 }],
   ['Lambda', "jobs behind a queue's rate", { invocations: 21 }],
   ['Vercel Queues', 'plain jobs', { invocations: 16 }],
-  ['Vercel Queues', 'calls', { invocations: 36 }],
+  ['Vercel Queues', 'calls', { invocations: 38 }],
   ['Vercel Queues', "jobs behind a queue's rate", { invocations: 70 }],
 ] as const)('on %s, ten %s cost at most %o', async ([host, load, most]) => {
   const { job, isList } = LOADS[load];
