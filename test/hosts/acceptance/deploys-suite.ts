@@ -13,7 +13,8 @@ import type { Host } from '../support/host.ts';
 import { WORKER_FILES } from '../support/split.ts';
 import type { Addition } from './app/releases.ts';
 
-export const [FIRST, SECOND, FIXED] = [0, 1, 2];
+/** `SECOND_AGAIN` has the code of `SECOND`, in isolates of its own. */
+export const [FIRST, SECOND, FIXED, SECOND_AGAIN] = [0, 1, 2, 3];
 export const OF_FIRST = { queue: 50, limit: 10, crons: 'report.old' };
 export const OF_SECOND = { queue: 20, limit: 2, crons: 'report.new' };
 
@@ -46,7 +47,7 @@ const host: Pick<Host<CloudflareDeployment>, 'install'> = {
         undefined,
         join(app.folder, 'wrangler.json'),
       )),
-      laterVersions: ['second', 'fixed'].map((RELEASE) => ({ vars: { RELEASE } })),
+      laterVersions: ['second', 'fixed', 'second'].map((RELEASE) => ({ vars: { RELEASE } })),
     };
     const worker = { ...build, name: 'worker', vars: { ROLE: 'worker' }, route: '*/worker/*' };
     return {

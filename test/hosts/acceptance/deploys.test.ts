@@ -4,7 +4,15 @@ import { once } from 'node:events';
 import { expect, test } from 'vitest';
 
 import { POLLING } from '../support/deploy.ts';
-import { FIRST, FIXED, OF_FIRST, OF_SECOND, SECOND, useBusyApp } from './deploys-suite.ts';
+import {
+  FIRST,
+  FIXED,
+  OF_FIRST,
+  OF_SECOND,
+  SECOND,
+  SECOND_AGAIN,
+  useBusyApp,
+} from './deploys-suite.ts';
 
 const start = useBusyApp();
 const LONG = { timeout: 120_000 };
@@ -103,9 +111,11 @@ test(
     from generate_series(1, 10)`);
     // A rollback lacks the type, so the events wait for the next deploy.
     await app.host.deploy({ version: FIRST });
-    await app.add({ type: 'beat', name: 'beat', ms: 0, delay: '500 ms' });
+    await app.add({ type: 'beat', name: 'last', ms: 0, delay: '500 ms' });
     await expect.poll(app.stored, POLLING).toEqual(OF_FIRST);
-    await app.host.deploy({ version: SECOND });
+    // Otherwise the new code could run this job, and find the events without a wake-up.
+    await app.expectStart('last@first');
+    await app.host.deploy({ version: SECOND_AGAIN });
     await fetch(`${url}/leasehold/v1/health`);
     await app.expectStart('heard@second', 10);
     await app.finish();
