@@ -38,7 +38,7 @@ export async function openStage(database: BenchDatabase, { app }: Feature): Prom
     logger: SILENT_LOGGER,
     access: ({ headers }) =>
       headers.get('authorization') === `Bearer ${token}`
-        ? { name: 'bench', scopes: 'everything', events: ['placed'] }
+        ? { name: 'bench', scopes: 'everything', events: 'all' }
         : undefined,
   });
   const server = await startLoopbackServer();
