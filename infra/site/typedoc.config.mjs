@@ -22,7 +22,7 @@ const PARTS = [
    EnqueueResult ErrorCodes Found HasOpaque IfFind Implementation Instead IsAny Isolation JobFor JobSetting LibraryTypes
    ListOfJobsOrTypeWithPayload LoopResult Method NamesOne NoFind NotApplied NoTimeout NotStorable NullAsUndefined OnlyLists Opaque PayloadOf
    PayloadOutput Report RequestFor Resolvable ResultOf RunAs RunSql RunWith Send Status StepResult ToolInput
-   Differs ParsedResult SchemaFor SentResult UnlessParsed UndoneResult Untyped ValueKind Variables`,
+   Differs SchemaFor UnlessParsed UndoneResult Untyped ValueKind Variables`,
   // The same for the types of database libraries, and of lists of queries.
   `Any AppQuery CallbackFirstTypes DrizzleQuery DrizzleTypes EntryResult FirstOf KnexTypes KyselyTypes MikroOrmTypes NeonQuery NoPromise
    OpenDrizzle OpenKysely OpenPostgres OpenPrisma PgTypes PostgresTypes Prisma7Types Prisma8Types Queryable SequelizeTypes TypeOrmTypes`,
