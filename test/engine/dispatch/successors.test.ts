@@ -259,6 +259,8 @@ test('the dispatcher takes over if the statement fails', async () => {
   expect(await poke('child')).toEqual(['dispatcher']);
 });
 
+let resumed: PromiseWithResolvers<string[]>;
+
 /** Lets a process run the child of a waiting parent. Returns the statements until the call returns. */
 async function resumeInProcess(query: Sql['query'] = sql.query.bind(sql)): Promise<string[]> {
   await add();
@@ -271,7 +273,7 @@ async function resumeInProcess(query: Sql['query'] = sql.query.bind(sql)): Promi
       sent.push(text.match(/(?<=leasehold\.)\w+(?=\()/g)?.join('+') ?? '');
     return rows as never[];
   };
-  const resumed = Promise.withResolvers<string[]>();
+  resumed = Promise.withResolvers<string[]>();
   run = (ctx) => ctx.call('call', child).then(() => resumed.resolve([...sent]));
   const loop = createLoop(
     { ...app.deps({ sql: { query: record } }), deploy: 1 },
@@ -300,6 +302,8 @@ test.for<[string, (send: () => Promise<unknown>) => Promise<unknown>]>([
   ['is lost', cut],
   ['loses its response', (send) => send().then(cut)],
   ['arrives twice', (send) => send().then(send)],
+  ['is slow to answer', (send) => send().then((rows) => resumed.promise.then(() => rows))],
+  ['is slow to arrive', (send) => resumed.promise.then(send)],
 ])('a parent resumes once if the statement that wakes and claims it %s', async ([, fault]) => {
   await resumeInProcess((text, values, options) => {
     const send = () => sql.query(text, values, options);
