@@ -227,7 +227,7 @@ async function openVitest(settings: {
   const vitest = await createVitest({
     watch: false,
     project: 'quick',
-    tagsFilter: ['!slow && !release'],
+    tagsFilter: ['!release'],
     reporters: [{}],
     sequence,
     ...settings,

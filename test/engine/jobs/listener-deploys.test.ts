@@ -252,10 +252,14 @@ const DEPLOYS = {
   },
 };
 
-test.each(Object.keys(DEPLOYS))('each event is heard once, or visibly waits: %s', async (name) => {
-  const expected = await DEPLOYS[name]();
-  expect([heard, await problems()]).toEqual(expected);
-});
+test.each(Object.keys(DEPLOYS))(
+  'each event is heard once, or visibly waits: %s',
+  { tags: 'slow' },
+  async (name) => {
+    const expected = await DEPLOYS[name]();
+    expect([heard, await problems()]).toEqual(expected);
+  },
+);
 
 describe('a listener whose job is gone', () => {
   async function deleteJob() {

@@ -51,7 +51,7 @@ async function runUntil(last: string) {
 }
 const listSteps = async (id: string) => (await stored(id))?.steps.map(({ name }) => name);
 
-describe.each(CALLS)('%s', (_, call) => {
+describe.each(CALLS)('%s', { tags: 'slow' }, (_, call) => {
   test('with renamedFrom returns what it has stored', async () => {
     const seen: unknown[] = [];
     const script =

@@ -164,27 +164,31 @@ const settle = (call: Promise<unknown>) =>
     (error: { code: string; message: string }) => `${error.code}: ${error.message}`,
   );
 
-test.for(ROWS.map((row) => [row[1], row[0], row] as const))('%s with %s', async ([, , row]) => {
-  const [, method, args, options, expected] = row;
-  await setScene();
-  const before = await observe();
-  for (const { client, fail } of Object.values(CLIENTS)) {
-    await expect(jobs.transaction(client, [toEntry(row), fail()])).rejects.toThrow(/./);
-    expect(await observe()).toEqual(before);
-  }
-  const withTx = await settle(
-    jobs.transaction(pool, async (tx) => await callMethod(method, [...args, { ...options, tx }])),
-  );
-  expect([withTx]).toMatchObject([expected]);
-  const after = await observe();
-
-  for (const { client } of Object.values(CLIENTS)) {
+test.for(ROWS.map((row) => [row[1], row[0], row] as const))(
+  '%s with %s',
+  { tags: 'slow' },
+  async ([, , row]) => {
+    const [, method, args, options, expected] = row;
     await setScene();
-    const inList = await settle(jobs.transaction(client, [toEntry(row)]).then(([one]) => one));
-    expect(inList).toEqual(withTx);
-    expect(await observe()).toEqual(after);
-  }
-});
+    const before = await observe();
+    for (const { client, fail } of Object.values(CLIENTS)) {
+      await expect(jobs.transaction(client, [toEntry(row), fail()])).rejects.toThrow(/./);
+      expect(await observe()).toEqual(before);
+    }
+    const withTx = await settle(
+      jobs.transaction(pool, async (tx) => await callMethod(method, [...args, { ...options, tx }])),
+    );
+    expect([withTx]).toMatchObject([expected]);
+    const after = await observe();
+
+    for (const { client } of Object.values(CLIENTS)) {
+      await setScene();
+      const inList = await settle(jobs.transaction(client, [toEntry(row)]).then(([one]) => one));
+      expect(inList).toEqual(withTx);
+      expect(await observe()).toEqual(after);
+    }
+  },
+);
 
 test('the table has every method that builds a query', () => {
   const builders = Object.entries({

@@ -178,7 +178,7 @@ const CASES = Object.keys(ENDINGS).flatMap((ending) =>
   ),
 );
 
-describe.each(CASES)('after %s, code that %s started', (ending, place) => {
+describe.each(CASES)('after %s, code that %s started', { tags: 'slow' }, (ending, place) => {
   const isCancelled = ending === 'a cancel';
   const adds = { ...ADDS_ON_CTX, ...OTHER_ADDS };
   const added = Object.keys(isCancelled ? OTHER_ADDS : adds).length;

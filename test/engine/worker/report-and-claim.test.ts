@@ -97,7 +97,7 @@ describe.for([
     expect(await listEnds()).toEqual(ALL_AT_ONCE);
   });
 
-  test('the jobs go on without a response that is slow', async () => {
+  test('the jobs go on without a response that is slow', { tags: 'slow' }, async () => {
     const last = Promise.withResolvers<void>();
     const { job, seen, all } = defineChain(options, (n) => n === NUMBERS.at(-1) && last.resolve());
     const { jobs } = openApp([job], async (send, n) => {
@@ -111,32 +111,36 @@ describe.for([
     expect(await listEnds()).toEqual(ALL_AT_ONCE);
   });
 
-  test('a job that a late statement has leased is released, and keeps its attempt', async () => {
-    const mayArrive = Promise.withResolvers<void>();
-    const { job, seen, all } = defineChain(options);
-    const { jobs } = openApp([job], async (send, n, query) => {
-      if (n > 1) return await send();
-      await mayArrive.promise;
-      // Only the late statement may see the last job.
-      await query(`begin; select leasehold.enqueue(leasehold.new_job_id(), 'link', 'link', '7')`);
-      const response = await send();
-      await query('commit');
-      return response;
-    });
-    await jobs.enqueue(all.slice(0, 7));
-    const running = jobs.runDue();
-    await expect.poll(listEnds, POLLING).toHaveLength(7);
-    mayArrive.resolve();
-    const releases = `select from leasehold.job_events where type = 'released'`;
-    await expect.poll(() => db.select(releases), POLLING).toHaveLength(1);
-    await running;
-    await jobs.runDue();
-    expect(seen).toEqual({ order: NUMBERS, peak: 1 });
-    expect(await listEnds()).toEqual(ALL_AT_ONCE);
-  });
+  test(
+    'a job that a late statement has leased is released, and keeps its attempt',
+    { tags: 'slow' },
+    async () => {
+      const mayArrive = Promise.withResolvers<void>();
+      const { job, seen, all } = defineChain(options);
+      const { jobs } = openApp([job], async (send, n, query) => {
+        if (n > 1) return await send();
+        await mayArrive.promise;
+        // Only the late statement may see the last job.
+        await query(`begin; select leasehold.enqueue(leasehold.new_job_id(), 'link', 'link', '7')`);
+        const response = await send();
+        await query('commit');
+        return response;
+      });
+      await jobs.enqueue(all.slice(0, 7));
+      const running = jobs.runDue();
+      await expect.poll(listEnds, POLLING).toHaveLength(7);
+      mayArrive.resolve();
+      const releases = `select from leasehold.job_events where type = 'released'`;
+      await expect.poll(() => db.select(releases), POLLING).toHaveLength(1);
+      await running;
+      await jobs.runDue();
+      expect(seen).toEqual({ order: NUMBERS, peak: 1 });
+      expect(await listEnds()).toEqual(ALL_AT_ONCE);
+    },
+  );
 });
 
-describe('jobs that fail behind a limit of one', () => {
+describe('jobs that fail behind a limit of one', { tags: 'slow' }, () => {
   const defineFailing = () =>
     defineChain({ concurrency: 1, maxAttempts: 2, backoff: '1 hour' }, () => {
       throw new Error('Busy.');

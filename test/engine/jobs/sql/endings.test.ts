@@ -498,7 +498,7 @@ const COVERED_ELSEWHERE: Record<string, string> = {
   retain: 'It deletes dead jobs with their history, so nothing is left to compare.',
 };
 
-test.each([...listCases()])('%s', async (_, row) => {
+test.each([...listCases()])('%s', { tags: 'slow' }, async (_, row) => {
   const { found, expected } = await run(row);
   expect(found).toEqual(expected);
 });

@@ -195,7 +195,7 @@ test('the table has each kind of wait that a job can show', () => {
   expect(new Set([...column(2), ...free])).toEqual(new Set(['-', ...WAIT_CAUSES]));
 });
 
-describe.for(TABLE)('a job that waits for %s', (row) => {
+describe.for(TABLE)('a job that waits for %s', { tags: 'slow' }, (row) => {
   const [way, shown, work, expiry, runNow, wakeUp, health, healthWithSla] = row;
   const [state, waitingFor] = shown.split(' ');
   const hasBegun = work === 'begun';

@@ -65,65 +65,69 @@ const WAYS: Record<string, (campaign: Campaign, priority: Priority) => Promise<u
   },
 };
 
-describe.each(Object.keys(BOTTLENECKS) as Bottleneck[])('behind %s', (bottleneck) => {
-  test.each(Object.entries({ ...WAYS, 'has crashed': start }))(
-    'a job of a higher priority that %s starts within a few claims',
-    (_, makeDue) =>
-      beside(bottleneck, async (campaign) => {
-        await (makeDue === start ? start(campaign, HIGH) : makeDue(campaign, 'high' as never));
-        expect((await campaign.waitForJob(FEW)).turns).toBeLessThanOrEqual(FEW);
-      }),
-  );
+describe.each(Object.keys(BOTTLENECKS) as Bottleneck[])(
+  'behind %s',
+  { tags: 'slow' },
+  (bottleneck) => {
+    test.each(Object.entries({ ...WAYS, 'has crashed': start }))(
+      'a job of a higher priority that %s starts within a few claims',
+      (_, makeDue) =>
+        beside(bottleneck, async (campaign) => {
+          await (makeDue === start ? start(campaign, HIGH) : makeDue(campaign, 'high' as never));
+          expect((await campaign.waitForJob(FEW)).turns).toBeLessThanOrEqual(FEW);
+        }),
+    );
 
-  test.each(Object.entries(WAYS))(
-    "a job of the backlog's priority that %s waits for one pass at most",
-    { tags: 'slow' },
-    (_, makeDue) =>
-      beside(bottleneck, async (campaign) => {
-        await makeDue(campaign, 'normal');
-        expect((await campaign.waitForJob()).turns).toBeLessThanOrEqual(PASS + 2);
-      }),
-  );
+    test.each(Object.entries(WAYS))(
+      "a job of the backlog's priority that %s waits for one pass at most",
+      { tags: 'slow' },
+      (_, makeDue) =>
+        beside(bottleneck, async (campaign) => {
+          await makeDue(campaign, 'normal');
+          expect((await campaign.waitForJob()).turns).toBeLessThanOrEqual(PASS + 2);
+        }),
+    );
 
-  test(
-    'under a flood of urgent jobs, the backlog gets about one turn in five',
-    { tags: 'slow' },
-    () =>
-      beside(
-        bottleneck,
-        async ({ add, turn, sql }) => {
-          let own = 0;
-          await add({ priority: 'urgent', payload: 'flood' }, 3);
-          for (let turns = 0; turns < 100; turns += 1)
-            for (const job of await turn())
-              if (job.payload === 'campaign') own += 1;
-              else
-                await callRow(sql, 'complete', job).then(() =>
-                  add({ priority: 'urgent', payload: 'flood' }),
-                );
-          expect([own >= 10, own <= 30]).toEqual([true, true]);
-        },
-        'low',
-      ),
-  );
+    test(
+      'under a flood of urgent jobs, the backlog gets about one turn in five',
+      { tags: 'slow' },
+      () =>
+        beside(
+          bottleneck,
+          async ({ add, turn, sql }) => {
+            let own = 0;
+            await add({ priority: 'urgent', payload: 'flood' }, 3);
+            for (let turns = 0; turns < 100; turns += 1)
+              for (const job of await turn())
+                if (job.payload === 'campaign') own += 1;
+                else
+                  await callRow(sql, 'complete', job).then(() =>
+                    add({ priority: 'urgent', payload: 'flood' }),
+                  );
+            expect([own >= 10, own <= 30]).toEqual([true, true]);
+          },
+          'low',
+        ),
+    );
 
-  test(
-    'a key that is replaced without end starts once per pass, with its last change',
-    { tags: 'slow' },
-    () =>
-      beside(bottleneck, async ({ add, waitForJob, sql }) => {
-        for (let passes = 0; passes < 2; passes += 1) {
-          let last = '';
-          const { job, turns } = await waitForJob(
-            PASS + 2,
-            async () => (last = await add(REPLACE)),
-          );
-          expect([turns <= PASS + 2, job.job_id]).toEqual([true, last]);
-          await callRow(sql, 'complete', job);
-        }
-      }),
-  );
-});
+    test(
+      'a key that is replaced without end starts once per pass, with its last change',
+      { tags: 'slow' },
+      () =>
+        beside(bottleneck, async ({ add, waitForJob, sql }) => {
+          for (let passes = 0; passes < 2; passes += 1) {
+            let last = '';
+            const { job, turns } = await waitForJob(
+              PASS + 2,
+              async () => (last = await add(REPLACE)),
+            );
+            expect([turns <= PASS + 2, job.job_id]).toEqual([true, last]);
+            await callRow(sql, 'complete', job);
+          }
+        }),
+    );
+  },
+);
 
 test('a claim of 100 jobs takes the higher priority first, and still serves the backlog', () =>
   beside(
