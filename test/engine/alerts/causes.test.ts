@@ -54,7 +54,7 @@ describe.for<[string, (app: App) => Promise<unknown>]>([
     ({ jobs, pool }) => jobs.transaction(pool, (tx) => jobs.enqueue(mail, undefined, { tx })),
   ],
   ['a worker', ({ jobs }) => jobs.runDue()],
-])('%s', ([, call]) => {
+])('%s', { tags: 'slow' }, ([, call]) => {
   test.for<[string, (app: App) => unknown, RegExp]>([
     [
       'a refusing pooler',

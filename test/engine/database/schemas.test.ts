@@ -144,7 +144,7 @@ test.each([
   `limit_lock_id('k')`,
   `topic_lock('t')`,
   'announcement_lock(null)',
-])('the lock %s differs between the apps', async (call) => {
+])('the lock %s differs between the apps', { tags: 'slow' }, async (call) => {
   expect(await select(`select eu.${call} = jobs.${call}`)).toEqual([false]);
 });
 

@@ -383,20 +383,24 @@ test('clearJobs names each of our tables, except those of the installation and t
   expect([...cleared, ...kept.split(' ')].toSorted()).toEqual(ours.toSorted());
 });
 
-test('a job is replayed after each of its first waits, and then ever more rarely', async () => {
-  const countRuns = async (calls: number) => {
-    let runs = 0;
-    const flow = jobOf(async (ctx) => {
-      runs += 1;
-      for (let at = 0; at < calls; at += 1) await ctx.call(`mail ${at}`, mail, at);
-    });
-    const ran = await runOnce(flow, undefined, { children: () => ({}) });
-    expect(ran.enqueued).toHaveLength(calls);
-    return runs;
-  };
-  expect(await countRuns(50)).toBe(51);
-  expect(await countRuns(500)).toBeLessThan(65);
-});
+test(
+  'a job is replayed after each of its first waits, and then ever more rarely',
+  { tags: 'slow' },
+  async () => {
+    const countRuns = async (calls: number) => {
+      let runs = 0;
+      const flow = jobOf(async (ctx) => {
+        runs += 1;
+        for (let at = 0; at < calls; at += 1) await ctx.call(`mail ${at}`, mail, at);
+      });
+      const ran = await runOnce(flow, undefined, { children: () => ({}) });
+      expect(ran.enqueued).toHaveLength(calls);
+      return runs;
+    };
+    expect(await countRuns(50)).toBe(51);
+    expect(await countRuns(500)).toBeLessThan(65);
+  },
+);
 
 test('inside a Worker, createTestQueue says to run the test in Node', async () => {
   vi.stubGlobal('navigator', { userAgent: 'Cloudflare-Workers' });

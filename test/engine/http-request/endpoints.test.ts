@@ -53,15 +53,19 @@ test.for([
   expect(deaths).toMatchObject(state === 'dead' ? [{ status, endpoint: 'a' }] : []);
 });
 
-test('a failing delivery is retried for about three days, and onDead gets the last status', async () => {
-  const { send, register, deaths, runUntil, requests } = await createWebhookApp(db);
-  await send(register('a', '/401'));
-  await runUntil(2.8 * DAY_MS);
-  expect(deaths).toEqual([]);
-  await runUntil(0.5 * DAY_MS);
-  expect(deaths).toMatchObject([{ status: 401, code: 'http_401' }]);
-  expect(requests).toHaveLength(20);
-});
+test(
+  'a failing delivery is retried for about three days, and onDead gets the last status',
+  { tags: 'slow' },
+  async () => {
+    const { send, register, deaths, runUntil, requests } = await createWebhookApp(db);
+    await send(register('a', '/401'));
+    await runUntil(2.8 * DAY_MS);
+    expect(deaths).toEqual([]);
+    await runUntil(0.5 * DAY_MS);
+    expect(deaths).toMatchObject([{ status: 401, code: 'http_401' }]);
+    expect(requests).toHaveLength(20);
+  },
+);
 
 test('without its endpoint, a job dies, and can be retried later', async () => {
   const { jobs, send, register } = await createWebhookApp(db);
@@ -147,7 +151,7 @@ describe('private addresses', () => {
   });
 });
 
-describe('slots', () => {
+describe('slots', { tags: 'slow' }, () => {
   test("20 hanging endpoints hold two slots each, and none of the app's", async () => {
     const own = defineJob({ type: 'own', run: () => 'done' });
     const app = await createWebhookApp(db, { jobs: [own] });

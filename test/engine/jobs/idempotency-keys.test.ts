@@ -118,7 +118,7 @@ describe.each(
     'a list of jobs': (ctx, names) => ctx.enqueue(names.map((name) => mail.job(name))),
     'a list of events': (ctx, names) => ctx.publish(names.map((name) => signedUp.event(name))),
   }),
-)('with %s', (_name, add) => {
+)('with %s', { tags: 'slow' }, (_name, add) => {
   test.each(['handler', 'step'])(
     'each job that a retried %s adds again has its own key, because it may find other work',
     async (where) => {
@@ -135,7 +135,7 @@ describe.each(
   );
 });
 
-describe.each(['finish', 'ctx.transaction'])('the callback of %s', (call) => {
+describe.each(['finish', 'ctx.transaction'])('the callback of %s', { tags: 'slow' }, (call) => {
   const commit = (ctx: JobContext, work: (tx: object) => Promise<unknown>) =>
     call === 'finish'
       ? ctx.finish(pool, work)
@@ -263,7 +263,7 @@ describe('new work gets a new key', () => {
   });
 });
 
-describe('when a person acts on the dead job', () => {
+describe('when a person acts on the dead job', { tags: 'slow' }, () => {
   const ALL = ['in a step', 'last', 'named'];
 
   async function die(options = {}) {

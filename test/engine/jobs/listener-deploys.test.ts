@@ -305,7 +305,7 @@ test('clearJobs forgets listeners, except those of a worker that is running', as
   expect(await listeners()).toEqual(['crm', 'pack']);
 });
 
-describe('keyed deliveries', () => {
+describe('keyed deliveries', { tags: 'slow' }, () => {
   const countReady = async (options) => {
     await deploy('worker', [listen('crm', options)]);
     const ids = Array.from({ length: 32 }, (_, n) => uuidv7().slice(0, -1) + (n % 16).toString(16));

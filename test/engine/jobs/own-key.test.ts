@@ -30,7 +30,7 @@ describe.each(
     'in finish': (ctx, options) =>
       ctx.finish(pool, (tx) => ctx.enqueue(poll, undefined, { ...options, tx })),
   }),
-)('%s', (_name, addNext) => {
+)('%s', { tags: 'slow' }, (_name, addNext) => {
   test('fails permanently and names both cures, also in the test kit', async () => {
     script = (ctx) => addNext(ctx, { delay: '1 h' });
     const message = expect.stringMatching(/onDuplicate: 'replace'.*'return'/) as string;
@@ -57,6 +57,7 @@ test("another job's key needs no onDuplicate", async () => {
 
 describe.each(['the batch', 'its first job', 'the app', 'a transaction'])(
   'in runBatch, through %s',
+  { tags: 'slow' },
   (who) => {
     test.each([
       [{ dedupKey: 'a' }, /onDuplicate: 'replace'/],

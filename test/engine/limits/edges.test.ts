@@ -158,22 +158,26 @@ test.for([
   { turns: 7, flows: 7 },
   { turns: 8, flows: 7 },
   { turns: 9, flows: 8 },
-])('new flows get all but the eighth turn of a key: $flows of $turns', async ({ turns, flows }) => {
-  const wide = defineLimit({ name: 'wide', concurrency: turns });
-  const other = defineJob({ type: 'other', limit: wide.for('a'), run });
-  const { jobs, pass } = createApp([other], [wide]);
-  await pass('0 s');
-  await jobs.enqueue(other);
-  const types = Array.from({ length: 9 }, (_, index) =>
-    defineJob({ type: `type${index}`, limit: wide.for('b'), run }),
-  );
-  await jobs.enqueue(types.flatMap((type) => [type.job(), type.job()]));
-  const promoted = await select(
-    `select type from leasehold.tickets where key_id = 'wide:b' and due_at is not null`,
-  );
-  expect(promoted).toHaveLength(turns);
-  expect(new Set(promoted).size).toBe(flows);
-});
+])(
+  'new flows get all but the eighth turn of a key: $flows of $turns',
+  { tags: 'slow' },
+  async ({ turns, flows }) => {
+    const wide = defineLimit({ name: 'wide', concurrency: turns });
+    const other = defineJob({ type: 'other', limit: wide.for('a'), run });
+    const { jobs, pass } = createApp([other], [wide]);
+    await pass('0 s');
+    await jobs.enqueue(other);
+    const types = Array.from({ length: 9 }, (_, index) =>
+      defineJob({ type: `type${index}`, limit: wide.for('b'), run }),
+    );
+    await jobs.enqueue(types.flatMap((type) => [type.job(), type.job()]));
+    const promoted = await select(
+      `select type from leasehold.tickets where key_id = 'wide:b' and due_at is not null`,
+    );
+    expect(promoted).toHaveLength(turns);
+    expect(new Set(promoted).size).toBe(flows);
+  },
+);
 
 test('a flow that moves to another list keeps its room only in the keys that sort before that one', async () => {
   const job = defineJob({
@@ -275,23 +279,27 @@ test('a job is rejected if its function returns a limit that is not declared', a
 test.for([
   ['its own', ['plan:']],
   ['that of its step', ['api:']],
-] as const)('a RetryAfter pauses one key, if the job throws %s', async ([whose, paused]) => {
-  const busy = defineJob({
-    type: 'busy',
-    limit: plan,
-    async run(_, ctx) {
-      const refuse = () => Promise.reject(new RetryAfter('1 min'));
-      if (whose !== 'its own') await ctx.step('call', refuse, { limit: api });
-      const fail = () => Promise.reject(new Error('Down.'));
-      await ctx.step('last', fail, { limit: api, maxAttempts: 1 }).catch(refuse);
-    },
-  });
-  const { jobs, pass } = createApp([busy], [api, plan]);
-  await jobs.enqueue(busy);
-  await pass('0 s');
-  const keys = 'select id from leasehold.limit_keys where paused_until is not null order by 1';
-  expect(await select(keys)).toEqual(paused);
-});
+] as const)(
+  'a RetryAfter pauses one key, if the job throws %s',
+  { tags: 'slow' },
+  async ([whose, paused]) => {
+    const busy = defineJob({
+      type: 'busy',
+      limit: plan,
+      async run(_, ctx) {
+        const refuse = () => Promise.reject(new RetryAfter('1 min'));
+        if (whose !== 'its own') await ctx.step('call', refuse, { limit: api });
+        const fail = () => Promise.reject(new Error('Down.'));
+        await ctx.step('last', fail, { limit: api, maxAttempts: 1 }).catch(refuse);
+      },
+    });
+    const { jobs, pass } = createApp([busy], [api, plan]);
+    await jobs.enqueue(busy);
+    await pass('0 s');
+    const keys = 'select id from leasehold.limit_keys where paused_until is not null order by 1';
+    expect(await select(keys)).toEqual(paused);
+  },
+);
 
 test('in the test kit too, onDead and onCancel take no limit of their job', async () => {
   const limit = api.for('', { cost: 2 });

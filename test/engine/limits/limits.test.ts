@@ -212,6 +212,7 @@ test('the real cost corrects the estimate, in both directions', async () => {
 
 test.for(['job', 'step'])(
   'a RetryAfter of a %s pauses only its first key, for at most an hour',
+  { tags: 'slow' },
   async (kind) => {
     const limit = (name: string) => [llm.for(name.charAt(0)), plan];
     const call = (name: string) => {
@@ -267,21 +268,25 @@ test.for([
   [[llm, llm], 'each key only once'],
   [plan, 'holds the limit "plan"'],
   [plan.for('other'), 'List both in one place'],
-] as const)('a limit that no wait can satisfy is an error: %#', async ([limit, message]) => {
-  const wrong = job(
-    'wrong',
-    () => plan,
-    (name, ctx) => ctx.step('call', () => note(name), { limit }),
-  );
-  const { jobs, pass } = createApp([wrong], ALL);
-  const { id } = await jobs.enqueue(wrong, '');
-  await pass('0 s');
-  expect(await jobs.get(id)).toMatchObject({
-    state: 'dead',
-    error: { code: 'invalid_limit', message: expect.stringContaining(message) as unknown },
-  });
-  expect(await select('select count(*)::int from leasehold.permits')).toEqual([0]);
-});
+] as const)(
+  'a limit that no wait can satisfy is an error: %#',
+  { tags: 'slow' },
+  async ([limit, message]) => {
+    const wrong = job(
+      'wrong',
+      () => plan,
+      (name, ctx) => ctx.step('call', () => note(name), { limit }),
+    );
+    const { jobs, pass } = createApp([wrong], ALL);
+    const { id } = await jobs.enqueue(wrong, '');
+    await pass('0 s');
+    expect(await jobs.get(id)).toMatchObject({
+      state: 'dead',
+      error: { code: 'invalid_limit', message: expect.stringContaining(message) as unknown },
+    });
+    expect(await select('select count(*)::int from leasehold.permits')).toEqual([0]);
+  },
+);
 
 test('an undeclared or wrong limit fails before any job is stored', async () => {
   const mail = job('mail', () => api);
@@ -332,6 +337,7 @@ test('a plan that fairShare caps is logged', { tags: 'slow' }, async () => {
 
 test.for([api, plan])(
   'a backlog leaves a key of $name that a deploy has replaced',
+  { tags: 'slow' },
   async (limit) => {
     const before = job('mail', () => limit);
     await createApp([before], ALL).jobs.enqueue(names('m', 6).map((name) => before.job(name)));

@@ -42,11 +42,15 @@ test.for([
   ['no limit', undefined],
   ['a permit', plan],
   ['the same rate', api],
-] as const)('a job with %s makes all its calls before the next one', async ([, limit]) => {
-  const { calls, pass } = await start(['a', 'b', 'c'], threeSteps(api), limit);
-  await pass('10 s', limit === api ? 8 : 6);
-  expect(calls.join('')).toBe('aaabbb');
-});
+] as const)(
+  'a job with %s makes all its calls before the next one',
+  { tags: 'slow' },
+  async ([, limit]) => {
+    const { calls, pass } = await start(['a', 'b', 'c'], threeSteps(api), limit);
+    await pass('10 s', limit === api ? 8 : 6);
+    expect(calls.join('')).toBe('aaabbb');
+  },
+);
 
 test('of 30 workflows with three steps, the median ends by call 55', { tags: 'slow' }, async () => {
   const names = Array.from({ length: 30 }, (_, index) => String(index));

@@ -123,24 +123,28 @@ describe('a watch token', () => {
     for (const token of forged) expect((await get(token)).status).toBe(401);
   });
 
-  test('expires, also in an open stream, and then refresh continues', async () => {
-    const job = await jobs.enqueue(talk, { name: 'long' });
-    const token = await jobs.watchToken(job, { expiresIn: '1 s' });
-    const refresh = vi.fn<() => Promise<WatchToken>>(
-      () => (gates.open('long'), jobs.watchToken(job)),
-    );
-    await expect(last(token)).rejects.toMatchObject({
-      status: 401,
-      message: expect.stringContaining('expired') as string,
-    });
-    await expect(last(token, { refresh: async () => token })).rejects.toMatchObject({
-      status: 401,
-    });
-    const ofOther = async () => jobs.watchToken(await finished('d'));
-    await expect(last(token, { refresh: ofOther })).rejects.toMatchObject({ status: 401 });
-    expect(await last(token, { refresh })).toMatchObject({ text: 'long 1 long 2' });
-    expect(refresh).toHaveBeenCalledOnce();
-  });
+  test(
+    'expires, also in an open stream, and then refresh continues',
+    { tags: 'slow' },
+    async () => {
+      const job = await jobs.enqueue(talk, { name: 'long' });
+      const token = await jobs.watchToken(job, { expiresIn: '1 s' });
+      const refresh = vi.fn<() => Promise<WatchToken>>(
+        () => (gates.open('long'), jobs.watchToken(job)),
+      );
+      await expect(last(token)).rejects.toMatchObject({
+        status: 401,
+        message: expect.stringContaining('expired') as string,
+      });
+      await expect(last(token, { refresh: async () => token })).rejects.toMatchObject({
+        status: 401,
+      });
+      const ofOther = async () => jobs.watchToken(await finished('d'));
+      await expect(last(token, { refresh: ofOther })).rejects.toMatchObject({ status: 401 });
+      expect(await last(token, { refresh })).toMatchObject({ text: 'long 1 long 2' });
+      expect(refresh).toHaveBeenCalledOnce();
+    },
+  );
 
   test('works from the origins that the app names, and from no other', async () => {
     const { token } = await jobs.watchToken(await finished('e'));

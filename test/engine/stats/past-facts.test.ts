@@ -51,15 +51,19 @@ test('jobs that started at once are no backlog, although the same minute has one
   expect(rows).toEqual([{ series: [0, 0, 0, 3] }]);
 });
 
-test('the past of a small queue is counted behind thousands of newer jobs', async () => {
-  await addJob(sql, { queue });
-  await advanceClock(pool, '1 s');
-  await pool.query(
-    `select count(*) from generate_series(1, 2100) n, leasehold.enqueue(leasehold.new_job_id(), 'big', 'fill', to_jsonb(n))`,
-  );
-  await advanceClock(pool, '1 s');
-  const { rows } = await pool.query<{ past: PastDashboard }>(
-    `select leasehold.dashboard_at(now(), '{"queue": "small"}', 50, null) as past`,
-  );
-  expect(rows[0]?.past).toMatchObject({ counts: { queued: 1 }, capped: false });
-});
+test(
+  'the past of a small queue is counted behind thousands of newer jobs',
+  { tags: 'slow' },
+  async () => {
+    await addJob(sql, { queue });
+    await advanceClock(pool, '1 s');
+    await pool.query(
+      `select count(*) from generate_series(1, 2100) n, leasehold.enqueue(leasehold.new_job_id(), 'big', 'fill', to_jsonb(n))`,
+    );
+    await advanceClock(pool, '1 s');
+    const { rows } = await pool.query<{ past: PastDashboard }>(
+      `select leasehold.dashboard_at(now(), '{"queue": "small"}', 50, null) as past`,
+    );
+    expect(rows[0]?.past).toMatchObject({ counts: { queued: 1 }, capped: false });
+  },
+);

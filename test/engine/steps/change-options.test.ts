@@ -240,7 +240,7 @@ describe('renamedFrom', () => {
   );
 });
 
-describe('inserted', () => {
+describe('inserted', { tags: 'slow' }, () => {
   const INSERTED = { inserted: true };
   const both =
     (first: Script, other: Script): Script =>

@@ -112,30 +112,34 @@ test('a schema that a deploy adds applies to a waiting call, but not to a record
   expect(await resultOf(id)).toEqual(['Looks fine', { euros: 200 }]);
 });
 
-test('a long list is parsed once, and keeps the types that its schema gives it', async () => {
-  const schema = z.object({
-    at: z.coerce.date(),
-    text: z.string().transform((text) => `${text}!`),
-  });
-  const large = plain.returns(schema);
-  const seen: unknown[] = [];
-  const ats = Array.from({ length: 12 }, (_, at) => at);
-  const toText = (at: number) => `${at}`.padEnd(200_000, '.');
-  await add(async (ctx) => {
-    await ctx.spawn(
-      'all',
-      ats.map((at) => large.job(at)),
-    );
-    seen.push((await ctx.join('all')).map(({ result }) => result));
-    await ctx.sleep('rest', '1 day');
-  });
-  await run();
-  await complete((at) => ({ at, text: toText(at) }));
-  await run();
-  await runLater();
-  const all = ats.map((at) => ({ at: new Date(at), text: `${toText(at)}!` }));
-  expect(seen).toEqual([all, all]);
-});
+test(
+  'a long list is parsed once, and keeps the types that its schema gives it',
+  { tags: 'slow' },
+  async () => {
+    const schema = z.object({
+      at: z.coerce.date(),
+      text: z.string().transform((text) => `${text}!`),
+    });
+    const large = plain.returns(schema);
+    const seen: unknown[] = [];
+    const ats = Array.from({ length: 12 }, (_, at) => at);
+    const toText = (at: number) => `${at}`.padEnd(200_000, '.');
+    await add(async (ctx) => {
+      await ctx.spawn(
+        'all',
+        ats.map((at) => large.job(at)),
+      );
+      seen.push((await ctx.join('all')).map(({ result }) => result));
+      await ctx.sleep('rest', '1 day');
+    });
+    await run();
+    await complete((at) => ({ at, text: toText(at) }));
+    await run();
+    await runLater();
+    const all = ats.map((at) => ({ at: new Date(at), text: `${toText(at)}!` }));
+    expect(seen).toEqual([all, all]);
+  },
+);
 
 test('a result that its schema leaves as it is gets no copy', async () => {
   await add((ctx) =>

@@ -167,7 +167,7 @@ test.each<[string, () => Promise<unknown>]>([
     'processInOrder',
     () => processInOrder(pool, toReceipt(), (tx) => jobs.publish(edited, { key }, { tx })),
   ],
-])('%s wakes and cancels jobs only at the first delivery', async (_, deliver) => {
+])('%s wakes and cancels jobs only at the first delivery', { tags: 'slow' }, async (_, deliver) => {
   script = (ctx) => ctx.waitFor(edited, { key });
   const ids: string[] = [];
   for (const outcome of ['succeeded', 'empty']) {
@@ -204,14 +204,18 @@ test('the role producer is enough to wake and cancel jobs, and worker to wait', 
 test.each([
   ['364 days', 'succeeded'],
   ['366 days', 'suspended'],
-] as const)('retention: a job whose wait opens %s after the event is %s', async (age, outcome) => {
-  await add();
-  await jobs.publish(paid, { key });
-  await wakeParents(sql);
-  await advanceAllClocks(pool, age);
-  await pool.query('select leasehold.retain(1000, 24)');
-  expect((await work('flow')).body).toMatchObject({ outcome });
-});
+] as const)(
+  'retention: a job whose wait opens %s after the event is %s',
+  { tags: 'slow' },
+  async (age, outcome) => {
+    await add();
+    await jobs.publish(paid, { key });
+    await wakeParents(sql);
+    await advanceAllClocks(pool, age);
+    await pool.query('select leasehold.retain(1000, 24)');
+    expect((await work('flow')).body).toMatchObject({ outcome });
+  },
+);
 
 test('retention takes no event from an open wait, however late dispatcher and worker are', async () => {
   const retainLater = async () => {
@@ -245,6 +249,7 @@ test('runOnce and rehearse take events', { tags: 'slow' }, async () => {
 
 test.each([58, 59, 5000])(
   'keys with %i more characters wake and cancel only their own jobs',
+  { tags: 'slow' },
   async (length) => {
     const [one, other] = ['1', '2'].map((end) => key + '/'.repeat(length) + end) as [
       string,

@@ -34,23 +34,27 @@ test.each(
   ['ctx.transaction', 'ctx.finish', 'jobs.transaction'].flatMap((call) =>
     ['callback', 'before', 'after'].map((when) => ({ call, when })),
   ),
-)('$call never repeats its callback in one attempt (cut: $when)', async ({ call, when }) => {
-  let runs = 0;
-  const db = faultyPool(pool, { [when]: async () => runs === 1 && (await lose()) });
-  const book = async (tx: pg.PoolClient): Promise<void> => {
-    await tx.query(INSERT, [(runs += 1)]);
-    if (when === 'callback' && runs === 1)
-      await tx.query('select pg_terminate_backend(pg_backend_pid())');
-  };
-  await add(async (ctx) => {
-    if (call === 'ctx.transaction') await ctx.transaction('book', db, book);
-    else if (call === 'ctx.finish') await ctx.finish(db, book);
-    else await jobs.transaction(db, book);
-  });
-  await run();
-  expect(runs).toBe(1);
-  expect(await notes(pool)).toEqual(when === 'after' ? ['1'] : []);
-});
+)(
+  '$call never repeats its callback in one attempt (cut: $when)',
+  { tags: 'slow' },
+  async ({ call, when }) => {
+    let runs = 0;
+    const db = faultyPool(pool, { [when]: async () => runs === 1 && (await lose()) });
+    const book = async (tx: pg.PoolClient): Promise<void> => {
+      await tx.query(INSERT, [(runs += 1)]);
+      if (when === 'callback' && runs === 1)
+        await tx.query('select pg_terminate_backend(pg_backend_pid())');
+    };
+    await add(async (ctx) => {
+      if (call === 'ctx.transaction') await ctx.transaction('book', db, book);
+      else if (call === 'ctx.finish') await ctx.finish(db, book);
+      else await jobs.transaction(db, book);
+    });
+    await run();
+    expect(runs).toBe(1);
+    expect(await notes(pool)).toEqual(when === 'after' ? ['1'] : []);
+  },
+);
 
 test('a worker that has lost its lease commits no rows', async () => {
   await add((ctx) =>

@@ -80,7 +80,7 @@ const PLACES: [string, (run: () => Promise<void>) => Script][] = [
   ],
 ];
 
-describe.each(PLACES)('a step that is forgotten %s', (_place, toHandler) => {
+describe.each(PLACES)('a step that is forgotten %s', { tags: 'slow' }, (_place, toHandler) => {
   test('is retried until it has succeeded', async () => {
     let tries = 0;
     const job = await runToEnd(
@@ -117,7 +117,7 @@ describe.each<[string, (text: string) => Script]>([
       await ctx.sleep('pause', '1 min');
     },
   ],
-])('a forgotten %s', (_call, toHandler) => {
+])('a forgotten %s', { tags: 'slow' }, (_call, toHandler) => {
   test('has added its job when its own job succeeds', async () => {
     expect([(await runToEnd(toHandler('a'))).state, await countMails()]).toEqual(['succeeded', 1]);
   });

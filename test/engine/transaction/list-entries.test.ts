@@ -349,32 +349,39 @@ describe('a list', () => {
       return bodies;
     }
 
-    test('stores each as enqueue does, whatever they have in common', async () => {
-      const create = (round: string) =>
-        Array.from({ length: 30 }, (_, n) => [
-          mail.job(
-            { n },
-            { tags: [round], ...(n % 3 === 0 && { priority: 'high', dedupKey: round + (n % 2) }) },
-          ),
-          remind.job(undefined, { tags: [round, `"$1" \\ ${n}`], headers: { a: 'b' } }),
-        ]).flat();
-      const describeAll = (added: readonly Enqueued[]) =>
-        Promise.all(
-          added.map(async ({ id, outcome }) => {
-            const { type, payload, priority, tags, headers } = (await stored(id))!;
-            return {
-              outcome,
-              type,
-              payload,
-              priority,
-              headers,
-              tags: tags.filter((one) => one.length > 1),
-            };
-          }),
-        );
-      const inList = await describeAll(await jobs.transaction(db, create('a')));
-      expect(inList).toEqual(await describeAll(await jobs.enqueue(create('b'))));
-    });
+    test(
+      'stores each as enqueue does, whatever they have in common',
+      { tags: 'slow' },
+      async () => {
+        const create = (round: string) =>
+          Array.from({ length: 30 }, (_, n) => [
+            mail.job(
+              { n },
+              {
+                tags: [round],
+                ...(n % 3 === 0 && { priority: 'high', dedupKey: round + (n % 2) }),
+              },
+            ),
+            remind.job(undefined, { tags: [round, `"$1" \\ ${n}`], headers: { a: 'b' } }),
+          ]).flat();
+        const describeAll = (added: readonly Enqueued[]) =>
+          Promise.all(
+            added.map(async ({ id, outcome }) => {
+              const { type, payload, priority, tags, headers } = (await stored(id))!;
+              return {
+                outcome,
+                type,
+                payload,
+                priority,
+                headers,
+                tags: tags.filter((one) => one.length > 1),
+              };
+            }),
+          );
+        const inList = await describeAll(await jobs.transaction(db, create('a')));
+        expect(inList).toEqual(await describeAll(await jobs.enqueue(create('b'))));
+      },
+    );
 
     test(
       'commits 20,000 in one finish, in at most twice their size',

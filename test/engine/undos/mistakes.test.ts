@@ -46,16 +46,20 @@ test.for<[string, (ctx: JobContext) => unknown]>([
   ['a pivot', (ctx) => issue(ctx)],
   ['an undo in a race', (ctx) => hide(ctx, () => book(ctx, 'car'))],
   ['a transaction', (ctx) => ctx.transaction('row', pool, async () => 1, { undo: blind.job() })],
-])('a called child is escalated before %s, also after a rerun', async ([, script]) => {
-  scripts.child = script;
-  const id = await start((ctx) => book(ctx, 'card').then(() => ctx.call('car', child)));
-  for (let round = 0; round < 2; round += 1) {
-    expect([await run(), await stateOf(id)]).toEqual(['+card', 'waiting']);
-    const called = (await jobs.list({ type: child, state: 'escalated' })).jobs[0]?.id ?? '';
-    await expectError(called, 'escalated', "a function that takes the caller's ctx");
-    expect((await jobs.rerun(called)).outcome).toBe('added');
-  }
-});
+])(
+  'a called child is escalated before %s, also after a rerun',
+  { tags: 'slow' },
+  async ([, script]) => {
+    scripts.child = script;
+    const id = await start((ctx) => book(ctx, 'card').then(() => ctx.call('car', child)));
+    for (let round = 0; round < 2; round += 1) {
+      expect([await run(), await stateOf(id)]).toEqual(['+card', 'waiting']);
+      const called = (await jobs.list({ type: child, state: 'escalated' })).jobs[0]?.id ?? '';
+      await expectError(called, 'escalated', "a function that takes the caller's ctx");
+      expect((await jobs.rerun(called)).outcome).toBe('added');
+    }
+  },
+);
 
 test.for<[string, (ctx: JobContext) => unknown]>([
   ['in a race', (ctx) => issue(ctx)],
@@ -66,7 +70,7 @@ test.for<[string, (ctx: JobContext) => unknown]>([
         await issue(one);
       }),
   ],
-])('a pivot %s does not run', async ([, script]) => {
+])('a pivot %s does not run', { tags: 'slow' }, async ([, script]) => {
   const id = await start((ctx) => book(ctx, 'card').then(() => hide(ctx, () => script(ctx))));
   await expectError(id, 'escalated', 'Put it after the race');
   expect(await run()).toBe('+card');
@@ -89,16 +93,20 @@ test.for<[string, Script]>([
   ['a step', flight],
   ['an inner race that is over', (ctx) => ctx.race('inner', { only: () => flight(ctx) })],
   ['a past iteration', legs],
-])('a pivot does not run beside an undecided race that has booked in %s', async ([, script]) => {
-  const id = await start((ctx) => Promise.all([slowRace(ctx, script), lateTicket(ctx)]));
-  expect(await run('30 s')).toBe('+flight');
-  await expectError(id, 'escalated', 'Await the race first');
-  scripts.saga = (ctx) => slowRace(ctx, script).then(() => lateTicket(ctx));
-  await jobs.retry(id);
-  expect([await run('30 s'), await stateOf(id)]).toEqual(['+flight +ticket', 'succeeded']);
-});
+])(
+  'a pivot does not run beside an undecided race that has booked in %s',
+  { tags: 'slow' },
+  async ([, script]) => {
+    const id = await start((ctx) => Promise.all([slowRace(ctx, script), lateTicket(ctx)]));
+    expect(await run('30 s')).toBe('+flight');
+    await expectError(id, 'escalated', 'Await the race first');
+    scripts.saga = (ctx) => slowRace(ctx, script).then(() => lateTicket(ctx));
+    await jobs.retry(id);
+    expect([await run('30 s'), await stateOf(id)]).toEqual(['+flight +ticket', 'succeeded']);
+  },
+);
 
-test('a pivot may run beside a race without undos', async () => {
+test('a pivot may run beside a race without undos', { tags: 'slow' }, async () => {
   await start((ctx) =>
     Promise.all([slowRace(ctx, async () => 1), flight(ctx).then(() => issue(ctx))]),
   );
@@ -179,6 +187,7 @@ test.for<[string, boolean, Run]>([
   ['their names in data', false, (_, ctx) => ctx.step('a', () => ({ undo: 1, pivot: true }))],
 ])(
   'runOnce accepts a called child with %s, and rehearse suspects it: %s',
+  { tags: 'slow' },
   async ([, isSaga, run]) => {
     const leg = defineJob({ type: 'leg', run });
     const job = defineJob({ type: 'trip', run: (_, ctx) => ctx.call('leg', leg).catch(() => 1) });
@@ -213,7 +222,7 @@ test.for<[string, (ctx: JobContext) => unknown[], string, string]>([
     '+card -card',
     'dead',
   ],
-])('without its await, %s', async ([, forget, ledger, state]) => {
+])('without its await, %s', { tags: 'slow' }, async ([, forget, ledger, state]) => {
   const id = await start((ctx) => book(ctx, 'card').then(() => void forget(ctx)));
   expect([await run('61 s'), await stateOf(id)]).toEqual([ledger, state]);
 });

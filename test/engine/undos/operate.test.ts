@@ -281,7 +281,7 @@ describe('a person', () => {
   });
 });
 
-describe('health', () => {
+describe('health', { tags: 'slow' }, () => {
   test('names a dead undo, and what the next job of the key waits for', async () => {
     scripts.undo = refuse;
     const id = await start(trip(refuse), { orderingKey: 'k' });

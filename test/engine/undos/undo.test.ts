@@ -292,7 +292,7 @@ describe('a pivot', () => {
   );
 });
 
-describe('children, races and loops', () => {
+describe('children, races and loops', { tags: 'slow' }, () => {
   const rent = (ctx: JobContext) => ctx.step('car', (step) => land('car', step.idempotencyKey));
   const dieDuringCall = (last: (ctx: JobContext) => unknown) => (ctx: JobContext) =>
     Promise.all([ctx.call('car', child), ctx.sleep('nap', '10 s').then(() => last(ctx))]);

@@ -240,7 +240,7 @@ test("while its workflow goes on, a branch of a step that has thrown isn't taken
   expect([(await working).body, await countAdded()]).toMatchObject([{ outcome: 'succeeded' }, 2]);
 });
 
-describe('the test kit answers the same', () => {
+describe('the test kit answers the same', { tags: 'slow' }, () => {
   const KNOWN = ['success', 'finish', 'a throw', 'a snooze', "a step's timeout", 'a cancel'];
 
   test.each(CASES.filter(([ending, place]) => KNOWN.includes(ending) && place !== 'runBatch'))(

@@ -88,14 +88,18 @@ describe.for([
     expect(sent.claims).toBeLessThanOrEqual(4);
   });
 
-  test.for(FAULTS)('a statement that %s repeats and reorders nothing', async ([, fault]) => {
-    const { job, seen, all } = defineChain(options);
-    const { jobs } = openApp([job], (send, n) => (n % 3 === 2 ? fault(send) : send()));
-    await jobs.enqueue(all);
-    await jobs.runDue();
-    expect(seen).toEqual({ order: NUMBERS, peak: 1 });
-    expect(await listEnds()).toEqual(ALL_AT_ONCE);
-  });
+  test.for(FAULTS)(
+    'a statement that %s repeats and reorders nothing',
+    { tags: 'slow' },
+    async ([, fault]) => {
+      const { job, seen, all } = defineChain(options);
+      const { jobs } = openApp([job], (send, n) => (n % 3 === 2 ? fault(send) : send()));
+      await jobs.enqueue(all);
+      await jobs.runDue();
+      expect(seen).toEqual({ order: NUMBERS, peak: 1 });
+      expect(await listEnds()).toEqual(ALL_AT_ONCE);
+    },
+  );
 
   test('the jobs go on without a response that is slow', { tags: 'slow' }, async () => {
     const last = Promise.withResolvers<void>();
@@ -168,21 +172,25 @@ describe('jobs that fail behind a limit of one', { tags: 'slow' }, () => {
   });
 });
 
-test('while the pool is full, the report gets through, and no job is claimed', async () => {
-  let held: pg.PoolClient | undefined;
-  const { job, seen, all } = defineChain({ orderingKey: () => 'key' }, async (n) => {
-    if (n === 0) held = await pool.connect();
-  });
-  const { jobs, pool } = openApp([job], undefined, 1);
-  await jobs.enqueue(all);
-  const running = jobs.runDue();
-  await expect.poll(listEnds, POLLING).toHaveLength(1);
-  expect(await db.select('select from leasehold.job_state where owner is not null')).toEqual([]);
-  held?.release();
-  await running;
-  expect(seen.order).toEqual(NUMBERS);
-  expect(await listEnds()).toEqual(ALL_AT_ONCE);
-});
+test(
+  'while the pool is full, the report gets through, and no job is claimed',
+  { tags: 'slow' },
+  async () => {
+    let held: pg.PoolClient | undefined;
+    const { job, seen, all } = defineChain({ orderingKey: () => 'key' }, async (n) => {
+      if (n === 0) held = await pool.connect();
+    });
+    const { jobs, pool } = openApp([job], undefined, 1);
+    await jobs.enqueue(all);
+    const running = jobs.runDue();
+    await expect.poll(listEnds, POLLING).toHaveLength(1);
+    expect(await db.select('select from leasehold.job_state where owner is not null')).toEqual([]);
+    held?.release();
+    await running;
+    expect(seen.order).toEqual(NUMBERS);
+    expect(await listEnds()).toEqual(ALL_AT_ONCE);
+  },
+);
 
 test("a job's replacement starts beside the next job of its key", async () => {
   const replaced = Promise.withResolvers<void>();
