@@ -42,7 +42,7 @@ export const citus: Experiment = {
   run: async (lab) => {
     if (citusBinaries() === undefined) {
       lab.print(`  This proof is left out. ${NO_CITUS}`);
-      return [];
+      return undefined;
     }
     await using cleanup = new AsyncDisposableStack();
     const nodes = await startCluster(cleanup, 3, SETTINGS);

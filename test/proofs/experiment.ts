@@ -21,6 +21,9 @@ export interface Lab {
 export interface Experiment {
   readonly name: string;
   readonly summary: string;
-  /** Prints its results and returns the faults. An empty list means that everything holds. */
-  run(lab: Lab): Promise<readonly string[]>;
+  /**
+   * Prints its results and returns the faults. An empty list means that everything holds, and
+   * undefined that this machine can't run the proof.
+   */
+  run(lab: Lab): Promise<readonly string[] | undefined>;
 }
