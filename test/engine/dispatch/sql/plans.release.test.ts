@@ -4,7 +4,8 @@ import { expect, test } from 'vitest';
 import { useDatabase } from '../../../support/fixture.ts';
 import { buffers, explain } from '../../../support/sql/explained.ts';
 
-const db = await useDatabase();
+// The shared database has the dead rows of other files, which would count as reads.
+const db = await useDatabase({ changesSchema: true });
 
 test('reads a few rows per queue, however long the queues are', async () => {
   await db.pool.query(`insert into leasehold.queues (name) values ('mine'), ('elsewhere')`);
