@@ -2,7 +2,8 @@
  * Runs the tests, and starts and stops all that they need. `vitest.config.ts` says which test is in which group.
  *
  * - `npm test`: the core, in a few minutes.
- * - `npm test -- --slow`: all else that a change must pass, such as large tables of cases, hosts, the browser, installations and kills.
+ * - `npm test -- --slow`: all else that a change must pass, such as large tables of cases, hosts,
+ *   the browser, installations and kills.
  * - `npm test -- --pooled`: the tests of the database behind PgBouncer.
  * - `npm test -- --release`: exact counts, simulations, brokers, more hosts, frameworks and examples.
  * - `npm test -- --crash`, `npm test -- --boundary`: the crash tests of the queue, or the boundary tests of the outbox.
