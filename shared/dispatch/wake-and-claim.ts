@@ -35,13 +35,13 @@ export function wakeAndClaim(
       const woken = rows[0]?.woken ?? [];
       // Leave out the caller if we have it, or its queue would get an empty claim.
       const taken = rows.some((row) => row.job_id === job_id) ? woken.indexOf(queue) : -1;
-      return { ends: woken.filter((_, at) => at !== taken), rows };
+      return { result: woken.filter((_, at) => at !== taken), rows };
     },
   };
   return new Promise((resolve) => {
     const isSent = worker.claimInstead(queue, (request) => {
       const [woken, claiming] = store.claimAfter(waking, request);
-      resolve(woken.then(({ ends }) => ends));
+      resolve(woken.then(({ result }) => result));
       return claiming;
     });
     if (!isSent) resolve(waking.alone());

@@ -15,7 +15,7 @@ export async function reportWithClaim(
   sql: Sql,
   endings: Endings,
   args: ClaimArgs,
-): Promise<{ ends: readonly Completed[]; rows: SharedRow[] }> {
+): Promise<{ result: readonly Completed[]; rows: SharedRow[] }> {
   const { owner } = args;
   const values: SqlValue[] = [];
   const [report, columns, count] =
@@ -36,5 +36,5 @@ export async function reportWithClaim(
       order by coalesce(e.ordinality, c.ordinality)`,
     values,
   );
-  return { ends: rows.slice(0, count), rows };
+  return { result: rows.slice(0, count), rows };
 }

@@ -4,7 +4,7 @@
  * which is safe because both can be repeated.
  */
 import type { Args } from '../database/call-sql.ts';
-import type { ClaimedJob } from '../leases/store.ts';
+import type { ClaimedJob, WithClaim } from '../leases/store.ts';
 import type { Timer } from '../lib/ports.ts';
 
 /** How long the first call and the next job wait for the shared statement. */
@@ -15,17 +15,11 @@ export type ClaimArgs = Args<'claim_as_app'>;
 /** A row of a shared statement. `claim_row` is null if the claim has no part in it. */
 export type SharedRow = ClaimedJob & { readonly claim_row: string | null };
 
-/** The first call's result, and the claim's jobs, unless the claim must still be sent. */
-export interface WithJobs<Ends> {
-  readonly ends: Ends;
-  readonly jobs?: ClaimedJob[] | undefined;
-}
-
 /** The call that a claim follows. */
-export interface FirstCall<Ends> {
+export interface FirstCall<Result> {
   /** Sends the call, followed by `leasehold.claim_after_report`. */
-  readonly withClaim: (args: ClaimArgs) => Promise<{ ends: Ends; rows: SharedRow[] }>;
-  readonly alone: () => Promise<Ends>;
+  readonly withClaim: (args: ClaimArgs) => Promise<{ result: Result; rows: SharedRow[] }>;
+  readonly alone: () => Promise<Result>;
 }
 
 /** Sends a claim, given its arguments and the usual way to send it. */
@@ -34,37 +28,37 @@ export type SendClaim = (
   sendAlone: () => Promise<ClaimedJob[]>,
 ) => Promise<ClaimedJob[]>;
 
-interface SharedStatement<Ends> {
-  readonly ends: Promise<WithJobs<Ends>>;
+interface SharedStatement<Result> {
+  readonly done: Promise<WithClaim<Result>>;
   readonly sendClaim: SendClaim;
   /** Sends the first call alone, unless it has an answer. Call it when the claim has ended. */
   readonly giveUp: () => void;
 }
 
 /** @param onLateJobs gets the jobs that the statement leased after we had stopped waiting for it */
-export function shareStatement<Ends>(
+export function shareStatement<Result>(
   timer: Timer,
-  first: FirstCall<Ends>,
+  first: FirstCall<Result>,
   onLateJobs: (jobs: Promise<readonly ClaimedJob[]>) => void,
-): SharedStatement<Ends> {
-  let answer!: (both?: WithJobs<Ends>) => void;
-  const answered = new Promise<WithJobs<Ends> | undefined>((resolve) => (answer = resolve));
+): SharedStatement<Result> {
+  let answer!: (both?: WithClaim<Result>) => void;
+  const answered = new Promise<WithClaim<Result> | undefined>((resolve) => (answer = resolve));
   const cancel = timer.after(MAX_WAIT_MS, answer);
-  const ends = answered.then(async (both): Promise<WithJobs<Ends>> => {
+  const done = answered.then(async (both): Promise<WithClaim<Result>> => {
     cancel();
-    return both ?? { ends: await first.alone() };
+    return both ?? { result: await first.alone() };
   });
   let isSent = false;
   const sendClaim: SendClaim = async (args, sendAlone) => {
     if (isSent) return await sendAlone();
     isSent = true;
     const shared = first.withClaim(args).then(
-      ({ ends, rows }) => ({ ends, jobs: readJobs(rows) }),
+      ({ result, rows }) => ({ result, jobs: readJobs(rows) }),
       () => undefined,
     );
     void shared.then(answer);
     // The first call must be done, or the claim wouldn't find the job that it unblocks.
-    const jobs = (await ends.catch(() => undefined))?.jobs;
+    const jobs = (await done.catch(() => undefined))?.jobs;
     if (jobs) return jobs;
     // With the same id, the claim also fetches the jobs of a lost response.
     const alone = sendAlone();
@@ -75,7 +69,7 @@ export function shareStatement<Ends>(
     );
     return await alone;
   };
-  return { ends, sendClaim, giveUp: () => answer() };
+  return { done, sendClaim, giveUp: () => answer() };
 }
 
 /** Returns undefined if the database has left the claim out. */
