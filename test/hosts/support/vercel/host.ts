@@ -143,9 +143,7 @@ async function start(app: App, hasQueues: boolean, settings: Settings): Promise<
     loseWakeUps: async () => queues.lose(),
     kill: vercel.crash,
     redeploy: async () => {
-      await vercel.crash();
-      // Otherwise its messages would start the old deployment again.
-      queues.lose();
+      await vercel.deleteDeployments();
       vercel.deploy();
       await fireCron();
     },

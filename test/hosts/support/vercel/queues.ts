@@ -32,6 +32,8 @@ export interface Queues {
   hold(): () => void;
   /** Loses all delayed messages, with their idempotency keys. */
   lose(): void;
+  /** Drops a deployment's messages, including those that are being delivered or still to be sent. */
+  drop(deployment: string): void;
   serve(request: IncomingMessage, response: ServerResponse): Promise<void>;
   /** Delivers nothing more, and responds with 503. */
   close(): void;
@@ -52,6 +54,7 @@ export function createQueues(
   const timers = new Map<Message, NodeJS.Timeout>();
   const keys = new Map<string, number>();
   const receipts = new Set<string>();
+  const dropped = new Set<string>();
   let deliveries = 0;
   let sends = 0;
   let isClosed = false;
@@ -62,7 +65,7 @@ export function createQueues(
     keys.clear();
   };
   const schedule = (message: Message, ms: number, count: number): void => {
-    if (isClosed || Date.now() + ms >= message.expiresAt) return;
+    if (isClosed || dropped.has(message.deployment) || Date.now() + ms >= message.expiresAt) return;
     timers.set(
       message,
       setTimeout(() => void deliver(message, count), ms),
@@ -149,6 +152,14 @@ export function createQueues(
       };
     },
     lose,
+    drop: (deployment) => {
+      dropped.add(deployment);
+      for (const [message, timer] of timers) {
+        if (message.deployment !== deployment) continue;
+        clearTimeout(timer);
+        timers.delete(message);
+      }
+    },
     serve: async (request, response) => {
       const [status, body] = await respond(request);
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body));

@@ -51,6 +51,8 @@ export interface Vercel {
   redirect(path: string): void;
   /** Kills all instances. The next request starts a new one. */
   crash(): Promise<void>;
+  /** Kills all instances and drops their messages, so that nothing starts them again. */
+  deleteDeployments(): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -92,6 +94,7 @@ export async function startVercel({
   const pushKey = randomUUID();
   const project = `prj_${randomUUID()}`;
   const redirected = new Set<string | undefined>();
+  let deploys = 0;
   let production = '';
   let output = '';
   let isClosed = false;
@@ -150,7 +153,7 @@ export async function startVercel({
   edge.serve((request, response) => void route(request, response).catch(() => response.destroy()));
 
   const deploy = (more: Variables = {}): string => {
-    const id = `dpl-${deployments.length + 1}`;
+    const id = `dpl-${(deploys += 1)}`;
     const system = {
       NODE_ENV: 'production',
       NEXT_TELEMETRY_DISABLED: '1',
@@ -166,8 +169,8 @@ export async function startVercel({
     deployments.push({ id, env: { ...system, ...env, ...more } });
     return (production = id);
   };
-  const crash = async (): Promise<void> => {
-    await Promise.all(deployments.map(async ({ instance }) => await instance?.kill()));
+  const kill = async (list: readonly Deployment[]): Promise<void> => {
+    await Promise.all(list.map(async ({ instance }) => await instance?.kill()));
   };
   deploy();
   return {
@@ -190,11 +193,15 @@ export async function startVercel({
     deploy,
     rollBack: (id) => void (production = id),
     redirect: (path) => void redirected.add(path),
-    crash,
+    crash: () => kill(deployments),
+    deleteDeployments: () => {
+      for (const { id } of deployments) queues.drop(id);
+      return kill(deployments.splice(0));
+    },
     close: async () => {
       isClosed = true;
       queues.close();
-      await crash();
+      await kill(deployments);
       await edge.close();
     },
   };
