@@ -370,8 +370,9 @@ function defineJobs({ lease, longTimeout, cron = '0 3 1 1 *' }: ShopSettings): J
       type: 'offer.send',
       run: async ({ payload: { name, ms = 0 }, attempt }, ctx) => {
         const sendOffer = async (): Promise<void> => {
-          // The guide says that this belongs in a step. People forget that.
-          await work({ name: `lookup/${name}`, ms }, attempt, ctx);
+          // The guide says that this belongs in a step. People forget that. It is a timer,
+          // because on a busy machine, a call of the observer can outlast the grace period.
+          await new Promise((resolve) => setTimeout(resolve, ms));
           await ctx.step('mail', () => work({ name: `mail/${name}`, ms: 0 }, attempt, ctx));
         };
         await Promise.all([ctx.waitFor('accepted'), sendOffer()]);
