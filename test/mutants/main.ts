@@ -224,10 +224,11 @@ async function openVitest(settings: {
       override sort = (files: TestSpecification[]) => Promise.resolve(files);
     },
   };
+  // The configuration then adds the slow cases to the quick project.
+  process.env['TEST_MUTANTS'] = '1';
   const vitest = await createVitest({
     watch: false,
     project: 'quick',
-    tagsFilter: ['!release'],
     reporters: [{}],
     sequence,
     ...settings,

@@ -1,4 +1,5 @@
 /** Which lasting failures are an outage, and what the alert says about them. */
+// @module-tag slow
 import pg from 'pg';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 

@@ -2,6 +2,7 @@
  * Whole jobs through five seconds without a database, in a table: who fails, when, and in which call. The providers' errors are
  * taken from their source or their manuals. `test/hosts/` has the poolers that we can really run.
  */
+// @module-tag slow
 import { neon } from '@neondatabase/serverless';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';

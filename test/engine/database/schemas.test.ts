@@ -1,4 +1,5 @@
 /** Two apps with the option `schema`, in a database that has no schema `leasehold`. */
+// @module-tag slow
 import { neon } from '@neondatabase/serverless';
 import pg from 'pg';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';

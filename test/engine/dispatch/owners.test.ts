@@ -1,4 +1,5 @@
 /** Apps that share a database: who runs a job type, and what a deploy says about work that it can't do. */
+// @module-tag slow
 import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';

@@ -1,4 +1,5 @@
 /** Covers leasehold.endpoint_queues, leasehold.endpoint_failure and leasehold.endpoint_problems. */
+// @module-tag slow
 import { expect, test } from 'vitest';
 
 import { PermanentError } from '../../../functions/package/index.ts';

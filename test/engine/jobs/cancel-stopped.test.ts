@@ -1,4 +1,5 @@
 /** A cancel by id or key reaches a dead or escalated job, so that no later Retry runs it. */
+// @module-tag slow
 import { expect, test } from 'vitest';
 import { z } from 'zod';
 

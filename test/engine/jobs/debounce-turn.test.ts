@@ -1,4 +1,5 @@
 /** A debounced job that is due keeps its turn, so that a busy queue still runs it. */
+// @module-tag slow
 import { expect, test } from 'vitest';
 import { z } from 'zod';
 

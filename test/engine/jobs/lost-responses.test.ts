@@ -1,4 +1,5 @@
 /** Each call that writes runs twice: undisturbed, and with the first response to each of its statements lost. */
+// @module-tag slow
 import { uuidv7 } from 'uuidv7';
 import { expect, test, vi } from 'vitest';
 

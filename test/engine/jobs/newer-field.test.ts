@@ -1,4 +1,5 @@
 /** A deploy adds `currency` to a payload, and old code must not bill that job in euros. */
+// @module-tag slow
 import { beforeEach, describe, expect, test } from 'vitest';
 import * as z from 'zod';
 

@@ -1,4 +1,5 @@
 /** What an app needs for its own page of deliveries: their attempts, and a rerun of a succeeded job. */
+// @module-tag slow
 import { uuidv7 } from 'uuidv7';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';

@@ -1,4 +1,5 @@
 /** One job in each state. Every surface must agree on which it is. */
+// @module-tag slow
 import { beforeEach, expect, test } from 'vitest';
 
 import {

@@ -1,4 +1,5 @@
 /** Where a wait list meets the rest of the engine. */
+// @module-tag slow
 import { expect, onTestFinished, test } from 'vitest';
 
 import {

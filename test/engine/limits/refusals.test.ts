@@ -1,4 +1,5 @@
 /** Under a limit, a `RetryAfter` uses no attempt. Covers leasehold.refusal_delay. */
+// @module-tag slow
 import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 
 import { httpRequest } from '../../../functions/package/http-request.ts';

@@ -1,4 +1,5 @@
 /** The progress of a fan-out. Covers leasehold.join_progress. */
+// @module-tag slow
 import { expect, test } from 'vitest';
 
 import { defineJob, PermanentError, unchecked } from '../../../functions/package/index.ts';

@@ -1,3 +1,4 @@
+// @module-tag slow
 import pg from 'pg';
 import { expect, onTestFinished, test, vi } from 'vitest';
 

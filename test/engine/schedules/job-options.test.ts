@@ -1,4 +1,5 @@
 /** Every way to create a job accepts the same list of job options. */
+// @module-tag slow
 import { readFileSync } from 'node:fs';
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';

@@ -1,4 +1,5 @@
 /** The boards of pull queues, as the overview and the live feed show them. */
+// @module-tag slow
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
 
 import { createApp } from '../../../functions/http/app.ts';

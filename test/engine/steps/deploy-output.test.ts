@@ -1,4 +1,5 @@
 /** After a deploy or "Retry anyway", a new call may run ahead of code that has already written its output. */
+// @module-tag slow
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 

@@ -1,4 +1,5 @@
 /** A `spawn`, or a named `enqueue` or `publish`, stops for a person if a replay's list is longer. */
+// @module-tag slow
 import { expect, test } from 'vitest';
 
 import {

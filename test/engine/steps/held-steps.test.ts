@@ -1,4 +1,5 @@
 /** A process keeps the results of a long workflow, and loads only what is new. */
+// @module-tag slow
 import pg from 'pg';
 import { expect, onTestFinished, test, vi } from 'vitest';
 

@@ -1,4 +1,5 @@
 /** Every call that takes `{ tx }` does the same as an entry of a list, for Neon over HTTP. */
+// @module-tag slow
 import { neon, neonConfig } from '@neondatabase/serverless';
 import { sql as tag } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/neon-http';

@@ -1,4 +1,5 @@
 /** Whatever isn't the client of a supported library is rejected with our own error, however much it looks like one. */
+// @module-tag slow
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { drizzle as drizzleOverSqlite } from 'drizzle-orm/sqlite-proxy';
 import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres';

@@ -1,4 +1,5 @@
 /** A rollback stops the children that its saga has joined, so that nothing ships after a refund. */
+// @module-tag slow
 import { expect, test } from 'vitest';
 
 import type { JobContext } from '../../../functions/package/index.ts';

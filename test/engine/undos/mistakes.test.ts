@@ -1,4 +1,5 @@
 /** Code that looks right, and must not leave a wrong ledger in silence. */
+// @module-tag slow
 import { expect, test } from 'vitest';
 
 import { defineJob } from '../../../functions/package/index.ts';

@@ -1,4 +1,5 @@
 /** What operators, retention and health do with a saga. */
+// @module-tag slow
 import { describe, expect, test, vi } from 'vitest';
 
 import type { JobContext } from '../../../functions/package/index.ts';

@@ -1,4 +1,5 @@
 /** What a manual retry repeats after a rollback, on Postgres and in the test kit. */
+// @module-tag slow
 import { describe, expect, test } from 'vitest';
 
 import { defineEvent } from '../../../functions/package/index.ts';

@@ -1,4 +1,5 @@
 /** When a dead saga needs nobody, and how a person corrects an answer on the way there. */
+// @module-tag slow
 import { describe, expect, test } from 'vitest';
 
 import type { JobContext } from '../../../functions/package/index.ts';

@@ -1,4 +1,5 @@
 /** What happens to one job of a batch doesn't fail or hide another. */
+// @module-tag slow
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 

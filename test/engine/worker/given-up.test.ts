@@ -2,6 +2,7 @@
  * When exactly a transaction of `ctx` is given up, and how it is rolled back. outliving-code.test.ts has the table of what code can
  * still do after its attempt, and transaction/abandoned.test.ts repeats the rollbacks with each library.
  */
+// @module-tag slow
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres';
 import { Kysely, PostgresDialect, sql as kyselyTag } from 'kysely';

@@ -2,6 +2,7 @@
  * Each statement of a claim has its own snapshot, and producers don't wait for claims. So an aggregate's events must stay in order
  * wherever a producer's commit falls. The gaps last microseconds, so these tests stop a claim in each of them in turn.
  */
+// @module-tag slow
 import type pg from 'pg';
 import { beforeAll, expect, onTestFinished, test } from 'vitest';
 
