@@ -85,7 +85,9 @@ export async function createTestQueue(
     printError,
   );
   const { sql } = ports;
-  await database.exec(await migrationSql({ schema: sql.schema }));
+  // With random jitter, a retry would now and then be due within the same `runDue`.
+  const migration = await migrationSql({ schema: sql.schema });
+  await database.exec(migration.replaceAll(/\brandom\(\)/g, '0.5::float8'));
   // Cache the app id now, because creating a watch token needs it. PGlite has only one connection, so querying the id while a
   // transaction is open would deadlock.
   await readAppId(ports);

@@ -138,14 +138,16 @@ const drip = defineJob({ type: 'drip', run: async (job, ctx) => {
     await ctx.step('mail ' + day, () => void seen.push('day ' + day));
   }
 } });
-const flaky = defineJob({ type: 'flaky', backoff: '5 h', maxAttempts: 4, run: () => {
+const fail = () => {
   seen.push(Date.now());
   throw new Error('Down.');
-} });
+};
+const flaky = defineJob({ type: 'flaky', backoff: '5 h', maxAttempts: 4, run: fail });
+const jittery = defineJob({ type: 'jittery', backoff: { initial: '20 h', max: '20 h' }, maxAttempts: 4, run: fail });
 const review = defineJob({ type: 'review' });
 const publish = defineJob({ type: 'publish', run: async (job, ctx) =>
   [await ctx.call('review', review), (await ctx.askPerson('ok', 'Publish?')).answer] });
-const jobs = leasehold({ jobs: [hourly, note, drip, flaky, review, publish], queues: { review: { delivery: 'pull' } } });
+const jobs = leasehold({ jobs: [hourly, note, drip, flaky, jittery, review, publish], queues: { review: { delivery: 'pull' } } });
 const pglite = new PGlite();
 const queue = await createTestQueue(jobs, pglite);
 beforeEach(async () => {
@@ -168,6 +170,13 @@ test('advance runs each retry after its backoff', async () => {
   await jobs.enqueue(flaky);
   expect(await queue.advance('1 day')).toMatchObject({ failed: 4 });
   expect(seen.map((at) => Math.round((at - seen[0]) / HOUR))).toEqual([0, 5, 10, 15]);
+});
+
+test('a retry waits for the midpoint of its jitter', async () => {
+  vi.spyOn(console, 'error').mockImplementation(() => {});
+  await jobs.enqueue(jittery);
+  await queue.advance('2 days');
+  expect(seen.map((at) => Math.round((at - seen[0]) / HOUR))).toEqual([0, 10, 20, 30]);
 });
 
 test('advance fires each slot of a schedule, and skip only one', async () => {
@@ -226,5 +235,5 @@ test('a test adds jobs, skips time and runs what is due, without a server', LONG
       'drizzle-orm@0.45.4',
     ],
   );
-  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +11 passed/);
+  expect(await app.run('npx', ['vitest', 'run'], { NO_COLOR: '1' })).toMatch(/Tests +12 passed/);
 });
