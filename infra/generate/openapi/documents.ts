@@ -2,7 +2,6 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
 import { openapiDocument } from '../../../functions/http/openapi.ts';
-import { NO_CONTROLS_PATTERN } from '../../../shared/lib/fields.ts';
 import type { JsonObject } from '../../../shared/lib/json.ts';
 
 /** The OpenAPI document that the code generates. */
@@ -21,8 +20,5 @@ export function fileText(document: JsonObject): string {
 }
 
 export function readDocument(file: string): JsonObject {
-  // Delete after rc.6: rc.5 spells this pattern differently, which would count as a breaking change.
-  return JSON.parse(readFileSync(file, 'utf8'), (_, value: unknown) =>
-    value === '^\\P{Cc}*$' ? NO_CONTROLS_PATTERN : value,
-  ) as JsonObject;
+  return JSON.parse(readFileSync(file, 'utf8')) as JsonObject;
 }

@@ -33,11 +33,11 @@ const CONVERTED = [
   'job_state.cancel_reason',
   'steps.result',
   'code_versions.types',
+  'code_versions.listeners',
+  'code_versions.processes',
 ];
 /** The upgrade moves the outbox's owner, and stores the last `eventRetention` as a request. */
 const UNCONVERTED_ROWS = { job_types: `type <> 'leasehold.outbox'`, maintenance: `kind <> 'keep'` };
-/** Delete after rc.6: how many arguments rc.5 sends, where it had defaults only for rc.4. */
-const ALWAYS_SENT = { pass_slot: 7 };
 /** Just after a release, its own database has nothing to upgrade. */
 const EARLIER = RELEASES.filter((release) => readHashes(release).routines !== readRelease().hash);
 
@@ -89,7 +89,7 @@ test('each routine still takes and returns what the previous release sends and r
   const after = await list();
   const fits = (old, now) =>
     now.name === old.name &&
-    now.required <= (ALWAYS_SENT[old.name] ?? old.required) &&
+    now.required <= old.required &&
     old.args.every((arg, at) => now.args[at] === arg) &&
     old.columns.every((column) => now.columns.includes(column));
   expect(before.length).toBeGreaterThan(100);
@@ -128,11 +128,11 @@ describe.for(EARLIER)('a database of %s', (release) => {
     await finishWork(db, BILLING);
   });
 
-  test('lets its own code go on only from rc.5 on', async () => {
+  test('lets its own code go on only from rc.6 on', async () => {
     const { url, select } = await open(release);
     await migrate({ connectionString: url });
     expect(await select('select oldest_code from leasehold.schema_version()')).toEqual([
-      { oldest_code: 2 },
+      { oldest_code: 3 },
     ]);
   });
 });
