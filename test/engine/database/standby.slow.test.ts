@@ -67,11 +67,7 @@ const WRITES: Write[] = [
   ['signal', () => queued({ name: 'go', signal_id: id(), autocommit: false })],
   ['signal_by_key', () => queued({ name: 'go', signal_id: id(), dedup_key: 'key' })],
   [
-    'publish_keyed_events',
-    () => ({ events: [{ id: id(), topic: 'paid=1', payload: '{}' }], actor: 'ada' }),
-  ],
-  [
-    'publish_deliveries',
+    'publish_events',
     async () => {
       const event = { type: id(), id: id() };
       await local.query(`insert into leasehold.listeners values ($1, 'a', '', 'a', false)`, [

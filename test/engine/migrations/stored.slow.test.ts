@@ -38,6 +38,15 @@ const CONVERTED = [
 ];
 /** The upgrade moves the outbox's owner, and stores the last `eventRetention` as a request. */
 const UNCONVERTED_ROWS = { job_types: `type <> 'leasehold.outbox'`, maintenance: `kind <> 'keep'` };
+/**
+ * The routines, arguments and columns that the previous release has, but that its code never uses.
+ * Delete after rc.7: these entries, which rc.6 kept for rc.5.
+ */
+const UNUSED_BY_PREVIOUS = [
+  'publish_deliveries',
+  'publish_keyed_events',
+  'find_by_key p_or_stopped boolean',
+];
 /** Just after a release, its own database has nothing to upgrade. */
 const EARLIER = RELEASES.filter((release) => readHashes(release).routines !== readRelease().hash);
 
@@ -84,7 +93,14 @@ test('each routine still takes and returns what the previous release sends and r
           union all select concat_ws(' ', attname, atttypid::regtype)
             from pg_type t join pg_attribute on attrelid = t.typrelid where t.oid = prorettype and not attisdropped) as columns
       from pg_proc where pronamespace = 'leasehold'::regnamespace and obj_description(oid, 'pg_proc') like 'roles:%'`);
-  const before = await list();
+  const isUsed = (...words) => !UNUSED_BY_PREVIOUS.includes(words.join(' '));
+  const before = (await list())
+    .filter(({ name }) => isUsed(name))
+    .map((old) => ({
+      ...old,
+      args: old.args.filter((arg) => isUsed(old.name, arg)),
+      columns: old.columns.filter((column) => isUsed(old.name, column)),
+    }));
   await migrate({ connectionString: url });
   const after = await list();
   const fits = (old, now) =>

@@ -65,8 +65,10 @@ export function signalInTransaction(name: string, payload: number, more?: Args):
 }
 
 export const publish: Call = (app) =>
-  app.callInTransaction('publish_keyed_events', {
-    events: [{ id: app.id('e'), topic: 'paid', payload: '1' }],
+  app.callInTransaction('publish_events', {
+    deliveries: {},
+    jobs: [],
+    keyed: [{ id: app.id('e'), topic: 'paid', payload: '1' }],
     actor: 'app',
   });
 

@@ -174,7 +174,7 @@ async function waits({ sql, run, start, claim, complete }: Calls) {
   const event = ['paid', 'signal', null, { signals: [topic], topic }];
   await callStep(sql, lease, 'wait', ...event);
   const events = [{ id: uuidv7(), topic, payload: '{}' }];
-  await callSql(sql, 'publish_keyed_events', { events, actor: owner });
+  await callSql(sql, 'publish_events', { deliveries: {}, jobs: [], keyed: events, actor: owner });
   await wakeParents(sql);
   lease = await claim();
   await callStep(sql, lease, 'wait', ...event);

@@ -234,10 +234,12 @@ const ADDING = {
     // Each call is a step, and an event's position names its call.
     ignores: ['steps', 'order.steps', 'job_events:step', 'keyed_events.call'],
   }),
-  publish_keyed_events: property({
+  'publish_events, with keys': property({
     list: () => listOf(keyedEvent, 4).chain((events) => listOf(pick(...events), 5)),
-    many: sendAs('publish_keyed_events', 'events'),
-    total: sums('publish_keyed_events'),
+    many: (db, keyed, shared) =>
+      db.call('publish_events', { ...shared, deliveries: {}, jobs: [], keyed }),
+    // The response is the same for any list, so the stored events show what the calls did.
+    total: (rows) => [...new Set(rows.map((row) => JSON.stringify(row)))],
     // An event's position names its call.
     ignores: ['keyed_events.call'],
   }),

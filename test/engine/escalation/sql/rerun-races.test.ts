@@ -25,7 +25,7 @@ const cancelAtCommit = (sql: Sql, { job_id }: Job) =>
   callValue(sql, 'cancel_at_commit', { job_id, actor: 'tom' });
 const cancelMatching = (sql: Sql) => callRow(sql, 'cancel_matching', { actor: 'tom', tag: 'root' });
 const publish = (sql: Sql) =>
-  sql.query(`select leasehold.publish_keyed_events($1, 'tom')`, [
+  sql.query(`select leasehold.publish_events('{}', '[]', 'tom', p_keyed => $1)`, [
     JSON.stringify([{ id: uuidv7(), topic: 'closed=1' }]),
   ]);
 

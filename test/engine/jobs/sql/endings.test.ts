@@ -484,8 +484,7 @@ const COVERED_ELSEWHERE: Record<string, string> = {
   spawn: 'It replaces a job as enqueue_batch does.',
   deliver:
     'It replaces a job as enqueue_batch does. deliveries.test.ts has the job that it adds as dead.',
-  publish_deliveries:
-    'It shares the code of enqueue_batch, but a delivery has no key to replace by.',
+  publish_events: 'It shares the code of enqueue_batch, but a delivery has no key to replace by.',
   cancel_batch: 'It calls cancel for each job.',
   rerun_succeeded: 'It adds a job as enqueue_batch does, and leaves the old one as it is.',
   free_keys: 'It finishes a replacement that found the job locked.',

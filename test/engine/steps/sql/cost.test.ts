@@ -199,7 +199,7 @@ async function useEvents(sql: Sql, topic: string, count: number): Promise<void> 
     });
   expect(await wait()).toMatchObject({ outcome: 'suspended' });
   const events = Array.from({ length: count }, () => ({ id: crypto.randomUUID(), topic }));
-  await callValue(sql, 'publish_keyed_events', { events, actor: 'ada' });
+  await callValue(sql, 'publish_events', { deliveries: {}, jobs: [], keyed: events, actor: 'ada' });
   await sql.query('select leasehold.wake_parents()', []);
   expect(await wait()).toMatchObject({ outcome: 'saved' });
 }

@@ -17,8 +17,16 @@ const signalStep = (job: Lease, step: string) =>
     job.job_id,
     step,
   );
-const publish = (...events: object[]) =>
-  scene.value(`leasehold.publish_keyed_events($1, 'shop')`, JSON.stringify(events));
+/** Returns the number of new events. */
+async function publish(...events: object[]) {
+  const count = () => scene.value('select count(*)::int from leasehold.keyed_events');
+  const before = Number(await count());
+  await scene.value(
+    `leasehold.publish_events('{}', '[]', 'shop', p_keyed => $1)`,
+    JSON.stringify(events),
+  );
+  return Number(await count()) - before;
+}
 
 test('only signals that the job itself has not taken count towards its 1,000', async () => {
   const [job, other] = [await scene.start(), await scene.start()];

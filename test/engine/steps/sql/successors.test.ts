@@ -13,7 +13,7 @@ type Query = [text: string, values: unknown[]];
 const cancel_on = ['stop=1'];
 const newEvent = () => ({ id: uuidv7(), topic: 'stop=1', payload: '1' });
 const stop = (): Query => [
-  `select leasehold.publish_keyed_events($1, 'shop')`,
+  `select leasehold.publish_events('{}', '[]', 'shop', p_keyed => $1)`,
   [JSON.stringify([newEvent()])],
 ];
 const add = (job: Lease, next: object, events: object[] = []): Query => [

@@ -6,7 +6,7 @@ import type { Scenes } from '../scene.ts';
 const declareListener = sql(
   `insert into leasehold.listeners values ('ordered', 't', 'app', 'q', true)`,
 );
-const publishOrder = call('publish_deliveries', (app) => {
+const publishOrder = call('publish_events', (app) => {
   const job = { payload: { name: 'a' }, origin: { event: { id: app.id('o'), type: 'ordered' } } };
   return { deliveries: { listed: { ordered: [] }, events: [{ job }] }, jobs: [], actor: 'app' };
 });
