@@ -32,16 +32,37 @@ export async function createDatabase(
   return {
     name,
     url: `${server}/${name}`,
-    drop: () => runStatement(admin, `drop database if exists ${name} with (force)`),
+    drop: async () =>
+      void (await runStatement(admin, `drop database if exists ${name} with (force)`)),
   };
 }
 
+/** Calls `work`, and then drops the databases that it left, so that a long run can't fill the disk. */
+export async function dropNewDatabases<Result>(
+  server: string,
+  work: () => Promise<Result>,
+): Promise<Result> {
+  const admin = `${server}/postgres`;
+  const list = async (): Promise<Set<unknown>> =>
+    new Set(
+      (await runStatement(admin, 'select datname from pg_database')).map((row) => row['datname']),
+    );
+  const before = await list();
+  const result = await work();
+  for (const name of (await list()).difference(before))
+    await runStatement(admin, `drop database ${String(name)} with (force)`);
+  return result;
+}
+
 /** Uses a new connection, so it also works after a crash of the server. */
-export async function runStatement(connectionString: string, statement: string): Promise<void> {
+export async function runStatement(
+  connectionString: string,
+  statement: string,
+): Promise<Record<string, unknown>[]> {
   const client = new pg.Client({ connectionString });
   await client.connect();
   try {
-    await client.query(statement);
+    return (await client.query<Record<string, unknown>>(statement)).rows;
   } finally {
     await client.end();
   }

@@ -21,6 +21,7 @@ import type { Experiment } from './experiment.ts';
 import { fairShare } from './fair-share.ts';
 import { fuzz } from './fuzz.ts';
 import { hundredThousand } from './hundred-thousand.ts';
+import { hunt } from './hunt.ts';
 import { interleavings } from './interleavings/experiment.ts';
 import { mutations } from './mutations.ts';
 import { outboxBroker } from './outbox-broker/experiment.ts';
@@ -54,6 +55,7 @@ const EXPERIMENTS: readonly Experiment[] = [
   citus,
   rateLimit,
   outage,
+  hunt,
 ];
 const CONNECTIONS = 24;
 /** Options with a value. Each experiment reads those that it knows. */
@@ -71,6 +73,7 @@ const VALUE_OPTIONS = [
   'scene',
   'calls',
   'routine',
+  'proofs',
 ];
 /** Options without a value. */
 const FLAGS = ['schemas', 'faults', 'functions', 'limits', 'processes', 'workerd', 'no-shrink'];

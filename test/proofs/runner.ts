@@ -52,9 +52,11 @@ export async function runSeeds<Place>(
   const all: string[] = [];
   let [done, failed] = [0, 0];
   await schedule(listSeeds(from, count), async (seed, place) => {
-    const { faults, counts, story } = await run(seed, place);
-    for (const [what, sum] of Object.entries(counts)) sums[what] = (sums[what] ?? 0) + sum;
     const again = `npm run prove -- ${command} --seeds 1 --from ${seed}`;
+    const { faults, counts, story } = await run(seed, place).catch((cause: unknown) => {
+      throw new Error(`seed ${seed} crashed: ${String(cause)} (again: ${again})`, { cause });
+    });
+    for (const [what, sum] of Object.entries(counts)) sums[what] = (sums[what] ?? 0) + sum;
     all.push(...faults.map((fault) => `${fault} (again: ${again})`));
     if (faults.length > 0 || count === 1)
       print(`  seed ${seed}: ${faults.join('; ') || 'holds'}\n${story}\n`);
