@@ -46,7 +46,7 @@ jobs:
     needs: package
     strategy:
       fail-fast: false
-      matrix: { os: [ubuntu-latest, macos-latest, windows-latest], node: [22, 24, 26] }
+      matrix: { os: [ubuntu-latest, macos-latest, windows-latest], node: [24, 26] }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 15
     steps:
@@ -111,7 +111,7 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       # The bundled libraries are dev dependencies, but users run them. The build lists them in its notices.
-      - run: npm run prepack
+      - run: npm run build
       - run: sed -n 's/^=== \(.*\) \(.*\) ===$/\1@\2/p' dist/THIRD_PARTY_NOTICES.txt | xargs npm install --package-lock-only --save-prod
       # Known vulnerabilities in those, and in the packages that users install.
       - run: npm audit --omit=dev --audit-level=high

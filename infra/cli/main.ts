@@ -5,10 +5,9 @@ import { createInterface } from 'node:readline/promises';
 import { buffer } from 'node:stream/consumers';
 
 // Check the Node version before importing the program, because older versions would fail with a confusing syntax error.
-const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
-if (major < 22 || (major === 22 && minor < 12)) {
+if (Number.parseInt(process.versions.node, 10) < 24) {
   process.stderr.write(
-    `Leasehold needs Node 22.12 or later. This is ${process.version}. Update Node.\n`,
+    `Leasehold needs Node 24 or later. This is ${process.version}. Update Node.\n`,
   );
   process.exit(1);
 }

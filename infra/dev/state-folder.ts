@@ -24,6 +24,7 @@ type Versions = Readonly<Record<string, string>>;
 /** Reads the `package.json` in `folder`, which defaults to Leasehold's root. */
 export function readManifest(folder = ROOT): {
   readonly version: string;
+  readonly files: readonly string[];
   readonly dependencies: Versions;
   readonly devDependencies: Versions;
   readonly peerDependencies: Versions;

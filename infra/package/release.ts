@@ -6,7 +6,7 @@ import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs';
 
 /** The docs carry these pre-release instructions, which we remove because they would be wrong in a published package. */
 const UNPUBLISHED = /^> \*\*Not on npm yet\.\*\*.*\n\n/gm;
-const FROM_CLONE = /^(?:npm pack \.\.\/leasehold\nnpm i \S+|npm i git\+\S+)/gm;
+const FROM_CLONE = /^npm pack \.\.\/leasehold\nnpm i \S+/gm;
 
 const [tag] = process.argv.slice(2);
 const { GITHUB_SERVER_URL: server, GITHUB_REPOSITORY: repository } = process.env;

@@ -1,4 +1,4 @@
-/** An ordinary app with the packed package, on the oldest Node that we promise, the next LTS, and the one that we develop with. */
+/** An ordinary app with the packed package, on the oldest Node that we promise, and on the one that we develop with. */
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -11,7 +11,6 @@ const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as
   readonly engines: { readonly node: string };
 };
 const OLDEST = /\d+\.\d+\.\d+/.exec(manifest.engines.node)?.[0] ?? '';
-const BETWEEN = '24.21.0';
 const NODE = 'node_modules/node/bin/node';
 const CLI = 'node_modules/leasehold/dist/esm/_cli.js';
 
@@ -73,11 +72,8 @@ console.log(JSON.stringify({ node: process.versions.node, results, pages }));
 `;
 
 let app: App;
-/** Only provides that version of Node. */
-let between: App;
 beforeAll(async () => {
   const allowNode = JSON.stringify({ type: 'module', allowScripts: { node: true } });
-  between = await createApp({ 'package.json': allowNode }, [`node@=${BETWEEN}`]);
   app = await createApp(
     {
       'package.json': allowNode,
@@ -86,15 +82,11 @@ beforeAll(async () => {
     [`node@=${OLDEST}`, 'zod@=4.1.0'],
   );
 }, LONG_MS);
-afterAll(() => {
-  app.remove();
-  between.remove();
-});
+afterAll(() => app.remove());
 
 describe.each([
   { version: OLDEST, getNode: () => join(app.folder, NODE) },
   { version: process.versions.node, getNode: () => process.execPath },
-  { version: BETWEEN, getNode: () => join(between.folder, NODE) },
 ])('on Node $version', { timeout: LONG_MS }, ({ version, getNode }) => {
   test('an app migrates, runs jobs with a step and a retry, and serves the dashboard', async () => {
     const database = await createTestDatabase({ clock: 'running' });

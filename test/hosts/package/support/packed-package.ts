@@ -64,7 +64,8 @@ function sourcesHash(): string {
   for (const folder of ['functions', 'infra', 'migrations', 'shared']) {
     for (const { path, text } of sourceFiles(folder, [''])) hash.update(path).update(text);
   }
-  // `leasehold init` reads these pages.
-  for (const { page } of STACKS) hash.update(readIfPresent(`docs/${page}`) ?? '');
+  // `leasehold init` reads the samples of these pages. Their links change while `npm pack` runs.
+  for (const { page } of STACKS)
+    hash.update(String(readIfPresent(`docs/${page}`)?.match(/^## .*|^ *```[^]*?^ *```$/gm)));
   return hash.digest('hex').slice(0, 16);
 }
