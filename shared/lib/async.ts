@@ -26,10 +26,7 @@ export async function waitAtMost<Value>(
 ): Promise<WaitOutcome<Value>> {
   if (signal?.aborted) return { kind: 'aborted' };
   const over = new AbortController();
-  let end!: (outcome: WaitOutcome<Value>) => void;
-  const ended = new Promise<WaitOutcome<Value>>((resolve) => {
-    end = resolve;
-  });
+  const { promise: ended, resolve: end } = Promise.withResolvers<WaitOutcome<Value>>();
   const onAbort = (): void => {
     end({ kind: 'aborted' });
     over.abort(signal?.reason);

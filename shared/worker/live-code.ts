@@ -62,8 +62,7 @@ export async function holdLease(
 ): Promise<LocalLease> {
   const { clock, job, claimSentAt, store, deadline } = input;
   const runMs = Number(job.run_remaining_ms);
-  let end!: () => void;
-  const ended = new Promise<void>((resolve) => (end = resolve));
+  const { promise: ended, resolve: end } = Promise.withResolvers<void>();
   let beats = 0;
   const local = new LocalLease(claimSentAt, Number(job.lease_remaining_ms));
   const heartbeats = new Heartbeats({
@@ -75,7 +74,7 @@ export async function holdLease(
       const lease_seconds = Math.min(job.lease_seconds, leaseAtMost(clock.now(), deadline));
       return store.heartbeat({ ...toLeaseArgs(job), ...evidence, lease_seconds }, signal);
     },
-    onStop: end,
+    onStop: () => end(),
   });
   // Leave plenty of time to release the job, because letting the lease expire would cost an attempt.
   heartbeats.keepUntil(

@@ -73,8 +73,7 @@ export interface OpenHooks {
 /** Calls the hooks, outermost first. */
 export function openHooks(chain: readonly Middleware[], input: HooksInput): OpenHooks {
   const { job, clock, log } = input;
-  let decide: (ended: Ended) => void;
-  const decided = new Promise<Ended>((resolve) => (decide = resolve));
+  const { promise: decided, resolve: decide } = Promise.withResolvers<Ended>();
   let { begin } = input;
   // Start a batch's handler outside the hooks' async context. This works because a `then` callback runs in the context where it
   // was registered.
@@ -83,8 +82,7 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
   /** The result that `next` most recently delivered to a hook. */
   let seen: Ended | undefined;
   let isSealed = false;
-  let conclude: (ended: Ended) => void;
-  const counting = new Promise<Ended>((resolve) => (conclude = resolve));
+  const { promise: counting, resolve: conclude } = Promise.withResolvers<Ended>();
   const context: MiddlewareContext = {
     env: input.context.env,
     log,

@@ -41,9 +41,10 @@ export function shareStatement<Result>(
   first: FirstCall<Result>,
   onLateJobs: (jobs: Promise<readonly ClaimedJob[]>) => void,
 ): SharedStatement<Result> {
-  let answer!: (both?: WithClaim<Result>) => void;
-  const answered = new Promise<WithClaim<Result> | undefined>((resolve) => (answer = resolve));
-  const cancel = timer.after(MAX_WAIT_MS, answer);
+  const { promise: answered, resolve: answer } = Promise.withResolvers<
+    WithClaim<Result> | undefined
+  >();
+  const cancel = timer.after(MAX_WAIT_MS, () => answer(undefined));
   const done = answered.then(async (both): Promise<WithClaim<Result>> => {
     cancel();
     return both ?? { result: await first.alone() };
@@ -69,7 +70,7 @@ export function shareStatement<Result>(
     );
     return await alone;
   };
-  return { done, sendClaim, giveUp: () => answer() };
+  return { done, sendClaim, giveUp: () => answer(undefined) };
 }
 
 /** Returns undefined if the database has left the claim out. */
