@@ -10,6 +10,7 @@
  * - `npm test -- <file>`: the tests of a file or folder, whichever group they are in.
  *
  * The last line is `N passed, N failed`, with `, N skipped` where tests were skipped. The exit code says the same.
+ * The lines before it name the skipped tests. Those of other groups don't count.
  */
 import { runVitest } from './support/run-vitest.ts';
 import { listTests, TEST_LISTS } from './support/test-lists.ts';
@@ -28,6 +29,7 @@ const args = process.argv.slice(2).flatMap((arg) => GROUPS[arg] ?? arg);
 if (args.length === 0) args.push('--experimental.viteModuleRunner=false');
 const lists = TEST_LISTS.filter((name) => process.argv.includes(`--${name}`));
 const titles = lists.length > 0 ? new RegExp(`(?:${lists.join('|')}) test \\(`) : undefined;
-const { passed, failed, skipped } = await runVitest(args, titles);
+const { passed, failed, skipped, leftOut } = await runVitest(args, titles);
+for (const line of leftOut) console.log(`Left out: ${line}`);
 console.log(`${passed} passed, ${failed} failed${skipped === 0 ? '' : `, ${skipped} skipped`}`);
 process.exitCode = failed === 0 ? 0 : 1;

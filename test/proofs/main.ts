@@ -127,7 +127,10 @@ if (help || names.length === 0 || unknown.length > 0) {
           if (process.stderr.isTTY) process.stderr.write(`${clearLine()}  ${line}`);
         },
       });
-      if (faults === undefined) return;
+      if (faults === undefined) {
+        console.log(`Left out: the proof ${experiment.name}, which this machine can't run`);
+        return;
+      }
       for (const fault of faults) console.error(`  DOES NOT HOLD: ${fault}`);
       console.log(
         faults.length === 0 ? `  ${experiment.name} holds` : `  ${experiment.name} does not hold`,

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
@@ -13,12 +13,14 @@ interface Tally {
   readonly passed: number;
   readonly failed: number;
   readonly skipped: number;
+  /** One line for each file with skipped tests. */
+  readonly leftOut: readonly string[];
 }
 
 interface Result {
-  readonly fullName: string;
+  readonly ancestorTitles: readonly string[];
+  readonly title: string;
   readonly status: string;
-  readonly tags: readonly string[];
 }
 
 /** The used part of vitest's JSON report, which has the format of Jest. */
@@ -26,6 +28,7 @@ interface Report {
   readonly numPassedTests: number;
   readonly numFailedTests: number;
   readonly testResults: readonly {
+    readonly name: string;
     readonly status: string;
     readonly assertionResults: readonly Result[];
   }[];
@@ -44,6 +47,7 @@ export async function runVitest(args: readonly string[], titles?: RegExp): Promi
   try {
     const exitCode = await vitest([
       'run',
+      `--reporter=${join(import.meta.dirname, 'own-group-reporter.ts')}`,
       ...(titles
         ? ['--reporter=verbose', '--hideSkippedTests', `--testNamePattern=${titles.source}`]
         : ['--reporter=default']),
@@ -51,7 +55,7 @@ export async function runVitest(args: readonly string[], titles?: RegExp): Promi
       `--outputFile.json=${report}`,
       ...args,
     ]);
-    return tally(readReport(report), exitCode, titles);
+    return tally(readReport(report), exitCode);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
@@ -79,8 +83,8 @@ function readReport(file: string): Report | undefined {
 }
 
 /** Counts one failure for a file that could not be loaded, and one for an error outside of tests. */
-function tally(report: Report | undefined, exitCode: number, titles?: RegExp): Tally {
-  if (!report) return { passed: 0, failed: 1, skipped: 0 };
+function tally(report: Report | undefined, exitCode: number): Tally {
+  if (!report) return { passed: 0, failed: 1, skipped: 0, leftOut: [] };
   const unloaded = report.testResults.filter(
     (file) =>
       file.status === 'failed' && !file.assertionResults.some(({ status }) => status === 'failed'),
@@ -89,21 +93,27 @@ function tally(report: Report | undefined, exitCode: number, titles?: RegExp): T
   return {
     passed: report.numPassedTests,
     failed: failed === 0 && exitCode !== 0 ? 1 : failed,
-    skipped: report.testResults
-      .flatMap((file) => listSkipped(file.assertionResults))
-      .filter(({ fullName }) => titles?.test(fullName) ?? true).length,
+    skipped: report.testResults.flatMap((file) => file.assertionResults.filter(isSkipped)).length,
+    leftOut: report.testResults.flatMap(({ name, assertionResults }) => {
+      const titles = assertionResults
+        .filter(isSkipped)
+        .map((one) => nameSkipped(one, assertionResults));
+      if (titles.length === 0) return [];
+      return `${relative(ROOT, name)} (${titles.length}): ${[...new Set(titles)].join('; ')}`;
+    }),
   };
 }
 
-/** Vitest also reports a test as skipped if its tag puts it in another group than the tests of its file that ran. */
-function listSkipped(results: readonly Result[]): Result[] {
-  const ran = results.filter(({ status }) => status === 'passed' || status === 'failed');
-  const groups = new Set(ran.map(getGroupTag));
-  return results.filter(
-    (one) => !ran.includes(one) && (ran.length === 0 || groups.has(getGroupTag(one))),
-  );
+function isSkipped({ status }: Result): boolean {
+  return status !== 'passed' && status !== 'failed';
 }
 
-function getGroupTag({ tags }: Result): string | undefined {
-  return ['release', 'slow'].find((tag) => tags.includes(tag));
+/** Returns the title of the test's outermost `describe` in which nothing ran, or else its own. */
+function nameSkipped({ ancestorTitles, title }: Result, all: readonly Result[]): string {
+  const ran = all.filter((one) => !isSkipped(one));
+  return (
+    ancestorTitles.find(
+      (group, depth) => !ran.some((one) => one.ancestorTitles[depth] === group),
+    ) ?? title
+  );
 }
