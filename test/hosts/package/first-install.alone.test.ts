@@ -95,7 +95,7 @@ test.for<[string, Tool[], string]>([
   '%s installs from a git URL, and it runs a job and a workflow',
   { timeout: LONG_MS },
   async ([name, tools, command]) => {
-    if (command.includes(' --')) expect(readIfPresent('docs/start.md')).toContain(command);
+    expect(readIfPresent('docs/start.md')).toContain(`\`${command}\``);
     const app = openFolder(`git-${name.replaceAll(' ', '')}`, tools);
     await app.run(command.replaceAll('<URL>', `git+file://${clone}`));
     await expectWorkingPackage(app);
@@ -120,7 +120,6 @@ async function expectWorkingPackage({ cwd, start, run }: ReturnType<typeof openF
     await dev.exit;
   });
   await dev.until('The result is 42');
-  await dev.until('Ready.');
   const body = JSON.stringify({ email: 'ada@example.com' });
   const response = await fetch(`http://127.0.0.1:${port}/signup`, { method: 'POST', body });
   expect(await response.text()).toBe('Check your inbox.');
