@@ -38,6 +38,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - uses: actions/setup-node@v6
+        with: { node-version: 26, package-manager-cache: false }
       - run: bash .ci/run package
       - uses: actions/upload-artifact@v6
         with: { name: package, path: dist/leasehold-*.tgz, if-no-files-found: error }
@@ -73,6 +75,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - uses: actions/setup-node@v6
+        with: { node-version: 26, package-manager-cache: false }
       - run: |
           TEST_SEED="$(shuf -n 1 -i 1-1000000)"
           TEST_DATE="$(date -u -d "$(shuf -n 1 -i 0-126230400) seconds" +%FT%TZ)"
@@ -85,24 +89,41 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-latest
     container: node:26-bookworm
-    timeout-minutes: 180
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - engine
+          - newest-postgres
+          - proof-tests
+          - hosts
+          - examples
+          - recipes
+          - frameworks
+          - package
+          - installs
+          - queue
+          - outbox
+          - simulation
+          - mutations
+          - interleavings
+          - chaos
+          - failovers
+          - upgrade
+          - wake-ups
+          - steps
+          - sagas
+          - apps
+          - function-apps
+          - benchmarks
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: ./.github/actions/install-toolchains
       - uses: ./.github/actions/install-citus
-      - run: bash .ci/run release
-
-  # The release group runs only a few of this proof's scenes.
-  interleavings:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v6
-        with: { persist-credentials: false }
-      - run: npm run prove -- interleavings
+      - run: bash .ci/run release ${{ matrix.part }}
 
   audit:
     runs-on: ubuntu-latest
@@ -110,6 +131,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - uses: actions/setup-node@v6
+        with: { node-version: 26, package-manager-cache: false }
       # The bundled libraries are dev dependencies, but users run them. The build lists them in its notices.
       - run: npm run build
       - run: sed -n 's/^=== \(.*\) \(.*\) ===$/\1@\2/p' dist/THIRD_PARTY_NOTICES.txt | xargs npm install --package-lock-only --save-prod
@@ -119,7 +142,7 @@ jobs:
   # docs/internals/releasing.md says how to release. npm trusts this workflow by its file name, so it needs no token.
   publish:
     if: github.event_name == 'push' && github.ref_type == 'tag'
-    needs: [test, package, smoke, shuffled, release, interleavings, audit]
+    needs: [test, package, smoke, shuffled, release, audit]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:

@@ -18,6 +18,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - uses: actions/setup-node@v6
+        with: { node-version: 26, package-manager-cache: false }
       - run: |
           npm run mutants -- '*' --sample 40 --seed "$SEED" --seconds 60 | tee sql.log
           echo "Seed $SEED:" >>"$GITHUB_STEP_SUMMARY"

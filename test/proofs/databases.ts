@@ -32,8 +32,7 @@ export async function createDatabase(
   return {
     name,
     url: `${server}/${name}`,
-    drop: async () =>
-      void (await runStatement(admin, `drop database if exists ${name} with (force)`)),
+    drop: () => runStatement(admin, `drop database if exists ${name} with (force)`),
   };
 }
 
@@ -45,7 +44,7 @@ export async function dropNewDatabases<Result>(
   const admin = `${server}/postgres`;
   const list = async (): Promise<Set<unknown>> =>
     new Set(
-      (await runStatement(admin, 'select datname from pg_database')).map((row) => row['datname']),
+      (await selectRows(admin, 'select datname from pg_database')).map((row) => row['datname']),
     );
   const before = await list();
   const result = await work();
@@ -55,7 +54,11 @@ export async function dropNewDatabases<Result>(
 }
 
 /** Uses a new connection, so it also works after a crash of the server. */
-export async function runStatement(
+export async function runStatement(connectionString: string, statement: string): Promise<void> {
+  await selectRows(connectionString, statement);
+}
+
+async function selectRows(
   connectionString: string,
   statement: string,
 ): Promise<Record<string, unknown>[]> {

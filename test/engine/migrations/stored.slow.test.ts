@@ -97,7 +97,8 @@ test('each routine still takes and returns what the previous release sends and r
   const before = (await list())
     .filter(({ name }) => isUsed(name))
     .map((old) => ({
-      ...old,
+      name: old.name,
+      required: old.required,
       args: old.args.filter((arg) => isUsed(old.name, arg)),
       columns: old.columns.filter((column) => isUsed(old.name, column)),
     }));

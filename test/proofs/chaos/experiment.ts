@@ -26,7 +26,7 @@ const MINUTE = 60_000;
 export const chaos: Experiment = {
   name: 'chaos',
   summary:
-    'Kills Workers, Postgres and PgBouncer at random and drops answers, while producers add jobs: no job is lost or ends twice. Then promotes standbys that lag: each success is whole; --minutes N (20), --failovers N (50; without --minutes, only this part), --seed S, --crashes off (spares Postgres); --short: 1.5 minutes, 3 failovers',
+    'Kills Workers, Postgres and PgBouncer at random and drops answers, while producers add jobs: no job is lost or ends twice. Then promotes standbys that lag: each success is whole; --minutes N (20), --failovers N (50, or 0 for none; without --minutes, only this part), --seed S, --crashes off (spares Postgres); --short: 1.5 minutes, 3 failovers',
   run: async (lab) => {
     const minutes = Number(lab.options['minutes'] ?? (lab.short ? SHORT_MINUTES : DEFAULT_MINUTES));
     if (!(minutes >= 1 && minutes <= 24 * 60)) return ['--minutes must be from 1 to 1440'];
@@ -35,12 +35,12 @@ export const chaos: Experiment = {
     const plan = planFor(minutes, Number(lab.options['seed'] ?? 1), crashes === 'on');
     const asked = lab.options['failovers'];
     const failovers = Number(asked ?? (lab.short ? SHORT_FAILOVERS : DEFAULT_FAILOVERS));
-    if (!Number.isInteger(failovers) || failovers < SHORT_FAILOVERS)
-      return [`--failovers must be a whole number, at least ${SHORT_FAILOVERS}`];
+    if (!Number.isInteger(failovers) || (failovers !== 0 && failovers < SHORT_FAILOVERS))
+      return [`--failovers must be 0, or a whole number of at least ${SHORT_FAILOVERS}`];
     const faults: string[] = [];
     if (asked === undefined || 'minutes' in lab.options)
       faults.push(...(await proveKills(lab, plan)));
-    if (asked !== undefined || crashes === 'on')
+    if (failovers > 0 && (asked !== undefined || crashes === 'on'))
       faults.push(...(await proveFailovers(lab, failovers, new SeededRandom(plan.seed))));
     return faults;
   },

@@ -100,6 +100,28 @@ export const READING: readonly Feature[] = [
     },
   },
   {
+    // The other reads behind the dashboard's pages.
+    name: 'dashboard',
+    size: 200,
+    prepare: async (round) => {
+      await addJobs(round, 'succeeded');
+      await addJobs(round, 'dead');
+    },
+    http: async ({ api, n, ids: [id = ''] }) => {
+      await api.readStats({ range: '24h' });
+      await api.listErrors({});
+      await api.readTypes({});
+      await api.getQueue({ queue: 'plain' });
+      await api.listDeadJobs({});
+      await api.getJobTrace({ id });
+      await api.listWorkers({});
+      await api.listLimits({});
+      await api.readEventLog({});
+      await api.readPastDashboard({ at: new Date().toISOString() });
+      return n;
+    },
+  },
+  {
     name: 'logs-write',
     size: 500,
     app: { jobs: [logging] },

@@ -1,4 +1,4 @@
-import { defineJob, defineLimit, unchecked } from '../../../../functions/package/index.ts';
+import { defineJob, defineLimit, Snooze, unchecked } from '../../../../functions/package/index.ts';
 import { work } from '../../../../functions/package/pull.ts';
 import { runBatchOnce, runOnce } from '../../../../functions/package/testing.ts';
 import { SILENT_LOGGER } from '../../support/silent-logger.ts';
@@ -14,6 +14,18 @@ const run = (): void => undefined;
 const typeOf = (index: number): string => `type-${index % 100}`;
 const TYPES = range(100).map(typeOf);
 const plan = defineLimit({ name: 'plan', concurrency: 1 });
+const rate = defineLimit({ name: 'rate', rate: { units: 10_000, per: '1 s' } });
+const rated = defineJob({ type: 'plain', schema, limit: rate, run });
+const snoozed = new Set<string>();
+const snoozesOnce = defineJob({
+  type: 'plain',
+  schema,
+  run: ({ id }) => {
+    if (snoozed.delete(id)) return;
+    snoozed.add(id);
+    throw new Snooze('1 s');
+  },
+});
 const batched = defineJob({ type: 'plain', schema, batchSize: 50, runBatch: run });
 const failsOnce = defineJob({
   type: 'plain',
@@ -130,6 +142,16 @@ export const RUNNING: readonly Feature[] = [
           if (retryCount === 0) throw new Error('The first attempt fails.');
         });
     }),
+  },
+  { name: 'snoozes', ...running, size: 100, app: { jobs: [snoozesOnce] } },
+  {
+    name: 'limit-rate',
+    ...running,
+    app: { jobs: [rated], limits: [rate] },
+    prepare: async (round) => {
+      await round.jobs.enqueue(items(round).map((item) => rated.job(item)));
+      await settle(round);
+    },
   },
   limited('limit-keys', 1000, ({ index }) => `key-${index}`, { peer: bossGroups }),
   limited('limit-one-key', 30, () => 'key'),

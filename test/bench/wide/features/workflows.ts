@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict';
+import { streamText } from 'ai';
+import { convertArrayToReadableStream, MockLanguageModelV4 } from 'ai/test';
+import { durable } from '../../../../functions/package/ai.ts';
 import { defineJob, PermanentError, unchecked } from '../../../../functions/package/index.ts';
 import { rehearse, runOnce } from '../../../../functions/package/testing.ts';
 import type { JobContext } from '../../../../shared/handlers/context.ts';
@@ -30,6 +33,25 @@ async function sumAtOnce(n: number, work: (index: number) => Promise<number>): P
 const stepsInARow: Handler = (n, ctx) => sumInTurn(n, (index) => ctx.step(`s${index}`, () => 1));
 const ONE = { index: 1, text: '' };
 
+/** A model writes `n` words, which a step stores and streams. */
+const writeAnswer: Handler = async (n, ctx) => {
+  const stream = convertArrayToReadableStream([
+    { type: 'text-start', id: 't' },
+    ...range(n).map(() => ({ type: 'text-delta', id: 't', delta: 'word ' })),
+    { type: 'text-end', id: 't' },
+    {
+      type: 'finish',
+      finishReason: { unified: 'stop' },
+      usage: { inputTokens: {}, outputTokens: {} },
+    },
+  ]);
+  const ai = durable(ctx);
+  const model = ai.model(new MockLanguageModelV4({ doStream: { stream } }));
+  const answer = streamText({ model, prompt: 'Write.' });
+  await ai.stream(answer);
+  return (await answer.text).split(' ').length - 1;
+};
+
 let undone = 0;
 const undo = defineJob({ type: 'undo', run: () => void (undone += 1) });
 const saga = defineFlow(async (n, ctx) => {
@@ -52,6 +74,7 @@ const fanOut = defineFlow(async (n, ctx) => {
 });
 
 export const WORKFLOWS: readonly Feature[] = [
+  workflow('ai-answer', 200, writeAnswer),
   workflow(
     'steps-in-a-row',
     100,
@@ -160,7 +183,7 @@ export const WORKFLOWS: readonly Feature[] = [
 ];
 
 /** @param run returns how many items it has done, counted from their results */
-function workflow(name: string, size: number, run: Handler, peer: Peer): Feature {
+function workflow(name: string, size: number, run: Handler, peer?: Peer): Feature {
   const flow = defineFlow(run);
   return {
     name,

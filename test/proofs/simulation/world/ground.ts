@@ -101,7 +101,7 @@ export async function prepareGround(options: GroundOptions): Promise<Ground> {
   return {
     url,
     connections,
-    clear: async () => void (await runStatement(url, 'call fresh.clear()')),
+    clear: () => runStatement(url, 'call fresh.clear()'),
     drop: async () => {
       await connections.close();
       await drop();
