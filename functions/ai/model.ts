@@ -41,7 +41,7 @@ export interface DurableModelOptions {
    * - Without a `cost`, a limit counts calls.
    * - With a `cost`, it counts tokens. The `cost` is your estimate. After the call, it is replaced by the real number of input
    *   and output tokens, or by the value that `actual` returns.
-   * - A 429 with `Retry-After` pauses all work that uses the first listed limit with the same key, unless the `fallback` model
+   * - A 429 that names a time pauses all work that uses the first listed limit with the same key, unless the `fallback` model
    *   succeeds.
    * - If you set a limit, a failed call is repeated only when the job is retried.
    *

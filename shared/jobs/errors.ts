@@ -5,6 +5,7 @@
  */
 import { ERROR_KIND, LeaseholdError } from '../lib/errors.ts';
 import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
+import { parseWait } from '../lib/retry-after.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
 
@@ -120,8 +121,8 @@ export class TransientError extends ClassedError {
  * Under a limit from `defineLimit`, it pauses the limit's key. The job or step then waits for
  * `after`, but at least 1 s, instead of its backoff, and uses no attempt, up to 20 times.
  *
- * @param after a duration, a date, or a `Retry-After` header value (seconds or an HTTP date). If the header is missing, the
- *   error counts as a `TransientError`
+ * @param after a duration, a date, or a header's value: seconds, `6m0s`, a Unix time or an HTTP
+ *   date. If the header is missing, the error counts as a `TransientError`
  * @throws {LeaseholdError} `invalid_request` if `after` is not a duration or a valid date, or for an invalid `code`
  * @see https://www.rfc-editor.org/rfc/rfc9110#name-retry-after for the header's two formats
  * @example throw new RetryAfter('2 min', 'The mail service is busy.')
@@ -144,14 +145,9 @@ export class RetryAfter extends TransientError {
   }
 }
 
-/**
- * Parses a `Retry-After` header with less code than `parseRetryAfter`, to keep the `leasehold` bundle within its size limit.
- * Appends "GMT" to dates in the legacy asctime format, which has no time zone.
- */
 function fromHeader(after: string | Date): Duration | Date {
-  if (typeof after !== 'string') return after;
-  if (after.includes(':')) return new Date(after.replace(/ \d{4}$/, '$& GMT'));
-  return after.replace(/\d$/, '$& s') as Duration;
+  const wait = typeof after === 'string' ? parseWait(after, Date.now()) : undefined;
+  return typeof wait === 'number' ? `${wait / 1000} s` : (wait ?? (after as Duration | Date));
 }
 
 /**

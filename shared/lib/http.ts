@@ -1,4 +1,4 @@
-/** HTTP helpers for both client and server code: statuses, URLs, media types, `Retry-After` and response bodies. */
+/** HTTP helpers for both client and server code: statuses, URLs, media types and response bodies. */
 import { waitAtMost } from './async.ts';
 import { RESPONSE_BODY_MS } from './limits.ts';
 import type { Timer } from './ports.ts';
@@ -65,64 +65,6 @@ export function isJsonMediaType(contentType: string | undefined): boolean {
     if (name.trim().toLowerCase() !== 'charset') return true;
     return /^"?utf-?8"?$/i.test(value.trim());
   });
-}
-
-const MONTHS = ['jan', 'feb', 'mar', 'apr', 'may', 'jun', 'jul', 'aug', 'sep', 'oct', 'nov', 'dec'];
-
-/**
- * Parses a `Retry-After` header, which is either a number of seconds or an HTTP date in any of the three formats. Returns
- * undefined for an invalid value, because 0 would mean "retry immediately". Multiple headers joined by a comma count as invalid.
- *
- * @param header the result of `Headers.get`, which is null if the header is missing
- * @param nowMs milliseconds since the Unix epoch
- * @returns the number of seconds from now (not capped), or 0 if the time is in the past
- * @example parseRetryAfter('120', clock.now()) // 120
- */
-export function parseRetryAfter(header: string | null, nowMs: number): number | undefined {
-  const text = header?.trim() ?? '';
-  if (/^\d{1,12}$/.test(text)) return Number(text);
-  for (const form of dateFormats()) {
-    const fields = form.exec(text)?.groups;
-    if (fields === undefined) continue;
-    const at = toInstant(fields, nowMs);
-    return at === undefined ? undefined : Math.max(0, Math.ceil((at - nowMs) / 1000));
-  }
-  return undefined;
-}
-
-/** The three HTTP date formats (RFC 9110, 5.6.7). Two of them are obsolete, but recipients must still accept them. */
-function dateFormats(): readonly RegExp[] {
-  const day = '(?:mon|tue|wed|thu|fri|sat|sun)';
-  const wholeDay = '(?:mon|tues|wednes|thurs|fri|satur|sun)day';
-  const time = '(?<hour>\\d{2}):(?<minute>\\d{2}):(?<second>\\d{2})';
-  return [
-    `^${day}, (?<day>\\d{2}) (?<month>[a-z]{3}) (?<year>\\d{4}) ${time} GMT$`,
-    `^${wholeDay}, (?<day>\\d{2})-(?<month>[a-z]{3})-(?<year>\\d{2}) ${time} GMT$`,
-    `^${day} (?<month>[a-z]{3}) (?<day>[ \\d]\\d) ${time} (?<year>\\d{4})$`,
-  ].map((format) => new RegExp(format, 'i'));
-}
-
-function toInstant(fields: Readonly<Record<string, string>>, nowMs: number): number | undefined {
-  const month = MONTHS.indexOf((fields['month'] ?? '').toLowerCase());
-  const [day, hour, minute, second] = ['day', 'hour', 'minute', 'second'].map((name) =>
-    Number(fields[name]),
-  ) as [number, number, number, number];
-  const year = fullYear(fields['year'] ?? '', nowMs);
-  // Allow second 60, for leap seconds.
-  if (month < 0 || hour > 23 || minute > 59 || second > 60) return undefined;
-  const midnight = new Date(Date.UTC(year, month, day));
-  if (midnight.getUTCMonth() !== month || midnight.getUTCDate() !== day) return undefined;
-  return midnight.getTime() + ((hour * 60 + minute) * 60 + second) * 1000;
-}
-
-/** Expands a two-digit year. As the RFC requires, the result is never more than 50 years in the future. */
-function fullYear(digits: string, nowMs: number): number {
-  const year = Number(digits);
-  if (digits.length !== 2) return year;
-  const thisYear = new Date(nowMs).getUTCFullYear();
-  const ofThisCentury = thisYear - (thisYear % 100) + year;
-  if (ofThisCentury > thisYear + 50) return ofThisCentury - 100;
-  return ofThisCentury <= thisYear - 50 ? ofThisCentury + 100 : ofThisCentury;
 }
 
 /**

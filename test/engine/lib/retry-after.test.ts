@@ -1,7 +1,8 @@
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 
-import { parseRetryAfter } from '../../../shared/lib/http.ts';
+import { RetryAfter } from '../../../shared/jobs/errors.ts';
+import { parseRetryAfter, readRetryDelay } from '../../../shared/lib/retry-after.ts';
 
 const NOW = Date.parse('2026-11-30T08:49:37.000Z');
 
@@ -9,6 +10,13 @@ describe('Retry-After', () => {
   test.each([
     ['seconds', '2', 2],
     ['zero', '0', 0],
+    ['a fraction', '89.5', 90],
+    ['a duration', '6m0s', 360],
+    ['a short duration', '20ms', 1],
+    ['a Unix time', String(NOW / 1000 + 120), 120],
+    ['a Unix time in milliseconds', String(NOW + 120_000), 120],
+    ['an ISO date', '2026-11-30T08:51:37Z', 120],
+    ['two headers with dates', 'Mon, 30 Nov 2026 08:51:37 GMT, Mon, 30 Nov 2026 08:52:37 GMT', 180],
     ['a day', '86400', 86_400],
     ['white space around', ' 120 ', 120],
     ['an IMF date 120 s ahead', 'Mon, 30 Nov 2026 08:51:37 GMT', 120],
@@ -27,13 +35,8 @@ describe('Retry-After', () => {
     ['empty', ''],
     ['text', 'soon'],
     ['a negative number', '-5'],
-    ['a fraction', '1.5'],
     ['hexadecimal', '0x10'],
-    ['a unit', '5s'],
     ['too many digits', '9'.repeat(40)],
-    ['two headers with seconds', '2, 120'],
-    ['two headers with dates', 'Mon, 30 Nov 2026 08:51:37 GMT, Mon, 30 Nov 2026 08:52:37 GMT'],
-    ['an ISO date', '2026-11-30T08:51:37Z'],
     ['a date that does not exist', 'Mon, 31 Nov 2026 08:51:37 GMT'],
     ['an hour that does not exist', 'Mon, 30 Nov 2026 24:51:37 GMT'],
     ['a month that does not exist', 'Mon, 30 Foo 2026 08:51:37 GMT'],
@@ -47,12 +50,12 @@ describe('Retry-After', () => {
     expect(parseRetryAfter(header, NOW)).toBeUndefined();
   });
 
-  test('two headers are joined, and then ignored', () => {
+  test('two headers are joined, and the longer wait counts', () => {
     const headers = new Headers([
       ['retry-after', '2'],
       ['retry-after', '120'],
     ]);
-    expect(parseRetryAfter(headers.get('retry-after'), NOW)).toBeUndefined();
+    expect(parseRetryAfter(headers.get('retry-after'), NOW)).toBe(120);
   });
 
   test('a year with two digits is at most 50 years ahead', () => {
@@ -84,4 +87,26 @@ describe('Retry-After', () => {
       }),
     );
   });
+});
+
+test.each([
+  ['89.5', '89.5 s'],
+  ['120, 120', '120 s'],
+  ['6m0s', '360 s'],
+  ['2 min', '2 min'],
+  ['1800000000', new Date(1.8e12)],
+])('RetryAfter reads %s', (header, after) => {
+  expect(new RetryAfter(header).retryAfter).toEqual(after);
+});
+
+const RESET = { 'x-ratelimit-remaining': '0', 'x-ratelimit-reset': '30' };
+test.each([
+  [429, RESET, 30],
+  [503, RESET, undefined],
+  [429, { ...RESET, 'x-ratelimit-remaining': '5' }, undefined],
+  [429, { ...RESET, 'retry-after': '7' }, 7],
+  [429, { 'retry-after-ms': 'soon', 'retry-after': '7' }, 7],
+  [503, { 'retry-after-ms': '1500', 'retry-after': '7' }, 2],
+])('a %i with %j asks for %s seconds', (status, headers, seconds) => {
+  expect(readRetryDelay({ status, headers }, NOW)).toBe(seconds);
 });
