@@ -13,7 +13,7 @@ import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { hasKeys } from '../jobs/defined-options.ts';
 import type { JobFields } from '../jobs/defined-options.ts';
-import { applyDefinition, newestVersion } from '../jobs/payload.ts';
+import { applyDefinition, checkNewPayload, newestVersion } from '../jobs/payload.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import { formatJsonPath } from '../lib/json.ts';
 import type { JsonPath } from '../lib/json.ts';
@@ -87,6 +87,7 @@ export async function checkNewJob(
     ...fields,
     ...Object.fromEntries(decided.map((field) => [field, undefined])),
   });
+  if (definition) checkNewPayload(definition['~options'], checked, inside);
   const { options } = checked;
   // Also accept the debounce key in its stored form, `type:key`, which callers send when they copy a debounced job.
   const own = {

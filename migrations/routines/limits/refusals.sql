@@ -1,6 +1,7 @@
 -- A refusal is a RetryAfter with a time, thrown by a job or a step under a shared limit. The provider
 -- has only said that we came too early, so the work waits for that time instead of its backoff, and
--- uses no attempt. The worker marks such an error with "is_refusal".
+-- uses no attempt. The worker marks such an error with "is_refusal". A 429 with a time from a
+-- customer's endpoint is a refusal too, even without a limit.
 
 -- leasehold.refusal_delay: returns how long work waits after a refusal, or null if this one counts
 -- as a failure. It does so after 20, so that a provider that refuses forever ends in a dead job.

@@ -9,6 +9,8 @@
 -- the slot. A job that has a slot and is due keeps it, because a flood of higher priorities would otherwise take it back each time.
 -- If a slot is spare, a job can borrow it before it is due, so that we don't need a timer to assign it later. The job gives the slot
 -- back as soon as another job can start earlier. So a job that is delayed, sleeping, backing off or waiting never blocks other jobs.
+-- The exception is a webhook that its endpoint has refused with a 429 and a time. It keeps its slot until then, which pauses the
+-- endpoint.
 --
 -- Gaining or losing a slot isn't recorded in the history, because it can happen to a sleeping job every time its tenant runs
 -- another job.
@@ -110,6 +112,7 @@ as $$
     select s as job, s.job_id, s.run_at
     from leasehold.job_state s
     where s.queue = p_queue and s.ordering_key = p_key and s.lane between leasehold.lane('urgent') and leasehold.lane('low')
+      and (s.error ?& '{endpoint,is_refusal}') is not true
     offset 0
   ) placed
   where placed.run_at > p_start and placed.job_id <> all (p_skipped)

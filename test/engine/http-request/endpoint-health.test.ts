@@ -39,6 +39,7 @@ test(
 
 test('the growing backlog of one endpoint is no problem', async () => {
   const app = await createWebhookApp(db, { definition: { orderingKey: () => 'all' } });
+  await app.send(app.register('up', '/200'));
   app.register('a', '/503');
   for (let minutes = 0; minutes < 8; minutes += 1) {
     await app.send(...Array.from({ length: 10 }, () => 'a'));
@@ -63,9 +64,22 @@ test('an outage of all endpoints is critical, until a webhook gets through', asy
   expect((await readProblems(db.sql)).problems).toEqual([]);
 });
 
-test('four endpoints are too few to tell of an outage', async () => {
+test.for([
+  { count: 1, path: '/502' },
+  { count: 4, path: '/502' },
+  { count: 3, path: undefined },
+])('it is a warning if all $count endpoints fail with $path', async ({ count, path }) => {
   const { send, register, runUntil, alerts } = await createWebhookApp(db);
-  await send(...name('ep', 4).map((id) => register(id, '/502')));
+  await send(...name('ep', count).map((id) => (path ? register(id, path) : id)));
+  await runUntil(15 * MINUTE_MS);
+  expect(alerts).toMatchObject([{ kind: 'failing', severity: 'warning' }]);
+});
+
+test('three failing endpoints of four are no outage', async () => {
+  const { send, register, runUntil, alerts } = await createWebhookApp(db);
+  await send(register('up', '/200'));
+  await advanceClock(db.pool, '1 s');
+  await send(...name('ep', 3).map((id) => register(id, '/502')));
   await runUntil(10 * MINUTE_MS);
   expect(alerts).toEqual([]);
 });

@@ -67,9 +67,19 @@ test(
   },
 );
 
-test('without its endpoint, a job dies, and can be retried later', async () => {
+test('a new endpoint that the lookup still lacks gets its webhook', async () => {
+  const { jobs, send, register, runUntil } = await createWebhookApp(db);
+  const [job] = await send('a');
+  register('a', '/200');
+  await runUntil(20_000);
+  expect(await jobs.get(job)).toMatchObject({ state: 'succeeded' });
+});
+
+test('without its endpoint, a job dies after five minutes, and can be retried later', async () => {
   const { jobs, send, register } = await createWebhookApp(db);
   const [job] = await send('a');
+  await advanceClock(db.pool, '301 s');
+  await jobs.runDue();
   expect(await jobs.get(job)).toMatchObject({ state: 'dead', error: { code: 'no_endpoint' } });
   register('a', '/200');
   await jobs.retry(job);
@@ -118,11 +128,15 @@ test.for([
   ['in JSON', String.raw`"ab\/cd\u002Befgh"`, '"***"'],
   ['in a URL', '?t=ab%2Fcd%2befgh', '?t=***'],
   ['in HTML', '<p>ab&#x2F;cd&#43;efgh</p>', '<p>***</p>'],
+  ['in JSON within JSON', String.raw`"ab\\\/cd\\u002Befgh"`, '"***"'],
+  ['in a URL within a URL', '?t=ab%252Fcd%252befgh', '?t=***'],
+  ['in HTML that was escaped twice', 'ab&amp;#x2F;cd&amp;#43;efgh', '***'],
+  ['after the receiver has decoded it', 'at pâté-token', 'at ***'],
   ['where the text is cut off', 'got ab/cd+', 'got ***'],
   ['as a word, if it is short', 'v2 of dev2', '*** of dev2'],
   ['and other text stays', String.raw`a\/b %41`, String.raw`a\/b %41`],
 ])('a secret is masked %s', ([, text, masked]) => {
-  expect(maskSecrets(text, ['ab/cd+efgh', 'v2', ''])).toBe(masked);
+  expect(maskSecrets(text, ['ab/cd+efgh', 'p%C3%A2t%C3%A9-token', 'v2', ''])).toBe(masked);
 });
 
 describe('private addresses', () => {
@@ -135,6 +149,13 @@ describe('private addresses', () => {
     ['https://0x7f.1/', 'private or reserved'],
     ['https://db.internal/', 'public host name'],
     ['hooks.example.com', 'must be a URL'],
+    ['https://hooks.example,com/', 'valid host name'],
+    ['https://hooks..example.com/', 'valid host name'],
+    ['https://my_shop.bücher.example.com.', 'allowed'],
+    ['https://[2a01:4f8::2]:8080/?job=a', 'allowed'],
+    ['https://[64:ff9b::93.184.215.14]/', 'allowed'],
+    ['https://[64:ff9b::10.0.0.1]/', 'private or reserved'],
+    ['https://[64:ff9b::1]/', 'private or reserved'],
   ])('checkUrl judges %s', ([url, problem]) => {
     const check = checkUrl(url, options);
     expect(check.ok ? 'allowed' : check.message).toContain(problem);

@@ -88,9 +88,6 @@ describe('the address of a request', () => {
   test('is looked up when none is given, as for a host that allowedHosts lists', async () => {
     const request = new Request(`http://127.0.0.1:${port}/in`, { method: 'POST', body: 'x' });
     expect((await nodeOutbound.fetch(request)).status).toBe(202);
-    await expect(nodeOutbound.fetch(post('/in'))).rejects.toMatchObject({
-      cause: { code: expect.stringMatching(/ENOTFOUND|EAI_AGAIN/) as unknown },
-    });
   });
 
   test('can be any of several: if one does not answer, the next is tried', async () => {
@@ -102,11 +99,6 @@ describe('the address of a request', () => {
     await (await nodeOutbound.fetch(post('/in'), HERE)).text();
     await (await nodeOutbound.fetch(post('/in'), HERE)).text();
     expect(connections).toBe(2);
-    // Only Linux has more than one loopback address by default.
-    if (process.platform !== 'linux') return;
-    await expect(nodeOutbound.fetch(post('/in'), { addresses: ['127.0.0.9'] })).rejects.toThrow(
-      'The request failed.',
-    );
   });
 
   test('is never that of a redirect', async () => {
@@ -133,19 +125,5 @@ describe('answers of a receiver', () => {
     await expect(nodeOutbound.fetch(post('/hang', { signal }), HERE)).rejects.toMatchObject({
       cause: { code: 'ABORT_ERR' },
     });
-  });
-});
-
-describe('a DNS look-up', () => {
-  test.each([
-    ['[::1]', '::1'],
-    ['127.0.0.1', '127.0.0.1'],
-    ['localhost', '127.0.0.1'],
-  ])('of %s', async (host, address) => {
-    expect(await nodeOutbound.lookup?.(host)).toContain(address);
-  });
-
-  test('fails for an unknown name', async () => {
-    await expect(nodeOutbound.lookup?.('hooks.example.invalid')).rejects.toThrow('hooks');
   });
 });

@@ -20,7 +20,7 @@ interface Setup {
   readonly jobs?: readonly Job[];
 }
 
-/** The receiver responds with the status in its path, and echoes all that it knows. `/hangs` never responds. */
+/** The receiver responds with the status in its path, and echoes all that it knows. `/hangs` never responds, and `?wait=` sets `Retry-After`. */
 export async function createWebhookApp(db: Fixture, setup: Setup = {}) {
   const receiver = await startLoopbackServer();
   onTestFinished(() => receiver.close());
@@ -29,6 +29,8 @@ export async function createWebhookApp(db: Fixture, setup: Setup = {}) {
     const { url = '', headers } = request;
     void text(request).then((body) => {
       requests.push({ body, headers: headers as Record<string, string> });
+      const [, wait] = url.split('?wait=');
+      if (wait) response.setHeader('retry-after', wait);
       if (url !== '/hangs')
         response.writeHead(Number(url.slice(1, 4))).end(JSON.stringify({ url, headers, KEY }));
     });
