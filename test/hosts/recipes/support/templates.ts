@@ -107,6 +107,23 @@ export const TEMPLATES: Readonly<Record<string, Template>> = {
     needsRestart: true,
     port: 3000,
   },
+  'AWS SAM': {
+    packages: ['@aws-sdk/client-lambda@3.1205.0', 'esbuild@0.28.2'],
+    files: {
+      'app.js': "export const home = async () => ({ statusCode: 200, body: 'Shop' });",
+      'template.yaml': `Transform: AWS::Serverless-2016-10-31
+Resources:
+  Home:
+    Type: AWS::Serverless::Function
+    Properties:
+      Handler: app.home
+      Runtime: nodejs24.x
+      Events: { Home: { Type: Api, Properties: { Path: /, Method: get } } }
+`,
+    },
+    ownPath: '/',
+    port: 3000,
+  },
   Bun: { host: 'server', packages: ['bun@1.5.0'], files: { 'bun.lock': '{}' }, port: 3000 },
   Deno: { packages: [DENO], needsRestart: true, files: { 'deno.json': '{}' }, port: 3000 },
   'Next.js': {
