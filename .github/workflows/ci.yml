@@ -105,7 +105,8 @@ jobs:
           - installs
           - queue
           - outbox
-          - simulation
+          - simulation-1
+          - simulation-2
           - mutations
           - interleavings
           - chaos
@@ -114,7 +115,8 @@ jobs:
           - wake-ups
           - steps
           - sagas
-          - apps
+          - apps-1
+          - apps-2
           - function-apps
           - benchmarks
     steps:

@@ -37,11 +37,12 @@ test('each proof is in one part, at its full size', () => {
     return names.map((name) => [name, ...words.slice(names.length)].join(' '));
   });
   const forms: Record<string, string[]> = {
-    apps: ['apps', 'apps --functions'],
+    apps: ['apps --seeds 1000', 'apps --seeds 1000 --from 1001', 'apps --functions'],
     chaos: ['chaos --minutes 20 --failovers 0', 'chaos --failovers 50'],
     hunt: [],
     mutations: ['mutations --short'],
     sagas: ['sagas', 'sagas --faults'],
+    simulation: ['simulation --seeds 250', 'simulation --seeds 250 --from 251'],
     steps: ['steps', 'steps --faults'],
   };
   expect(runs.toSorted()).toEqual(all.flatMap((name) => forms[name] ?? name).toSorted());
