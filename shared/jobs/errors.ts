@@ -8,6 +8,7 @@ import { MAX_ERROR_CODE_CHARS } from '../lib/limits.ts';
 import { parseWait } from '../lib/retry-after.ts';
 import { delayMilliseconds } from '../lib/time.ts';
 import type { Duration } from '../lib/time.ts';
+import { webClock } from '../lib/web-ports.ts';
 
 /**
  * Classifies errors by whether a retry can help. A `permanent` error fails the job immediately. A `transient` error, such as a
@@ -146,7 +147,7 @@ export class RetryAfter extends TransientError {
 }
 
 function fromHeader(after: string | Date): Duration | Date {
-  const wait = typeof after === 'string' ? parseWait(after, Date.now()) : undefined;
+  const wait = typeof after === 'string' ? parseWait(after, webClock.now()) : undefined;
   return typeof wait === 'number' ? `${wait / 1000} s` : (wait ?? (after as Duration | Date));
 }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import pg from 'pg';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { startPostgres } from '../../../infra/dev/postgres.ts';
-import { DENO, startFunctions } from '../support/functions/host.ts';
+import { startFunctions, SUPABASE_DENO } from '../support/functions/host.ts';
 import { advanceClock, installTestClock } from '../../support/clock.ts';
 import { readIfPresent } from '../../../infra/generate/source-files.ts';
 import type { App } from '../package/support/app.ts';
@@ -248,7 +248,7 @@ async function install(jobsFile = readJobsFile(PAGE)): Promise<Installed> {
   const { files, commands } = readRecipe(PAGE, 'Supabase');
   const app = await installRecipe(
     { ...files, [`${FOLDER}/jobs.js`]: jobsFile, 'supabase/migrations/.keep': '' },
-    [DENO],
+    [SUPABASE_DENO],
   );
   const migrations: string[] = [];
   for (const command of commands.slice(0, 2)) {

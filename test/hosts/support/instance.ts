@@ -82,6 +82,8 @@ export function startInstance(
         response.on('close', () => response.writableFinished || upstream.destroy());
       } else fail();
       const outcome = await ended.promise;
+      // Deno 2.1 reports the end before it has written the response, so don't freeze it yet.
+      if (outcome === 'ended' && !response.closed) await once(response, 'close');
       clearTimeout(timer);
       open.delete(id);
       if (open.size === 0) child.kill('SIGSTOP');

@@ -2,17 +2,19 @@
  * Hosts of plain `fetch` handlers on this machine, for `leasehold/serverless`. Each freezes a process that has no open invocation.
  *
  * - Vercel, Netlify and Neon run Node, and kill it when an invocation runs out of time.
- * - Supabase runs Deno. Its limits apply to the whole process, as `supervisor.ts` describes. It cuts `/functions/v1` from each
+ * - Netlify answers 508 after nine hops of a chain of requests, or after `MAX_HOPS`.
+ * - Supabase runs Deno 2.1.4. Its limits apply to the whole process, as `supervisor.ts` describes. It cuts `/functions/v1` from each
  *   path.
  */
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { startLoopbackServer } from '../../../support/loopback-server.ts';
-import { installShop, shopVariables, type Deployment, type Host } from '../host.ts';
+import { installShop, shopVariables, type Deployment, type Host, type OtherApp } from '../host.ts';
 import { startInstance, type Instance } from '../instance.ts';
 import { supervise, type Supervisor } from './supervisor.ts';
 
 export const DENO = 'deno@2.9.6';
+export const SUPABASE_DENO = 'deno@=2.1.4';
 export const CRON_SECRET = 'only-for-the-acceptance-suite';
 const SECONDS = { vercel: 300, netlify: 60, neon: 900, supabase: 150 };
 export type FunctionHostName = keyof typeof SECONDS;
@@ -60,6 +62,11 @@ export async function startFunctions(
   edge.serve((request, response) => {
     if (isClosed) return void response.writeHead(404).end();
     request.url = request.url?.slice(prefix.length) || '/';
+    if (host === 'netlify') {
+      const hops = [...(request.headers['cdn-loop']?.toString().split(', ') ?? []), 'netlify'];
+      if (hops.length > Number(env['MAX_HOPS'] ?? 9)) return void response.writeHead(508).end();
+      request.headers['cdn-loop'] = hops.join(', ');
+    }
     let instance = instances.at(-1);
     if (instance?.isAlive() !== true || supervisor?.isRetired()) {
       startedAt = Date.now();
@@ -117,7 +124,7 @@ export default (request) =>
   new URL(request.url).pathname.startsWith('/leasehold') ? jobs.fetch(request) : shop.handle(request, jobs);`;
 
 /** The shop on Netlify in Node, or on the paid plan of Supabase in Deno. A cron is the timer. */
-export function functionHost(name: 'netlify' | 'supabase'): Host {
+export function functionHost(name: 'netlify' | 'supabase', other?: OtherApp): Host {
   const seconds = name === 'netlify' ? 60 : 400;
   return {
     name: name === 'netlify' ? 'Netlify, in Node' : 'Supabase, in Deno',
@@ -135,7 +142,8 @@ export function functionHost(name: 'netlify' | 'supabase'): Host {
       const manifest = JSON.stringify({ type: 'module', allowScripts: { deno: true } });
       const app = await installShop(
         { 'package.json': manifest, 'main.js': SHOP },
-        name === 'supabase' ? ['zod', DENO] : [],
+        name === 'supabase' ? ['zod', SUPABASE_DENO] : [],
+        other,
       );
       return {
         remove: () => app.remove(),

@@ -10,7 +10,7 @@ import { pathToFileURL } from 'node:url';
 
 type Handler = (request: Request) => Promise<Response>;
 const { HOST, ENTRY = '', URL: url = '' } = process.env;
-const contexts = new AsyncLocalStorage<{ waitUntil(task: Promise<unknown>): void }>();
+const contexts = new AsyncLocalStorage<{ waitUntil(task: Promise<unknown>): void; loop: string }>();
 const waitUntil = (task: Promise<unknown>): void => contexts.getStore()?.waitUntil(task);
 let served: Handler | undefined;
 
@@ -36,6 +36,14 @@ if (HOST === 'vercel') {
       return context ? { ...facts, ...context } : null;
     },
   });
+  // Netlify's runtime forwards this header, and its edge ends a chain by it (`host.ts`).
+  const fetchDirectly = fetch;
+  globalThis.fetch = (input, init) => {
+    const request = new Request(input, init);
+    const loop = contexts.getStore()?.loop;
+    if (loop) request.headers.set('cdn-loop', loop);
+    return fetchDirectly(request);
+  };
 } else if (HOST === 'supabase') {
   Reflect.set(globalThis, 'EdgeRuntime', { waitUntil });
   // Calls to functions have a budget (https://supabase.com/docs/guides/functions/recursive-functions).
@@ -58,42 +66,77 @@ if (HOST === 'vercel') {
   Reflect.set(globalThis, 'neonWaitUntil', waitUntil);
 }
 
-const server = createServer();
-await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-server.keepAliveTimeout = 0; // After a freeze, this timer would close a connection that the host has just used.
-if (HOST === 'supabase') {
-  Object.defineProperty(Reflect.get(globalThis, 'Deno'), 'serve', {
-    value: (handler: Handler) => (served = handler),
-  });
+interface DenoServer {
+  serve(
+    options: object,
+    handler: (request: Request, info: { completed: Promise<void> }) => Promise<Response>,
+  ): { addr: { port: number } };
 }
+// Deno 2.1's `node:http` can't serve well enough, and Supabase doesn't use it either.
+const deno = Reflect.get(globalThis, 'Deno') as DenoServer | undefined;
+const serveInDeno = deno?.serve.bind(deno);
+if (deno) Object.defineProperty(deno, 'serve', { value: (handler: Handler) => (served = handler) });
 const { default: main } = (await import(pathToFileURL(ENTRY).href)) as {
   default: Handler | { fetch: Handler };
 };
 const handle = served ?? (typeof main === 'function' ? main : main.fetch);
-server.on('request', (incoming, outgoing) => void invoke(incoming, outgoing));
 process.on('disconnect', () => process.exit());
-process.send?.({ port: (server.address() as AddressInfo).port });
+const port = serveInDeno ? listenInDeno(serveInDeno) : await listenInNode();
+process.send?.({ port });
 
-async function invoke(incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
-  const { method = 'GET', headers } = incoming;
-  const body = Buffer.concat(await incoming.toArray());
-  const request = new Request(`http://${headers.host}${incoming.url}`, {
-    method,
-    headers: headers as Record<string, string>,
-    body: body.length > 0 ? body : null,
-  });
+function listenInDeno(serve: DenoServer['serve']): number {
+  const options = { hostname: '127.0.0.1', port: 0, onListen: () => undefined };
+  return serve(options, async (incoming, { completed }) => {
+    const { method, headers } = incoming;
+    const body = await incoming.arrayBuffer();
+    const init = { method, headers: [...headers], body: body.byteLength > 0 ? body : null };
+    return await new Promise((respond) => {
+      void invoke(new Request(incoming.url, init), (response) => (respond(response), completed));
+    });
+  }).addr.port;
+}
+
+async function listenInNode(): Promise<number> {
+  const answer = async (incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> => {
+    const { method = 'GET', headers } = incoming;
+    const body = Buffer.concat(await incoming.toArray());
+    const request = new Request(`http://${headers.host}${incoming.url}`, {
+      method,
+      headers: headers as Record<string, string>,
+      body: body.length > 0 ? body : null,
+    });
+    await invoke(request, (response) =>
+      pipeline(
+        response.body ?? [],
+        outgoing.writeHead(response.status, [...response.headers].flat()),
+      ),
+    );
+  };
+  const server = createServer((incoming, outgoing) => void answer(incoming, outgoing));
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+  server.keepAliveTimeout = 0; // After a freeze, this timer would close a connection that the host has just used.
+  return (server.address() as AddressInfo).port;
+}
+
+async function invoke(
+  request: Request,
+  send: (response: Response) => Promise<void>,
+): Promise<void> {
+  const [id, loop] = [request.headers.get('x-invocation'), request.headers.get('cdn-loop') ?? ''];
   const tasks: Promise<unknown>[] = [];
-  const response = await contexts.run({ waitUntil: (task) => void tasks.push(task) }, async () => {
-    try {
-      return (await handle(request)) ?? new Response(null, { status: 202 });
-    } catch (error) {
-      return new Response(String(error), { status: 500 });
-    }
-  });
-  outgoing.writeHead(response.status, [...response.headers].flat());
-  await pipeline(response.body ?? [], outgoing).catch(() => undefined); // The caller may leave.
+  const response = await contexts.run(
+    { waitUntil: (task) => void tasks.push(task), loop },
+    async () => {
+      try {
+        return (await handle(request)) ?? new Response(null, { status: 202 });
+      } catch (error) {
+        return new Response(String(error), { status: 500 });
+      }
+    },
+  );
+  await send(response).catch(() => undefined); // The caller may leave.
   while (tasks.length > 0) await Promise.allSettled(tasks.splice(0));
   // Node would write it at the exit, but an instance is always killed.
   if (HOST !== 'supabase') module.flushCompileCache();
-  process.send?.({ ended: headers['x-invocation'] });
+  process.send?.({ ended: id });
 }
