@@ -957,6 +957,8 @@ create table leasehold.steps (
   refusals smallint,
   -- The fencing token of the attempt that the step's last refusal ended.
   refused_by bigint,
+  -- True from when the job stopped for not reaching this step, until a replay reaches it.
+  is_missed boolean,
   primary key (job_id, name)
 );
 -- These two indexes keep the cost of saving a result constant, even in a job with 1,000 steps. Each row is in exactly one of

@@ -78,19 +78,14 @@ export async function createTestQueue(
       'config_invalid',
       "createTestQueue cannot run inside a Worker. Run these tests in Node, without Cloudflare's Vitest plugin. The app can still import leasehold/cloudflare.",
     );
-  const { ports, handlers, restoreHost } = useTestHost(
-    jobs,
-    createPGliteSql(database),
-    env,
-    printError,
-  );
-  const { sql } = ports;
+  const { deps, restoreHost } = useTestHost(jobs, createPGliteSql(database), env, printError);
+  const { sql, handlers } = deps;
   // With random jitter, a retry would now and then be due within the same `runDue`.
   const migration = await migrationSql({ schema: sql.schema });
   await database.exec(migration.replaceAll(/\brandom\(\)/g, '0.5::float8'));
   // Cache the app id now, because creating a watch token needs it. PGlite has only one connection, so querying the id while a
   // transaction is open would deadlock.
-  await readAppId(ports);
+  await readAppId(deps);
   // This runs no jobs, but stores the schedules and limits that the code declares.
   await jobs.runDue({ stopAfter: '0 s' });
 

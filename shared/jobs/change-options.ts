@@ -2,7 +2,7 @@
 
 /**
  * Tells the jobs that are under way what a deploy has changed (docs/run/versioning.md). Without
- * these options, a job that finds a new step in front of a finished one waits for other code.
+ * these options, a job that makes a new call in front of a stored one waits for other code.
  */
 export interface ChangeOptions {
   /**

@@ -1,5 +1,5 @@
 /**
- * Gets a replay past steps that a deploy has removed. The handler then asks for a later result
+ * Gets a replay past steps that the handler now leaves out. It then asks for a later result
  * while an earlier one is unclaimed, which we call a gap. But a branch that is only slow leaves the
  * same gap, and if its step was renamed, passing the old name would repeat the work. So we first
  * wait as long as the guard does, which takes seconds.
@@ -17,7 +17,7 @@ import type { StepJournal, StepResult } from './journal.ts';
 import type { LateCode, LateCodeInput } from './late-code.ts';
 
 /** The job is due by itself this long after the watch should have ended. */
-const WATCH_MARGIN_MS = 5000;
+export const WATCH_MARGIN_MS = 5000;
 
 export type Watcher = Pick<LateCode, 'note' | 'watch'>;
 
@@ -74,7 +74,7 @@ export class Gaps {
     return names;
   }
 
-  /** A suspension would end the strict guard, so a job under it keeps its lease. */
+  /** Under the strict guard a job keeps its lease, because it gets no second chance. */
   #mayWatch(steps: readonly LoadedStep[]): boolean {
     const isFirst = !this.#hasWaited && steps.every(({ watched_by }) => watched_by === null);
     return isFirst && !this.#journal.guard.isStrict;

@@ -18,6 +18,8 @@ export interface AttemptDeps extends WaitPorts {
   readonly stepBudget: StepBudget;
   /** The step scheduler's timer. The test kit overrides it to skip idle timeouts. Defaults to `timer`. */
   readonly stepTimer?: WaitPorts['timer'];
+  /** Times the silence that stops a replay. A test must not skip that, or slow I/O would stop it. */
+  readonly guardTimer?: WaitPorts['timer'];
   /** Fires when a graceful shutdown begins. */
   readonly stopping: AbortSignal;
   readonly liveJobs?: LiveJobs;

@@ -45,7 +45,8 @@ comment on function leasehold.watch_gap is 'roles: worker; internal';
 --
 --   p_job_id, p_fencing_token  identify the attempt
 --   p_skipped  a JSON object that maps a step's name to true if the replay has given up on it, or
---              to false if the replay has reached it after all, as it does after a rollback
+--              to false if the replay has reached it after all, as it does after a rollback. Either
+--              way, the step no longer keeps the job from ending
 --
 -- Returns whether it has made the job due. Example: select leasehold.skip_steps('…', 3, '{"audit": true}');
 create or replace function leasehold.skip_steps(p_job_id uuid, p_fencing_token bigint, p_skipped jsonb) returns boolean
@@ -59,7 +60,7 @@ begin
   perform leasehold.require_open_job(p_job_id);
   select s.* into r from leasehold.job_state s where s.job_id = p_job_id and s.fencing_token = p_fencing_token for no key update;
   with marked as (
-    update leasehold.steps t set is_skipped = p_skipped -> t.name = 'true'
+    update leasehold.steps t set is_skipped = p_skipped -> t.name = 'true', is_missed = null
     where t.job_id = r.job_id and t.name = any (array(select jsonb_object_keys(p_skipped)))
     returning t.watched_by
   )

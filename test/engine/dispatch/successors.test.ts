@@ -49,7 +49,7 @@ async function poke(
   query: Sql['query'] = sql.query.bind(sql),
 ): Promise<string[]> {
   app.launched.length = app.wakes.length = 0;
-  await runTask({ ...app.deps({ sql: { query }, platform }), deploy: 1 }, { task: 'work', queue });
+  await runTask(app.deps({ sql: { query }, platform }), { task: 'work', queue });
   await app.backgroundDone();
   const queues = app.launched.map((task) => (task.task === 'work' ? task.queue : task.task));
   return app.wakes.some((at) => at <= Date.now()) ? [...queues, 'dispatcher'] : queues;
@@ -275,13 +275,10 @@ async function resumeInProcess(query: Sql['query'] = sql.query.bind(sql)): Promi
   };
   resumed = Promise.withResolvers<string[]>();
   run = (ctx) => ctx.call('call', child).then(() => resumed.resolve([...sent]));
-  const loop = createLoop(
-    { ...app.deps({ sql: { query: record } }), deploy: 1 },
-    {
-      concurrency: 2,
-      poll: async () => Date.now() + 60_000,
-    },
-  );
+  const loop = createLoop(app.deps({ sql: { query: record } }), {
+    concurrency: 2,
+    poll: async () => Date.now() + 60_000,
+  });
   await loop.platform.launch([{ task: 'work', queue: 'child' }]);
   await resumed.promise;
   await loop.stop(5000);

@@ -46,6 +46,7 @@ const UNUSED_BY_PREVIOUS = [
   'publish_deliveries',
   'publish_keyed_events',
   'find_by_key p_or_stopped boolean',
+  'load_steps is_from_other_build boolean',
 ];
 /** Just after a release, its own database has nothing to upgrade. */
 const EARLIER = RELEASES.filter((release) => readHashes(release).routines !== readRelease().hash);

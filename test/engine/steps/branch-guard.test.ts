@@ -10,7 +10,9 @@ const { add, run, runLater, runToEnd, jobs, pool, sql } = await useFlowApp();
 const CHANGED = { outcome: 'dead', code: 'branch_changed' };
 let ran: string[] = [];
 beforeEach(() => void (ran = []));
-const step = (ctx: JobContext, name: string) => ctx.step(name, () => ran.push(name));
+/** A name that begins with `+` is inserted. */
+const step = (ctx: JobContext, given: string, name = given.replace('+', '')) =>
+  ctx.step(name, () => ran.push(name), { inserted: given !== name });
 const ship: Script = (ctx) => step(ctx, 'ship');
 
 /** Only its first attempt gets the error. */
@@ -40,6 +42,8 @@ describe('after a refund for an error outside of steps', () => {
     ['wait', saga((ctx) => ctx.sleep('rest', '1 day'))],
     ['add a child', saga((ctx) => ctx.call('child', double, 1))],
     ['return', saga(() => undefined)],
+    ['return before its first step', (ctx) => ctx.fencingToken !== '1' || saga(ship)(ctx)],
+    ['run an inserted step', saga((ctx) => step(ctx, '+ship'))],
     [
       'end its iteration',
       (ctx) =>
@@ -63,14 +67,14 @@ describe('after a refund for an error outside of steps', () => {
     expect((await jobs.retry(id)).outcome).toBe('error_handled');
     expect(ran).toEqual(['charge', 'refund']);
     await jobs.retry(id, { anyway: true });
-    expect(await run(NO_IDLE)).toMatchObject({ outcome: 'succeeded' });
+    expect((await runToEnd(5, NO_IDLE)).at(-1)).toBe('succeeded');
     expect(ran).toEqual(['charge', 'refund', 'ship']);
   });
 });
 
 test.each([
   ['leave out a step before a finished one', ['a b throw', 'b c']],
-  ['get a new first step after its next wait', ['a throw', 'a b sleep', 'c a b sleep']],
+  ['get a new first step after its next wait', ['a throw', 'a b sleep', '+c a b sleep']],
 ])('after an error outside of steps, a handler may %s', async (_, attempts) => {
   await add(async (ctx) => {
     for (const name of attempts[Number(ctx.fencingToken) - 1]?.split(' ') ?? []) {

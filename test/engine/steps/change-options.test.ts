@@ -307,15 +307,17 @@ describe('inserted', { tags: 'slow' }, () => {
     expect(await runLater()).toMatchObject(SUCCEEDED);
   });
 
-  test('runs in a job that had failed outside of steps, if its handler was edited', async () => {
-    await start((ctx) => step(ctx, 'a').then(() => Promise.reject(new Error('No.'))));
-    await pool.query('update leasehold.steps set handler = 7');
+  test('needs "Retry anyway" in a job that had failed outside of steps, and the error says so', async () => {
+    const id = await start((ctx) => step(ctx, 'a').then(() => Promise.reject(new Error('No.'))));
     deploy(then(inserted, 'a'));
-    expect(await runLater()).toMatchObject(SUCCEEDED);
+    expect(await runLater()).toMatchObject({ outcome: 'dead', code: 'branch_changed' });
+    expect((await jobs.get(id))?.error?.message).toMatch(/inserted steps, retry anyway/);
+    await jobs.retry(id, { anyway: true });
+    expect(await run()).toMatchObject(SUCCEEDED);
     expect(ran).toEqual(['a', 'x']);
   });
 
-  test('does not ship a refunded order after a deploy that has not edited its handler', async () => {
+  test('does not ship a refunded order', async () => {
     const order: Script = async (ctx) => {
       try {
         if (ctx.fencingToken === '1') throw new Error('The lookup has failed.');

@@ -66,6 +66,8 @@ test.each([
 test.each([
   ['adds a step before an open sleep', 'A rest B', 'new A rest B', 'AB'],
   ['replaces an open sleep with a step', 'rest', 'new A rest2 B', 'AB'],
+  ['removes an open sleep, and adds text', 'A rest', 'A B', 'AB'],
+  ['removes the last step and its sleep, and adds text', 'a A b rest', 'a A B', 'AB'],
 ])('output is written once after a deploy that %s', async (_, before, after, text) => {
   const id = await start(toScript(before));
   deploy(toScript(after));
@@ -73,7 +75,7 @@ test.each([
   expect(await readOutput(id)).toEqual({ stream: text, log: text });
 });
 
-test('slow code between the checkpoints of two deploys repeats no output', async () => {
+test('slow code between two checkpoints repeats no output', async () => {
   let ms = 0;
   const script: Script = async (ctx) => {
     await toScript('first A')(ctx);
@@ -81,13 +83,12 @@ test('slow code between the checkpoints of two deploys repeats no output', async
     await toScript('rest B')(ctx);
   };
   const id = await start(script);
-  await pool.query(`update leasehold.steps set build = build + 1 where name = 'rest'`);
   ms = 1200;
   expect(await runLater()).toMatchObject(SUCCEEDED);
   expect(await readOutput(id)).toEqual({ stream: 'AB', log: 'AB' });
 });
 
-test('marked calls repeat no output in a job whose steps have no deploy', async () => {
+test('marked calls repeat no output in a job that was retried anyway', async () => {
   const id = await start(toScript('A rest B'));
   await pool.query('update leasehold.steps set build = null');
   deploy(async (ctx) => {
@@ -132,4 +133,46 @@ test('that output is stored before `finish` ends the job', async () => {
   });
   expect(await runLater()).toMatchObject(SUCCEEDED);
   expect(await readOutput(id)).toEqual({ stream: 'A', log: 'A' });
+});
+
+test('text after a poll is written once, although the replay skips its sleeps', async () => {
+  let polls = 2;
+  const id = await start(async (ctx) => {
+    say(ctx, 'A');
+    for (let at = 0; at < polls; at += 1) await ctx.sleep(`rest ${at}`, '1 day');
+    say(ctx, 'B');
+  });
+  await runLater();
+  polls = 0;
+  expect(await runLater()).toMatchObject(SUCCEEDED);
+  expect(await readOutput(id)).toEqual({ stream: 'AB', log: 'AB' });
+});
+
+test('text that differs in each run is dropped before a checkpoint', async () => {
+  const id = await start(async (ctx) => {
+    say(ctx, ctx.fencingToken);
+    await toScript('a rest A')(ctx);
+  });
+  expect(await runLater()).toMatchObject(SUCCEEDED);
+  expect(await readOutput(id)).toEqual({ stream: '1A', log: '1A' });
+});
+
+test('a new word is kept if it only begins like text that the replay left out', async () => {
+  const id = await start(async (ctx) => {
+    if (ctx.fencingToken === '1') {
+      ctx.stream('Paid yet? ');
+      await rest(ctx);
+    }
+    await step(ctx, 'ship');
+    for (const word of ['Paid', ', and shipped.']) ctx.stream(word);
+  });
+  expect(await runLater()).toMatchObject(SUCCEEDED);
+  expect(await readOutput(id)).toMatchObject({ stream: 'Paid yet? Paid, and shipped.' });
+});
+
+test('a stopped job streams nothing of its other branch', async () => {
+  const id = await start(toScript('A old rest'));
+  deploy(toScript('B new rest'));
+  expect(await runLater()).toMatchObject({ code: 'step_not_reached' });
+  expect(await readOutput(id)).toEqual({ stream: 'A', log: 'AB' });
 });

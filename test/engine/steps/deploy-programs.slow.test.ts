@@ -34,10 +34,8 @@ const failOnDay1 = (work: () => void) => () => {
 };
 const paid = defineEvent({ type: 'paid', schema: unchecked<string>(), key: (id) => id });
 const settled = defineEvent({ type: 'settled', schema: unchecked<string>(), key: (id) => id });
-const logged =
-  (run: Handler): Handler =>
-  async (job, ctx) =>
-    await run(job, ctx);
+/** A bound function has no text, which is less than any wrapper or minifier leaves. */
+const wrap = (run: Handler): Handler => run.bind(undefined);
 
 /** Runs each program for five days, and returns how its job ended and what it did. */
 async function live(programs: Programs, isWrapped: boolean, versions: readonly string[]) {
@@ -45,7 +43,7 @@ async function live(programs: Programs, isWrapped: boolean, versions: readonly s
     const list = Object.entries(programs).map(([type, [before, after = before]]) => {
       const run = at === 0 ? before : after;
       const common = { type, queue: 'flows', schema: unchecked<string>() };
-      return defineJob({ ...common, run: isWrapped ? logged(run) : run });
+      return defineJob({ ...common, run: isWrapped ? wrap(run) : run });
     });
     const options = { database: db.pool, logger: new RecordingLog(), suspendGrace: '0 s' as const };
     return { list, jobs: leasehold({ ...options, jobs: list, version: versions[at] }) };
@@ -126,6 +124,7 @@ describe.each(WAYS)('$how', ({ isWrapped, versions }) => {
           await ctx.sleep('rest', '1 day');
         },
       ],
+      open: [(_, ctx) => ctx.sleep('nap', '1 day'), (_, ctx) => ctx.sleep('doze', '1 day')],
       sleep: [
         (_, ctx) => ctx.sleep('nap', '0 s').then(() => ctx.sleep('rest', '1 day')),
         (_, ctx) => ctx.sleep('doze', '0 s').then(() => ctx.sleep('rest', '1 day')),
@@ -139,6 +138,7 @@ describe.each(WAYS)('$how', ({ isWrapped, versions }) => {
       transaction: 'stopped: book',
       signal: 'stopped: ',
       event: 'stopped: ',
+      open: 'stopped: ',
       sleep: 'stopped: ',
     });
   });
@@ -217,7 +217,7 @@ describe.each(WAYS)('$how', ({ isWrapped, versions }) => {
     });
   });
 
-  test('an unchanged handler that reads outside of steps goes on, unless it is wrapped', async () => {
+  test('a handler that reads outside of steps stops before other work, but may leave out waits', async () => {
     const programs: Programs = {
       unsent: [
         async (job, ctx) => {
@@ -241,15 +241,36 @@ describe.each(WAYS)('$how', ({ isWrapped, versions }) => {
           await ctx.sleep('rest', '1 day');
         },
       ],
-      // Its edit must not count for the jobs beside it.
-      neighbour: [(_, ctx) => ctx.sleep('rest', '1 day'), (_, ctx) => ctx.sleep('rest', '2 days')],
+      flag: [
+        async (job, ctx) => {
+          const bank = day === 1 ? 'a' : 'b';
+          await ctx.step(`charge ${bank}`, note(job, `charge ${bank}`));
+          await ctx.sleep('rest', '1 day');
+        },
+      ],
+      due: [
+        async (job, ctx) => {
+          if (day === 1) await ctx.sleep('due', '1 day');
+          await ctx.waitFor('approved');
+          await ctx.step('ship', note(job, 'ship'));
+          await ctx.sleep('rest', '1 day');
+        },
+      ],
+      paid: [
+        async (job, ctx) => {
+          for (let at = 1; day < 3; at += 1) await ctx.sleep(`rest ${at}`, '1 day');
+          await ctx.step('ship', note(job, 'ship'));
+          await ctx.sleep('rest', '1 day');
+        },
+      ],
     };
-    const mailed = isWrapped ? 'stopped: mail 1, mail 2' : 'succeeded: mail 1, mail 2, mail 3';
     expect(await live(programs, isWrapped, versions)).toEqual({
-      unsent: mailed,
-      event: mailed,
-      poll: isWrapped ? 'stopped: remind 1, remind 2' : 'succeeded: remind 1, remind 2, ship',
-      neighbour: 'succeeded: ',
+      unsent: 'stopped: mail 1, mail 2',
+      event: 'stopped: mail 1, mail 2',
+      poll: 'stopped: remind 1, remind 2',
+      flag: 'stopped: charge a',
+      due: 'succeeded: ship',
+      paid: 'succeeded: ship',
     });
   });
 
@@ -271,19 +292,5 @@ describe.each(WAYS)('$how', ({ isWrapped, versions }) => {
     expect(await live(programs, isWrapped, versions)).toEqual({
       order: 'branch_changed: charge, refund',
     });
-  });
-});
-
-test('with a version, a restart stops no wrapped handler', async () => {
-  const programs: Programs = {
-    unsent: [
-      async (job, ctx) => {
-        for (const id of unsent(job)) await ctx.step(`mail ${id}`, note(job, `mail ${id}`));
-        await ctx.sleep('rest', '1 day');
-      },
-    ],
-  };
-  expect(await live(programs, true, ['1', '1'])).toEqual({
-    unsent: 'succeeded: mail 1, mail 2, mail 3',
   });
 });

@@ -115,7 +115,8 @@ describe('ctx.race', () => {
     let lookup: Promise<unknown> = Promise.resolve();
     await run();
     // As after a crash between the step and the end of the race.
-    await pool.query(`delete from leasehold.steps where name <> 'book'`);
+    await pool.query(`delete from leasehold.steps where name in ('first', 'rest');
+      update leasehold.steps set state = 'open', ended_at = null, options = options - 'race' where name = 'paid'`);
     await jobs.sendSignal(id, 'paid', 7);
     const { sql } = app.deps();
     const query = sql.query.bind(sql);

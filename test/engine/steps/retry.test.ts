@@ -236,6 +236,8 @@ describe('a retry stays on the branch that the handler has taken', () => {
     const id = await start(handler, ['card', 'ship']);
     expect((await jobs.retry(id, { anyway: true })).outcome).toBe('retried');
     expect(await run()).toEqual(['ship']);
+    // The handler no longer reaches "tell", so we watch it for a moment.
+    await expect.poll(async () => (await run(), (await stored(id)).state)).toBe('succeeded');
     const { state, steps } = await stored(id);
     expect([state, ...steps.map(({ name }) => name)].join()).toBe(
       'succeeded,card,wallet,tell,ship',

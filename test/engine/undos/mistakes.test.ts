@@ -258,7 +258,7 @@ for (const [first, second, repeat] of RENAMES) {
       const id = await start(toScript('card', 'ticket'));
       scripts.saga = toScript(first, second);
       expect(await run('1 day')).toBe('+card +ticket');
-      await expectError(id, 'dead', 'retry anyway');
+      await expectError(id, 'scheduled', 'Retry anyway');
       await jobs.retry(id, { anyway: true });
       expect([await run(), await stateOf(id)]).toEqual([`+card +ticket ${repeat}`, 'succeeded']);
     },

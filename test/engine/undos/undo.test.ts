@@ -83,22 +83,21 @@ describe('the end of a job', () => {
     expect(await run()).toBe(`${UNDONE} ${UNDONE}`);
   });
 
-  const deploys: [string, (ctx: JobContext) => unknown][] = [
-    ['returns before its first step', () => 1],
-    ['finishes before its first step', (ctx) => ctx.finish(pool, async () => 1)],
-    ['has renamed a step', (ctx) => book(ctx, 'plane')],
-    ['goes straight to the pivot', (ctx) => issue(ctx)],
+  const ESCALATED = { state: 'escalated', error: { code: 'undo_not_reached' } };
+  const STOPPED = { state: 'scheduled', error: { code: 'step_not_reached' } };
+  const deploys: [string, (ctx: JobContext) => unknown, object][] = [
+    ['returns before its first step', () => 1, ESCALATED],
+    ['finishes before its first step', (ctx) => ctx.finish(pool, async () => 1), ESCALATED],
+    ['has renamed a step', (ctx) => book(ctx, 'plane'), STOPPED],
+    ['goes straight to the pivot', (ctx) => issue(ctx), STOPPED],
   ];
-  for (const [change, script] of deploys) {
+  for (const [change, script, end] of deploys) {
     const group = change.startsWith('returns') ? {} : { tags: 'slow' };
-    test(`a deploy whose handler ${change} escalates the job`, group, async () => {
+    test(`a deploy whose handler ${change} stops the job`, group, async () => {
       const id = await start(trip(rest));
       scripts.saga = script;
       expect(await run('1 day')).toBe('+flight +hotel');
-      expect(await jobs.get(id)).toMatchObject({
-        state: 'escalated',
-        error: { code: 'undo_not_reached' },
-      });
+      expect(await jobs.get(id)).toMatchObject(end);
     });
   }
 

@@ -71,7 +71,7 @@ export interface Plan {
   poller?: 'finish' | 'named';
   /** If it is set, the app has a job that reads its list outside of steps. */
   digest?: 'plain' | 'wrapped';
-  /** Nothing names the deploy, so each process counts as other code. */
+  /** Nothing names the deploy. */
   hasNoVersion?: boolean;
   /** If there are any, an earlier version adds the first round. Its worker runs until the disturbance `retire`, if the plan has one. */
   readonly changes: Change[];

@@ -613,7 +613,7 @@ function findHolds(run: Run, job: StoredJob): Hold[] {
     run.plan.signalsByKey === true &&
     !findAction(planned, 'waitFor')?.isEvent &&
     getExclusiveKeys(run.plan, [planned.name]).length > 0 &&
-    // If a new job with its dedup key waits for it, it moves without that key (docs/run/versioning.md).
+    // If a new job with its dedup key waits for it, it moves without that key (docs/run/declarations.md).
     (job.dedupKey !== null || 'uniqueKey' in toKey(run.plan, planned.name)) &&
     job.rivals.every((rival) => rival === id);
   return hold('signal', () => (isByKey ? replyByKey : reply)(run, planned.name, id));

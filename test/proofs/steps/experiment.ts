@@ -8,10 +8,10 @@
  * - A step that keeps failing or hanging runs as often as its attempts say, and the handler gets its last error.
  * - The losers of `ctx.race` are withdrawn, and take no signal.
  * - No job stalls: it rests only for waits and backoffs that are not over. The exception is a crash in code outside of steps.
- * - With odd seeds, each process is a new build of the same code. That stops no job for long.
+ * - With odd seeds, each process is a new build of the same code. No job ever waits for code.
  * - The job succeeds, or dies of what its handler has thrown, or of crashes.
- * - What the handler streams outside of steps appears once. That does not hold if parallel branches also read outside of steps
- *   (docs/internals/steps.md), so there the proof only counts the misses.
+ * - Nothing that the handler streams outside of steps is lost, and it appears once. If parallel
+ *   branches also read outside of steps, it may repeat (docs/internals/steps.md), which we count.
  *
  * `steps/program.ts` draws the handlers, `steps/handler.ts` runs them, and `steps/trial.ts` is all around them. A seed fixes these,
  * apart from the jitter of a backoff and the races for a lock.

@@ -65,7 +65,7 @@ export class Trial {
   readonly #time: VirtualTime;
   readonly #random: () => number;
   readonly #program: Program;
-  /** If true, each process is a new build of the same code, so that every replay is guarded. */
+  /** If true, each process is a new build of the same code. */
   readonly #deploys: boolean;
   /** The waits for which the world has been asked, and those for which it has committed its part. */
   readonly #requested = new Set<string>();
@@ -126,7 +126,8 @@ export class Trial {
       } else if (state.due_ms > 0) {
         // A handler that has failed of the outage needs none of its calls until the job's backoff is over.
         const backsOff = state.had_outage && this.#trace.thrown?.message === OUTAGE;
-        if (state.waits_for_code && !state.is_leased) this.#checkStop(state.due_ms);
+        if (state.waits_for_code && !state.is_leased)
+          witness.fault('stopped: the job waits for other code');
         else if (!state.is_leased && !backsOff) this.#checkRest(state.steps);
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
@@ -183,13 +184,6 @@ export class Trial {
   #hasLostItself(name: string): boolean {
     const { losers, branches } = this.witness;
     return losers.has(branches.get(name)?.at(-1) ?? '');
-  }
-
-  /** The code never changes, so only slow reads may trip the guard, and not for long. */
-  #checkStop(dueMs: number): void {
-    this.witness.count('stops for other code');
-    if (!this.#deploys || sumReadMs(this.#program) === 0 || dueMs > 60_000)
-      this.witness.fault('stopped: the job waits for other code');
   }
 
   /** A job may only rest while all that its handler needs is a wait or a backoff that is not over. */
@@ -259,8 +253,8 @@ export class Trial {
     for (const word of new Set([...streamed, ...witness.words, ...(result ?? [])])) {
       const times = streamed.filter((other) => other === word).length;
       if (times === 1) continue;
-      if (sumReadMs(this.#program) > 0)
-        witness.counts['programs with reads, and a piece lost or doubled'] = 1;
+      if (times > 1 && sumReadMs(this.#program) > 0)
+        witness.counts['programs with reads, and a piece doubled'] = 1;
       else witness.fault(`stream: ${word} appears ${times} times`);
     }
     for (const name of witness.runs.keys()) {

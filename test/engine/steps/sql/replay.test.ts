@@ -51,10 +51,9 @@ test('a join still lists a child as dead after its retry', async () => {
 });
 
 describe('a load after the only child has ended', () => {
-  const code = { deploy: 1, handler: 1 };
   const JOIN = { name: 'part/joined', kind: 'join', options: { on_dead_child: 'fail' } };
 
-  async function resume({ is_call = true, others = [] as object[] } = {}) {
+  async function resume({ is_call = true, others = [] as object[], code } = {}) {
     const first = await scene.start();
     const jobs = [newJob({ queue: scene.queue })];
     await callRow(db.sql, 'spawn', { ...first, name: 'part', jobs, is_call, code });
@@ -64,7 +63,7 @@ describe('a load after the only child has ended', () => {
     return await scene.claim();
   }
   const loadJoin = async (args: Args<'load_steps'>) =>
-    (await callSql(db.sql, 'load_steps', { code, ...args })).find(({ name }) => name === JOIN.name);
+    (await callSql(db.sql, 'load_steps', args)).find(({ name }) => name === JOIN.name);
 
   test('ends a call under the new lease, and can be repeated', async () => {
     const parent = await resume();
@@ -73,14 +72,11 @@ describe('a load after the only child has ended', () => {
   });
 
   test.for([
-    ['the join is no call', { is_call: false }, code],
-    ['another wait is open', { others: [{ name: 'nap', kind: 'sleep', timeout_ms: 9000 }] }, code],
-    ['the deploy has changed', {}, { ...code, deploy: 2 }],
-    ['the handler has changed', {}, { ...code, handler: 2 }],
-    ['the worker names no code', {}, undefined],
-  ] as const)('leaves the wait to the replay if %s', async ([, options, loader]) => {
-    const parent = await resume(options as object);
-    expect(await loadJoin({ ...parent, code: loader })).toMatchObject({ state: 'open' });
+    ['the join is no call', { is_call: false }],
+    ['another wait is open', { others: [{ name: 'nap', kind: 'sleep', timeout_ms: 9000 }] }],
+    ['another build has opened it', { code: { deploy: 7, handler: 1 } }],
+  ] as const)('leaves the wait to the replay if %s', async ([, options]) => {
+    expect(await loadJoin(await resume(options as object))).toMatchObject({ state: 'open' });
   });
 
   test('leaves the wait to the replay if the job is being cancelled', async () => {

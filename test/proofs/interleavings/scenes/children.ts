@@ -35,7 +35,6 @@ const TREE = [
   step('p', 1),
 ];
 
-const CODE = { deploy: 1, handler: 1 };
 /** The child of `p`'s only call has ended. */
 const CALLED = [
   start('p', {
@@ -47,7 +46,7 @@ const CALLED = [
   step('p'),
   async (app: App) => {
     const waits = [{ name: 'c/joined', kind: 'join', options: { on_dead_child: 'fail' } }];
-    await app.call('wait', { ...app.forget(app.held('p')), waits, code: CODE });
+    await app.call('wait', { ...app.forget(app.held('p')), waits });
   },
   claim(),
   complete('a'),
@@ -98,7 +97,7 @@ export const CHILD_SCENES: Scenes = {
     given: [...CALLED, wakeAndClaim],
     calls: {
       load: async (app) => {
-        await app.rows('load_steps', { ...app.held('p').lease, code: CODE });
+        await app.rows('load_steps', { ...app.held('p').lease });
       },
       deferred,
       cancel: cancel('p'),

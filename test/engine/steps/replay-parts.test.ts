@@ -1,10 +1,8 @@
 /** What a replay remembers of earlier attempts: their output, their errors and their path. */
 import { expect, test } from 'vitest';
 
-import { webTimer } from '../../../shared/lib/web-ports.ts';
 import type { Output } from '../../../shared/output/writer.ts';
 import { BranchGuard } from '../../../shared/steps/branch-guard.ts';
-import { CodeChange } from '../../../shared/steps/code-change.ts';
 import { Replay } from '../../../shared/steps/replay.ts';
 import { Trail } from '../../../shared/steps/trail.ts';
 
@@ -13,29 +11,34 @@ const chunk = (value: unknown) => ({ kind: 'stream', name: 'text', value, after_
 
 function startReplay(steps: { name: string }[], chunks: object[] = []) {
   const written: unknown[] = [];
-  const replay = new Replay(
-    new Map(steps.map((step) => [step.name, step])) as never,
-    chunks as never,
-    {
-      write: ({ value }) => written.push(value),
-      timer: webTimer,
-      mayMiss: () => false,
-    },
+  const loaded = new Map(steps.map((step) => [step.name, step]));
+  const replay = new Replay({ loaded, hasConcurrentOutput: true }, chunks, ({ value }) =>
+    written.push(value),
   );
   const write = (value: unknown, name = 'text', kind = 'stream') =>
     replay.write({ kind, name, value } as Output, '', true);
   return { replay, write, written };
 }
 
-test('a failing replay logs only the warnings and errors since its last step', () => {
-  const { replay, write, written } = startReplay([done('a'), done('b')]);
-  write('old', 'warn', 'log');
+test('held output is dropped only if the next call is a checkpoint', () => {
+  const { replay, write, written } = startReplay([done('a'), done('b'), done('c')]);
+  write('before a checkpoint');
   replay.reach('', 'a');
-  for (const level of ['info', 'warn', 'error']) write(level, level, 'log');
+  write('before a new call');
   replay.reach('', 'new');
-  replay.flushOutput();
-  replay.end();
-  expect(written).toEqual(['warn', 'error']);
+  replay.reach('', 'b');
+  write('before the end');
+  expect(written).toEqual([]);
+  replay.close({ kind: 'returned' });
+  expect(written).toEqual(['before a new call', 'before the end']);
+});
+
+test('a stopped job writes its held log lines, but nothing for its readers', () => {
+  const { replay, write, written } = startReplay([done('a')]);
+  write('why', 'info', 'log');
+  write('the other branch');
+  replay.close({ kind: 'declined' });
+  expect(written).toEqual(['why']);
 });
 
 test('a replay must reach open waits and backoffs, also those that are over', () => {
@@ -78,14 +81,13 @@ test('new work waits for all steps, children and loops that have begun', async (
       { ...done('loop'), kind: 'loop' },
     ] as never,
     0,
-    new CodeChange(undefined),
   );
-  const held = [guard.beforeEnd(), guard.beforeEnd()];
+  const held = [guard.beforeEnd(''), guard.beforeEnd('')];
   for (const next of ['spawn', 'loop', 'step']) {
-    expect(guard.toError(undefined).message).toContain(`"${next}"`);
+    expect(guard.findMissed('step')?.name).toBe(next);
     guard.reach(next);
   }
-  expect(guard.holdsNewCalls).toBe(false);
+  expect([guard.holds('step'), guard.holds('sleep')]).toEqual([false, true]);
   for (const end of held) await end;
 });
 
