@@ -54,7 +54,8 @@ function listsMember(top: string, app: string): boolean {
 
 /** True if this folder is the root of a monorepo. */
 export function isWorkspace(folder: string): boolean {
-  if (existsSync(join(folder, 'pnpm-workspace.yaml'))) return true;
+  // pnpm also writes this file in a single app, for settings such as `allowBuilds`.
+  if (/^["']?packages\b/m.test(readText(join(folder, 'pnpm-workspace.yaml')))) return true;
   return /"workspaces"\s*:\s*[[{]/.test(readText(join(folder, 'package.json')));
 }
 
