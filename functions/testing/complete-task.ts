@@ -3,11 +3,7 @@ import { callRow } from '../../shared/database/call-sql.ts';
 import type { JobRegistry } from '../../shared/handlers/registry.ts';
 import type { JobStatus } from '../../shared/jobs/job-status.ts';
 import { toStorableResult } from '../../shared/jobs/payload.ts';
-import {
-  findResultProblems,
-  findResultSchema,
-  refuseResult,
-} from '../../shared/jobs/result-schema.ts';
+import { findResultSchema, parseNewResult, refuseResult } from '../../shared/jobs/result-schema.ts';
 import { invalid } from '../../shared/lib/errors.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
 
@@ -29,11 +25,12 @@ export async function completeTask(
   const refuse = (why: string) => invalid(`The job "${type}" cannot be completed, because ${why}.`);
   if (handlers.getQueue(queue)?.find(type) && state !== 'escalated')
     throw refuse('the app runs it. Call runDue');
-  const { result, resultTypes: result_types, resultProblem } = toStorableResult(returned);
-  if (resultProblem !== undefined) throw invalid(resultProblem);
   const schema = findResultSchema(handlers.jobs, type);
-  const problems = schema && (await findResultProblems(schema, returned));
-  if (problems) throw refuseResult(problems);
+  const parsed = schema && (await parseNewResult(schema, returned));
+  if (parsed?.ok === false) throw refuseResult(parsed.problems);
+  const kept = parsed ? parsed.value : returned;
+  const { result, resultTypes: result_types, resultProblem } = toStorableResult(kept);
+  if (resultProblem !== undefined) throw invalid(resultProblem);
   await sql.query(state === 'escalated' ? TAKE_AS_PERSON : TAKE_TASK, [id]);
   const [lease] = await sql.query<{ owner: string; fencing_token: string }>(READ_LEASE, [id]);
   if (lease === undefined)

@@ -131,9 +131,9 @@ function createDrySteps({ steps, keeps_branch }: StoredJob, graceMs: number): St
     wait: async (_lease, { suspend }) => [
       suspend ? { outcome: 'suspended', run_at: null } : { outcome: 'open', due_ms: null },
     ],
-    saveParsed: async (_lease, { name, parsed, is_last }) => {
+    saveParsed: async (_lease, { name, parsed }) => {
       const at = rows.findIndex((row) => row.name === name);
-      const join = withParsed(rows[at] as LoadedStep, parsed, is_last);
+      const join = withParsed(rows[at] as LoadedStep, parsed);
       return [Object.assign(rows[at] as LoadedStep, join)];
     },
     lateCode: { graceMs, keepAlive: ignore, resume: ignore, recordStall: async () => undefined },

@@ -246,6 +246,7 @@ function stepDetails(step: JobStep): string {
     step.limit && `waiting for ${describeLimit(step.limit)}`,
     state === 'open' && until !== null && `until ${until}`,
     state === 'retrying' && until !== null && `runs again ${until}`,
+    step.options?.['was_skipped'] === true && 'skipped, because it may have happened already',
     step.result_problem !== null && `no result: ${step.result_problem}`,
   ];
   return parts.filter(Boolean).join(', ');

@@ -150,7 +150,7 @@ export async function snooze(
  * Sends a report for a lease. We send no `Idempotency-Key`, because the fencing token already makes the report idempotent, and a
  * key would double the cost.
  */
-async function report<Name extends CallName>(
+export async function report<Name extends CallName>(
   { '~connection': { send } }: Connected,
   name: Name,
   { id, fencing_token, claim_id }: LeaseName,

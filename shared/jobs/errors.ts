@@ -134,6 +134,8 @@ export class RetryAfter extends TransientError {
   override readonly retryAfter: Duration | Date;
   /** @internal False if the error uses an attempt even under a limit. */
   isRefusal: boolean;
+  /** @internal False if the header was missing. */
+  readonly hasTime: boolean;
 
   constructor(
     after: Duration | Date | (string & {}) | null | undefined,
@@ -142,7 +144,7 @@ export class RetryAfter extends TransientError {
   ) {
     super(message, { ...options, code: options.code ?? 'retry_after' });
     this.retryAfter = checkTime(fromHeader(after || '0'));
-    this.isRefusal = Boolean(after);
+    this.isRefusal = this.hasTime = Boolean(after);
   }
 }
 

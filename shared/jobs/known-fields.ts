@@ -45,7 +45,7 @@ export async function dropUnknownFields(
 
 /**
  * Returns the paths of the fields that the schema doesn't read. If we can't tell, a field counts as
- * read. The schema only runs if the output lacks a field of the payload, and then up to three times.
+ * read. The schema only runs if the output lacks a field of the payload, and then up to six times.
  *
  * @param checked the payload as stored, and in `value` the schema's output for it
  */
@@ -64,7 +64,16 @@ export async function findUnknownFields(
     // A getter that reads the clock differs anyway, and says nothing about the fields.
     const differs = ([path, value]: [string, unknown]): boolean =>
       Object.is(after.get(path), value) && !Object.is(hidden.get(path), value);
-    return toComparable(again.value) === expected && ![...before].some(differs);
+    if ([...before].some(differs)) return false;
+    const found = toComparable(again.value);
+    if (found === undefined || found === expected) return found === expected;
+    // Nor does a transform that reads the clock, which shows in one more run on the whole payload.
+    const whole = await checkPayload(schema, readCopy(checked)).catch(() => undefined);
+    const later = whole?.ok ? toComparable(whole.value) : undefined;
+    return (
+      later !== undefined &&
+      agreeWhereStable(JSON.parse(expected), JSON.parse(found), JSON.parse(later))
+    );
   };
   const objects: Watched[] = [];
   await givesSameOutput(watch(readCopy(checked), checked.value, [], objects));
@@ -79,6 +88,15 @@ export async function findUnknownFields(
   for (const paths of unused.length > unread.length ? [unused, unread] : [unread])
     if (paths.length > 0 && (await givesSameOutput(withoutFields(checked, paths)))) return paths;
   return [];
+}
+
+/** Whether `other` equals `first` in each place in which `later` does. */
+function agreeWhereStable(first: unknown, other: unknown, later: unknown): boolean {
+  if (!hasFields(first) || !hasFields(later)) return first !== later || first === other;
+  if (!hasFields(other)) return false;
+  return Object.keys({ ...first, ...other }).every((key) =>
+    agreeWhereStable(first[key], other[key], later[key]),
+  );
 }
 
 /** Deserializes a payload, and leaves out the fields at `paths`. */

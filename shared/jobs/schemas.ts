@@ -441,6 +441,8 @@ export const job = named(
     result_types: anyJson,
     /** Why a successful job's result couldn't be stored, or null. */
     result_problem: z.string().nullable(),
+    /** If the job is escalated with `invalid_result`, the result that its schema has refused. */
+    refused_result: anyJson,
     /** The last 100 finished attempts, oldest first. */
     attempts: z.array(jobAttempt),
     /** The URL path of the job's history, which has the attempts that didn't fit in `attempts`. Null if all attempts are listed. */

@@ -381,6 +381,7 @@ export const JOB: JsonObject = {
   result: null,
   result_types: null,
   result_problem: null,
+  refused_result: null,
   attempts: [],
   earlier_attempts: null,
   retry: null,

@@ -129,8 +129,10 @@ export function openHooks(chain: readonly Middleware[], input: HooksInput): Open
       // - this worker declined the job, so that another deployment can run it
       // - the result is already final
       // - the original error came from a step
-      if (isFailed(before.result) && before.result.kind !== 'declined' && !isSealed && !before.step)
-        return own;
+      // - the work is done, and only its result was refused
+      const { result } = before;
+      const isKept = result.kind === 'declined' || (result.kind === 'asked' && result.refused);
+      if (isFailed(result) && !isKept && !isSealed && !before.step) return own;
       const advice = before.step && { advice: "To replace a step's error, use mapError." };
       log.warn('middleware_failed', { ...errorFields(thrown), ...advice });
       return before;

@@ -83,7 +83,8 @@ export async function readSettings(
   // Lambda always sets `AWS_LAMBDA_FUNCTION_NAME`, so the result can only be undefined outside Lambda.
   const workerFunction = values.workerFunction ?? variables['AWS_LAMBDA_FUNCTION_NAME'];
   if (workerFunction === undefined) {
-    const message = 'is not set. Set it to the name of the function whose handler is `work`';
+    const message =
+      'is not set. Set it to the name of the function whose handler is `work`. To run your functions on this machine, use `npx leasehold dev -- leasehold sam`. In a unit test, use `leasehold/testing`. In a script, pass the same name and jobs to leasehold() from `leasehold/node`';
     throw settingError('LEASEHOLD_WORKER_FUNCTION', message);
   }
   const { secrets } = values;

@@ -1,4 +1,4 @@
--- A child's result is stored as it was sent, and SQL can't apply the schema of its job type. So the
+-- A child's result is stored as its schema's input, and SQL can't apply the schema of its job type. So the
 -- parent's worker parses the results of a finished join before its handler gets them:
 -- 1. The join's "parse" option lists the job types that have a schema. While the option is set,
 --    each entry that has yet to be parsed includes its "type".
@@ -10,13 +10,12 @@
 --   p_job_id, p_owner, p_fencing_token  identify the lease, which must still be valid
 --   p_claim_id, p_seen  used to verify the lease after a database failover (see leases/fence.sql)
 --   p_name     the join's name
---   p_parsed   an array of {"position", "result", "result_types"}, or of {"position", "error"} for a
---              result that its schema refused. Positions start at 1
+--   p_parsed   an array of {"position", "result", "result_types"}. Positions start at 1
 --   p_is_last  false if another call follows, because the results are too large for one
 --
--- A child with a refused result counts as dead, so the join fails unless on_dead_child is
--- "continue". Returns the step as leasehold.wait would, or no rows if the lease is lost. Safe to
--- repeat: the first outcome that is stored for a child stays.
+-- Returns the step as leasehold.wait would, or no rows if the lease is lost. Safe to repeat: the
+-- first outcome that is stored for a child stays.
+-- Delete after rc.7: the field "error", with which rc.6 counts a child as dead, and fails the join.
 -- Example: select * from leasehold.save_parsed('…', 'worker-7', 3, 'mails/joined', '[{"position": 1, "result": 7}]');
 create or replace function leasehold.save_parsed(
   p_job_id uuid,

@@ -27,7 +27,7 @@ const WRONG = [{ path: 'result.euros', message: expect.stringContaining('expecte
 
 beforeEach(() => app.call('PUT', '/v1/queues/review', { body: { delivery: 'pull' } }));
 
-test('a wrong result is refused with its fields, and a right one is stored as it was sent', async () => {
+test('a wrong result is refused with its fields, and a right one is stored without dropped fields', async () => {
   const id = await add();
   const [{ fencing_token }] = await claim();
   const complete = (result: unknown) => post(`leases/${id}/complete`, { fencing_token, result });
@@ -38,7 +38,7 @@ test('a wrong result is refused with its fields, and a right one is stored as it
   expect(await complete(undefined)).toMatchObject({ status: 400 });
   expect(await read(id)).toMatchObject({ state: 'running', attempt: 1 });
   expect(await complete({ euros: 9, note: 'Fine.' })).toMatchObject({ status: 200 });
-  expect((await read(id))['result']).toEqual({ euros: 9, note: 'Fine.' });
+  expect((await read(id))['result']).toEqual({ euros: 9 });
 });
 
 test('without the lease, a wrong result is not what is wrong', async () => {
@@ -114,7 +114,7 @@ test('`work` fails the attempt of a wrong result, and completes the others', asy
   expect(outcomes).toEqual({ 1: 'succeeded', 2: 'invalid_result', 3: 'succeeded' });
   expect(await Promise.all(ids.map(read))).toMatchObject([
     { result: { euros: 1 } },
-    { state: 'retrying', attempts: [{ error: { code: 'invalid_result', problems: WRONG } }] },
+    { state: 'escalated', refused_result: { euros: 'two' } },
     { result: { euros: 3 } },
   ]);
 });

@@ -5,10 +5,11 @@ import * as z from 'zod';
 import { defineJob, unchecked } from '../../../functions/package/index.ts';
 import { rehearse, runOnce } from '../../../functions/package/testing.ts';
 import { callSql } from '../../../shared/database/call-sql.ts';
-import { useFlowApp } from '../../support/flow-app.ts';
+import { advanceAllClocks } from '../../support/clock.ts';
+import { double, useFlowApp } from '../../support/flow-app.ts';
 import { wakeParents } from '../../support/sql/step-calls.ts';
 
-const { add, run, runLater, resultOf, jobs, pool, sql } = await useFlowApp();
+const { add, run, runLater, resultOf, stored, jobs, pool, sql } = await useFlowApp();
 
 let parses = 0;
 beforeEach(() => void (parses = 0));
@@ -51,14 +52,14 @@ test('a call gets the parsed result, and its replays parse nothing', async () =>
   expect(parses).toBe(1);
 });
 
-test('a call throws invalid_result, and a retry with a corrected schema goes on', async () => {
+test('a wrong result escalates its caller, and a retry with a corrected schema goes on', async () => {
   let child: typeof plain = review as never;
   const id = await add((ctx) => ctx.call('review', child, 1));
   await run();
   await complete(() => 'Looks fine');
   await run();
   expect(await jobs.get(id)).toMatchObject({
-    state: 'dead',
+    state: 'escalated',
     error: { code: 'invalid_result', message: expect.stringContaining('expected object') },
   });
   child = plain.returns(z.string().toUpperCase()) as never;
@@ -67,34 +68,40 @@ test('a call throws invalid_result, and a retry with a corrected schema goes on'
   expect(await resultOf(id)).toBe('LOOKS FINE');
 });
 
-test.for(['fail', 'wait', 'cancel'] as const)('a join with "%s" throws', async (onDeadChild) => {
-  const id = await add(async (ctx) => {
-    await ctx.spawn('all', reviews(2));
-    return await ctx.join('all', { onDeadChild });
-  });
-  await run();
-  await complete((at) => ({ euros: at === 0 ? 1 : 'many' }));
-  await run();
-  expect(await jobs.get(id)).toMatchObject({
-    state: 'dead',
-    error: { code: 'child_failed', message: expect.stringContaining('result.euros') },
-  });
-});
+test.for(['fail', 'wait', 'cancel', 'continue'] as const)(
+  'a join with "%s" waits for a person, and runs no catch or undo',
+  async (onDeadChild) => {
+    const caught: unknown[] = [];
+    const id = await add(async (ctx) => {
+      await ctx.step('charge', () => 1, { undo: double.job(1) });
+      await ctx.spawn('all', reviews(2));
+      return await ctx.join('all', { onDeadChild }).catch((error: unknown) => caught.push(error));
+    });
+    await run();
+    await complete((at) => ({ euros: at === 0 ? 1 : 'many' }));
+    await run();
+    expect(await stored(id)).toMatchObject({
+      state: 'escalated',
+      escalated: { error: { code: 'invalid_result', message: expect.stringContaining('euros') } },
+      refused_result: { euros: 'many' },
+      undos: [{ undo_job_id: null }],
+    });
+    expect(caught).toEqual([]);
+  },
+);
 
-test('with "continue", the child counts as dead, also after it was deleted', async () => {
-  const id = await add(async (ctx) => {
-    await ctx.spawn('all', reviews(2));
-    return await ctx.join('all', { onDeadChild: 'continue' });
-  });
+test("no rival wins a race because of the winner's result", async () => {
+  const id = await add((ctx) =>
+    ctx.race('first', {
+      reviewed: () => ctx.call('review', review, 1),
+      late: () => ctx.sleep('limit', '1 day'),
+    }),
+  );
   await run();
-  await complete((at) => (at === 0 ? { euros: 1 } : null));
-  await pool.query(`delete from leasehold.jobs where type = 'review'`);
+  await complete(() => 'Looks fine');
+  await advanceAllClocks(pool, '2 days');
   await run();
-  const error = { code: 'invalid_result', message: expect.any(String) };
-  expect(await resultOf(id)).toEqual([
-    { id: expect.any(String), state: 'succeeded', result: { euros: 100 }, error: null },
-    { id: expect.any(String), state: 'dead', result: null, error },
-  ]);
+  expect(await jobs.get(id)).toMatchObject({ state: 'escalated' });
 });
 
 test('a schema that a deploy adds applies to a waiting call, but not to a recorded one', async () => {
@@ -158,13 +165,11 @@ test('the test kit parses the replies of children in the same way', async () => 
       const { euros } = await ctx.call('one', review, 0);
       await ctx.spawn('all', reviews(2));
       const all = await ctx.join('all', { onDeadChild: 'continue' });
-      return [euros, ...all.map(({ result, error }) => error?.code ?? result)];
+      return [euros, ...all.map(({ result }) => result)];
     },
   });
-  const children = ({ payload }: { payload: unknown }) => ({
-    result: payload === 0 ? { euros: 3 } : 'Looks fine',
-  });
-  const result = [300, { euros: 300 }, 'invalid_result'];
+  const children = () => ({ result: { euros: 3 } });
+  const result = [300, { euros: 300 }, { euros: 300 }];
   expect(await runOnce(parent, undefined, { children })).toMatchObject({ result });
   await rehearse(parent, undefined, { children });
   await expect(runOnce(parent, undefined, { children: () => ({}) })).rejects.toMatchObject({

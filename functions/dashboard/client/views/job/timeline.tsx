@@ -413,6 +413,7 @@ function stepSummary(step: JobStep): string {
   if (kind === 'race' && state === 'done') return `Won by “${String(getResult(step))}”`;
   if (kind === 'race') return state === 'failed' ? errorText(getResult(step)) : 'Race';
   if (kind === 'step' && state !== 'done') return errorText(getResult(step));
+  if (options?.['was_skipped']) return 'Skipped, because it may have happened already';
   if (kind === 'step') return step.failures ? `after ${plural(step.failures, 'failure')}` : '';
   if (kind === 'sleep') return 'Sleep';
   if (state === 'open' || state === 'withdrawn')
