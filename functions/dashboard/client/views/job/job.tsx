@@ -214,7 +214,7 @@ function Data({ job }: { readonly job: Job }) {
       {job.result !== null && (
         <JsonSection key="result" title="Result" value={job.result} personal />
       )}
-      {job.escalated?.error?.['code'] === 'invalid_result' && (
+      {job.escalated && job.last_error?.code === 'invalid_result' && (
         <JsonSection key="refused" title="Refused result" value={job.refused_result} personal />
       )}
       <SagaOf job={job} only="payload" />
