@@ -258,7 +258,9 @@ function bodyText(job: Job, withPayload: boolean): string {
     if (job.steps.length > 0) kinds.push('step results');
     return `\nNot shown: ${kinds.join(', ')} (use --payload to show them)\n`;
   }
-  const parts = { payload: job.payload, headers: job.headers, result: job.result };
+  const isRefused = job.escalated !== null && job.last_error?.code === 'invalid_result';
+  const result = isRefused ? { 'refused result': job.refused_result } : { result: job.result };
+  const parts = { payload: job.payload, headers: job.headers, ...result };
   return Object.entries(parts)
     .map(([name, value]) => `\n${name}\n${printableJson(value)}\n`)
     .join('');
