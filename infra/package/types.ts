@@ -23,6 +23,8 @@ const LIBRARIES: Readonly<Record<string, string>> = {
 };
 /** Matches import paths. It also matches block comments, so that imports inside comments are left unchanged. */
 const IMPORT = /\/\*[^]*?\*\/|(?<=\b(?:from |import[( ])['"])[^'"]+/g;
+/** Zod's translations are 64 small files, which none of our types refer to. */
+const LOCALES = /^export \* as locales from .*\n/m;
 /** The entry points whose signatures also refer to types from `leasehold/client`. */
 const USES_CLIENT = new Set(['pull', 'react']);
 
@@ -55,7 +57,8 @@ function copyWithImports(files: readonly string[]): void {
   const found = new Set(files);
   for (const file of found) {
     const folder = posix.dirname(file);
-    const text = readFileSync(toSource(file), 'utf8').replaceAll(IMPORT, (path) => {
+    const source = readFileSync(toSource(file), 'utf8').replace(LOCALES, '');
+    const text = source.replaceAll(IMPORT, (path) => {
       const isRelative = path.startsWith('.');
       if (!isRelative && !LIBRARIES[path.split('/')[0] ?? '']) return path;
       const target = findDeclaration(isRelative ? posix.join(folder, path) : path);
