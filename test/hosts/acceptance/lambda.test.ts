@@ -1,4 +1,3 @@
-import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { advanceClock } from '../../support/clock.ts';
 import { acceptanceSuite, countDeploys, many } from './suite.ts';
@@ -97,7 +96,11 @@ describe('the invocations of an app', { timeout: 60_000 }, () => {
   });
 });
 
-test('with the same bundle, a new container is no deploy', { timeout: 60_000 }, async () => {
-  const variables = { LAMBDA_TASK_ROOT: fileURLToPath(new URL('app', import.meta.url)) };
-  expect(await countDeploys(await deploy({ variables }))).toBe(1);
+test('without a name, all containers show the same build', { timeout: 60_000 }, async () => {
+  const shop = await deploy({});
+  expect(await countDeploys(shop)).toBe(1);
+  const shown = await shop.select(
+    "select distinct split_part(owner, '@', 2) from leasehold.attempts",
+  );
+  expect(shown).toEqual([expect.stringMatching(/^[\da-f]{1,8}$/)]);
 });
