@@ -31,7 +31,17 @@ const scan = defineJob({
   },
 });
 const single = defineJob({ type: 'single', run: (_, ctx) => ctx.call('cover', page, 'cover') });
-const { db, jobs, follow } = await startApp([page, scan, single], { suspendGrace: '0 s' });
+const book = defineJob({
+  type: 'book',
+  run: async (_, ctx) => {
+    await ctx.spawn('front', [page.job('front')]);
+    await ctx.spawn('body', [page.job('body'), page.job('body')]);
+    await Promise.all([ctx.join('front'), ctx.join('body')]);
+    await ctx.spawn('index', [page.job('index')]);
+    await ctx.join('index');
+  },
+});
+const { db, jobs, follow } = await startApp([page, scan, single, book], { suspendGrace: '0 s' });
 const untilWaiting = (job: { id: string }) =>
   expect.poll(() => jobs.get(job), { timeout: 10_000 }).toMatchObject({ state: 'waiting' });
 
@@ -52,6 +62,21 @@ test('get and watch count the children of a waiting job, and it is not woken', a
   gates.open('last');
   expect(await watcher.ended).toMatchObject({ state: 'succeeded', children: undefined });
   expect(await jobs.get(job)).not.toHaveProperty('children');
+});
+
+test('a join that has ended counts until the joins beside it end, and no longer', async () => {
+  const job = await jobs.enqueue(book);
+  const until = (status: object) =>
+    expect.poll(() => jobs.get(job), { timeout: 10_000 }).toMatchObject(status);
+  await until({ state: 'waiting', children: { total: 3, succeeded: 0 } });
+  gates.open('front');
+  const done = `select count(*)::int from leasehold.steps where kind = 'join' and state = 'done'`;
+  await expect.poll(() => db.select(done), { timeout: 10_000 }).toEqual([1]);
+  expect(await jobs.get(job)).toMatchObject({ children: { total: 3, succeeded: 1 } });
+  gates.open('body');
+  await until({ children: { total: 1, succeeded: 0 } });
+  gates.open('index');
+  await jobs.result(job);
 });
 
 test('a call is no fan-out', async () => {
