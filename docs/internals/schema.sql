@@ -1697,6 +1697,8 @@ create table leasehold.listeners (
   -- True while the workers of the listener's queue lack its job type, and so does all running code.
   -- Its deliveries then hold back no other job.
   is_missing boolean not null default false,
+  -- When the newest build that has declared the listener first appeared. Older builds can't end it.
+  declared_at timestamptz,
   primary key (event_type, job_type)
 );
 

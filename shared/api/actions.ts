@@ -448,7 +448,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/reschedule',
       summary: "Change a job's due time or priority",
       description:
-        'Specify a `job`, or the ids of up to 1,000 `jobs`. The outcome is `rescheduled`, `not_pending` if the job is running or has ended, or `waiting` if you postpone a job that waits for a signal, an answer or children, or bring forward one that sleeps. In a list, an `internal` job is skipped.',
+        'Specify a `job`, or the ids of up to 1,000 `jobs`. The outcome is `rescheduled`, `not_pending` if the job is running or has ended, or `waiting` if you postpone a job that waits for a signal, an answer or children, or bring forward one that sleeps or waits for the `settleTime` of a step. In a list, an `internal` job is skipped.',
       access: 'operate',
       queueCheck: 'handler',
       body: rescheduleRequest,

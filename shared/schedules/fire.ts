@@ -22,6 +22,7 @@ import type { PayloadRules } from '../jobs/payload.ts';
 import { inParallel } from '../lib/async.ts';
 import { errorFields, LeaseholdError } from '../lib/errors.ts';
 import type { Logger, Random, Sql } from '../lib/ports.ts';
+import { getAbbreviatedZone } from './cron.ts';
 import type { Schedule, ScheduleSummary } from './schemas.ts';
 import { slotJobId, slotsToFire, slotTimes, withEarlierCrons } from './slots.ts';
 import type { EarlierCron, SchedulePause } from './slots.ts';
@@ -150,7 +151,9 @@ async function fireOne(
   { schedule, now }: DueSchedule,
 ): Promise<number | null> {
   const times = slotTimes(schedule.cron, schedule.time_zone);
-  const { decided_until, earlier_crons } = schedule;
+  const { decided_until, earlier_crons, time_zone } = schedule;
+  const means = getAbbreviatedZone(time_zone);
+  if (means) log.warn('schedule_zone_abbreviated', { schedule: schedule.name, time_zone, means });
   const since = earlier_crons[0]?.after ?? decided_until;
   const pastTimes = withEarlierCrons(times, Date.parse(decided_until), earlier_crons);
   const { slots, dropped } = slotsToFire(pastTimes, {

@@ -5,7 +5,7 @@ import { jobOptions } from '../jobs/schemas.ts';
 import { integer, jsonWithin, named, newJobType, oneOf, queueName } from '../lib/fields.ts';
 import { MAX_MISSED_SLOTS, MAX_PAYLOAD_BYTES } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
-import { CRON_RULE, cronProblem, ZONE_RULE, zoneProblem } from './cron.ts';
+import { CRON_RULE, cronProblem, newZoneProblem, ZONE_RULE } from './cron.ts';
 import { MISSED_POLICIES, OVERLAP_POLICIES } from './slots.ts';
 
 const DEFAULT_MISSED_LIMIT = 10;
@@ -16,7 +16,7 @@ export const scheduleRequest = named(
   z.strictObject(
     {
       cron: checkedText(CRON_RULE, cronProblem),
-      time_zone: checkedText(ZONE_RULE, zoneProblem),
+      time_zone: checkedText(ZONE_RULE, newZoneProblem),
       queue: queueName.optional(),
       type: newJobType,
       payload: jsonWithin(MAX_PAYLOAD_BYTES),

@@ -47,8 +47,8 @@ Example
     .addHelpText(
       'after',
       `
-Drops the events that are waiting for the listener. Run it as the database user that runs the migrations. It refuses while running
-code has the job type. If code with the listener comes back, it declares the listener again.
+Drops the events that are waiting for the listener. Run it as the database user that runs the migrations. It spares the listeners
+that running code has. If code with the listener comes back, it declares the listener again.
 
 Example
   leasehold remove-listener crm.sync --env-file .env`,

@@ -73,7 +73,7 @@ test.for(WAYS.flatMap((way) => [[way, 'dead'] as const, [way, 'escalated'] as co
     await jobs.runDue();
     expect(await states(id)).toEqual(['cancelled']);
     expect(await jobs.retry(id)).toMatchObject({ count: 0 });
-    expect(seen).toEqual(state === 'dead' ? [] : ['onCancel']);
+    expect(seen).toEqual(['onCancel']);
     const { rows } = await db.pool.query(
       `select from leasehold.queue_events where type like '%cancel%'`,
     );
@@ -147,6 +147,6 @@ test.for([false, true])(
     expect(done.undos ?? 0).toBe(0); // It started when the job died.
     await jobs.queues.resume('refund');
     await jobs.runDue();
-    expect([seen, await states(id)]).toEqual([['refund'], ['cancelled']]);
+    expect([seen.toSorted(), await states(id)]).toEqual([['onCancel', 'refund'], ['cancelled']]);
   },
 );

@@ -100,6 +100,47 @@ const DEPLOYS = {
       },
     ]),
   ),
+  'a web tier on older code runs the type without "on"': async () => {
+    const web = await deploy('shop', [plain('crm')]);
+    await advanceAllClocks(pool, '1 s');
+    const worker = await deploy('shop', [listen('crm')]);
+    for (let n = 0; n < 3; n += 1) {
+      await pass('1 h', web);
+      await publish();
+    }
+    await pass('4 min', web);
+    expect([heard, await problems()]).toEqual([{}, MISSING]);
+    await worker.runDue();
+    heard.crm?.sort();
+    return [{ crm: [1, 2, 3] }, []];
+  },
+  'a later release removes "on" again': async () => {
+    await deploy('shop', [plain('crm')], { version: '1' });
+    await advanceAllClocks(pool, '1 h');
+    await deploy('shop', [listen('crm')], { version: '2' });
+    await advanceAllClocks(pool, '1 h');
+    const next = await deploy('shop', [plain('crm')], { version: '3' });
+    await publish();
+    await pass('4 min', next);
+    expect(await listeners()).toEqual([]);
+    return [{}, []];
+  },
+  'a rollback takes one "on" of two away, and a person removes that listener': async () => {
+    const paid = defineEvent({ type: 'paid', schema });
+    const old = await deploy('shop', [listen('crm', { on: [paid] })]);
+    await advanceAllClocks(pool, '1 s');
+    await deploy('shop', [listen('crm', { on: [paid, placed] })]);
+    await pass('1 h', old);
+    await publish();
+    await pass('4 min', old);
+    expect(await problems()).toEqual(MISSING);
+    await createApp('publisher', []).publish(paid, { n: 9 });
+    expect(await remove('crm')).toEqual([1]);
+    await publish();
+    await pass('4 min', old);
+    expect(await select('select event_type from leasehold.listeners')).toEqual(['paid']);
+    return [{ crm: [9] }, []];
+  },
   'two apps with their own names listen': async () => {
     const apps = [
       await deploy('a', [listen('crm', ORDERED)]),
@@ -327,4 +368,18 @@ describe('keyed deliveries', { tags: 'slow' }, () => {
   ])('run one at a time if a key merges jobs: %o', async (options) => {
     expect(await countReady(options)).toBe(1);
   });
+});
+
+test("under `leasehold dev`, a second process doesn't make the first one's listeners missing", async () => {
+  vi.stubEnv('LEASEHOLD_DEV', '1');
+  vi.stubEnv('LEASEHOLD_DEV_TOKEN', 'x'.repeat(32));
+  vi.stubEnv('DATABASE_URL', db.pgUrl);
+  const worker = await deploy('shop', [listen('crm', KEYED)]);
+  // A dev server's process expires at once.
+  await pool.query(`update leasehold.processes set expires_at = clock_timestamp()`);
+  await publish();
+  await deploy('shop', [plain('mail', KEYED)]);
+  expect(await select('select is_missing from leasehold.listeners')).toEqual([false]);
+  await pass('6 s', worker);
+  expect([heard, warnings.map(([event]) => event)]).toEqual([{ crm: [1] }, ['handler_missing']]);
 });

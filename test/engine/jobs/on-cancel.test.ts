@@ -105,7 +105,7 @@ test('the claim that ends a late job takes its onCancel job', async () => {
   expect(await claimJob(db.sql, 'claimed')).toMatchObject({ type: 'claimed.onCancel' });
 });
 
-test('onCancel does not run for a job that succeeds, dies or is cancelled when dead', async () => {
+test('onCancel does not run for a job that succeeds or dies, until the dead one is cancelled', async () => {
   const { job, jobs, calls } = createApp('others', {
     run: ({ payload }) => {
       if (payload.file === 'broken')
@@ -114,10 +114,11 @@ test('onCancel does not run for a job that succeeds, dies or is cancelled when d
   });
   const added = await jobs.enqueue([job.job(FILE), job.job({ file: 'broken' })]);
   await jobs.runDue();
+  expect(calls).toEqual([]);
   const { results } = await jobs.cancel(added);
   expect(results.map(({ outcome }) => outcome)).toEqual(['already_ended', 'cancelled']);
   await jobs.runDue();
-  expect(calls).toEqual([]);
+  expect(calls).toMatchObject([{ reason: 'cancelled' }]);
 });
 
 test('in a function, onCancel starts by itself', { tags: 'slow' }, async () => {

@@ -37,7 +37,7 @@ const OTHER_TIMES = {
     backlog_stats(at) worker_stats(first_at last_at) tickets(since joined_at) limit_flows(joined_at served_at stalled_at passed_at) steps(started_at ended_at)
     signals(at) keyed_events(at) overtaken_keys(at) children(ended_at) rollbacks(ended_at) outputs(at progress_at) output_chunks(at)
     idempotency_keys(created_at) schedules(paused_at decided_until created_at updated_at) schedule_slots(slot_at requested_at)
-    limits(changed_at) builds(first_seen_at) code_versions(first_seen_at started_at seen_at) claim_watermarks(full_at) quarantine(since)
+    limits(changed_at) builds(first_seen_at) listeners(declared_at) code_versions(first_seen_at started_at seen_at) claim_watermarks(full_at) quarantine(since)
     outbox_events(occurred_at created_at payload_dropped_at) outbox_pending(due_since) outbox_shards(claimed_at batch_at full_at)
     outbox_holds(first_failed_at last_failed_at quarantined_at) outbox_slot(checked_at moved_at lost_at) outbox_published(at) outbox_log(at) inbox_events(at) inbox_versions(skipped_at) inbox_parked(parked_at)`,
 };

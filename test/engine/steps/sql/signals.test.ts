@@ -133,13 +133,15 @@ test('a repeated event may differ only in what a schema has filled in', async ()
   );
 });
 
-test('an event cancels by any one topic, but neither a dead job nor one with a similar long key', async () => {
+test('an event cancels by any one topic, also a dead job, but not one with a similar long key', async () => {
   const topic = `left=${'k'.repeat(120)}`;
-  await scene.kill(await scene.start({ cancel_on: [topic] }));
+  const dead = await scene.start({ cancel_on: [topic] });
+  await scene.kill(dead);
   await addJob(db.sql, { cancel_on: [`${topic}2`] });
   const id = await addJob(db.sql, { cancel_on: ['paid=1', topic] });
   await publish({ id: uuidv7(), topic, payload: '1' });
-  expect(await db.select('select job_id from leasehold.jobs_to_cancel')).toEqual([id]);
+  const listed = await db.select('select job_id from leasehold.jobs_to_cancel');
+  expect(new Set(listed)).toEqual(new Set([dead.job_id, id]));
 });
 
 test('a wait for several names takes the oldest signal, and only from its own job', async () => {

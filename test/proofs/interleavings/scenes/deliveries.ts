@@ -11,6 +11,14 @@ const publishOrder = call('publish_events', (app) => {
   return { deliveries: { listed: { ordered: [] }, events: [{ job }] }, jobs: [], actor: 'app' };
 });
 
+/** A publisher that lists the listener repeats the event. */
+const repeatOrder: Call = async (app) => {
+  const event = { id: app.id('o'), type: 'ordered' };
+  const [row] = await app.query(`select leasehold.listener_job_id('${event.id}', 't') as id`);
+  const job = { ...row, queue: 'q', type: 't', payload: { name: 'a' }, origin: { event } };
+  await app.call('enqueue_batch', { jobs: [job], actor: 'app' });
+};
+
 /** A producer in SQL publishes an event with all effects. */
 const EVENT = { type: 'ordered', payload: { name: 'a' }, aggregate_type: 'o', aggregate_id: '1' };
 const publishInSql: Call = (app) =>
@@ -33,7 +41,7 @@ const claimDelivery: Call = async (app) => {
   await app.claim(row);
 };
 
-const LISTENERS = [{ event: 'ordered', type: 't', queue: 'q', has_keys: true }];
+const LISTENERS = [{ event: 'ordered', type: 't', queue: 'q', has_keys: true, merges_jobs: true }];
 const markMissing = sql('update leasehold.listeners set is_missing = true');
 
 export const DELIVERY_SCENES: Scenes = {
@@ -53,6 +61,10 @@ export const DELIVERY_SCENES: Scenes = {
   delivery_cancelled: {
     given: [declareListener, publishOrder, pass(1)],
     calls: { deliver: deliver({ cancel_on: ['paid'], delay_ms: 60_000 }), publish },
+  },
+  delivery_repeated: {
+    given: [declareListener, publishOrder],
+    calls: { deliver: deliver({}), repeat: repeatOrder },
   },
   delivery_keyed: {
     given: [declareListener, publishOrder],
