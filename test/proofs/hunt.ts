@@ -32,6 +32,7 @@ const { guide, ...otherFamilies } = FIRST_SEEDS;
 const TURNS: readonly Turn[] = [
   { proof: steps, seeds: 200 },
   { proof: sagas, seeds: 100, family: guide },
+  { proof: sagas, flag: 'shop', seeds: 40 },
   { proof: apps, seeds: 100 },
   { proof: simulation, seeds: 10 },
   ...Object.values(otherFamilies).map((family) => ({ proof: sagas, seeds: 30, family })),

@@ -76,7 +76,16 @@ const VALUE_OPTIONS = [
   'proofs',
 ];
 /** Options without a value. */
-const FLAGS = ['schemas', 'faults', 'functions', 'limits', 'processes', 'workerd', 'no-shrink'];
+const FLAGS = [
+  'schemas',
+  'faults',
+  'functions',
+  'limits',
+  'processes',
+  'workerd',
+  'shop',
+  'no-shrink',
+];
 
 const { short, help, names, options, unknown } = readArguments(process.argv.slice(2));
 

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest';
 
 import { FAULTS, findFault } from '../../proofs/sagas/faults.ts';
 import { FIRST_SEEDS } from '../../proofs/sagas/program.ts';
+import { Shop } from '../../proofs/sagas/shop.ts';
 import { Trial } from '../../proofs/sagas/trial.ts';
 import { useDatabase } from '../../support/fixture.ts';
 import { useRealDate } from '../../support/clock.ts';
@@ -34,3 +35,10 @@ test.each(FAULTS.slice(0, 1))(
   },
   120_000,
 );
+
+test('random shops charge once, and ship nothing that was withdrawn', async () => {
+  for (const seed of [6, 10, 20, 36]) {
+    const { faults, story } = await new Shop(db.pool, seed).run();
+    expect(faults, `seed ${seed}\n${story}`).toEqual([]);
+  }
+}, 120_000);

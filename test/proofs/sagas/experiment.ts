@@ -15,9 +15,10 @@ import { inDatabases, listSeeds, runSeeds, showFaults } from '../runner.ts';
 import { FAULTS, findFault } from './faults.ts';
 import { runLive } from './live.ts';
 import { FIRST_SEEDS } from './program.ts';
+import { Shop } from './shop.ts';
 import { runTwins, Trial } from './trial.ts';
 
-const FLAGS = ['functions', 'limits', 'processes', 'workerd'] as const;
+const FLAGS = ['functions', 'limits', 'processes', 'workerd', 'shop'] as const;
 
 interface Round {
   readonly title: string;
@@ -41,6 +42,7 @@ const ROUNDS: readonly Round[] = [
     count: 200,
     short: 30,
   },
+  { title: 'In a shop, among events and people', flag: 'shop', from: 1, count: 200, short: 30 },
   { title: 'With forms that are rejected', from: FIRST_SEEDS.rejected, count: 120, short: 30 },
   { title: 'With forms that the guide warns of', from: FIRST_SEEDS.warned, count: 40, short: 10 },
 ];
@@ -70,7 +72,9 @@ function runRound(lab: Lab, { title, flag, ...round }: Round): Promise<string[]>
     from,
     count,
     schedule: inDatabases(lab.server, DATABASES),
-    run: (seed, pool) =>
-      flag === 'limits' ? runTwins(pool, seed) : new Trial(pool, seed, flag ?? 'node').run(),
+    run: (seed, pool) => {
+      if (flag === 'limits') return runTwins(pool, seed);
+      return (flag === 'shop' ? new Shop(pool, seed) : new Trial(pool, seed, flag ?? 'node')).run();
+    },
   });
 }

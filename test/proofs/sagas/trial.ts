@@ -409,7 +409,7 @@ export async function runTwins(pool: pg.Pool, seed: number) {
 const cleared = new WeakSet<pg.Pool>();
 
 /** Empties the tables that a migration leaves empty, and sets the clock back to `now`. */
-async function clear(pool: pg.Pool, now: number): Promise<void> {
+export async function clear(pool: pg.Pool, now: number): Promise<void> {
   if (!cleared.has(pool)) {
     const { rows } = await pool.query<{ name: string }>(
       `select format('leasehold.%I', tablename) as name from pg_tables where schemaname = 'leasehold'`,
