@@ -66,7 +66,7 @@ export async function init(cli: Cli, { yes, ...options }: InitOptions): Promise<
   const byHand = changes.filter(({ action }) => action === 'by hand').map(({ path }) => path);
   const tasks = [
     ...(byHand.length > 0 ? [`Merge the lines above into your ${byHand.join(' and ')}.`] : []),
-    ...(edits.length > 0 ? ['Make the edits under "Manual steps".'] : []),
+    ...(edits.length > 0 ? ['Do what "Manual steps" lists.'] : []),
   ];
   if (formatter && tasks.length > 0) tasks.push(`Run ${formatter.name} on the code that you edit.`);
   // Without those lines no job would run, so a script or an agent must not take this for success.

@@ -31,7 +31,7 @@ test('two jobs cannot have the same type, even in different queues', () => {
 
 test('without a database, the error says how to get one', () => {
   expect(() => openNeon(undefined, new RecordingLog())).toThrow(
-    'DATABASE_URL is not set. Set it, or pass `database` to leasehold(). `npx leasehold dev -- <your command>` sets it on this machine.',
+    'DATABASE_URL is not set. Set it, or pass `database` to leasehold(). `npx leasehold dev -- <your command>` sets it on this machine, but a SAM function gets only the variables that its template lists.',
   );
 });
 

@@ -314,7 +314,7 @@ describe('a process that runs jobs', () => {
 test('without a database, the first call says how to get one', async () => {
   vi.stubEnv('DATABASE_URL', '');
   await expect(leasehold({ jobs: [sendMail] }).enqueue(sendMail, 'ada')).rejects.toThrow(
-    'DATABASE_URL is not set. Set it, or pass `database` to leasehold(). `npx leasehold dev -- <your command>` sets it on this machine.',
+    'DATABASE_URL is not set. Set it, or pass `database` to leasehold(). `npx leasehold dev -- <your command>` sets it on this machine, but a SAM function gets only the variables that its template lists.',
   );
 });
 
