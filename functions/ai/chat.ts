@@ -107,7 +107,7 @@ export interface ChatOptions<
   readonly ui?: (turn: TurnInfo<Context>) => UiOptions<NoInfer<Message>>;
   /**
    * Returns a key of 1 to 200 characters that identifies the user for fair scheduling. Each user can have up to 10 answers in
-   * progress at a time (docs/guides/concurrency.md#places-per-tenant).
+   * progress at a time (docs/reference/keys.md#places-per-tenant).
    */
   readonly fairShare?: (turn: TurnInfo<Context>) => string;
   /** Validates each finished answer. If it throws, the last model call is repeated, and the text that the user saw from that call disappears. */

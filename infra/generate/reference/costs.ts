@@ -54,6 +54,7 @@ const LOADS = {
   'ordering-keys': '1 a second, with ordering keys',
   'behind-a-rate': 'behind a rate of 1 a second',
   burst: 'in a burst',
+  delayed: 'delayed by 8 s, alone',
   'five-steps': 'five steps, alone',
 };
 

@@ -50,8 +50,9 @@ function describeNode(): string {
 }
 
 function describeCost(): string {
-  const bill = (host: string) => readBill(host, '1-per-second').perMillion;
-  return `At one job a second, a million jobs [cost](docs/run/costs.md) ${bill('Cloudflare')} on Cloudflare, ${bill('AWS Lambda')} on Lambda and ${bill('Vercel with Queues')} with Vercel Queues, plus your plan, compute time and database. Infrequent jobs cost more each.`;
+  const bill = (host: string) =>
+    `${readBill(host, '1-per-second').perMillion} to ${readBill(host, 'alone').perMillion}`;
+  return `A million plain jobs [cost](docs/run/costs.md) ${bill('Cloudflare')} on Cloudflare, ${bill('AWS Lambda')} on Lambda and ${bill('Vercel with Queues')} with Vercel Queues, plus your plan, compute time and database. The lower price is for one job a second, and the higher for jobs that come alone. Delays and steps can cost more.`;
 }
 
 /** Reads the median from a table cell, dropping the range in parentheses that may follow it. */

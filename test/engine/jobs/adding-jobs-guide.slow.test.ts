@@ -1,4 +1,4 @@
-/** The samples of "Jobs that a job adds" in docs/guides/idempotency.md, as the page prints them. */
+/** The samples of docs/guides/add-jobs-from-jobs.md, as the page prints them. */
 import { stripTypeScriptTypes } from 'node:module';
 import { runInThisContext } from 'node:vm';
 import { expect, test } from 'vitest';
@@ -84,7 +84,7 @@ async function startSample(type: string, fault: Fault, parts: readonly string[],
   };
   // Each sample gets a scope inside the one before it, in place of its imports.
   const code = parts
-    .map((part) => stripTypeScriptTypes(readSample('guides/idempotency.md', part)))
+    .map((part) => stripTypeScriptTypes(readSample('guides/add-jobs-from-jobs.md', part)))
     .map((sample) => sample.replaceAll(/^import .*|^export /gm, ''))
     .reduceRight((inner, outer) => `${outer} { ${inner} }`);
   const load = runInThisContext(`({ ${Object.keys(names).join()} }) => { ${code} }`) as (

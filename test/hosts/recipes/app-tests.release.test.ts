@@ -215,7 +215,7 @@ test("Neon's driver reaches PGlite with the URL of a local database", async () =
 
 test('a test adds jobs, skips time and runs what is due, without a server', LONG, async () => {
   const { files } = readRecipe('guides/testing.md', 'Test your app with its queue');
-  const onNeon = readRecipe('guides/testing.md', 'Test an app on Neon').files;
+  const onNeon = readRecipe('reference/testing.md', 'Test an app on Neon').files;
   // The job of that guide doesn't sleep.
   const jobs = readJobsFile('start-frameworks.md').replace(/.*ctx\.sleep.*/, '');
   const app = await installRecipe(

@@ -11,7 +11,7 @@ const { devDependencies } = JSON.parse(readIfPresent('package.json') ?? '') as {
 const PACKAGES = ['@prisma/orm-postgres', 'wrangler'].map(
   (name) => `${name}@${devDependencies[name]}`,
 );
-const { files } = readRecipe('guides/transactions.md', 'Prisma 8');
+const { files } = readRecipe('reference/transactions.md', 'Prisma 8');
 
 const SCHEMA = `// use prisma-8
 

@@ -30,7 +30,7 @@ test(
   async () => {
     const db = await createTestDatabase({ clock: 'running' });
     onTestFinished(() => db.drop());
-    const { files } = readRecipe('guides/concurrency.md', 'Receive Stripe webhooks');
+    const { files } = readRecipe('guides/define-jobs.md', 'Receive Stripe webhooks');
     const app = await installRecipe({ ...files, 'main.js': MAIN }, ['stripe@23.4.0']);
     const env = { DATABASE_URL: db.pgUrl, STRIPE_WEBHOOK_SECRET: 'whsec_test', NO_COLOR: '1' };
 

@@ -107,7 +107,7 @@ test(
 );
 
 test("the recipe for Cloudflare's Vitest plugin passes in random order", LONG, async () => {
-  const { files, commands } = readRecipe('guides/testing.md', 'Test inside of Workers');
+  const { files, commands } = readRecipe('reference/testing.md', 'Test inside of Workers');
   const app = await installRecipe(
     {
       ...createWorkerFiles(),

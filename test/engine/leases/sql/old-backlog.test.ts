@@ -1,4 +1,4 @@
-/** How long a job may wait beside an old backlog, for each way in which it becomes due. docs/guides/concurrency.md explains it. */
+/** How long a job may wait beside an old backlog, for each way in which it becomes due. docs/reference/keys.md explains it. */
 import { uuidv7 } from 'uuidv7';
 import { describe, expect, test } from 'vitest';
 

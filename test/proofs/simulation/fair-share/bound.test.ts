@@ -1,4 +1,4 @@
-/** The bound of docs/guides/concurrency.md#fairness-bound. FAIR_SHARE_SEEDS=200 runs more seeds. */
+/** The bound of docs/reference/keys.md#fairness-bound. FAIR_SHARE_SEEDS=200 runs more seeds. */
 import { expect, onTestFinished, test } from 'vitest';
 import type { Fault } from '../routine-faults.ts';
 import { runTenants } from './run-tenants.ts';

@@ -1,4 +1,4 @@
-/** The share, and each limit of fair scheduling in docs/guides/concurrency.md. Tenants are letters, and have two places. */
+/** The share, and each limit of fair scheduling in docs/reference/keys.md. Tenants are letters, and have two places. */
 import { afterAll, beforeEach, expect, test } from 'vitest';
 
 import { callRow } from '../../../../shared/database/call-sql.ts';
