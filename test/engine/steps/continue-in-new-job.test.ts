@@ -1,4 +1,4 @@
-/** The sample "Continue in a new job" of docs/guides/workflows.md, as the page prints it. */
+/** The sample "Continue in a new job" of docs/reference/steps.md, as the page prints it. */
 import { stripTypeScriptTypes } from 'node:module';
 import { runInThisContext } from 'node:vm';
 import { expect, test } from 'vitest';
@@ -20,7 +20,7 @@ test(
   { tags: 'slow' },
   async () => {
     const [, text = ''] =
-      readIfPresent('docs/guides/workflows.md')?.split('# Continue in a new job') ?? [];
+      readIfPresent('docs/reference/steps.md')?.split('# Continue in a new job') ?? [];
     const sample = stripTypeScriptTypes(samplesOf({ text }, 'ts')[0]?.text ?? '');
     const load = runInThisContext(
       `({ defineJob, z, shop }) => { ${sample}; return importOrders; }`,
