@@ -27,6 +27,7 @@ import { enqueueCommand } from './commands/enqueue.ts';
 import { eventCommands } from './commands/events.ts';
 import { jobCommands } from './commands/jobs.ts';
 import { queueCommands } from './commands/queues.ts';
+import { rerunManyCommand } from './commands/rerun-many.ts';
 import { retryCommands } from './commands/retry.ts';
 import { setupCommands } from './commands/setup.ts';
 import { wakeCommand } from './commands/wake.ts';
@@ -36,7 +37,7 @@ import { painter, printable, printableJson } from './terminal.ts';
 import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
-  ['Jobs:', [enqueueCommand, jobCommands, retryCommands]],
+  ['Jobs:', [enqueueCommand, jobCommands, retryCommands, rerunManyCommand]],
   ['Events:', [eventCommands]],
   ['Queues:', [queueCommands]],
   ['Everything else:', [apiCommand]],

@@ -15,6 +15,7 @@ import * as z from 'zod';
 import { cancel } from '../actions/cancel.ts';
 import { allowedJobs } from '../actions/context.ts';
 import { deleteJobs, rerun, reschedule, retry, sendSignal } from '../actions/jobs.ts';
+import { rerunMany } from '../actions/rerun-many.ts';
 import { rescheduleMany } from '../actions/reschedule-many.ts';
 import { findStopped, getStates, hasOnly, jobFilter, notFound } from '../actions/select.ts';
 import type { Outcome, Result } from '../actions/select.ts';
@@ -25,6 +26,7 @@ import {
   checkedUuid,
   count,
   instant,
+  instantText,
   integer,
   JOB_ID,
   jobId,
@@ -221,6 +223,59 @@ const rerunRequest = named(
   ),
 );
 
+const rerunManyRequest = named(
+  'RerunManyRequest',
+  z
+    .strictObject(
+      {
+        ...selection.pick({ dry_run: true, expected_count: true, reason: true }).shape,
+        filter: jobFilter,
+        id: jobId.optional().meta({
+          description:
+            "is the backfill's id, a version 7 UUID that is at most a day old. Jobs that were added after its time do not match",
+        }),
+        per_second: integer(1, MAX_RETRIES_PER_SECOND)
+          .optional()
+          .meta({ description: 'limits how many of the new jobs become due per second' }),
+        cursor: pageCursor(/^[0-9]{1,15}_[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/),
+      },
+      stating('must be an object with "filter"'),
+    )
+    .superRefine((request, context) => checkSelection(request, context, ['expected_count', 'reason'])),
+);
+
+const backfill = named(
+  'RerunManyResult',
+  z.object({
+    count: count.meta({
+      description:
+        'counts the new jobs, also those of an earlier call with this id; in a dry run, the matches',
+    }),
+    results: z
+      .array(
+        z.object({
+          id: uuidText,
+          outcome: openEnum([
+            'follows_other',
+            'was_answered',
+            'cancelled_since',
+            'maybe_cancelled',
+            'internal',
+          ]),
+        }),
+      )
+      .meta({ description: 'lists up to 1,000 jobs that were left out' }),
+    skipped: z
+      .record(z.string(), count)
+      .meta({ description: 'counts the jobs that were left out, by outcome' }),
+    ordered: count.meta({
+      description: 'counts the new jobs with an ordering key, behind which later jobs wait',
+    }),
+    ends_at: instantText.nullable().meta({ description: 'is when the last new job becomes due' }),
+    next_cursor: z.string().optional().meta({ description: 'is present if more jobs match' }),
+  }),
+);
+
 const rescheduleRequest = named(
   'RescheduleRequest',
   z
@@ -331,6 +386,7 @@ const actionResult = named(
 );
 
 export type ActionResponse = z.infer<typeof actionResult>;
+export type BackfillResponse = z.infer<typeof backfill>;
 export type DryRun = z.infer<typeof preview> & { count: number };
 
 const FILTER_RULES =
@@ -427,7 +483,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/rerun',
       summary: 'Run a job again as a new job',
       description:
-        'With the outcome `added`, `id` is the new job. The other outcomes are the same as for a retry. The new job starts from the first step, with its own id and so its own idempotency keys. It has the type, payload, headers, tags and options of the old job. Without `state`, the old job must be dead or escalated. The new job takes over its dedup, unique and ordering keys, and it ends as cancelled, with `replaced_by` and without `onCancel`. Repeating that call returns the same new job. With the `state` `succeeded`, the old job must have succeeded (otherwise `not_succeeded`), and keeps its result and its unique key. Each such call adds a job, unless it repeats an `id`, so it also needs the scope `enqueue`.',
+        'With the outcome `added`, `id` is the new job. The other outcomes are the same as for a retry. The new job starts from the first step, with its own id and so its own idempotency keys. It has the type, payload, headers, tags and options of the old job, but not its signals and events. Without `state`, the old job must be dead or escalated. The new job takes over its dedup, unique and ordering keys, and it ends as cancelled, with `replaced_by` and without `onCancel`. Repeating that call returns the same new job. With the `state` `succeeded`, the old job must have succeeded (otherwise `not_succeeded`), and keeps its result and its unique key. Each such call adds a job, unless it repeats an `id`, so it also needs the scope `enqueue`.',
       errors: ['job_id_conflict'],
       access: 'operate',
       queueCheck: 'handler',
@@ -441,6 +497,33 @@ export const ACTION_API = {
         await requirePublicRef(call, job);
         return await rerun(call, { ...request, job });
       });
+    },
+  ),
+  rerunJobs: operation(
+    {
+      route: 'POST /v1/jobs/rerun-many',
+      ...selecting,
+      summary: 'Run the succeeded jobs of one type again',
+      description:
+        "Adds a new job for each succeeded job that matches the `filter`, oldest first. The filter has the fields of `listJobs`, and needs a `type`, which must not be internal. The new jobs have no dedup or unique key, and go to the end of their ordering key's line. A job is left out if it is a rerun or a job of its own type added it (`follows_other`), if it took a signal or an event (`was_answered`), if an event of its `cancelOn` has come (`cancelled_since`) or may have been deleted (`maybe_cancelled`), or if it is an undo or otherwise `internal`. The call also needs the scope `enqueue`. Unless it is a `dry_run`, it needs `id`, `reason` and `expected_count`. Repeating it with the same `id` runs no job twice. While the response has a `next_cursor`, repeat the request with that value as `cursor`.",
+      access: 'operate',
+      body: rerunManyRequest,
+      example: { filter: { type: 'invoice.build' }, dry_run: true },
+      responses: {
+        200: {
+          description: 'What was added and left out, or what would be.',
+          body: backfill,
+          example: { count: 0, results: [], skipped: {}, ordered: 0, ends_at: null },
+        },
+      },
+    },
+    async (request, call) => {
+      requireScope(call, 'enqueue');
+      const { type, queue } = request.filter;
+      if (queue !== undefined) requireQueue(call, queue);
+      if (type !== undefined) await requirePublicInDatabase(call, { type, queue: queue ?? type });
+      const reason = request.reason ?? 'A dry run.';
+      return { body: await rerunMany(call, { ...request, reason, by_token: true }) };
     },
   ),
   rescheduleJob: operation(

@@ -1,5 +1,5 @@
 /** Pages through a bulk action on the jobs that match a filter. Used by the dashboard and the command line. */
-import type { ActionResponse, DryRun } from '../api/actions.ts';
+import type { ActionResponse, BackfillResponse, DryRun } from '../api/actions.ts';
 
 /**
  * Calls `retryJobs` or `cancelJobs` repeatedly until all matching jobs are processed, because each call changes only a limited
@@ -25,6 +25,38 @@ export async function resolveMatching(
     total.results.push(...part.results);
     total.next_cursor = part.next_cursor;
   } while (total.next_cursor !== undefined && shouldContinue());
+}
+
+/**
+ * Calls `rerunJobs` until the backfill is whole, and adds up the responses.
+ *
+ * @param onPage called between pages, with the number of jobs that were added so far
+ */
+export async function sendBackfill(
+  send: (cursor: string | undefined) => Promise<BackfillResponse>,
+  onPage: (count: number) => void,
+): Promise<BackfillResponse> {
+  let total = await send(undefined);
+  while (total.next_cursor !== undefined) {
+    onPage(total.count);
+    const part = await send(total.next_cursor);
+    const skipped = { ...total.skipped };
+    for (const [outcome, count] of Object.entries(part.skipped))
+      skipped[outcome] = (skipped[outcome] ?? 0) + count;
+    total = {
+      ...part,
+      count: total.count + part.count,
+      results: [...total.results, ...part.results],
+      skipped,
+      ordered: total.ordered + part.ordered,
+    };
+  }
+  return total;
+}
+
+/** Returns how many of a dry run's matches the backfill would run again. */
+export function countReruns({ count, skipped }: BackfillResponse): number {
+  return Object.values(skipped).reduce((left, some) => left - some, count);
 }
 
 export function toDryRun({ count, preview }: ActionResponse): DryRun {

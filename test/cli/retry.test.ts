@@ -7,10 +7,12 @@ import { claim, fail } from '../../shared/client/leases.ts';
 import { MAX_RESOLVED_JOBS } from '../../shared/lib/limits.ts';
 import { dieAfterUndo } from '../api/support/steps.ts';
 import { useApp } from '../support/app.ts';
+import { advanceAllClocks } from '../support/clock.ts';
 import { waitForStableLog } from '../support/stable-log.ts';
 import { withCli } from '../support/with-cli.ts';
 
-const cli = await withCli(await useApp());
+const app = await useApp();
+const cli = await withCli(app);
 
 /** Adds jobs and lets each fail permanently. Returns their ids. */
 async function addDeadJobs(queue: string, count: number): Promise<string[]> {
@@ -29,6 +31,24 @@ async function addDeadJobs(queue: string, count: number): Promise<string[]> {
 const stateOf = async (id: string): Promise<string | undefined> =>
   (await cli.client.api.getJob({ id }))?.state;
 const withReason = ['--reason', 'the user is back'];
+
+test('rerun-many previews a backfill, and its id makes it safe to repeat', async () => {
+  const sync = defineJob({ type: 'sync', run: () => undefined });
+  const jobs = leasehold({ jobs: [sync], database: app.database.pool });
+  await jobs.enqueue([sync.job(), sync.job()]);
+  await jobs.runDue();
+  await advanceAllClocks(app.database.pool, '1 min');
+  const command = ['rerun-many', 'sync', '--per-second', '1'];
+  expect((await cli.run([...command, '--dry-run'])).out).toMatch(
+    /^Matching: 2 jobs\. 2 would run again\.\nThe last one is due at /,
+  );
+  expect((await cli.run([...command, ...withReason])).err).toContain('--expect <count> or --yes');
+  const first = await cli.run([...command, ...withReason, '--yes']);
+  expect(first.out).toMatch(/^Added 2 jobs\./);
+  const id = first.err.trim().slice(-36);
+  expect((await cli.run([...command, ...withReason, '--expect', '2', '--id', id])).code).toBe(0);
+  expect((await jobs.count(sync)).total).toBe(4);
+});
 
 describe('retry', () => {
   test('retries a job by its short id', async () => {

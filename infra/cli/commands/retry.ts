@@ -26,7 +26,7 @@ Examples
 
 const RERUN_HELP = `
 All steps run again, with new idempotency keys, so use rerun when the old job has undone its work. The new job takes over the
-dedup, unique and ordering keys. The old job is marked as replaced.
+dedup, unique and ordering keys. The old job is marked as replaced. The new job does not get its signals and events.
 
 Example
   leasehold rerun 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the parcel service is back'`;
@@ -211,7 +211,7 @@ async function agreedCount(
   return seen.count;
 }
 
-function requireReason({ reason }: RetryOptions): string {
+export function requireReason({ reason }: Pick<RetryOptions, 'reason'>): string {
   if (reason === undefined)
     throw usageError('Use --reason to say why. The reason is recorded in the log.');
   return reason;
@@ -256,6 +256,6 @@ function report(cli: Cli, result: ActionResponse): void {
   if (others.length > 0) cli.endWith(EXIT.failed);
 }
 
-function jobsText(count: number): string {
+export function jobsText(count: number): string {
   return count === 1 ? '1 job' : `${count} jobs`;
 }

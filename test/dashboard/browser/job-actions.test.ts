@@ -53,6 +53,30 @@ withBrowser('actions on one job', () => {
     ]);
   });
 
+  test('a backfill shows its dry run, and runs each job once after a lost answer', async () => {
+    await addJobs(agent, 'backfill', 2, { type: 'report.build' });
+    for (const _ of [1, 2]) await (await agent.claim('backfill')).complete();
+    await openLive(page, '/jobs?type=report.build&state=succeeded');
+    await press(page, 'Rerun all');
+    await page.getByLabel('Jobs per second').fill('many');
+    await press(page, 'Preview');
+    await page.getByText('Enter a whole number').waitFor();
+    await page.getByLabel('Jobs per second').fill('1');
+    await press(page, 'Preview');
+    await page.getByText('The last one is due at').waitFor();
+    await page.getByLabel('Reason').fill('The totals were wrong.');
+    expect(await axeFaults(page)).toEqual([]);
+    await page.route(
+      '**/v1/jobs/rerun-many',
+      (route) => route.fetch().then(() => route.abort()),
+      { times: 1 },
+    );
+    await press(page, 'Rerun 2 jobs');
+    await page.getByText('The server cannot be reached').waitFor();
+    await confirm(page, 'Rerun 2 jobs');
+    expect(await listIds(agent, 'queue=backfill')).toHaveLength(4);
+  });
+
   test('a succeeded job is rerun once, after a lost answer, and stays as it is', async () => {
     const body = { queue: 'hooks', type: 'hook.send', payload: { n: 1 }, unique_key: 'u' };
     await agent.call('POST', '/v1/jobs', body);

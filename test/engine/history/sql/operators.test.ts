@@ -57,6 +57,11 @@ const CHANGES: Record<string, [event: string, setUp: () => Promise<object>, args
   release: ['released', aTakenJob],
   replay_events: ['replayed', aRejectedEvent],
   rerun: ['rerun', aDeadJob],
+  rerun_many: [
+    'created',
+    async () => ({ job_ids: [(await aSucceededJob()).job_id] }),
+    { id: uuidv7() },
+  ],
   rerun_succeeded: ['created', aSucceededJob, { id: uuidv7() }],
   reschedule_by_reference: [
     'edited',

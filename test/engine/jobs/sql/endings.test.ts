@@ -487,6 +487,7 @@ const COVERED_ELSEWHERE: Record<string, string> = {
   publish_events: 'It shares the code of enqueue_batch, but a delivery has no key to replace by.',
   cancel_batch: 'It calls cancel for each job.',
   rerun_succeeded: 'It adds a job as enqueue_batch does, and leaves the old one as it is.',
+  rerun_many: 'It adds jobs without a key to replace by, and leaves the old ones as they are.',
   free_keys: 'It finishes a replacement that found the job locked.',
   move_jobs: 'It finishes a replacement when the key moves.',
   end_race: 'It cancels children and questions, as the cancel of a parent does.',

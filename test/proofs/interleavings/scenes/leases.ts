@@ -290,6 +290,13 @@ export const LEASE_SCENES: Scenes = {
       delete: onList('delete_jobs', 'a'),
     },
   },
+  backfill: {
+    given: [start('a'), complete('a')],
+    calls: {
+      backfill: call('rerun_many', (app) => ({ job_ids: [app.id('a')], id: app.id('r'), ...BY_OPERATOR })),
+      delete: onList('delete_jobs', 'a'),
+    },
+  },
   waits_for_code: {
     given: [
       start('a'),

@@ -22,6 +22,7 @@ import {
   runNowAction,
 } from '../job/actions.ts';
 import { useEventPath } from '../outbox-event.tsx';
+import { askBackfill, mayBackfill } from './backfill.ts';
 import { JobTable } from './job-table.tsx';
 import { MatchCount } from './match-count.tsx';
 import { SEARCH_HELP, toFilter, TOKENS, toWords, withTyped } from './search.ts';
@@ -38,6 +39,7 @@ export function JobsView({ query }: { readonly query: Filters }) {
     <>
       <Head title="Jobs">
         {name && <PinButton name={name} to={path} />}
+        {mayBackfill(filter) && <Button onClick={() => askBackfill(filter)}>Rerun all</Button>}
         {may('enqueue') && (
           <Link class="button" to={pathTo('new-job', { queue: filter['queue'] })}>
             <Icon name="plus" />
