@@ -54,7 +54,8 @@ const REMEDIES: Readonly<Record<string, string>> = {
     'Keep the definition until its jobs have ended. If another deployment runs them, list it without "run".',
   unsupported_schema_version: 'Keep that version in "schemaVersions" until its jobs have ended.',
   invalid_payload: 'Let the schema accept the stored payload, for example with a default.',
-  escalated: 'Let the schema accept the stored result, or read the list inside a step.',
+  escalated:
+    'Do what the message says: let the schema accept the stored result, read the list inside a step, or let "since" name an earlier call.',
   replay_failed:
     'Let the handler accept the stored results. If it only lacks a variable or a service here, provide that.',
 };

@@ -53,7 +53,10 @@ export async function rerunMany(context: ActionContext, input: BackfillInput): P
   const { id = ids.uuidv7(), reason, per_second, by_token, dry_run, cursor } = input;
   if (input.id === undefined && !dry_run)
     throw invalidRequest([
-      { path: 'id', message: 'is required. Create a UUID version 7, and reuse it if you repeat the call' },
+      {
+        path: 'id',
+        message: 'is required. Create a UUID version 7, and reuse it if you repeat the call',
+      },
     ]);
   const [dueMs = '0', lastId = ''] = cursor?.split('_') ?? [];
   const all = await findOldestFirst(context, input.filter, id);
@@ -62,7 +65,7 @@ export async function rerunMany(context: ActionContext, input: BackfillInput): P
   const total: Backfill = { count: 0, results: [], skipped: {}, ordered: 0, ends_at: null };
   if (dueMs !== '0') total.ends_at = new Date(Number(dueMs)).toISOString();
 
-  for (let done = 0; done < left.length; ) {
+  for (let done = 0; done < left.length;) {
     if (by_token && !dry_run && done >= JOBS_PER_REQUEST)
       return { ...total, next_cursor: `${Date.parse(total.ends_at ?? '') || 0}_${left[done - 1]}` };
     const job_ids = takePage(left, done);
@@ -77,7 +80,8 @@ export async function rerunMany(context: ActionContext, input: BackfillInput): P
       if (outcome !== 'added') {
         const why = outcome as RerunManyOutcome;
         total.skipped[why] = (total.skipped[why] ?? 0) + 1;
-        if (total.results.length < MAX_RESOLVED_JOBS) total.results.push({ id: job_id, outcome: why });
+        if (total.results.length < MAX_RESOLVED_JOBS)
+          total.results.push({ id: job_id, outcome: why });
         continue;
       }
       total.count += 1;
@@ -95,7 +99,9 @@ export async function rerunMany(context: ActionContext, input: BackfillInput): P
 
 async function findOldestFirst(context: ActionContext, filter: Filter, id: string) {
   if (filter.type === undefined)
-    throw invalidRequest([{ path: 'filter.type', message: 'is required: a backfill takes one type' }]);
+    throw invalidRequest([
+      { path: 'filter.type', message: 'is required: a backfill takes one type' },
+    ]);
   if (getStates(filter).some((state) => state !== 'succeeded'))
     throw wrongState('must be succeeded. To retry dead jobs, use retryMany');
   // A repeated call must not take the jobs that were added since the backfill began.
@@ -105,7 +111,10 @@ async function findOldestFirst(context: ActionContext, filter: Filter, id: strin
   const { all = [] } = await findMatching(context, bounded, { dry_run: true });
   if (all.length > MAX_MATCHING_JOBS)
     throw invalidRequest([
-      { path: 'filter', message: `matches more than ${MAX_MATCHING_JOBS} jobs: use a narrower filter` },
+      {
+        path: 'filter',
+        message: `matches more than ${MAX_MATCHING_JOBS} jobs: use a narrower filter`,
+      },
     ]);
   return all.toReversed();
 }

@@ -241,7 +241,9 @@ const rerunManyRequest = named(
       },
       stating('must be an object with "filter"'),
     )
-    .superRefine((request, context) => checkSelection(request, context, ['expected_count', 'reason'])),
+    .superRefine((request, context) =>
+      checkSelection(request, context, ['expected_count', 'reason']),
+    ),
 );
 
 const backfill = named(

@@ -20,8 +20,9 @@ Examples
   leasehold rerun-many invoice.build --since 7d --per-second 20 --dry-run
   leasehold rerun-many invoice.build --since 7d --per-second 20 --reason 'the tax rate was wrong'`;
 
-interface Options
-  extends Partial<Record<'id' | 'reason' | 'queue' | 'tag' | 'since' | 'until', string>> {
+interface Options extends Partial<
+  Record<'id' | 'reason' | 'queue' | 'tag' | 'since' | 'until', string>
+> {
   readonly perSecond?: number;
   readonly expect?: number;
   readonly dryRun?: boolean;
@@ -74,7 +75,9 @@ async function rerunMany(cli: Cli, type: string, options: Options): Promise<void
 
   const reason = requireReason(options);
   if (expect === undefined && !yes && ask === undefined)
-    throw usageError('Cannot ask for confirmation without a terminal. Use --expect <count> or --yes.');
+    throw usageError(
+      'Cannot ask for confirmation without a terminal. Use --expect <count> or --yes.',
+    );
   const seen = expect === undefined ? await preview() : undefined;
   if (seen && !yes && countReruns(seen) > 0) {
     cli.terminal.err(previewText(seen));

@@ -107,7 +107,11 @@ test.each([
 ])('a backfill and live jobs with %j leave each other alone', async (options) => {
   await send(['old'], options);
   const id = await settle();
-  const before = await jobs.enqueue(mail, { to: 'before' }, { ...options, ...(options.dedupKey && { delay: '1 s' }) });
+  const before = await jobs.enqueue(
+    mail,
+    { to: 'before' },
+    { ...options, ...(options.dedupKey && { delay: '1 s' }) },
+  );
   expect(await jobs.rerunMany(ALL, { id })).toMatchObject({ count: 1 });
   expect((await jobs.cancel(before)).outcome).toBe('cancelled');
   await jobs.enqueue(mail, { to: 'after' }, options);
@@ -158,16 +162,19 @@ describe('someone who has unsubscribed gets no mail', () => {
     expect(done).toMatchObject({ count: 1, skipped: { maybe_cancelled: 1 } });
   });
 
-  test.each(['event', 'job'])('if the erasure of a tagged %s has deleted the event', async (tag) => {
-    await send(['a'], { tags: ['job'] });
-    await send(['a', 'b']);
-    await jobs.publish(left, { to: 'a' }, { tags: ['event'] });
-    const id = await settle();
-    await jobs.deleteMany({ where: { tag } });
-    expect(await select('select from leasehold.keyed_events')).toEqual([]);
-    await jobs.rerunMany(ALL, { id });
-    expect(await run()).toEqual(['b']);
-  });
+  test.each(['event', 'job'])(
+    'if the erasure of a tagged %s has deleted the event',
+    async (tag) => {
+      await send(['a'], { tags: ['job'] });
+      await send(['a', 'b']);
+      await jobs.publish(left, { to: 'a' }, { tags: ['event'] });
+      const id = await settle();
+      await jobs.deleteMany({ where: { tag } });
+      expect(await select('select from leasehold.keyed_events')).toEqual([]);
+      await jobs.rerunMany(ALL, { id });
+      expect(await run()).toEqual(['b']);
+    },
+  );
 });
 
 test("an undo is left out, and a child's reruns are erased by its parent's tag", async () => {
@@ -233,7 +240,8 @@ describe('over HTTP', () => {
   test('it needs both scopes and the queue, and refuses internal jobs', async () => {
     await jobs.enqueue(secret);
     const body = { filter: { type: 'mail' }, id: await send(['a']), expected_count: 1 };
-    for (const scope of ['operate', 'enqueue']) expect((await post(body, { scope })).status).toBe(403);
+    for (const scope of ['operate', 'enqueue'])
+      expect((await post(body, { scope })).status).toBe(403);
     const hidden = await post({ ...body, dry_run: true }, { queues: ['other'] });
     expect(hidden.body).toMatchObject({ count: 0, results: [] });
     expect((await post({ ...body, filter: { type: 'secret' } })).status).toBe(403);
@@ -254,7 +262,12 @@ describe('over HTTP', () => {
     const bulk = defineJob({ type: 'bulk', batchSize: 100, runBatch: () => undefined });
     jobs = start([bulk]);
     await jobs.enqueue(Array.from({ length: total }, () => bulk.job()));
-    const body = { filter: { type: 'bulk' }, id: await settle(), expected_count: total, per_second: 10 };
+    const body = {
+      filter: { type: 'bulk' },
+      id: await settle(),
+      expected_count: total,
+      per_second: 10,
+    };
     const first = (await post(body)).body;
     const second = (await post({ ...body, cursor: first.next_cursor })).body;
     expect([first.count + second.count, second.next_cursor]).toEqual([total, undefined]);

@@ -2,7 +2,7 @@
 import { beforeEach, expect, test } from 'vitest';
 import { z } from 'zod';
 
-import { defineJob, unchecked } from '../../../functions/package/index.ts';
+import { defineEvent, defineJob, unchecked } from '../../../functions/package/index.ts';
 import type { Job, JobContext } from '../../../functions/package/index.ts';
 import { leasehold } from '../../../functions/package/node.ts';
 import { checkDeploy } from '../../../functions/package/testing.ts';
@@ -69,6 +69,21 @@ test.each<[string, Job[]]>([
 ])('it finds %s', async (code, after) => {
   const { problems } = await check([order('charge')], after);
   expect(problems).toMatchObject([{ code, remedy: expect.any(String) }]);
+});
+
+test('a since that names no reached call is found', async () => {
+  const opened = defineEvent({ type: 'opened', schema: z.string(), key: (id) => id });
+  const campaign = (name: string, since: string) =>
+    flow(async (ctx) => {
+      await step(ctx, name, { renamedFrom: 'mail' });
+      await ctx.waitFor(opened, { key: 'ada', since });
+    });
+  const { problems } = await check([campaign('mail', 'mail')], [campaign('tips', 'tps')]);
+  expect(problems).toMatchObject([
+    { code: 'escalated', message: expect.stringContaining('has not reached "tps"') },
+  ]);
+  for (const since of ['tips', 'mail'])
+    expect(await checkDeploy(boot([campaign('tips', since)]))).toEqual([]);
 });
 
 test('a type that another deployment runs is left alone', async () => {

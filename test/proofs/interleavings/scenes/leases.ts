@@ -293,7 +293,11 @@ export const LEASE_SCENES: Scenes = {
   backfill: {
     given: [start('a'), complete('a')],
     calls: {
-      backfill: call('rerun_many', (app) => ({ job_ids: [app.id('a')], id: app.id('r'), ...BY_OPERATOR })),
+      backfill: call('rerun_many', (app) => ({
+        job_ids: [app.id('a')],
+        id: app.id('r'),
+        ...BY_OPERATOR,
+      })),
       delete: onList('delete_jobs', 'a'),
     },
   },

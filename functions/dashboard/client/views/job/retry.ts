@@ -223,7 +223,8 @@ export function rerunAction(job: Job): AskedAction {
   return {
     title: `Rerun ${nameOfJob(job)}?`,
     subject: job.id,
-    effect: 'This adds a new job with the same payload. This job and its result stay as they are. The new job does not get the signals and events that this one got.',
+    effect:
+      'This adds a new job with the same payload. This job and its result stay as they are. The new job does not get the signals and events that this one got.',
     warning:
       'All of its work is done again, with new idempotency keys. For example, a customer could be charged twice.',
     fields: [REASON],

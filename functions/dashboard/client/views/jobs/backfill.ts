@@ -19,7 +19,9 @@ export function askBackfill(filter: Filters): void {
     subject: filter,
     effect:
       'Each job that matches this list runs again as a new job, oldest first. You see a preview before anything starts.',
-    fields: [{ name: 'per_second', label: 'Jobs per second', hint: 'By default, all are due at once.' }],
+    fields: [
+      { name: 'per_second', label: 'Jobs per second', hint: 'By default, all are due at once.' },
+    ],
     confirm: 'Preview',
     async run({ per_second = '' }) {
       await askToConfirm(filter, parseRate(per_second));
