@@ -270,7 +270,9 @@ create table leasehold.jobs (
   rerun_of uuid[],
   -- The name of the app whose build added the job, or an empty string if it has none. Only set if that
   -- build stores just the fields that its schema reads.
-  build_app text collate "C"
+  build_app text collate "C",
+  -- True if an erasure has deleted an event of the job's cancel_on after the job had ended.
+  is_cancel_erased boolean
 ) with (autovacuum_vacuum_scale_factor = 0.05);
 -- Finds the jobs that a given job added. Used by the job details page, and by data erasure to find a job's children.
 create index jobs_added_by on leasehold.jobs (added_by, id) where added_by is not null;
@@ -1728,3 +1730,19 @@ create table leasehold.processes (
   primary key (app, version_hash, build, name),
   foreign key (app, version_hash) references leasehold.code_versions on delete cascade
 );
+
+-- One receipt for each published event, without its payload or key. See routines/jobs/published_events.sql.
+create table leasehold.published_events (
+  id uuid primary key,
+  at timestamptz not null default clock_timestamp(),
+  -- True if the event has a key, so that it may wake a job later.
+  has_key boolean not null,
+  type text collate "C" not null,
+  actor text not null,
+  -- The job types that listened at the time.
+  listeners text[] not null,
+  tags text[]
+) with (autovacuum_vacuum_scale_factor = 0.05);
+create index published_events_by_time on leasehold.published_events (at, id);
+create index published_events_by_type on leasehold.published_events (type, at, id);
+create index published_events_by_tag on leasehold.published_events using gin (tags) where tags is not null;

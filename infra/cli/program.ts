@@ -26,6 +26,7 @@ import type { GlobalOptions, Register } from './cli.ts';
 import { enqueueCommand } from './commands/enqueue.ts';
 import { eventCommands } from './commands/events.ts';
 import { jobCommands } from './commands/jobs.ts';
+import { listEventsCommand } from './commands/published-events.ts';
 import { queueCommands } from './commands/queues.ts';
 import { rerunManyCommand } from './commands/rerun-many.ts';
 import { retryCommands } from './commands/retry.ts';
@@ -38,7 +39,7 @@ import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
   ['Jobs:', [enqueueCommand, jobCommands, retryCommands, rerunManyCommand]],
-  ['Events:', [eventCommands]],
+  ['Events:', [eventCommands, listEventsCommand]],
   ['Queues:', [queueCommands]],
   ['Everything else:', [apiCommand]],
   ['Your app:', [setupCommands, wakeCommand]],

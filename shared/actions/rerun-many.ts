@@ -42,6 +42,10 @@ export interface Backfill {
   next_cursor?: string;
 }
 
+type Row = { job_id: string; queue: string; has_ordering_key: boolean } & (
+  { outcome: 'added'; run_at: Date } | { outcome: RerunManyOutcome; run_at: null }
+);
+
 /** Each request lists the matches again, so it takes more of them than other actions do. */
 const JOBS_PER_REQUEST = 5000;
 /** The length of the part of a version 7 UUID that holds its time. */
@@ -70,18 +74,17 @@ export async function rerunMany(context: ActionContext, input: BackfillInput): P
       return { ...total, next_cursor: `${Date.parse(total.ends_at ?? '') || 0}_${left[done - 1]}` };
     const job_ids = takePage(left, done);
     const args = { job_ids, id, reason, actor, per_second, by_token, dry_run };
-    const rows = await callSql(sql, 'rerun_many', { ...args, after: total.ends_at }).catch(
-      (error: unknown) => {
-        throw withoutListPath(error);
-      },
-    );
+    const rows = await callSql<'rerun_many', Row>(sql, 'rerun_many', {
+      ...args,
+      after: total.ends_at,
+    }).catch((error: unknown) => {
+      throw withoutListPath(error);
+    });
     const queues = new Set<string>();
     for (const { job_id, outcome, queue, run_at, has_ordering_key } of rows) {
       if (outcome !== 'added') {
-        const why = outcome as RerunManyOutcome;
-        total.skipped[why] = (total.skipped[why] ?? 0) + 1;
-        if (total.results.length < MAX_RESOLVED_JOBS)
-          total.results.push({ id: job_id, outcome: why });
+        total.skipped[outcome] = (total.skipped[outcome] ?? 0) + 1;
+        if (total.results.length < MAX_RESOLVED_JOBS) total.results.push({ id: job_id, outcome });
         continue;
       }
       total.count += 1;

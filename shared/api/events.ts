@@ -1,5 +1,5 @@
 /**
- * The HTTP endpoints that take an event: one publishes it, and one only appends it to the outbox.
+ * The HTTP endpoints that publish an event, look it up, or only append it to the outbox.
  * See `migrations/routines/jobs/publish_event.sql` for an overview.
  */
 import * as z from 'zod';
@@ -7,6 +7,14 @@ import * as z from 'zod';
 import { isInternal, requireEvent } from './access.ts';
 import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
+import {
+  eventReceipt,
+  eventReceiptPage,
+  getReceipt,
+  listReceipts,
+  MAX_EVENT_KEY_CHARS,
+  receiptQuery,
+} from '../actions/published-events.ts';
 import { callRow } from '../database/call-sql.ts';
 import type { Routines } from '../database/routines.ts';
 import type { Changed } from '../jobs/changed.ts';
@@ -19,7 +27,7 @@ import type { NewJob } from '../jobs/options.ts';
 import { parseNewPayload, readPayload } from '../jobs/payload.ts';
 import { formatTopic } from '../jobs/topic.ts';
 import { defined } from '../lib/collections.ts';
-import { invalidRequest } from '../lib/errors.ts';
+import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import {
   count,
   instant,
@@ -32,6 +40,7 @@ import {
   keyText,
   named,
   openEnum,
+  pageLimit,
   typeAnnotations,
   typeName,
   uuidText,
@@ -48,8 +57,6 @@ import { createNonce } from '../lib/web-ports.ts';
 import { asEventConflict } from '../transaction/publish-events.ts';
 import { createPublication } from '../transaction/publish.ts';
 
-/** The database hashes a long key, so this only has to leave room for a URL. */
-const MAX_EVENT_KEY_CHARS = 2000;
 /** Each job also gets the tag `event:<id>`. */
 const TAGS_RULE = `must be an array of at most ${MAX_TAGS - 1} tags`;
 
@@ -144,6 +151,40 @@ export const EVENT_API = {
       const headers = { ...call.trace, ...request.headers };
       const { version, changed } = await postEvent(call, { ...request, id, headers });
       return { body: { id, version }, changed };
+    },
+  ),
+  listPublishedEvents: operation(
+    {
+      route: 'GET /v1/published-events',
+      summary: 'List published events',
+      description:
+        'Returns the events as `getPublishedEvent` does, newest first. A `key` finds an event only while its key is stored, which is at least 7 days. A page can be short or empty even if more pages follow, so continue until `next_cursor` is null.',
+      access: 'read',
+      queueCheck: 'all',
+      query: receiptQuery.extend({ limit: pageLimit }),
+      responses: { 200: { description: 'A page of events.', body: eventReceiptPage } },
+    },
+    async (query, call) => ({ body: await listReceipts(call, query) }),
+  ),
+  getPublishedEvent: operation(
+    {
+      route: 'GET /v1/published-events/:id',
+      summary: 'Read what a published event did',
+      description:
+        'Returns the jobs that the event started, woke or cancelled, but not its payload. A listener is `started`, `pending` until its worker has added its job, or `no_job` if a key merged that job into another, or it was dropped or deleted. An event with a key may still wake a job later. An event is kept as long as finished jobs.',
+      access: 'read',
+      queueCheck: 'all',
+      params: { id: jobId },
+      responses: { 200: { description: 'The event.', body: eventReceipt } },
+      errors: ['not_found'],
+    },
+    async ({ id }, call) => {
+      const body = await getReceipt(call, id);
+      if (body !== null) return { body };
+      throw new LeaseholdError(
+        'not_found',
+        'No event has this id. It was never committed, was only appended to the outbox, or has been deleted.',
+      );
     },
   ),
   appendEvent: operation(

@@ -12,6 +12,7 @@ export const PAGE_NAMES = {
   schedules: 'Schedules',
   limits: 'Limits',
   workers: 'Workers',
+  events: 'Events',
   outbox: 'Outbox',
   history: 'History',
   'new-job': 'New job',

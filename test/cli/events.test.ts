@@ -34,6 +34,26 @@ const PUBLISH =
     ' ',
   );
 
+test('get and events say what an event did, and never that nobody heard one with a key', async () => {
+  const jobs = createWorker();
+  const {
+    id,
+    jobs: [job],
+  } = await jobs.publish(paid, { order: '7' });
+  await jobs.publish(defineEvent({ type: 'viewed' }));
+  await jobs.publish(defineEvent({ type: 'opened', key: () => 'k' }));
+  expect((await cli.run(['get', id])).out).toMatch(
+    new RegExp(
+      `^Event ${id}  paid\\n.*\\nKey: 7\\n1 started\\.\\n\\nJOB.*\\n${job.id} +receipt +Started`,
+    ),
+  );
+  expect((await cli.run(['events'])).out).toMatch(
+    /opened +k .*No job is known to have taken it\n.*viewed .*Nobody listened\n.*paid +7 .*1 started/,
+  );
+  const found = await cli.run(['events', '--type', 'paid', '--key', '7', '--json']);
+  expect(JSON.parse(found.out)).toMatchObject({ events: [{ id }], next_cursor: null });
+});
+
 test('publish starts a listener, with a token that names the event', async () => {
   const worker = createWorker();
   await worker.runDue();

@@ -9,6 +9,7 @@ import { ActionDialog } from './views/action-dialog.tsx';
 import { BoardsView } from './views/boards.tsx';
 import { ErrorsView } from './views/errors.tsx';
 import { EscalationsView } from './views/escalation/escalations.tsx';
+import { EventsView } from './views/events.tsx';
 import { HistoryView } from './views/history/history.tsx';
 import { JobView } from './views/job/job.tsx';
 import { JobsView } from './views/jobs/jobs.tsx';
@@ -78,6 +79,7 @@ const VIEWS: Readonly<Record<Page, typeof JobsView>> = {
   schedules: SchedulesView,
   limits: LimitsView,
   workers: WorkersView,
+  events: EventsView,
   outbox: OutboxView,
   history: HistoryView,
   'new-job': NewJobView,

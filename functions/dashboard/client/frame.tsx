@@ -240,17 +240,18 @@ const MENU: readonly MenuEntry[] = [
   { page: 'schedules', icon: 'schedules', letter: 's' },
   { page: 'limits', icon: 'limits', letter: 'l' },
   { page: 'workers', icon: 'workers', letter: 'w' },
+  { page: 'events', icon: 'send', letter: 'v' },
   { page: 'outbox', icon: 'outbox', letter: 'x' },
   { page: 'history', icon: 'history', letter: 'h' },
 ];
 
 /**
- * Returns the user's menu entries. Users who are restricted to certain queues don't see Limits or Outbox, because those pages
+ * Returns the user's menu entries. Users who are restricted to certain queues don't see Limits, Events or Outbox, because those pages
  * aren't scoped to a queue.
  */
 export function getMenu(): readonly MenuEntry[] {
   return MENU.filter(
-    ({ page }) => (page !== 'outbox' && page !== 'limits') || session.queues === null,
+    ({ page }) => !['limits', 'events', 'outbox'].includes(page) || session.queues === null,
   );
 }
 

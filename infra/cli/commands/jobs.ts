@@ -19,6 +19,7 @@ import { EXIT, notFound, rejected, usageError } from '../errors.ts';
 import { jobColumns, jobText, logColumns } from '../job-text.ts';
 import { pastTime, secondsWithin, SINCE_HELP, wholeNumber } from '../options.ts';
 import { printable } from '../terminal.ts';
+import { printEvent } from './published-events.ts';
 
 interface ListOptions extends PageOptions {
   readonly queue?: string;
@@ -49,7 +50,7 @@ Examples
 export const jobCommands: Register = (program) => {
   program
     .command('get')
-    .description('show a job with its attempts and steps')
+    .description('show a job with its attempts and steps, or what an event did')
     .argument('<job>', JOB_HELP)
     .option('--payload', 'also show payload, headers and results')
     .option(
@@ -68,8 +69,8 @@ Example
     .runs(async (cli, id: string, { payload, wait }: { payload?: boolean; wait?: number }) => {
       if (wait !== undefined) return await printWhenEnded(cli, id, wait, payload);
       const job = await cli.client().api.getJob({ id });
-      if (job === undefined) throw notFound(`job ${id}`);
-      cli.print(job, () => jobText(cli, job, payload));
+      if (job !== undefined) cli.print(job, () => jobText(cli, job, payload));
+      else if (!(await printEvent(cli, id))) throw notFound(`job ${id}`);
     });
 
   program

@@ -1,4 +1,4 @@
-/** All events in the history: recent events, older events on request, and new events as they happen. */
+/** The full history: recent entries, older ones on request, and new ones as they happen. */
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createAgent, type Agent } from './support/agent.ts';
@@ -48,7 +48,7 @@ withBrowser('S2.6 S2.7 all events in the history', () => {
     await page.getByText('Live', { exact: true }).waitFor();
     expect(await items(/parcel\./).count()).toBeLessThan(JOBS);
     expect(await items('letter.first').count()).toBe(0);
-    await page.getByRole('button', { name: 'Load older events' }).click();
+    await page.getByRole('button', { name: 'Load older entries' }).click();
     await items('letter.first').first().waitFor();
     const texts = await page.getByRole('listitem').locator('.event-what').allTextContents();
     expect(texts).toEqual([
@@ -59,7 +59,7 @@ withBrowser('S2.6 S2.7 all events in the history', () => {
       'Queue settings changed',
       'Queue settings changed',
     ]);
-    expect(await page.getByRole('button', { name: 'Load older events' }).count()).toBe(0);
+    expect(await page.getByRole('button', { name: 'Load older entries' }).count()).toBe(0);
   });
 
   test('S2.7 shows new events as they happen', async () => {
@@ -74,11 +74,11 @@ withBrowser('S2.6 S2.7 all events in the history', () => {
     await page.getByRole('combobox', { name: 'Queue' }).selectOption('letters');
     await items('letter.first').first().waitFor();
     expect(await items(/parcel\./).count()).toBe(0);
-    await page.getByLabel('Kind of event').selectOption('Claimed');
+    await page.getByLabel('Kind of entry').selectOption('Claimed');
     await expect.poll(() => page.locator('.event-what').allTextContents()).toEqual(['Claimed']);
     await page.getByRole('searchbox', { name: 'Name' }).fill('nobody');
     await page.keyboard.press('Enter');
-    await page.getByText('No events match these filters').waitFor();
+    await page.getByText('No entries match these filters').waitFor();
     expect(page.url()).toContain('queue=letters&type=claimed&actor=nobody');
     await page.getByRole('searchbox', { name: 'Name' }).fill('agent-7');
     await page.keyboard.press('Enter');

@@ -127,7 +127,7 @@ withBrowser('one dashboard, two people and an agent', () => {
         'Needs a person',
         'Taken by a person',
       ]);
-      await anna.page.getByRole('button', { name: 'All events' }).click();
+      await anna.page.getByRole('button', { name: 'Full history' }).click();
       await story.filter({ hasText: 'page 3 of 9' }).waitFor();
     });
   });

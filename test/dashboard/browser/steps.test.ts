@@ -114,7 +114,7 @@ withBrowser('steps on the dashboard', () => {
       'charge',
       'reply',
     ]);
-    await press('All events');
+    await press('Full history');
     await row('Continued').getByText('Done').waitFor();
     expect(
       await page.locator('button.entry-name, .entry-name:text-is("Signal")').allTextContents(),

@@ -30,7 +30,7 @@ const mail = defineJob({
 const relay = defineJob({
   type: 'relay',
   schema,
-  run: async ({ payload }, ctx) => void (await ctx.enqueue(mail, payload)),
+  run: ({ payload }, ctx) => ctx.enqueue(mail, payload).then(() => undefined),
 });
 const flow = defineJob({
   type: 'flow',

@@ -28,7 +28,7 @@ beforeEach(() => {
 });
 
 const wait = (ctx, since?: string) => ctx.waitFor(opened, { key: 'ada', timeout: '3 days', since });
-const sendTips = (ctx) => ctx.step('tips', async () => void (await onTips()));
+const sendTips = (ctx) => ctx.step('tips', async () => (await onTips()) && null);
 const campaign = (then) => async (ctx) => {
   await ctx.step('welcome', () => undefined);
   await ctx.sleep('rest', '1 day');

@@ -1,7 +1,7 @@
 /** What is known of a run: the notes that the app has taken, and what the database says. The rules read only this. */
 import type pg from 'pg';
 
-import { DIGEST, getJob, LETTER, OLD_PREFIX, POLL } from './plan.ts';
+import { DIGEST, getJob, LETTER, OLD_PREFIX, POLL, PRINT } from './plan.ts';
 import type { Plan, PlannedJob, Use, Way } from './plan.ts';
 
 export interface Evidence {
@@ -135,7 +135,7 @@ export async function readJobs(pool: pg.Pool, plan: Plan): Promise<StoredJob[]> 
     queue: row.queue.replace(OLD_PREFIX, ''),
     isInOldQueue: row.queue.startsWith(OLD_PREFIX),
     planned:
-      [LETTER, POLL, DIGEST].includes(row.type) || row.type.includes('.on')
+      [LETTER, POLL, DIGEST, PRINT].includes(row.type) || row.type.includes('.on')
         ? undefined
         : getJob(plan, row.name),
   }));

@@ -211,6 +211,14 @@ export const FAULTS: readonly Fault[] = [
     on: ['before insert', 'jobs'],
     body: `new.origin := jsonb_build_object('idempotency_key', md5(new.payload::text)::uuid)`,
   },
+  {
+    rule: 11,
+    name: 'a backfill forgets who added a job',
+    says: 'after a backfill',
+    features: ['backfills'],
+    on: ['before insert', 'jobs'],
+    body: 'new.added_by := null',
+  },
 ];
 
 export function toSql({ on: [event, table], body }: Fault): string {

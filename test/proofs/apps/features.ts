@@ -165,6 +165,19 @@ const FEATURES = {
     share: 0.5,
     job: ({ script }) => script.map((action) => action.do === 'waitFor' && (action.isEvent = true)),
   },
+  since: {
+    share: 0.5,
+    job: ({ script }) =>
+      script.map((action) => action.do === 'waitFor' && (action.hasSince = true)),
+  },
+  backfills: {
+    share: 0.15,
+    app: (plan, random) =>
+      (plan.backfill = {
+        ...(random.chance(0.5) && { perSecond: 20 }),
+        ...(random.chance(0.5) && { orderingKey: 'prints' }),
+      }),
+  },
   questions: {
     job: (job, random, plan) => {
       insertStep(job, random, { do: 'askPerson' });

@@ -71,6 +71,8 @@ export interface Plan {
   poller?: 'finish' | 'named';
   /** If it is set, the app has a job that reads its list outside of steps. */
   digest?: 'plain' | 'wrapped';
+  /** If it is set, the app runs some jobs again once they have succeeded, with these options. */
+  backfill?: { readonly perSecond?: number; readonly orderingKey?: string };
   /** Nothing names the deploy. */
   hasNoVersion?: boolean;
   /** If there are any, an earlier version adds the first round. Its worker runs until the disturbance `retire`, if the plan has one. */
@@ -215,7 +217,7 @@ type Deed =
   | { readonly do: 'fanOut'; isStep: boolean; readonly way: Way | Exclude<Cure, 'finish'> }
   | { readonly do: 'add'; readonly job: string; readonly as: 'job' | 'list' | 'event' }
   | { readonly do: 'sleep'; readonly time: Duration; readonly change?: 'renamed' | 'unmarked' }
-  | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean }
+  | { readonly do: 'waitFor'; readonly timeout?: Duration; isEvent?: boolean; hasSince?: boolean }
   | { readonly do: 'askPerson' }
   | { readonly do: 'spawn'; readonly children: readonly string[] }
   | { readonly do: 'call'; readonly children: readonly [string] }
@@ -275,6 +277,9 @@ export const LATE = 'late';
 /** The type of the jobs of `poller`. They aren't among the jobs of a plan either. */
 export const POLL = 'poll';
 export const POLLS = 3;
+/** The type of the jobs of `backfill`, which aren't among the jobs of a plan. */
+export const PRINT = 'print';
+
 /** The type of the job of `digest`, which isn't among the jobs of a plan. */
 export const DIGEST = 'digest';
 export const DIGEST_ROWS = [1, 2, 3];

@@ -15,6 +15,7 @@ import type pg from 'pg';
 
 import { createOpener } from '../../../shared/database/adapters.ts';
 import { createApp, getPid, toAnswer, replied, withdrawn } from './app.ts';
+import { runBackfill, startPrints } from './backfills.ts';
 import type { App, Scope } from './app.ts';
 import {
   getEvents,
@@ -106,12 +107,17 @@ export async function runApp(plan: Plan, database: Database): Promise<Evidence> 
       produced,
       plan.poller && call(run, 'poller', run.app.startPoller),
       plan.digest && call(run, 'digest', run.app.startDigest),
+      plan.backfill && call(run, 'prints', () => startPrints(run.app, plan)),
       ...plan.disturbances.map(async (disturbance) => {
         await waitForNotes(notes, disturbance.afterNotes);
         await call(run, disturbance.do, () => disturb(run, { ...workers, retire }, disturbance));
       }),
     ]);
     let jobs = await endAllJobs(run);
+    if (plan.backfill) {
+      await call(run, 'backfill', () => runBackfill(run.app, plan));
+      jobs = await endAllJobs(run);
+    }
     if (getNotes(notes, 'outliving').length > 0) {
       await waitForLateCode(notes);
       jobs = await endAllJobs(run);

@@ -1,8 +1,7 @@
 /** One event of the outbox: its id, its whole error, what people decided, and its payload. */
 import type { ApiResult } from '../../../../shared/client/connection.ts';
-import { isUuid } from '../../../../shared/lib/names.ts';
-import { call, may, session } from '../dashboard-state.ts';
-import { useLive, useResource } from '../hooks.ts';
+import { may } from '../dashboard-state.ts';
+import { useLive } from '../hooks.ts';
 import { sentence } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { JsonSection } from '../parts/json-tree.tsx';
@@ -24,7 +23,7 @@ export function EventView({ id }: { readonly id: string }) {
   const resolve = (verb: Verb): void => askResolve(verb, [id], event ? [event] : [], loaded.reload);
   return (
     <>
-      <Head title={event?.type ?? 'Event'} crumb={{ name: 'Outbox', to: pathTo('outbox') }}>
+      <Head title={event?.type ?? 'Outbox event'} crumb={{ name: 'Outbox', to: pathTo('outbox') }}>
         {event?.state === 'quarantined' && may('operate') && (
           <>
             <Button onClick={() => resolve('skip')}>Skip</Button>
@@ -48,17 +47,6 @@ export function EventView({ id }: { readonly id: string }) {
       )}
     </>
   );
-}
-
-/** Returns the path of an event's page if this text is the id of an event. */
-export function useEventPath(id = ''): string | undefined {
-  return useResource([id], {
-    async load(signal) {
-      if (!isUuid(id) || session.queues !== null) return undefined;
-      await call('getEvent', { id }, { signal });
-      return pathTo('outbox', { event: id });
-    },
-  }).value;
 }
 
 export function EventDetails({ id }: { readonly id: string }) {

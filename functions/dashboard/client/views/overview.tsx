@@ -498,11 +498,11 @@ function Feed() {
       <div class="section-head">
         <h2 id="now-title">Latest events</h2>
         <Link to={pathTo('history', { view: 'events' })} class="end small">
-          All events
+          Full history
         </Link>
       </div>
       <Failure error={error} retry={reload} />
-      {shown.current.length === 0 && <p class="quiet">New events appear here automatically.</p>}
+      {shown.current.length === 0 && <p class="quiet">New entries appear here automatically.</p>}
       <ol class="feed" ref={list}>
         {shown.current.map((event) => (
           <Line key={event.id} event={event} />

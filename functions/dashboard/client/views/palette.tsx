@@ -15,7 +15,7 @@ import { jobPath, PAGE_NAMES, pathTo, queuePath } from '../router.ts';
 import { toHref } from '../session.ts';
 import { askResolveGroup } from './job/actions.ts';
 import { findJobs, SEARCH_HELP, withTyped, type FoundJobs } from './jobs/search.ts';
-import { useEventPath } from './outbox-event.tsx';
+import { useEventPath } from './events.tsx';
 import { askPause, askResume } from './queue/status.tsx';
 
 const TYPING_PAUSE_MS = 200;

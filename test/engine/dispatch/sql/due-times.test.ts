@@ -35,7 +35,7 @@ const OTHER_TIMES = {
   'records what has happened': `installation(rejected_at) migrations(run_on) queues(created_at paused_at) jobs(created_at)
     job_state(started_at cancel_requested_at stopped_at) job_events(at since run_at) queue_events(at) stats(at first_at last_at)
     backlog_stats(at) worker_stats(first_at last_at) tickets(since joined_at) limit_flows(joined_at served_at stalled_at passed_at) steps(started_at ended_at)
-    signals(at) keyed_events(at) overtaken_keys(at) children(ended_at) rollbacks(ended_at) outputs(at progress_at) output_chunks(at)
+    signals(at) keyed_events(at) published_events(at) overtaken_keys(at) children(ended_at) rollbacks(ended_at) outputs(at progress_at) output_chunks(at)
     idempotency_keys(created_at) schedules(paused_at decided_until created_at updated_at) schedule_slots(slot_at requested_at)
     limits(changed_at) builds(first_seen_at) listeners(declared_at) code_versions(first_seen_at started_at seen_at) claim_watermarks(full_at) quarantine(since)
     outbox_events(occurred_at created_at payload_dropped_at) outbox_pending(due_since) outbox_shards(claimed_at batch_at full_at)

@@ -35,7 +35,7 @@ import { Changes } from './changes.tsx';
 
 const TABS = [
   { view: undefined, name: 'Changes', Tab: Changes },
-  { view: 'events', name: 'All events', Tab: AllEvents },
+  { view: 'events', name: 'Full history', Tab: AllEvents },
   { view: 'jobs', name: 'Jobs at a point in time', Tab: PastJobs },
 ] as const;
 
@@ -259,7 +259,7 @@ function Then({ first }: { readonly first: PastDashboard }) {
 const MAX_PAGES = 10;
 const NO_EVENTS: LogList = { events: [], older: null };
 
-/** Shows the event log, newest first. New events appear automatically unless the user is hovering over the list. */
+/** Shows the event log, newest first. New entries appear automatically unless the user is hovering over the list. */
 function AllEvents({ query, change }: TabProps) {
   const { queue, actor, type } = query;
   const filter = { queue, actor, type };
@@ -282,8 +282,8 @@ function AllEvents({ query, change }: TabProps) {
         <QueueSelect value={queue} change={change} />
         <FilterSelect
           name="type"
-          label="Kind of event"
-          all="All events"
+          label="Kind of entry"
+          all="All entries"
           options={LOG_EVENT_TYPES}
           value={type}
           change={change}
@@ -332,7 +332,7 @@ function Events(props: { readonly log: Loaded<LogList>; readonly isFiltered: boo
       )}
       {list.older === null ? null : (
         <Button class="load-more" onClick={log.loadMore}>
-          {loading ? 'Loading …' : 'Load older events'}
+          {loading ? 'Loading …' : 'Load older entries'}
         </Button>
       )}
     </>
@@ -342,13 +342,13 @@ function Events(props: { readonly log: Loaded<LogList>; readonly isFiltered: boo
 function Nothing(props: { readonly log: Loaded<LogList>; readonly isFiltered: boolean }) {
   if (props.log.loading) return <Loading />;
   if (props.log.value?.older)
-    return <Empty title="No recent matches">Load older events to keep searching.</Empty>;
+    return <Empty title="No recent matches">Load older entries to keep searching.</Empty>;
   return (
-    <Empty title={props.isFiltered ? 'No events match these filters' : 'Nothing has happened yet'}>
+    <Empty title={props.isFiltered ? 'No entries match these filters' : 'Nothing has happened yet'}>
       {props.isFiltered ? (
-        <Link to={pathTo('history', { view: 'events' })}>Show all events</Link>
+        <Link to={pathTo('history', { view: 'events' })}>Show all entries</Link>
       ) : (
-        'New events appear here automatically.'
+        'New entries appear here automatically.'
       )}
     </Empty>
   );

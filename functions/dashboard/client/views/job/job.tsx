@@ -19,7 +19,7 @@ import {
   titleOfJob,
   warnOfCancel,
 } from '../../actions.ts';
-import { ask, call, clock, may } from '../../dashboard-state.ts';
+import { session, ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded, useResource, useTicks, type Loaded } from '../../hooks.ts';
 import { plural, relative, secondsSince, sentence, shortId, words } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
@@ -149,7 +149,12 @@ function Facts({ job }: { readonly job: Job }) {
     Tags: tags.length > 0 && <span class="tags">{tags.map((tag) => tagLink(tag, { tag }))}</span>,
     'Started by event': eventTag && typeof event === 'string' && (
       <>
-        {event} · <Link to={pathTo('jobs', { tag: eventTag })}>All jobs for this event</Link>
+        {session.queues === null ? (
+          <Link to={pathTo('events', { id: eventTag.slice('event:'.length) })}>{event}</Link>
+        ) : (
+          event
+        )}{' '}
+        · <Link to={pathTo('jobs', { tag: eventTag })}>All jobs for this event</Link>
       </>
     ),
     'Part of': job.parent_id && <Link to={jobPath(job.parent_id)}>Parent job</Link>,

@@ -46,7 +46,7 @@ type History = ApiResult<'getJobHistory'>;
 
 /**
  * Shows a job's attempts, steps, waits, signals, children and questions, oldest first. Routine attempts and low-level events are
- * hidden until the user clicks "All events".
+ * hidden until the user clicks "Full history".
  */
 export function Timeline({ job }: { readonly job: Job }) {
   const { id } = job;
@@ -112,7 +112,7 @@ export function Timeline({ job }: { readonly job: Job }) {
             </span>
           )}
           <Button class="plain little" onClick={() => setAllEvents(!allEvents)}>
-            {allEvents ? 'Fewer events' : 'All events'}
+            {allEvents ? 'Less history' : 'Full history'}
           </Button>
         </span>
       </div>

@@ -21,7 +21,7 @@ import {
   resolveAction,
   runNowAction,
 } from '../job/actions.ts';
-import { useEventPath } from '../outbox-event.tsx';
+import { useEventPath } from '../events.tsx';
 import { askBackfill, mayBackfill } from './backfill.ts';
 import { JobTable } from './job-table.tsx';
 import { MatchCount } from './match-count.tsx';
