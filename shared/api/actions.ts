@@ -503,7 +503,7 @@ export const ACTION_API = {
   ),
   rerunJobs: operation(
     {
-      route: 'POST /v1/jobs/rerun-many',
+      route: 'POST /v1/jobs/reruns',
       ...selecting,
       summary: 'Run the succeeded jobs of one type again',
       description:

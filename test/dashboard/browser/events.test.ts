@@ -22,7 +22,6 @@ withBrowser('the Events page', () => {
     await openLive(page, '/events');
     await page.getByRole('row', { name: /page.viewed.*Nobody listened/ }).waitFor();
     expect(await axeFaults(page)).toEqual([]);
-    if (process.env.SHOT) await page.screenshot({ path: '/tmp/ev1.png' });
     await page.getByLabel('Key', { exact: true }).fill('42');
     await press(page, 'Find');
     await page.getByText('A key needs its type.').waitFor();
@@ -36,7 +35,6 @@ withBrowser('the Events page', () => {
     await page.getByRole('link', { name: 'Open the event' }).click();
     await page.getByText('1 started.').waitFor();
     expect(await axeFaults(page)).toEqual([]);
-    if (process.env.SHOT) await page.screenshot({ path: '/tmp/ev2.png' });
     await page.getByRole('link', { name: /order.ship/ }).click();
     await page.getByRole('link', { name: 'order.paid', exact: true }).click();
     await page.waitForURL(`**/events?id=${id}`);

@@ -66,7 +66,7 @@ withBrowser('actions on one job', () => {
     await page.getByText('The last one is due at').waitFor();
     await page.getByLabel('Reason').fill('The totals were wrong.');
     expect(await axeFaults(page)).toEqual([]);
-    await page.route('**/v1/jobs/rerun-many', (route) => route.fetch().then(() => route.abort()), {
+    await page.route('**/v1/jobs/reruns', (route) => route.fetch().then(() => route.abort()), {
       times: 1,
     });
     await press(page, 'Rerun 2 jobs');

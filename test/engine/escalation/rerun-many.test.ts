@@ -1,4 +1,4 @@
-/** Backfills: `jobs.rerunMany`, and `POST /v1/jobs/rerun-many`. */
+/** Backfills: `jobs.rerunMany`, and `POST /v1/jobs/reruns`. */
 import { beforeEach, describe, expect, test } from 'vitest';
 import { z } from 'zod';
 
@@ -235,7 +235,7 @@ test('bad input changes nothing, and its error names the cause', async () => {
 
 describe('over HTTP', () => {
   const post = (body, token = {}) =>
-    app.call('POST', '/v1/jobs/rerun-many', { body: { reason: 'Fixed.', ...body }, ...token });
+    app.call('POST', '/v1/jobs/reruns', { body: { reason: 'Fixed.', ...body }, ...token });
 
   test('it needs both scopes and the queue, and refuses internal jobs', async () => {
     await jobs.enqueue(secret);

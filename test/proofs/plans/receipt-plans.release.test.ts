@@ -31,7 +31,6 @@ async function measure(text: string, ...values: unknown[]) {
   // The first call also reads the catalogue.
   await sql.query(text, values);
   const [row] = await sql.query(text, values);
-  if (process.env.SHOT) console.log(values, calls[1].pages);
   expect(calls[1].pages).toBeLessThan(MAX_PAGES);
   return row.result;
 }
