@@ -12,7 +12,7 @@
 -- A new job is like that of leasehold.rerun_succeeded, but has no dedup key. Otherwise it would
 -- swallow live jobs while it waits.
 --
--- Returns a row for each stored job. The outcome is added, also if an earlier call added the job,
+-- Returns a row for each succeeded job. The outcome is added, also if an earlier call added the job,
 -- or one of leasehold.why_no_backfill. Raises LH001.
 -- Example: select * from leasehold.rerun_many('["…"]', leasehold.new_job_id(), 'new template', 'maria');
 create or replace function leasehold.rerun_many(
@@ -62,6 +62,7 @@ begin
     job_id := j.id;
     has_ordering_key := j.ordering_key is not null;
     outcome := case when n.id is not null then 'added' else coalesce(leasehold.why_no_backfill(j, v_closed), 'added') end;
+    continue when outcome = 'not_succeeded';
     j.queue := coalesce(n.queue, leasehold.rerun_queue(j.type, j.queue));
     queue := j.queue;
     run_at := case when outcome = 'added' then coalesce(n.run_at, greatest(clock_timestamp(), p_after + v_gap)) end;
@@ -93,7 +94,7 @@ $$;
 comment on function leasehold.rerun_many is 'roles: operator; internal';
 
 -- leasehold.why_no_backfill: returns why a backfill leaves a job out, or null. Internal.
---   not_succeeded    the job is in another state
+--   not_succeeded    the job is in another state, or has just been deleted
 --   internal         it belongs to another job, as an undo does, or is in one of the queues p_closed
 --   follows_other    it is a rerun, or a job of its own type has added it, also through other jobs.
 --                    The rerun of that job would do the same work

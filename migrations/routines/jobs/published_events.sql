@@ -5,7 +5,7 @@
 --   cancelled  a cancel records only the topic, so we credit an event only if no other one fits
 
 -- leasehold.store_receipts: stores a receipt for each event of a call. The call is idempotent.
--- Raises LH001. Internal.
+-- Internal.
 --   p_deliveries, p_jobs  as for leasehold.publish_deliveries
 --   p_keyed               an object for each event, which has "topic" if the event has a key
 create or replace function leasehold.store_receipts(p_deliveries jsonb, p_jobs jsonb, p_actor text, p_keyed jsonb) returns void
