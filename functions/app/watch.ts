@@ -14,7 +14,9 @@ import type { JobRef } from '../../shared/jobs/keys.ts';
 import type { ReadPorts } from '../../shared/jobs/read-together.ts';
 import { pause } from '../../shared/lib/async.ts';
 import { checkKnownOptions, getErrorCode } from '../../shared/lib/errors.ts';
-import { getPauseMs, readPage } from '../../shared/output/reader.ts';
+import type { WaitPorts } from '../../shared/lib/ports.ts';
+import { readNext } from '../../shared/output/reader.ts';
+import type { Read } from '../../shared/output/reader.ts';
 
 /**
  * The maximum time between polls. Browsers may leave longer gaps, but only because they also poll as soon as the user returns to
@@ -24,32 +26,35 @@ const MAX_PAUSE_MS = 5000;
 const OUTAGE_PAUSE_MS = 1000;
 
 export async function* watchJob(
-  ports: ReadPorts,
+  ports: ReadPorts & WaitPorts,
   job: JobRef,
   options: Pick<WatchOptions, 'signal'> = {},
 ): AsyncGenerator<WatchedJob<never>, void> {
   checkKnownOptions('watch', options, ['signal']);
   const { signal = new AbortController().signal } = options;
   const [job_id] = await findIds(ports, parseRef(job));
-  let [output, resets, after, shown] = [NO_OUTPUT, -1, 0, ''];
+  let [output, shown, plannedAt] = [NO_OUTPUT, '', 0];
+  let last: Read | undefined;
   while (!signal.aborted) {
-    let page;
     try {
-      page = job_id ? await readPage(ports, { job_id, resets, after }) : undefined;
+      last = job_id ? await readNext(ports, job_id, last, plannedAt) : undefined;
     } catch (error) {
       // Like `jobs.result`, keep retrying during an outage, because the job will survive it. But throw if the very first read
       // fails, because the database URL may be wrong.
-      if (resets < 0 || getErrorCode(error) !== 'database_unavailable') throw error;
+      if (last === undefined || getErrorCode(error) !== 'database_unavailable') throw error;
       await pause(ports.timer, OUTAGE_PAUSE_MS, signal);
       continue;
     }
-    if (page === undefined) throw noSuchJob();
-    [output, resets, after] = [append(output, page), page.resets, page.position];
+    if (last === undefined) throw noSuchJob();
+    // Other watchers get the same page, so this caller must not be able to change it.
+    const page = structuredClone(last.update);
+    output = append(output, page);
     if (page.more) continue;
-    const now = `${resets}_${after}${describeStatus(page)}`;
+    const now = last.cursor + describeStatus(page);
     if (now !== shown) yield toWatchedJob(output, page);
     shown = now;
     if (['succeeded', 'cancelled', 'dead'].includes(page.state)) return;
-    await pause(ports.timer, Math.min(getPauseMs(page), MAX_PAUSE_MS), signal);
+    plannedAt = Math.min(last.nextAt, last.sentAt + MAX_PAUSE_MS);
+    await pause(ports.timer, Math.max(0, Math.ceil(plannedAt - ports.clock.now())), signal);
   }
 }
