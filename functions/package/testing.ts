@@ -6,7 +6,7 @@ export { runBatchOnce, runOnce } from '../testing/run-once.ts';
 export type { ContextArgs, Ran, RanBatch } from '../testing/run-once.ts';
 export { runOnCancelOnce, runOnDeadOnce } from '../testing/on-end.ts';
 export { checkDeploy } from '../testing/check-deploy.ts';
-export type { DeployProblem } from '../testing/check-deploy.ts';
+export type { DeployProblem } from '../testing/deploy-problem.ts';
 export { clearJobs } from '../testing/clear-jobs.ts';
 export type { TestContext } from '../testing/context.ts';
 export type { AddedJob } from '../testing/memory-jobs.ts';

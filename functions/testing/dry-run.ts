@@ -17,7 +17,7 @@ import { SUSPEND_GRACE_MS } from '../../shared/lib/limits.ts';
 import { decode } from '../../shared/lib/values.ts';
 import { runAttempt } from './attempt.ts';
 import type { TestRun } from './attempt.ts';
-import type { DeployProblem } from './check-deploy.ts';
+import type { DeployProblem } from './deploy-problem.ts';
 import { MemoryJobs } from './memory-jobs.ts';
 import { createMemoryLimits } from './memory-limits.ts';
 import { withParsed } from './memory-steps.ts';
@@ -60,7 +60,7 @@ const REMEDIES: Readonly<Record<string, string>> = {
     'Let the handler accept the stored results. If it only lacks a variable or a service here, provide that.',
 };
 
-export async function dryRun(app: App, stored: StoredJob): Promise<Stop | undefined> {
+export async function dryRun(app: App, stored: StoredJob, env: object): Promise<Stop | undefined> {
   const { handlers } = app;
   const { type, schema_version: version } = stored;
   const job = handlers.definition(type) ?? handlers.definition(type.replace(/\.\w+$/, ''));
@@ -75,10 +75,15 @@ export async function dryRun(app: App, stored: StoredJob): Promise<Stop | undefi
   }
   // A limit of the whole job has a row without a name.
   if (stored.steps.every(({ name }) => name === '')) return undefined;
-  return (await replay(app, job, stored)) ?? (await checkChildren(app, stored));
+  return (await replay(app, job, stored, env)) ?? (await checkChildren(app, stored));
 }
 
-async function replay(app: App, job: Job, stored: StoredJob): Promise<Stop | undefined> {
+async function replay(
+  app: App,
+  job: Job,
+  stored: StoredJob,
+  env: object,
+): Promise<Stop | undefined> {
   const { steps: _steps, children: _children, created_at, ...claim } = stored;
   const ended = Promise.withResolvers<void>();
   let stop: Stop | undefined;
@@ -93,7 +98,7 @@ async function replay(app: App, job: Job, stored: StoredJob): Promise<Stop | und
   const graceMs = app.config.suspendGraceMs ?? SUSPEND_GRACE_MS;
   const added = { ...claim, id: claim.job_id, headers: {} } as NewJob;
   const given = {
-    env: process.env,
+    env,
     use: app.use as readonly Middleware[],
     queues: {},
     timeLimit: '30 s',

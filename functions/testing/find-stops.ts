@@ -3,11 +3,9 @@ import { callSql, callValue } from '../../shared/database/call-sql.ts';
 import { checkSchema } from '../../shared/database/schema.ts';
 import { inParallel } from '../../shared/lib/async.ts';
 import type { Sql } from '../../shared/lib/ports.ts';
-import { DATABASE_OPTION } from '../app/leasehold.ts';
-import { createJsonLogger } from '../app/logger.ts';
-import { openDatabase } from '../platforms/node/pg.ts';
+import { openAppDatabase } from '../platforms/node/app-database.ts';
 import { useTestHost } from '../platforms/node/test-host.ts';
-import type { DeployProblem } from './check-deploy.ts';
+import type { DeployProblem } from './deploy-problem.ts';
 import { dryRun } from './dry-run.ts';
 import type { StoredJob } from './dry-run.ts';
 
@@ -27,9 +25,8 @@ type Place = {
 };
 
 export async function findStops(jobs: object): Promise<DeployProblem[]> {
-  const chosen = Reflect.get(jobs, DATABASE_OPTION) as Parameters<typeof openDatabase>[0];
-  const database = await openDatabase(chosen, process.env, createJsonLogger());
-  const { deps, restoreHost } = useTestHost(jobs, toReadOnly(database), process.env);
+  const { sql: database, env } = await openAppDatabase(jobs);
+  const { deps, restoreHost } = useTestHost(jobs, toReadOnly(database), env);
   try {
     const { sql } = deps;
     await checkSchema(sql);
@@ -44,7 +41,7 @@ export async function findStops(jobs: object): Promise<DeployProblem[]> {
     await inParallel(places, CONCURRENCY, async (place) => {
       for (const id of new Set(place.job_ids)) {
         const job: StoredJob | null = await callValue(sql, 'read_replay', { job_id: id });
-        const stop = job && (await dryRun(deps, job));
+        const stop = job && (await dryRun(deps, job, env));
         if (!stop) continue;
         found.set(place, { id, type: place.type, ...stop, count: place.count });
         break;

@@ -65,7 +65,7 @@ async function rerunMany(cli: Cli, type: string, options: Options): Promise<void
   const { api } = cli.client();
   const preview = async (): Promise<BackfillResponse> => {
     const seen = await api.rerunJobs({ ...request, dry_run: true });
-    if (seen.count === 0) await rejectTypos(cli, { ...options, type });
+    if (seen.count === 0) await rejectTypos(cli, options);
     return seen;
   };
   if (options.dryRun) {

@@ -10,7 +10,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import { parentPort, workerData } from 'node:worker_threads';
 
 const { file, sources, exported, arn } = workerData;
-const entry = pathToFileURL(file).href;
+const entry = pathToFileURL(String(file)).href;
 const STREAMS = Symbol('streams');
 
 globalThis.awslambda = {

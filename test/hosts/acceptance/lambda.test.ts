@@ -102,5 +102,5 @@ test('without a name, all containers show the same build', { timeout: 60_000 }, 
   const shown = await shop.select(
     "select distinct split_part(owner, '@', 2) from leasehold.attempts",
   );
-  expect(shown).toEqual([expect.stringMatching(/^[\da-f]{1,8}$/)]);
+  expect(shown).toEqual(await shop.select('select distinct to_hex(build) from leasehold.steps'));
 });
