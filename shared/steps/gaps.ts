@@ -83,8 +83,7 @@ export class Gaps {
   #createWatcher(names: readonly string[], waitMs: number): Watcher {
     const { clock, timer, store, lease } = this.#input;
     const silentAt = clock.now() + waitMs;
-    let note!: Watcher['note'];
-    const activity = new Promise((resolve) => (note = resolve));
+    const { promise: activity, resolve: note } = Promise.withResolvers<unknown>();
     const watch = async (leftMs: number, fireSignal: () => void): Promise<void> => {
       const neededMs = Math.max(silentAt - clock.now(), 0);
       const { kind } = await waitAtMost(timer, Math.min(neededMs, leftMs), () => activity);

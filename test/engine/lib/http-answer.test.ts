@@ -52,13 +52,14 @@ describe('how the answer of the receiver decides about an event', () => {
 
   test.each([
     ['2', 2000],
+    ['2, 3', 3000],
     ['Tue, 01 Jan 2030 00:02:00 GMT', 120_000],
     ['Mon, 31 Dec 2029 23:00:00 GMT', 0],
   ])('Retry-After %s sets the next attempt', (value, retryAfterMs) => {
     expect(outcomeOf(429, '', { 'retry-after': value })).toMatchObject({ retryAfterMs });
   });
 
-  test.each(['soon', '', '-1', '2, 3'])('Retry-After "%s" is ignored', (value) => {
+  test.each(['soon', '', '-1'])('Retry-After "%s" is ignored', (value) => {
     expect(outcomeOf(503, '', { 'retry-after': value })).not.toHaveProperty('retryAfterMs');
   });
 

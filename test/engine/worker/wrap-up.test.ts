@@ -134,6 +134,6 @@ describe('a later attempt', () => {
       log.error('The settings are gone');
       throw new Error('No settings.');
     });
-    expect(lines).toEqual(['The settings are gone']);
+    expect(lines).toEqual(['Reading the settings', 'The settings are gone']);
   });
 });
