@@ -642,7 +642,9 @@ create table leasehold.queue_events (
   at timestamptz not null default clock_timestamp(),
   type text not null,
   actor text not null,
-  details jsonb
+  details jsonb,
+  -- The jobs that a person's action has changed. Null for other rows, and for those of rc.6 or earlier.
+  job_ids uuid[]
 );
 create index queue_events_by_queue on leasehold.queue_events (queue, id) where xact_id is not null;
 create index queue_events_by_time on leasehold.queue_events (at, id);

@@ -8,6 +8,7 @@ import { AT_ROOT } from '../http/mount.ts';
 import type { HttpDeps, Route, RouteContext } from '../http/route.ts';
 import { DASHBOARD_FILES } from './built-files.ts';
 import { dashboardPage, countPathParts, toAssetAddress } from './page.ts';
+import { scheduleRuns } from './schedule-runs.ts';
 import { signIn, signInPage, signOut } from './sign-in.ts';
 import { sendSignal, signalPage } from './signal-url.ts';
 
@@ -134,6 +135,7 @@ const readSession: Route = {
 export const DASHBOARD_ROUTES: readonly Route[] = [
   dashboardAsset,
   readSession,
+  scheduleRuns,
   signInPage,
   signIn,
   signOut,

@@ -2,7 +2,12 @@
 import { OUTCOME_TEXTS } from '../../shared/actions/outcomes.ts';
 import type { Repeats } from '../../shared/actions/select.ts';
 import { describeChildren } from '../../shared/jobs/describe-children.ts';
-import { describeAttempts, describeStop, withoutStep } from '../../shared/jobs/states.ts';
+import {
+  describeAttempts,
+  describeStop,
+  waitsInStep,
+  withoutStep,
+} from '../../shared/jobs/states.ts';
 import { readError } from '../../shared/jobs/read-error.ts';
 import type { Job, JobAttempt, JobStep, JobSummary } from '../../shared/jobs/schemas.ts';
 import {
@@ -77,8 +82,8 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     ['ended', when(job.finished_at)],
     ['ended by', job.finished_by],
     ['reason', job.reason ?? (stopped === null ? undefined : describeStop(stopped.reason, job))],
-    ['error', errorText(stopped?.error) ?? job.last_error?.message],
-    ['error id', job.last_error?.fingerprint],
+    ['error', errorText(stopped?.error) ?? getOpenError(job)?.message],
+    ['error id', getOpenError(job)?.fingerprint],
     [`${inWords(job.state)} since`, when(stopped?.since)],
     ['owner', stopped?.owner],
     ['note', stopped?.note ?? job.note],
@@ -95,6 +100,12 @@ export function jobText(cli: Cli, job: Job, withPayload = false): string {
     undosText(job),
     bodyText(job, withPayload),
   ].join('');
+}
+
+/** Returns the job's last error, unless a later attempt has got past it. */
+function getOpenError(job: Job): Job['last_error'] {
+  const isPast = job.attempts.at(-1)?.outcome === 'suspended' && job.state !== 'retrying';
+  return isPast && !job.dead && !job.escalated ? null : job.last_error;
 }
 
 function undosText({ undos }: Job): string {
@@ -177,7 +188,7 @@ function whyNotStarting(job: Job, nowMs: number): string | undefined {
  * collapsed, but `--json` includes them.
  */
 function stackText({ paint }: Cli, job: Job): string {
-  if (job.last_error === null) return '';
+  if (getOpenError(job) === null) return '';
   const error =
     (job.dead ?? job.escalated)?.error ?? job.attempts.findLast((one) => one.error !== null)?.error;
   const { title, problems, stack, causes } = readError(error ?? null);
@@ -306,7 +317,8 @@ function whenText(job: JobSummary, now: number): string {
 }
 
 function moreText(job: JobSummary): string | null {
-  const { lease, finished_by, reason, cancel_requested, escalated, last_error: error } = job;
+  const { lease, finished_by, reason, cancel_requested, escalated } = job;
+  const error = waitsInStep(job) ? null : job.last_error;
   if (cancel_requested !== null) return `${cancel_requested.by} asked to cancel it`;
   if (lease !== null) {
     return lease.progress === null ? lease.owner : `${lease.owner}: ${lease.progress}`;

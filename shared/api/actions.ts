@@ -38,6 +38,7 @@ import {
   pageCursor,
   queueName,
   reportedText,
+  reportedTextFilter,
   stepName,
   textForPeople,
   typeAnnotations,
@@ -45,12 +46,13 @@ import {
   uuidText,
 } from '../lib/fields.ts';
 import {
+  MAX_FINGERPRINT_CHARS,
   MAX_KEY_CHARS,
   MAX_MATCHING_JOBS,
+  MAX_PAYLOAD_BYTES,
   MAX_REASON_CHARS,
   MAX_RESOLVED_JOBS,
   MAX_RETRIES_PER_SECOND,
-  MAX_PAYLOAD_BYTES,
   MAX_TAG_CHARS,
 } from '../lib/limits.ts';
 import { stating } from '../lib/parse.ts';
@@ -144,6 +146,12 @@ const retryRequest = named(
       }),
       from_step: stepName.optional(),
       anyway: flag,
+      stopped_until: instant
+        .optional()
+        .describe('leaves a job alone, as `changed`, if it died or was escalated after this time'),
+      expected_fingerprint: reportedTextFilter(MAX_FINGERPRINT_CHARS)
+        .optional()
+        .describe('leaves a job alone, as `changed`, if its last error has another fingerprint'),
     })
     .superRefine((request, context) =>
       checkSelection(request, context, ['expected_count', 'reason']),
@@ -325,6 +333,7 @@ const jobOutcome = z.object({
     'retried',
     'added',
     'not_dead',
+    'changed',
     'not_succeeded',
     'error_handled',
     'undo_pending',

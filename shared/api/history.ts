@@ -132,6 +132,10 @@ const change = named(
     count: count.nullable(),
     /** Set if exactly one job was affected. */
     job_id: uuidText.nullable(),
+    range: z
+      .string()
+      .optional()
+      .describe('selects the affected jobs, as the `change` of `listJobs`, together with `queue`'),
     /** Set if all affected jobs have the same type. */
     job_type: z.string().nullable(),
     reason: z.string().nullable(),
@@ -268,7 +272,7 @@ export const LOG_API = {
       route: 'GET /v1/events/stream',
       summary: 'Follow the event log live',
       description:
-        'A stream of server-sent events with four message types. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `hand_over` means that the stream is ending, so reconnect with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null is sent again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
+        'A stream of server-sent events with five message types. `change` has `events` as in `GET /v1/events`, and `jobs`, the current state of their jobs as in `GET /v1/jobs`. `overview` is the response of `GET /v1/overview`. `reset` means that you must read everything again. `stale` means that the server could not read the database, and keeps trying. `hand_over` means that the stream is ending, so reconnect with `Last-Event-ID`. Without `Last-Event-ID` or `cursor` the stream starts now; its first `change` is empty and gives you the cursor. An event whose `cursor` is null is sent again later with the same `id`. The header `Leasehold-Feed: polls` means that the open stream queries the database every 2 seconds.',
       access: 'read',
       queueCheck: 'handler',
       // Skip the schema version check, so that a viewer can reconnect without touching the database. On some platforms, the

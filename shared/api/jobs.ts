@@ -33,9 +33,11 @@ import { operation, waitForCaller } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { readTogether } from '../jobs/read-together.ts';
+import { describeResult } from '../jobs/result-schema.ts';
 import { defined } from '../lib/collections.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import {
+  anyObject,
   arrayOf,
   count,
   ENQUEUE,
@@ -207,6 +209,7 @@ const jobTypes = named(
         own_settings: z
           .array(z.string())
           .describe("lists the queue's settings that the definition overrides"),
+        result_schema: anyObject.optional().describe("is the JSON Schema of the job's result"),
       }),
     ),
   }),
@@ -366,6 +369,7 @@ export const JOB_API = {
             type: job.type,
             queue: job.queue,
             own_keys: getDecidedKeys(job),
+            result_schema: describeResult(call.handlers.jobs, job.type),
             own_settings: Object.keys(
               defined({
                 max_attempts: job['~options'].maxAttempts,

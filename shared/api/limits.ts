@@ -67,7 +67,7 @@ export const LIMIT_API = {
       ...ofOne,
       summary: "Change some of a key's settings",
       description:
-        "Like `putLimit`, but an omitted field stays as it is, so that a colleague's change to it is kept. Null reverts a field. The values in the code complete a rate of which the key has only a part.",
+        "Like `putLimit`, but an omitted field stays as it is, so that a colleague's change to it is kept. Null reverts a field, and any debt stays. The values in the code complete a rate of which the key has only a part.",
       access: 'operate',
       body: limitRequest,
       example: { key: 'acme', concurrency: 10 },

@@ -29,6 +29,8 @@ export type Followed =
   | { readonly kind: 'overview'; readonly overview: Overview }
   /** The service can't resume from the cursor, so you need to reload the current state. */
   | { readonly kind: 'reset' }
+  /** The service couldn't read the database, so changes may be late. It keeps trying. */
+  | { readonly kind: 'stale' }
   /** The connection was lost. The client reconnects automatically. */
   | { readonly kind: 'cut' };
 
@@ -145,7 +147,8 @@ function toFollowed(message: StreamMessage, early: Set<string>): Followed | unde
     case 'overview':
       return { kind: 'overview', overview: JSON.parse(message.data) as Overview };
     case 'reset':
-      return { kind: 'reset' };
+    case 'stale':
+      return { kind: message.event };
     default:
       return undefined;
   }

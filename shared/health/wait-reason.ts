@@ -52,11 +52,16 @@ export function describeWait(
   }
 }
 
+/** Whether a job waits for other code. `waiting_for` doesn't say so while its next try is due. */
+export function waitsForCode({ waiting_for, wait_reason }: Job): boolean {
+  return waiting_for === 'code' || wait_reason?.cause === 'other_code';
+}
+
 /** Returns why a job is waiting for other code, with no trailing period, if it is. */
-export function describeMissingCode({ wait_reason, attempts }: Job): string | undefined {
-  if (wait_reason?.cause !== 'other_code') return undefined;
+export function describeMissingCode(job: Job): string | undefined {
+  if (!waitsForCode(job)) return undefined;
   // The job's `last_error` has only the start of the message.
-  const error = attempts.at(-1)?.error as { message?: string } | null | undefined;
+  const error = job.attempts.at(-1)?.error as { message?: string } | null | undefined;
   return error?.message?.replace(/\.$/, '');
 }
 
@@ -86,6 +91,7 @@ export const DELAY_WORDS: Readonly<Record<string, string>> = {
   question: 'Waiting for an answer',
   join: 'Waiting for children',
   limit: 'Waiting for a limit',
+  code: 'Waiting for code',
   sleep: 'Sleeping',
   snooze: 'Snoozed',
   time: 'Delayed',

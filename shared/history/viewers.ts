@@ -112,6 +112,11 @@ export class Viewer {
     this.#sendShared(texts, () => sseMessage('overview', filterOverview(this.filter, overview)));
   }
 
+  /** Tells the viewer that a read has failed, because it would take heartbeats to mean "no change". */
+  sendStale(): void {
+    this.#send(sseMessage('stale', {}));
+  }
+
   sendHeartbeat(): void {
     if (this.#hasSent) this.#send(sseHeartbeat(this.live ? this.at : undefined));
   }

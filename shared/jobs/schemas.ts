@@ -40,7 +40,7 @@ export const { request: jobOptions, response: shownJobOptions } = createOptionSc
 );
 
 const WAITS = ['sleep', 'signal', 'join', 'question'] as const;
-export const DELAYS = ['time', 'snooze', 'limit', ...WAITS] as const;
+export const DELAYS = ['time', 'snooze', 'limit', 'code', ...WAITS] as const;
 export const WAITING_FOR = [...DELAYS, 'ordering_key', 'dedup_key', 'pause'] as const;
 export const WAIT_CAUSES = [
   'pause',

@@ -56,6 +56,14 @@ export function getState(
   return isPending(job.state) && Date.parse(job.run_at) <= nowMs ? 'queued' : job.state;
 }
 
+/** Whether the handler has suspended the job, for example to sleep. Its last error is then overcome. */
+export function waitsInStep(job: { state: string; waiting_for: string | null }): boolean {
+  return (
+    job.state !== 'retrying' &&
+    ['limit', 'sleep', 'signal', 'join', 'question'].includes(job.waiting_for ?? '')
+  );
+}
+
 /**
  * Removes the step suffix from an error fingerprint, the string that groups similar errors. If an error with a custom code is
  * thrown in a step, `leasehold.error_fingerprint` appends a hash of the step's name, as in `card_declined@1a2b3c4d`.

@@ -14,6 +14,13 @@ test.each([
     { queue: 'mails', search: 'customer:robinson "Re: tea"' },
   ],
   ['tag:', {}],
+  ['since:30 min refund', { from: '2026-03-01T11:30:00.000Z', search: 'refund' }],
+  ['queue: mails 30 days', { queue: 'mails', search: '30 days' }],
+  ['no_route: The carrier…', { search: 'no_route:"The carrier"' }],
+  ['crates: 6, customer: Tom Robinson', { search: 'crates:6 customer:"Tom Robinson"' }],
+  ['{"type": "tea", "to": {"n": 1}}', { search: '"type":"tea" "n":1' }],
+  ['robinson, <tom@old.invalid> "a,"', { search: 'robinson tom@old.invalid "a,"' }],
+  ['https://a.example/x?y=1', { search: 'https://a.example/x?y=1' }],
 ])('typing %s sets filters', (text, filter) => {
   expect(withTyped({}, text, NOW)).toEqual(filter);
 });

@@ -1,5 +1,6 @@
 /** Actions that users can take on jobs and queues. Each opens a confirmation dialog that explains what will happen. */
 import type { ActionResponse } from '../../../shared/api/actions.ts';
+import type { Change } from '../../../shared/api/history.ts';
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
 import { stored } from './browser-ports.ts';
@@ -38,9 +39,15 @@ export function startText(count: number, queues: readonly (string | undefined)[]
   return `${plural(count, 'job is', 'jobs are')} due, but nothing starts in ${names} until you resume it.`;
 }
 
-/** Links to the events of a bulk action, which lead to its jobs. */
-export function pathToEvents(type: string, actor: string, queue?: string | null): string {
-  return pathTo('history', { view: 'events', type, actor, queue: queue ?? undefined });
+/** Links to the jobs of a bulk action. Returns undefined if the action didn't record them. */
+export function pathToChanged(
+  changes: readonly Pick<Change, 'range'>[],
+  queue: string | null | undefined,
+): string | undefined {
+  const ids = changes.flatMap(({ range }) => range?.split('-').map(Number) ?? []);
+  if (ids.length === 0) return undefined;
+  const change = `${Math.min(...ids)}-${Math.max(...ids)}`;
+  return pathTo('jobs', { change, queue: queue ?? undefined });
 }
 
 export function isPullQueue(queue: string | undefined): boolean {

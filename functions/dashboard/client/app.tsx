@@ -2,6 +2,7 @@ import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hoo
 
 import { currentPlace, notices, overlay, session } from './dashboard-state.ts';
 import { ShortcutHelp, SideBar, useShortcuts } from './frame.tsx';
+import { StaleBanner } from './parts/freshness.tsx';
 import { Head } from './parts/page.tsx';
 import { Button, Empty, Link } from './parts/parts.tsx';
 import { PAGE_NAMES, pathTo, type Page, type Place } from './router.ts';
@@ -58,6 +59,7 @@ function Sheet() {
   }, [where]);
   return (
     <main class="sheet" id="main">
+      <StaleBanner />
       <TakenReminders />
       <View key={where} place={here} />
     </main>

@@ -7,13 +7,14 @@ import { computed, signal } from '@preact/signals';
 import { connect } from '../../../shared/client/connection.ts';
 import type { LogChanges, LogEvent } from '../../../shared/history/schemas.ts';
 import type { JobSummary } from '../../../shared/jobs/schemas.ts';
+import type { JsonObject } from '../../../shared/lib/json.ts';
 import { webTimer } from '../../../shared/lib/web-ports.ts';
 import type { Overview } from '../../../shared/queues/schemas.ts';
 import { everySecond, newUuid, nowMs, stored } from './browser-ports.ts';
 import { mayStall, withSwitches } from './health.ts';
 import { changeMemory } from './job-list.ts';
 import { SharedStream, type Broadcast, type StreamState } from './live-stream.ts';
-import { describe, type ApiCaller } from './problem.ts';
+import { describe, isOutage, type ApiCaller } from './problem.ts';
 import { placeOf, type Place } from './router.ts';
 import {
   findMount,
@@ -55,6 +56,8 @@ const SECOND_LOOK_MS = 2000;
 const LATEST_EVENTS = 1000;
 /** How often to poll the overview while jobs are due or running but no events are arriving. */
 const POLL_MS = 10_000;
+/** How often to ask whether an outage is over. */
+const RECOVERY_MS = 3000;
 /** How old the page Overview may get while the stream is paused. With `POLL_MS`, that is under a minute. */
 const MAX_OVERVIEW_AGE_MS = 40_000;
 
@@ -82,8 +85,12 @@ export const overview = computed(() => {
   const later = latestEvents.value.filter(({ at }) => Date.parse(at) >= Date.parse(seen.at));
   return withSwitches(seen, later.toReversed());
 });
-/** The error, if the overview failed to load. */
+/** The error, if the overview's last read failed. Any other read that fails makes us read it. */
 export const overviewFailure = signal<unknown>();
+/** Whether what is on screen may be out of date. No page may then claim that all is well. */
+export const isStale = computed(
+  () => connection.value === 'lost' || overviewFailure.value !== undefined,
+);
 
 export const currentPlace = signal(readPlace());
 export const notices = signal<readonly Notice[]>([]);
@@ -98,6 +105,8 @@ const listeners = new Set<(change: FreshChange) => void>();
 let aheadMs = 0;
 /** True if this tab has not been listening, so it may have missed an overview. */
 let wasAway = false;
+/** The numbers of the overview's reads that were last started and answered. */
+const reads = { started: 0, answered: 0 };
 
 const client = connect({
   url: apiUrl,
@@ -114,8 +123,14 @@ const client = connect({
  * Calls the API without retrying, so that the user sees a failure immediately. Because there are no retries, no idempotency key
  * is generated.
  */
-export const call: ApiCaller = async (name, input, options) =>
-  (await client.send(name, input, { ...options, maxAttempts: 1, keyed: false })).value;
+export const call: ApiCaller = async (name, input, options) => {
+  try {
+    return (await client.send(name, input, { ...options, maxAttempts: 1, keyed: false })).value;
+  } catch (error) {
+    if (name !== 'readOverview' && isOutage(error) && !isStale.peek()) loadOverview();
+    throw error;
+  }
+};
 
 /** Loads the session and starts keeping the signals above up to date. */
 export async function startDashboard(): Promise<void> {
@@ -134,6 +149,7 @@ export async function startDashboard(): Promise<void> {
       if (message.kind === 'reset') reloadAll();
       else if (message.kind === 'change') applyChange(message);
       else if (message.kind === 'overview') takeOverview(message.overview);
+      else if (message.kind === 'stale' && !isStale.peek()) loadOverview();
     },
     state(state) {
       connection.value = state;
@@ -159,6 +175,12 @@ export async function startDashboard(): Promise<void> {
   everySecond(() => {
     clock.value = nowMs() + aheadMs;
     stream.checkLeader();
+    if (overviewFailure.peek() !== undefined) {
+      const isDue = clock.peek() - polledAt >= RECOVERY_MS && reads.answered === reads.started;
+      if (document.hidden || !isDue) return;
+      polledAt = clock.peek();
+      return loadOverview();
+    }
     // Poll for problems that the event stream can't report. The stream only sends a new overview after an event, so it goes quiet
     // if the workers stop.
     const seen = overview.peek();
@@ -185,7 +207,20 @@ export function reloadAll(): void {
 
 /** Reloads the queues' counts and problems. The event stream sends them too, but a few seconds after a change. */
 export function loadOverview(): void {
-  call('readOverview', {}).then(takeOverview, (error: unknown) => (overviewFailure.value = error));
+  const number = (reads.started += 1);
+  const end = (error?: unknown): void => {
+    // A slow answer says nothing about the database if a later read has ended.
+    if (number < reads.answered) return;
+    reads.answered = number;
+    const hasRecovered = error === undefined && overviewFailure.peek() !== undefined;
+    overviewFailure.value = error;
+    // The views have kept their errors and their old data.
+    if (hasRecovered) generation.value = generation.peek() + 1;
+  };
+  call('readOverview', {}).then((seen) => {
+    takeOverview(seen);
+    end();
+  }, end);
 }
 
 /** Shows the effect of the user's action now, and again when the workers have reacted. */
@@ -200,7 +235,6 @@ function takeOverview(seen: Overview): void {
   aheadMs = Date.parse(seen.at) - nowMs();
   clock.value = nowMs() + aheadMs;
   snapshot.value = seen;
-  overviewFailure.value = undefined;
 }
 
 function applyChange(change: LogChanges): void {
@@ -277,9 +311,12 @@ export interface AskedAction {
   readonly dismiss?: string | undefined;
   readonly danger?: boolean;
   readonly fields?: readonly ActionField[];
+  /** Adds the fields of a result with this JSON Schema. `run` passes its values to `readForm`. */
+  readonly schema?: JsonObject | undefined;
   /** Alternatives to the confirm button, such as "Try one first". */
   readonly instead?: readonly { readonly label: string; readonly run: AskedAction['run'] }[];
-  readonly next?: NextPage | undefined;
+  /** Finds the page that shows what the action did, once it has run. */
+  readonly next?: (() => Promise<NextPage | undefined>) | undefined;
   /** Returns the jobs that the action hasn't reached, because it was stopped. */
   readonly getLeft?: () => readonly { readonly id: string }[];
   /** Performs the action, and returns a message for the user or an empty string. If it throws, the dialog shows the error. */

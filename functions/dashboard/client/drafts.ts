@@ -29,9 +29,11 @@ export function getDraft<T>(...name: readonly unknown[]): Draft<T> {
   return drafts.get(key) as Draft<T>;
 }
 
-/** Whether the user has a draft of one of these kinds. A draft's kind is the first part of its name. */
-export function hasDrafts(...kinds: readonly string[]): boolean {
-  return kinds.some((kind) => browserStorage.list(`${prefix}[${JSON.stringify(kind)}`).length > 0);
+/** Returns the names of the user's drafts of these kinds. The kind is the first part of a name. */
+export function listDrafts(...kinds: readonly string[]): string[] {
+  return kinds
+    .flatMap((kind) => browserStorage.list(`${prefix}[${JSON.stringify(kind)}`))
+    .map((key) => key.slice(prefix?.length));
 }
 
 function createDraft(key: string): Draft<unknown> {
@@ -77,9 +79,15 @@ export function closeDrafts(api: string, actor: string): void {
   deleteOtherDrafts(api, actor);
 }
 
-/** Deletes everyone's stored drafts. This tab goes on storing new ones. */
-export function deleteDrafts(api: string): void {
-  deleteOtherDrafts(api, '');
+/**
+ * Deletes everyone's stored drafts. This tab goes on storing new ones.
+ *
+ * @param keptKinds the kinds of the user's own drafts that stay
+ */
+export function deleteDrafts(api: string, ...keptKinds: readonly string[]): void {
+  const kept = listDrafts(...keptKinds).map((name) => `${prefix}${name}`);
+  for (const key of browserStorage.list(getPrefix(api)))
+    if (!kept.includes(key)) browserStorage.write(key, '');
 }
 
 function deleteOtherDrafts(api: string, actor: string): void {

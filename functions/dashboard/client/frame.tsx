@@ -5,7 +5,7 @@ import { isPullQueue } from './actions.ts';
 import { stored } from './browser-ports.ts';
 import {
   ask,
-  connection,
+  call,
   currentPlace,
   go,
   mount,
@@ -15,13 +15,15 @@ import {
   session,
   theme,
 } from './dashboard-state.ts';
-import { hasDrafts } from './drafts.ts';
+import { listDrafts } from './drafts.ts';
 import { countForPerson, getProblems, hasCritical, total } from './health.ts';
 import { counted } from './parts/format.ts';
+import { LiveStatus } from './parts/freshness.tsx';
 import { Icon, type IconName } from './parts/icon.tsx';
 import { Modal, Terms, usePins } from './parts/page.tsx';
 import { Button, Link } from './parts/parts.tsx';
 import { Face } from './parts/state.tsx';
+import { isRejected } from './problem.ts';
 import { PAGE_NAMES, pathTo, type Page } from './router.ts';
 import { signOut, toAppHref } from './session.ts';
 import { getTakenJobs, releaseAll } from './views/queue/taken-jobs.ts';
@@ -33,12 +35,6 @@ const PARENTS: Readonly<Record<string, Page>> = {
   'new-job': 'jobs',
   queue: 'overview',
 };
-const CONNECTION_WORDS = {
-  live: 'Live',
-  connecting: 'Connecting …',
-  lost: 'Connection lost',
-  paused: 'Updates paused',
-};
 const THEMES = [
   { value: '', label: 'Same as system', icon: 'system' },
   { value: 'light', label: 'Light', icon: 'sun' },
@@ -47,7 +43,6 @@ const THEMES = [
 
 /** The sidebar. On phones, it turns into a top bar and a bottom bar. */
 export function SideBar() {
-  const state = connection.value;
   const menu = getMenu();
   return (
     <header class="side">
@@ -83,7 +78,7 @@ export function SideBar() {
       <Pins />
       <div class="side-foot">
         <div>
-          <output class={`live is-${state}`}>{CONNECTION_WORDS[state]}</output>
+          <LiveStatus />
           <ThemeSwitch />
         </div>
         <div class="who" title={`${session.actor}: ${session.scopes.join(', ')}`}>
@@ -196,21 +191,33 @@ function ThemeSwitch() {
 function SignOut() {
   if (session.expires_at === null) return null;
   return (
-    <Button class="link" onClick={askSignOut}>
+    <Button class="link" onClick={() => void askSignOut()}>
       Sign out
     </Button>
   );
 }
 
-function askSignOut(): void {
+/** Whether a draft is about a job that has ended, so that it can't be sent any more. */
+async function isObsolete(draft: string): Promise<boolean> {
+  const [id] = /[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}/.exec(draft) ?? [];
+  if (id === undefined) return false;
+  return await call('getJob', { id }).then(
+    (job) => job.finished_at !== null,
+    (error: unknown) => isRejected(error, 'not_found'),
+  );
+}
+
+async function askSignOut(): Promise<void> {
   const failed = (): void => notify('Could not sign out. Try again.', true);
   const run = async (): Promise<string> => {
     await signOut(mount, releaseAll).catch(failed);
     return '';
   };
+  const obsolete = await Promise.all(listDrafts('dialog', 'answer').map(isObsolete));
   const hasTyped =
-    hasDrafts('form', 'dialog', 'answer', 'task as JSON') ||
-    getTakenJobs().some(({ text }) => text.trim() !== '');
+    obsolete.includes(false) ||
+    listDrafts('form', 'task as JSON').length > 0 ||
+    getTakenJobs().some(({ text, form }) => text.trim() !== '' || form !== undefined);
   if (!hasTyped) return void run();
   ask({
     title: 'Sign out, and discard what you typed?',

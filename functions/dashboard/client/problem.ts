@@ -43,6 +43,11 @@ export function isRejected(error: unknown, ...reasons: readonly (string | number
   );
 }
 
+/** Whether the server or its database failed, so that other requests probably fail too. */
+export function isOutage(error: unknown): boolean {
+  return error instanceof LeaseholdApiError && (error.status >= 500 || mayHaveWorked(error));
+}
+
 /** A form's fields by their API names. `unit` is the API's, if the form takes other units too. */
 export type Labels = Readonly<
   Record<string, { readonly label: string; readonly unit?: string | undefined }>
@@ -64,7 +69,9 @@ export function describe(error: unknown, labels: Labels = {}): Described {
       : { fields: {}, what: error.message, remedy: '' };
   if (!(error instanceof LeaseholdApiError))
     return { fields: {}, what: 'Something went wrong on this page.', remedy: 'Reload the page.' };
-  const { code, message, remedy = 'Try again in a moment.' } = error;
+  const { code, message } = error;
+  // The remedy for an outage tells programs which headers to read and to send.
+  const remedy = (code !== 'database_unavailable' && error.remedy) || 'Try again in a moment.';
   const isCutOff = code === 'unexpected_response' && error.status === 200;
   if (code === 'no_response' || isCutOff)
     return { fields: {}, what: 'The server cannot be reached.', remedy };

@@ -114,8 +114,9 @@ export async function signOut(mount: Mount, release: () => Promise<boolean>): Pr
   browserStorage.write(getSignOutName(mount), newUuid());
   const response = await fetch(`${mount.dashboard}/sign-out`, { method: 'POST' }).catch(() => null);
   if (!response?.ok) {
-    // The session may have ended anyway, and then nobody would delete them.
-    deleteDrafts(mount.api);
+    // The session may have ended anyway, and then nobody would delete the drafts. But if the
+    // releases failed too, we are offline, and she needs the record of her leases to end them.
+    deleteDrafts(mount.api, ...(isReleased ? [] : ['taken']));
     browserStorage.write(getSignOutName(mount), before);
     tab = 'open';
     throw new Error('Could not end the session.');

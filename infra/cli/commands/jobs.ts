@@ -2,7 +2,9 @@
 import { InvalidArgumentError } from 'commander';
 
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
+import type { ApiInput } from '../../../shared/client/connection.ts';
 import { resolveMatching } from '../../../shared/client/resolve-matching.ts';
+import { parseSearch } from '../../../shared/jobs/search-text.ts';
 import { isPending, JOB_STATES } from '../../../shared/jobs/states.ts';
 import type { JobState } from '../../../shared/jobs/states.ts';
 import { defined } from '../../../shared/lib/collections.ts';
@@ -78,7 +80,7 @@ Example
     .description('list or search jobs, newest first')
     .argument(
       '[words...]',
-      'a short id, part of a type or of an error message, a tag, a key, a payload value, or field:value',
+      'a short id, part of a type or of an error message, a tag, a key, a payload value, field:value, or a filter such as queue:emails',
     )
     .option('--error <error>', `jobs with this last error: ${ERROR_HELP}`)
     .option('--queue <queue>')
@@ -197,20 +199,25 @@ function sagaText({ undos, pivot, preview }: ActionResponse): string {
 
 async function listJobs(cli: Cli, words: readonly string[], options: ListOptions): Promise<void> {
   const { api } = cli.client();
+  const typed = parseSearch(words.join(' '));
+  const { from, until, ...others } = typed.filter;
   const { queue, state, type, tag } = options;
   const filter = {
-    queue,
-    type,
-    tag,
-    state: state?.join(),
-    search: words.join(' ') || undefined,
-    fingerprint: await findFingerprint(cli, options),
-    ordering_key: options.orderingKey,
-    dedup_key: options.dedupKey,
-    from: pastTime(options.since, cli.terminal.now()),
-    until: pastTime(options.until, cli.terminal.now()),
+    ...(others as ApiInput<'listJobs'>),
+    ...defined({
+      queue,
+      type,
+      tag,
+      state: state?.join(),
+      search: typed.words.join(' ') || undefined,
+      fingerprint: await findFingerprint(cli, options),
+      ordering_key: options.orderingKey,
+      dedup_key: options.dedupKey,
+      from: pastTime(options.since ?? from, cli.terminal.now()),
+      until: pastTime(options.until ?? until, cli.terminal.now()),
+    }),
   };
-  const isSearch = words.length > 0;
+  const isSearch = typed.words.length > 0;
   const paging = isSearch ? { ...options, maxRequests: MAX_SEARCH_REQUESTS } : options;
   let backTo = null as string | null;
   const { items, cursor } = await readPages(paging, async (limit, at) => {

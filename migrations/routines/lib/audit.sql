@@ -12,8 +12,8 @@ returns void
 language plpgsql
 as $$
 begin
-  insert into leasehold.queue_events (queue, xact_id, type, actor, details)
-  select j.queue, null::xid8, p_type, p_actor, jsonb_build_object(
+  insert into leasehold.queue_events (queue, xact_id, type, actor, job_ids, details)
+  select j.queue, null::xid8, p_type, p_actor, array_agg(j.id), jsonb_build_object(
     'count', count(*),
     'job_id', case when count(*) = 1 then min(j.id::text) end,
     'job_type', case when min(j.type) = max(j.type) then min(j.type) end,
@@ -24,6 +24,18 @@ begin
   where j.id = any (p_job_ids) and p_actor <> 'leasehold'
   group by j.queue;
 end
+$$;
+
+-- leasehold.changed_jobs: returns the jobs of the action whose rows have the ids "<first>-<last>". Other actions may have written
+-- rows in between. Internal.
+create or replace function leasehold.changed_jobs(p_range text) returns setof uuid
+language sql
+stable
+as $$
+  select distinct unnest(e.job_ids)
+  from leasehold.queue_events l
+  join leasehold.queue_events e on e.id between split_part(p_range, '-', 1)::bigint and l.id and (e.type, e.actor) = (l.type, l.actor)
+  where l.id = split_part(p_range, '-', 2)::bigint
 $$;
 
 -- leasehold.changed_fields: returns the differences between two JSON objects as [{"name", "old", "new"}]. It omits the values of

@@ -5,6 +5,7 @@
 -- - Inside a step, the fingerprint is "<code>@<hash>". The hash has 8 hex digits, and comes from the step's name with any ids
 --   masked.
 -- - Outside a step, the result is null, and the code itself serves as the fingerprint.
+-- - If a job waits for code, the hash comes from the message, which names its two steps or its field.
 --
 -- Any other error gets a hash of 12 hex digits, so that leasehold.stats never contains message text. The hash covers the error's
 -- name, the app function that threw it, and normalised forms of its message, root cause and step name (p_step).
@@ -18,6 +19,9 @@ declare
   v_known constant text := coalesce(current_setting('leasehold.fingerprints', true), '');
   v_fingerprint text;
 begin
+  if leasehold.waits_for_code(p_error ->> 'code') then
+    p_step := split_part(p_error ->> 'message', '. ', 1);
+  end if;
   if (p_error ->> 'code' in ('handler_error', 'unknown')) is not true then
     return (p_error ->> 'code') || '@' || lpad(leasehold.step_kind(p_step), 8, '0');
   end if;

@@ -10,9 +10,12 @@ const app = await useApp();
 const { send, signIn, session } = dashboardCalls(() => app);
 
 describe('the pages of the dashboard', () => {
-  test('need no sign-in and no query; only the session needs one', () => {
+  test('need no sign-in and no query; only their data needs one', () => {
     const closed = DASHBOARD_ROUTES.filter(({ access }) => access !== 'public');
-    expect(closed.map(({ path }) => path)).toEqual(['/dashboard/session']);
+    expect(closed.map(({ path }) => path)).toEqual([
+      '/dashboard/session',
+      '/dashboard/schedule-runs',
+    ]);
     expect(DASHBOARD_ROUTES.filter(({ database }) => database)).toEqual([]);
   });
 

@@ -60,6 +60,20 @@ withBrowser('limits', () => {
     await see('No keys have overrides.');
 
     const debt = page.getByRole('row', { name: /small.*A debt of [\d,]+ units takes/ });
+    const readSmall = async () =>
+      (await pool.query(`select leasehold.get_limit('llm', 'small') as key`)).rows[0].key;
+    for (const [units, notice] of [
+      [undefined, 'Nothing was changed.'],
+      ['70000', 'small now allows 70,000'],
+      ['', 'small now allows 90,000'],
+    ] as const) {
+      await debt.getByRole('link').click();
+      await see('Reset clears');
+      if (units !== undefined) await page.getByLabel('Units').fill(units);
+      await press('Save');
+      await see(notice);
+    }
+    expect(await readSmall()).toMatchObject({ own: null, debt: expect.toSatisfy((n) => n > 0) });
     await debt.getByRole('link').click();
     await press('Reset');
     await debt.waitFor({ state: 'detached' });

@@ -54,6 +54,7 @@ withBrowser('schedules and history', () => {
     await open('schedules?edit=edited');
     await field('When').fill('30 7 * * 1');
     await see('Every day at 03:00 → Every Monday at 07:30');
+    await page.getByLabel('Next runs').getByText('07:30').first().waitFor();
     const runs = await page.getByLabel('Next runs').getByRole('listitem').allTextContents();
     expect(runs.filter((run) => /^Mon .* 07:30 GMT\+9$/.test(run))).toHaveLength(5);
     await sam.call('PATCH', url, { priority: 'high' });

@@ -230,12 +230,15 @@ withBrowser('a person’s task', () => {
     });
 
     await addTask('Cold tea');
+    // The board now has a type of its own, so the form doesn't invent one.
+    expect(await page.getByLabel('Type of task').inputValue()).toBe('');
+    await page.getByLabel('Type of task').fill('review');
     await button(page, 'Edit as JSON').click();
     await page.getByLabel('Payload', { exact: true }).and(page.locator(':focus')).waitFor();
     await button(page, 'Add job').click();
     await region(page, 'Timeline').waitFor();
     expect(await readLatest()).toMatchObject({
-      type: 'task',
+      type: 'review',
       payload: { title: 'Cold tea', text },
     });
   });

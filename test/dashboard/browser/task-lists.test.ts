@@ -145,8 +145,12 @@ withBrowser("a pull queue's lists", () => {
         onTestFinished(close);
         for (let tab = 0; tab < 5; tab++) {
           const page = await context.newPage();
+          // The charts ask for their marks last.
+          const marks = ['changes', 'workers'].map((name) =>
+            page.waitForRequest((request) => request.url().includes(`/v1/${name}`)),
+          );
           await page.goto(`/dashboard/queues/${queue}`);
-          await list(page, 'Waiting').waitFor();
+          await Promise.all([list(page, 'Waiting').waitFor(), ...marks]);
           pages.push(page);
         }
       }

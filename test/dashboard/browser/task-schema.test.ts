@@ -4,6 +4,7 @@ import * as z from 'zod';
 
 import { defineJob } from '../../../functions/package/index.ts';
 import { signToken } from '../../support/app.ts';
+import { axeFaults } from './support/axe.ts';
 import { launchChromium, withBrowser } from './support/chromium.ts';
 import { newPerson } from './support/dashboard-harness.ts';
 import { useMountedApp } from './support/mounted-app.ts';
@@ -13,7 +14,18 @@ const review = defineJob({
   queue: 'refunds',
   schema: z.object({ title: z.string(), order: z.number(), message: z.string() }),
 });
-const price = defineJob({ type: 'price', queue: 'prices' }).returns(z.object({ cents: z.int() }));
+const price = defineJob({ type: 'price', queue: 'prices' }).returns(
+  z.object({
+    cents: z.int().min(100),
+    isFinal: z.boolean(),
+    currency: z.enum(['EUR', 'USD']).default('EUR'),
+    validUntil: z.date(),
+    shipsOn: z.coerce.date().optional(),
+    note: z.string().nullable(),
+    lines: z.array(z.object({ sku: z.string().min(3) })),
+    extra: z.record(z.string(), z.number()).optional(),
+  }),
+);
 const app = await useMountedApp('/leasehold', { jobs: [review, price] });
 
 withBrowser('a task with a schema', () => {
@@ -57,36 +69,85 @@ withBrowser('a task with a schema', () => {
     await page.getByText('She phoned.').first().waitFor();
   });
 
-  test('a wrong result is refused with its fields, and the task stays with its holder', async () => {
+  async function addPrice() {
     await app.leasehold.call('PUT', '/v1/queues/prices', { body: { delivery: 'pull' } });
     const body = { queue: 'prices', type: price.type, payload: null };
-    const added = await app.leasehold.call('POST', '/v1/jobs', { body });
-    const read = async () =>
-      (await app.leasehold.call('GET', `/v1/jobs/${String(added.body['id'])}`)).body;
+    const id = String((await app.leasehold.call('POST', '/v1/jobs', { body })).body['id']);
     const browser = await launchChromium();
     onTestFinished(() => browser.close());
-    const { page } = await newPerson(browser, { baseURL: app.url });
-    const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
+    const { page } = await newPerson(browser, { baseURL: app.url, timezoneId: 'Europe/Berlin' });
     await page.goto('/leasehold/queues/prices');
-    await page.getByLabel('Token').fill(await signToken('read work'));
+    await page.getByLabel('Token').fill(await signToken('read work human'));
     await page.keyboard.press('Enter');
+    const read = async () => (await app.leasehold.call('GET', `/v1/jobs/${id}`)).body;
+    return { id, page, read };
+  }
+
+  test.for(['Complete', 'Complete the job'])(
+    'a result is a form, whose refusals stand beside their fields: %s',
+    async (complete) => {
+      const { id, page, read } = await addPrice();
+      const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
+      const field = (label: string) => page.getByLabel(label, { exact: true });
+      const problemOf = (label: string) =>
+        page.locator('.field', { has: field(label) }).getByRole('alert');
+      if (complete === 'Complete') await press('Take the next task');
+      else {
+        const claim = await app.leasehold.call('POST', '/v1/queues/prices/claims', { body: {} });
+        const [{ fencing_token }] = claim.body['jobs'] as [{ fencing_token: string }];
+        const body = { fencing_token, question: 'How much?' };
+        await app.leasehold.call('POST', `/v1/leases/${id}/escalate`, { body });
+        await page
+          .getByRole('link', { name: /Needs a person/ })
+          .first()
+          .click();
+        await press('I did it myself…');
+      }
+      await field('Cents').fill('many');
+      await press(complete);
+      await problemOf('Cents').getByText('Enter a number').waitFor();
+      await field('Cents').fill('9');
+      await field('Is final').selectOption('No');
+      await field('Valid until').fill('2030-01-31T12:00');
+      for (const _ of [1, 2]) await press('Add to Lines');
+      await page.getByLabel('Sku').last().fill('x');
+      await press('Remove Lines 1');
+      await press(complete);
+      await problemOf('Cents').getByText('100').waitFor();
+      await problemOf('Sku').getByText('3').waitFor();
+      expect(await axeFaults(page)).toEqual([]);
+      expect(await read()).toMatchObject({ result: null });
+
+      await field('Cents').fill('900');
+      await field('Sku').fill('012');
+      await page.getByLabel('Extra').fill('{"tax": 19}');
+      await press(complete);
+      await expect.poll(read, { timeout: 10_000 }).toMatchObject({ state: 'succeeded' });
+      expect((await read())['result']).toEqual({
+        cents: 900,
+        isFinal: false,
+        currency: 'EUR',
+        validUntil: '2030-01-31T11:00:00.000Z',
+        note: null,
+        lines: [{ sku: '012' }],
+        extra: { tax: 19 },
+      });
+    },
+  );
+
+  test('a refusal reaches its field after a network cut too', async () => {
+    const { page } = await addPrice();
+    const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
     await press('Take the next task');
-    await page
-      .getByRole('region', { name: 'The result’s schema' })
-      .getByText('cents')
-      .first()
-      .waitFor();
-    const text = page.getByLabel('Result, or why it failed');
-    await text.fill('{"cents": "many"}');
+    await page.getByLabel('Cents').fill('9');
+    await page.getByLabel('Is final').selectOption('Yes');
+    await page.getByLabel('Valid until').fill('2030-01-31T12:00');
+    await page.route('**/complete', (route) => route.abort(), { times: 1 });
     await press('Complete');
-    await page
-      .getByText(/Result “cents”: .*expected number/)
-      .first()
-      .waitFor();
-    expect(await text.inputValue()).toBe('{"cents": "many"}');
-    expect(await read()).toMatchObject({ state: 'running' });
-    await text.fill('{"cents": 900}');
-    await press('Complete');
-    await expect.poll(read, { timeout: 10_000 }).toMatchObject({ result: { cents: 900 } });
+    await page.getByText('Your report is not confirmed yet.').waitFor();
+    // A page that loads repeats the report by itself.
+    await page.reload();
+    await page.locator('.field', { hasText: 'Cents' }).getByRole('alert').waitFor();
+    expect(await page.getByLabel('Cents').inputValue()).toBe('9');
   });
 });

@@ -162,7 +162,7 @@ withBrowser('true words', () => {
     await page.getByLabel('What changed?').fill('The bank is back');
     await confirm(page, 'Retry 3 jobs');
     await page.getByRole('link', { name: 'Show them' }).click();
-    for (const id of ids) await page.locator(`.events a[href$="${id}"]`).waitFor();
+    for (const id of ids) await page.locator(`#row-${id}`).waitFor();
 
     await openLive(page, '/history');
     await page.getByRole('link', { name: '3 payment.refund jobs' }).waitFor();

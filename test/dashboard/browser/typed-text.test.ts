@@ -92,7 +92,8 @@ withBrowser('typed text', () => {
     await put();
     await page.reload();
     expect(await page.getByLabel('When').inputValue()).toBe('0 3 * * *');
-    const [run] = await page.getByRole('list', { name: 'Next runs' }).locator('li').allInnerTexts();
+    const runs = page.getByRole('list', { name: 'Next runs' }).locator('li');
+    const run = await runs.first().innerText();
     expect(run).toMatch(/ 20\d\d 03:00 UTC$/);
   });
 

@@ -12,7 +12,9 @@ test.each([
   ['tenant:acme', ['Acme', 'acme']],
   ['tenant:acme-labs', ['acme-labs']],
   ['tenant:labs', []],
-  ['tenant:muller', ['Müller']],
+  ['tenant:müller', ['Müller']],
+  ['tenant:muller', []],
+  ['muller', ['Müller']],
   ['labs', ['acme-labs']],
 ])('a field matches its whole value, and a bare word any word: %s', async (search, expected) => {
   const jobs = leasehold({ database: pool, jobs: [sync] });

@@ -26,12 +26,11 @@ const OPTIONS = {
   ordering_key: 'customer 1',
   dedup_key: 'nightly',
   on_duplicate: 'return',
-  unique_key: 'once',
   expires_in_seconds: 600,
   tags: ['night'],
   headers: { tenant: 'acme' },
   payload_types: { at: 'Date' },
-} as const satisfies Record<Exclude<JobOptionName, keyof typeof DEBOUNCE>, unknown>;
+} as const satisfies Record<Exclude<JobOptionName, keyof typeof DEBOUNCE | 'unique_key'>, unknown>;
 /** These exclude a dedup key. */
 const DEBOUNCE = { debounce_key: 'k', debounce_seconds: 5, max_wait_seconds: 60 };
 
@@ -42,8 +41,13 @@ async function enqueueBySql(job: object): Promise<unknown> {
   );
 }
 
-test('a schedule can set every job option', async () => {
-  expect(Object.keys({ ...OPTIONS, ...DEBOUNCE }).sort()).toEqual(Object.keys(jobOptions).sort());
+test('a schedule refuses a unique key, with which it would run only once', async () => {
+  await expect(schedules.put('once', { unique_key: 'once' })).rejects.toThrow('run only once');
+});
+
+test('a schedule can set every other job option', async () => {
+  const { unique_key: _uniqueKey, ...others } = jobOptions;
+  expect(Object.keys({ ...OPTIONS, ...DEBOUNCE }).sort()).toEqual(Object.keys(others).sort());
   await schedules.put('full', OPTIONS);
   await schedules.pass(61);
   expect(await fireSchedules(app.deps())).toMatchObject({ decided: 1, failed: 0 });

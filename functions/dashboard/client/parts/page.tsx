@@ -3,6 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
 import { stored } from '../browser-ports.ts';
+import { isStale } from '../dashboard-state.ts';
 import type { Filters, Query } from '../router.ts';
 import { Icon } from './icon.tsx';
 import { Button, Link } from './parts.tsx';
@@ -35,7 +36,12 @@ export function Head(props: {
 
 /** The summary sentence at the top of a page. Wrap its main point in `<strong>`. */
 export function Answer({ children }: { readonly children?: ComponentChildren }) {
-  return <p class="answer">{children}</p>;
+  return (
+    <p class="answer">
+      {isStale.value && 'When we last heard: '}
+      {children}
+    </p>
+  );
 }
 
 /** A table's column headings. The headings in `numbers` are right-aligned. */
@@ -139,7 +145,7 @@ export function Fresh(props: {
 }) {
   return (
     <button type="button" class={props.news ? 'fresh' : 'fresh calm'} onClick={props.show}>
-      {props.news || `${props.calm} · Refresh`}
+      {props.news || (isStale.value ? 'Refresh' : `${props.calm} · Refresh`)}
     </button>
   );
 }

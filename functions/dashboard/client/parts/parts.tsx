@@ -1,7 +1,7 @@
 /** Small components shared by all views. */
 import type { ComponentChildren } from 'preact';
 
-import { clock, go, mount, notify } from '../dashboard-state.ts';
+import { clock, go, may, mount, notify } from '../dashboard-state.ts';
 import type { Loaded } from '../hooks.ts';
 import { describe } from '../problem.ts';
 import { toHref } from '../session.ts';
@@ -129,6 +129,11 @@ export function Failure(props: { readonly error: unknown; readonly retry: () => 
 export function LoadStatus({ of: { value, error, reload } }: { readonly of: Loaded<unknown> }) {
   if (error !== undefined) return <Failure error={error} retry={reload} />;
   return value === undefined ? <Loading /> : null;
+}
+
+/** Follows advice to retry, for a person who has no button for it. */
+export function NeedsScope() {
+  return may('operate') ? null : <span>To retry or cancel, you need the “operate” scope.</span>;
 }
 
 export function Loading() {

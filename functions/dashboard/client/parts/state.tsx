@@ -6,7 +6,7 @@ import {
   describeWait,
 } from '../../../../shared/health/wait-reason.ts';
 import type { JobSummary, WaitReason } from '../../../../shared/jobs/schemas.ts';
-import { getState, isPending } from '../../../../shared/jobs/states.ts';
+import { getState, isPending, waitsInStep } from '../../../../shared/jobs/states.ts';
 import { clockTime, relative } from './format.ts';
 import { Icon } from './icon.tsx';
 
@@ -85,6 +85,7 @@ const REASONS: Readonly<Record<string, string>> = {
   signal: 'Waiting for a signal',
   join: 'Waiting for its children',
   question: 'Waiting for an answer',
+  code: 'Waiting for other code',
 };
 
 /**
@@ -126,19 +127,14 @@ export function canReschedule({ waiting_for, state }: JobSummary): boolean {
 }
 
 /**
- * Whether the handler has suspended the job, for example to sleep or wait for a signal. If so, the last error no longer matters.
- */
-export function waitsInStep({ waiting_for, state }: JobSummary): boolean {
-  return (
-    state !== 'retrying' &&
-    ['limit', 'sleep', 'signal', 'join', 'question'].includes(waiting_for ?? '')
-  );
-}
-
-/**
  * Whether the job is pending because the last worker to claim it had no handler for its type. This doesn't count as a failed
  * attempt.
  */
 export function lacksHandler(job: JobSummary): boolean {
   return isPending(job.state) && job.last_error?.code === 'unknown_type' && !waitsInStep(job);
+}
+
+/** Returns the sentence that names the two steps, or the field, for which a job waits for code. */
+export function describeCodeWait({ last_error }: JobSummary): string {
+  return last_error?.message.replace(/(?<=\.) .*/s, '') ?? '';
 }

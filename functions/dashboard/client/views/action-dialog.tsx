@@ -15,6 +15,8 @@ import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/page.tsx';
 import { Button } from '../parts/parts.tsx';
+import { SchemaForm } from '../parts/schema-form.tsx';
+import { describeRefusal } from '../parts/schema-values.ts';
 import { describe, mayHaveWorked, findLengthProblem, Problem } from '../problem.ts';
 
 /** Shows the dialog for the current action. Only one dialog can be open at a time. */
@@ -24,20 +26,28 @@ export function ActionDialog() {
   return action === undefined ? null : <OpenDialog key={key} action={action} />;
 }
 
+const MAX_SUBJECT_CHARS = 70;
 const MAY_HAVE_WORKED =
   'It may have worked anyway. Try again in this dialog, or check before you start over.';
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
-  const { fields = [], instead = [] } = action;
+  const { fields = [], instead = [], schema } = action;
   const initials = Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial]));
-  // The subject may be thousands of ids.
-  const subject = useMemo(() => hashCode(JSON.stringify(action.subject)), []);
+  const subject = useMemo(() => {
+    // The subject may be thousands of ids. One id stays, so that signing out can look up its job.
+    const text = JSON.stringify(action.subject);
+    return text.length > MAX_SUBJECT_CHARS ? hashCode(text) : text;
+  }, []);
   const draft = getDraft<typeof initials>('dialog', subject, action.title, initials);
   const values = { ...initials, ...draft.value };
   const [progress, setProgress] = useState('');
   const [error, setError] = useState<unknown>();
   const labels = Object.fromEntries(fields.map(({ name, label }) => [name, { label }]));
-  const rejected = error === undefined ? undefined : describe(error, labels);
+  const rejected =
+    error === undefined
+      ? undefined
+      : { ...describe(error, labels), ...(schema && describeRefusal(schema, values, error)) };
+  const type = (name: string, text: string): void => draft.set({ ...draft.peek(), [name]: text });
   useLayoutEffect(() => {
     const [first] = Object.keys(rejected?.fields ?? {});
     if (first) document.getElementById(`field-${first}`)?.focus();
@@ -65,12 +75,12 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
     if (wrong) return;
     setProgress('One moment …');
     try {
-      const message = await run(trimmed, setProgress);
+      const message = await run({ ...values, ...trimmed }, setProgress);
       draft.set(undefined);
       close();
       if (message === '') return;
-      notify(message, false, action.next);
       followAction();
+      notify(message, false, await action.next?.().catch(() => undefined));
     } catch (thrown) {
       // Show the error as a notification if the user closed the dialog while the request was in flight.
       if (asked.peek() !== action) notifyError(thrown);
@@ -117,10 +127,19 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
                 field={field}
                 value={values[field.name] ?? ''}
                 problem={rejected?.fields[field.name]}
-                onInput={(text) => draft.set({ ...draft.peek(), [field.name]: text })}
+                onInput={(text) => type(field.name, text)}
               />
             );
           })}
+          {schema && (
+            <SchemaForm
+              schema={schema}
+              prefix="field-"
+              texts={values}
+              problems={rejected?.fields ?? {}}
+              onInput={type}
+            />
+          )}
           {rejected?.what && (
             <ProblemLine>{`${rejected.what} ${mayHaveWorked(error) ? MAY_HAVE_WORKED : rejected.remedy}`}</ProblemLine>
           )}

@@ -18,10 +18,11 @@ import {
 import { SearchGap, useJobs } from '../parts/found-jobs.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Fresh, Head } from '../parts/page.tsx';
-import { Ago, Button, Failure, Link, LoadStatus, Moment } from '../parts/parts.tsx';
+import { Ago, Button, Failure, Link, LoadStatus, Moment, NeedsScope } from '../parts/parts.tsx';
 import { jobPath, pathTo, type Filters } from '../router.ts';
 import { askResolveGroup, askRunRetries } from './job/actions.ts';
 import { Steps } from './queue/trends.tsx';
+import { WaitingForCode } from './waiting-for-code.tsx';
 
 export function ErrorsView({ query }: { readonly query: Filters }) {
   const range = getRange(query['range']);
@@ -46,6 +47,7 @@ export function ErrorsView({ query }: { readonly query: Filters }) {
           reload={errors.reload}
         />
       )}
+      <WaitingForCode filter={query} />
       <LoadStatus of={errors} />
       {errors.value && !fingerprint && (
         <Steps range={range} queue={queue} type={type} onlyFailing />
@@ -317,6 +319,7 @@ function Details({ group }: { readonly group: ErrorGroup }) {
           </Link>
         )}
         <Link to={jobPath(group.sample.job_id)}>Open the latest job</Link>
+        {dead > 0 && <NeedsScope />}
         {dead > 0 && may('operate') && (
           <Button class="link" onClick={() => void askResolveGroup('cancel', group)}>
             Cancel {wholeNumber(dead)}

@@ -284,7 +284,11 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
     prefix: 'limit-',
     subject: of,
     saved: value?.own ?? {},
-    send: (values) => save('editLimit', values),
+    async send(values) {
+      if (Object.keys(values).length > 0) return await save('editLimit', values);
+      notify('Nothing was changed.');
+      go(pathTo('limits'));
+    },
   });
   const reset = useSubmit(() => save('putLimit', {}).then(form.reset));
   const problem = form.problem || reset.problem;

@@ -94,6 +94,7 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
   // Never guess from other tasks, whose type may tell an agent to do something else entirely.
   const defined = (known.value?.types ?? []).filter((one) => one.queue === queue);
   const offered = new Set([...defined, ...(latest.value?.jobs ?? [])].map(({ type }) => type));
+  const hasOwnTypes = [...offered].some((type) => type !== 'task');
   const { add, forgetId } = getAdder(['task', queue], queuePath(queue));
   // The fields that each type's schema has asked for. Only the server knows the schemas.
   const lacking = useRef(new Map<unknown, readonly string[]>()).current;
@@ -112,7 +113,7 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
   const { field, values, problem, submit, reset } = useForm(TASK_FIELDS, {
     prefix: 'task-',
     subject: queue,
-    initial: { type: defined.length === 1 ? defined[0]?.type : 'task' },
+    initial: { type: defined.length === 1 ? defined[0]?.type : hasOwnTypes ? '' : 'task' },
     send: (task) =>
       add(toJob(task) as ApiInput<'enqueueJob'>).catch((error: unknown) => {
         const names = getLackingFields(error);
@@ -124,7 +125,9 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
         );
       }),
   });
-  if ((known.value ?? known.error) === undefined) return <Loading />;
+  if ([known, latest].some(({ value, error }) => (value ?? error) === undefined))
+    return <Loading />;
+  const types = defined.map(({ type }): [string, string] => [type, type]);
   return (
     <form noValidate onSubmit={submit}>
       <Answer>
@@ -133,7 +136,10 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
       <div class="write">
         <Field {...field('title', { spellcheck: true, required: true })} />
         <Field {...field('text', { spellcheck: true })} rows={8} />
-        <Field {...field('type', { list: 'task-types' })} />
+        <Field
+          {...field('type', defined.length > 1 ? {} : { list: 'task-types' })}
+          options={defined.length > 1 ? [['', 'Choose …'], ...types] : undefined}
+        />
         <Suggestions id="task-types" values={[...offered]} />
         {problem && <ProblemLine>{problem}</ProblemLine>}
         <div class="send">

@@ -6,7 +6,7 @@ import { sentence } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { JsonSection } from '../parts/json-tree.tsx';
 import { Answer, Head, Terms } from '../parts/page.tsx';
-import { Button, CopyButton, errorText, LoadStatus, Moment } from '../parts/parts.tsx';
+import { Button, CopyButton, errorText, Link, LoadStatus, Moment } from '../parts/parts.tsx';
 import { pathTo } from '../router.ts';
 import { askResolve, type Verb } from './outbox-actions.ts';
 
@@ -68,6 +68,9 @@ function Details({ event }: { readonly event: OutboxEvent }) {
       <>
         <Moment at={event.created_at} /> by {event.created_by}
       </>
+    ),
+    'Waits for': event.held_by && (
+      <Link to={pathTo('outbox', { event: event.held_by })}>An earlier event</Link>
     ),
     Ended: event.done_at && <Moment at={event.done_at} />,
   };

@@ -37,7 +37,7 @@ function Outbox() {
     shown.current += QUARANTINED_PER_PAGE;
     stopped.reload();
   };
-  const held = useLive('listEvents', { state: 'held', limit: 200 }, 'any_change');
+  const held = useLive('listEvents', { state: 'retrying', limit: 200 }, 'any_change');
   const skipped = useLive('listEvents', { state: 'skipped', limit: 12 }, 'any_change');
   const latest = useLive('listEvents', { limit: 12 }, 'any_change');
   const all = [metrics, stopped, held, skipped, latest];
@@ -63,10 +63,7 @@ function Outbox() {
               />
             )}
             <Numbers metrics={metrics.value} />
-            <Feed
-              title="Waiting for a retry"
-              events={waiting.events.filter((event) => event.held_by === null)}
-            />
+            <Feed title="Waiting for a retry" events={waiting.events} />
             <Feed title="Skipped" events={skipped.value?.events ?? []} />
           </div>
           <Feed title="Latest events" events={latest.value.events} />
@@ -78,12 +75,13 @@ function Outbox() {
   );
 }
 
-/** Shows the problems that link to this page. A quarantine has its own section. */
+/** Shows the problems that link to this page. A quarantine has its own section, unless more is wrong. */
 function Problems() {
   return overview.value?.problems
     .filter(
-      ({ kind, cause }) =>
-        kind === 'inbox_gap' || (kind === 'stuck_relay' && cause !== 'quarantine'),
+      ({ kind, cause, severity }) =>
+        kind === 'inbox_gap' ||
+        (kind === 'stuck_relay' && (cause !== 'quarantine' || severity === 'critical')),
     )
     .map((problem) => (
       <div key={`${problem.kind} ${problem.cause}`} class="note watch">
@@ -97,12 +95,15 @@ function Problems() {
 function Summary({ metrics }: { readonly metrics: OutboxMetrics }) {
   const { count, capped } = metrics.quarantined;
   const oldest = metrics.oldest_unpublished_seconds;
+  const failing = overview.value?.retrying_events ?? { count: 0, capped: false };
   const calm = metrics.retention.oldest_event_at
     ? 'None are waiting to be published.'
     : 'Events that your app adds to the outbox appear here.';
   return (
     <Answer>
       <strong>
+        {failing.count > 0 &&
+          `${plural(failing.count, 'event', 'events', failing.capped)} could not be sent. `}
         {count === 0 ? 'No events are' : plural(count, 'event is', 'events are', capped)}{' '}
         quarantined.
       </strong>{' '}

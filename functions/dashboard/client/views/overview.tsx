@@ -8,8 +8,8 @@ import type { Stats } from '../../../../shared/api/stats.ts';
 import { fitToData } from '../../../../shared/stats/fit.ts';
 import {
   clock,
-  connection,
   go,
+  isStale,
   latestEvents,
   may,
   overview,
@@ -38,8 +38,9 @@ import {
   wholeNumber,
   sentence,
 } from '../parts/format.ts';
+import { ifCurrent, VerdictAge } from '../parts/freshness.tsx';
 import { Icon } from '../parts/icon.tsx';
-import { Answer, Columns, Head } from '../parts/page.tsx';
+import { Columns, Head } from '../parts/page.tsx';
 import { Button, Failure, Link, Loading, Moment } from '../parts/parts.tsx';
 import { State, type Look } from '../parts/state.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
@@ -49,7 +50,7 @@ import {
   getStatus,
   NO_PROBLEM,
   PauseButton,
-  ProblemLink,
+  ProblemList,
   type Status,
 } from './queue/status.tsx';
 import { Changes } from './queue/trends.tsx';
@@ -88,7 +89,7 @@ export function OverviewView({ query }: { readonly query: Filters }) {
         <Loading />
       ) : isNew ? (
         <>
-          {seen.problems.length > 0 && <Summary seen={seen} />}
+          {seen.problems.length + seen.retrying_events.count > 0 && <Summary seen={seen} />}
           <FirstRun />
           {seen.queues.some(({ name }) => name !== TEST_TYPE) && (
             <QueueTable seen={seen} range={range} stats={undefined} />
@@ -160,44 +161,40 @@ function Summary({ seen }: { readonly seen: Overview }) {
       {count === 1 ? 'needs' : 'need'} a person.
     </>
   );
+  // One quarantined event is a problem of its own, which must not hide a receiver that is down.
+  const isUnsentNamed = problems.some(({ kind, cause }) => kind === 'stuck_relay' && !cause);
+  const notSent = unsent.count > 0 && !isUnsentNamed && (
+    <>
+      <Link to={pathTo('outbox')}>{plural(unsent.count, 'event', 'events', unsent.capped)}</Link>{' '}
+      could not be sent, and will be tried again.
+    </>
+  );
+  const isCalm = problems.length === 0;
+  const headline = isCalm
+    ? (count > 0 && needPerson) || notSent || `${ifCurrent(NO_PROBLEM)}.`
+    : needy > 1
+      ? `${needy} of ${Math.max(needy, queues.length + left_out)} queues need attention.`
+      : `${plural(problems.length, 'problem needs', 'problems need')} attention.`;
   return (
-    <Answer>
-      {named.map((problem) => (
-        <ProblemLink key={`${problem.kind} ${problem.queue}`} problem={problem} />
-      ))}
-      {problems.length === 0 && (count > 0 || unsent.count === 0) && (
-        <strong>{count > 0 ? needPerson : `${NO_PROBLEM}.`}</strong>
-      )}
-      {unsent.count > 0 && !problems.some(({ kind }) => kind === 'stuck_relay') && (
-        <strong>
-          {' '}
-          <Link to={pathTo('outbox')}>
-            {plural(unsent.count, 'event', 'events', unsent.capped)}
-          </Link>{' '}
-          could not be sent, and will be tried again.
-        </strong>
-      )}
-      {needy > 1 && (
-        <strong>
-          {needy} of {Math.max(needy, queues.length + left_out)} queues need attention.
-        </strong>
-      )}
-      {problems.length > 0 && count > 0 && !isNamed && <> {needPerson}</>}
-      {problems.length === 0 &&
-        retrying.count > 0 &&
-        ` ${plural(retrying.count, 'job is', 'jobs are', retrying.capped)} retrying.`}
-      {problems.length === 0 &&
-        throttled.count > 0 &&
-        ` ${plural(throttled.count, 'job is', 'jobs are', throttled.capped)} waiting for a limit.`}
-      {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
-      {may('work') && <JobsToTake queues={queues} also={count > 0} />}
-      {(connection.value === 'paused' || connection.value === 'lost') && (
-        <span class="quiet">
-          {' '}
-          As of <Moment at={seen.at} />.
-        </span>
-      )}
-    </Answer>
+    <div class="answer">
+      <p>
+        <strong>{headline}</strong>
+        <VerdictAge />
+      </p>
+      <ProblemList problems={named} />
+      <p class="aside">
+        {headline !== notSent && notSent}
+        {!isCalm && count > 0 && !isNamed && <> {needPerson}</>}
+        {isCalm &&
+          retrying.count > 0 &&
+          ` ${plural(retrying.count, 'job is', 'jobs are', retrying.capped)} retrying.`}
+        {isCalm &&
+          throttled.count > 0 &&
+          ` ${plural(throttled.count, 'job is', 'jobs are', throttled.capped)} waiting for a limit.`}
+        {paused > 0 && ` ${plural(paused, 'queue is', 'queues are')} paused.`}
+        {may('work') && <JobsToTake queues={queues} also={count > 0} />}
+      </p>
+    </div>
   );
 }
 
@@ -236,6 +233,7 @@ function JobsToTake({ queues, also }: Pick<Overview, 'queues'> & { readonly also
 const COUNTED = ['scheduled', 'queued', 'running', 'waiting', 'retrying'] as const;
 
 const IDLE: Status = { look: 'waiting', title: 'Idle' };
+const UNKNOWN: Status = { look: 'waiting', title: 'Unknown' };
 const WELL = 'Keeping up';
 /** With more queues than this, the table hides the healthy queues below its first few rows, to keep the charts in view. */
 const MOST_UNFOLDED = 12;
@@ -260,7 +258,8 @@ function QueueTable(props: {
   // Keep treating a queue as busy for a few minutes, so that its row doesn't move every time a job starts or ends.
   const busyUntil = useRef(new Map<string, number>()).current;
   for (const queue of props.seen.queues)
-    if (calmStatus(queue, hour, now) !== IDLE) busyUntil.set(queue.name, now + BUSY_SECONDS * 1000);
+    if (![IDLE, UNKNOWN].includes(calmStatus(queue, hour, now)))
+      busyUntil.set(queue.name, now + BUSY_SECONDS * 1000);
   const queues = props.seen.queues.toSorted(
     byNeed(props.seen, ({ name }) => (busyUntil.get(name) ?? 0) > now),
   );
@@ -275,7 +274,7 @@ function QueueTable(props: {
     const trouble = getStatus(queue, getProblems(props.seen, queue.name), groups, now);
     const status = trouble ?? calmStatus(queue, hour, now);
     const isUnserved = status.look === 'waiting' && queue.due.count > 0;
-    const isHealthy = !trouble && !isUnserved && !hasDoubt(queue, hour, now);
+    const isHealthy = !trouble && !isStale.value && !isUnserved && !hasDoubt(queue, hour, now);
     const canFold =
       isHealthy && queue.delivery !== 'pull' && at >= FIRST_ROWS && queues.length > MOST_UNFOLDED;
     return { queue, status, canFold };
@@ -336,6 +335,7 @@ function QueueTable(props: {
  * no warning signs. It is only "Idle" if it is empty.
  */
 function calmStatus(queue: QueueOverview, hour: Stats | undefined, now: number): Status {
+  if (isStale.value) return UNKNOWN;
   const { expired, caught } = hour?.parts.find(({ name }) => name === queue.name)?.total ?? {};
   const bad = namedCounts({ 'expired in 1 h': expired, 'caught in 1 h': caught });
   const facts = [...bad, ...describeHeld(queue)];

@@ -1,7 +1,9 @@
 import type { ComponentChild } from 'preact';
 
 import type { WorkerList } from '../../../../shared/api/stats.ts';
-import { clock } from '../dashboard-state.ts';
+import { describeProblem } from '../../../../shared/health/problems.ts';
+import { clock, overview } from '../dashboard-state.ts';
+import { getProblems } from '../health.ts';
 import { getEvents, useReloads } from '../hooks.ts';
 import { useWorkers } from '../parts/charts.tsx';
 import { plural, secondsSince, shortId, wholeNumber } from '../parts/format.ts';
@@ -10,6 +12,7 @@ import { Answer, Columns, Head } from '../parts/page.tsx';
 import { Ago, Failure, Link, LoadStatus, Moment } from '../parts/parts.tsx';
 import { setbackText } from '../parts/state.tsx';
 import { jobPath, pathTo, type Filters } from '../router.ts';
+import { adviseOnNoWorker } from './queue/status.tsx';
 
 const LATELY_SECONDS = 5 * 60;
 const MAX_LOST_JOBS = 20;
@@ -32,9 +35,25 @@ export function WorkersView({ query }: { readonly query: Filters }) {
           </Link>
         )}
       </Head>
+      {queue && <NotStarting name={queue} />}
       <LoadStatus of={workers} />
       {workers.value && <Lists list={workers.value} queue={queue} />}
     </>
+  );
+}
+
+/** Repeats the problem that leads to this page, with its job and what to do. */
+function NotStarting({ name }: { readonly name: string }) {
+  const problem = getProblems(overview.value, name).find(({ kind }) => kind === 'no_worker');
+  const oldest = overview.value?.queues.find((queue) => queue.name === name)?.oldest_job;
+  if (!problem) return null;
+  return (
+    <div class="note watch">
+      <p>
+        <b>{describeProblem(problem, clock.value)}.</b> {adviseOnNoWorker(name)}.{' '}
+        {oldest && <Link to={jobPath(oldest.id)}>Open the oldest job</Link>}
+      </p>
+    </div>
   );
 }
 

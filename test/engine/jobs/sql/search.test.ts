@@ -76,19 +76,19 @@ test('finds what people paste', async () => {
     'email:anna.smith84@example.com',
     'customer:Robinson',
     'lukasz',
-    'name:lukasz',
+    'name:Łukasz',
   ])
     expect(await pages({ search }), `search for ${search}`).toEqual([[id]]);
-  for (const search of ['smith84@example.com', 'name:Robinson', 'customer:Robin'])
+  for (const search of ['smith84@example.com', 'name:Robinson', 'customer:Robin', 'name:lukasz'])
     expect(await pages({ search }), `search for ${search}`).toEqual([[]]);
 });
 
-test('a very large payload is searched at the top level and by whole paths', async () => {
+test('a very large payload is searched at every depth', async () => {
   const payload = { file: 'x'.repeat(140_000), user: { id: 'deep' }, kind: 'top' };
   const id = await addJob(db.sql, { payload });
   await db.pool.query(`select leasehold.cancel($1, 'test')`, [id]);
   expect((await pages({ search: 'top user.id:deep' })).flat()).toEqual([id]);
-  expect((await pages({ search: 'deep' })).flat()).toEqual([]);
+  expect((await pages({ search: 'deep' })).flat()).toEqual([id]);
 });
 
 test('a job shows its own options and the start of its last error', async () => {

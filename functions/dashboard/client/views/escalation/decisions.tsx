@@ -15,8 +15,9 @@ import {
   type AskedAction,
 } from '../../dashboard-state.ts';
 import { secondsSince } from '../../parts/format.ts';
-import { Button, errorText } from '../../parts/parts.tsx';
+import { Button, endedWhy, errorText, isQuestion } from '../../parts/parts.tsx';
 import { getResultFields, MAX_RESULT_CHARS, readResultFields } from '../../parts/result.ts';
+import { readForm } from '../../parts/schema-values.ts';
 import { Ring } from '../../parts/state.tsx';
 import { withSteps } from '../job/retry.ts';
 import { getHolder, LEASE_SECONDS, report, takeJob, type Holder } from './lease-calls.ts';
@@ -66,26 +67,46 @@ function askAnswer(id: string, question: string, choice?: string): void {
     async run({ answer }) {
       // With `lease: null`, `report` first claims the job, or reuses the user's lease if they already hold one. We didn't need to
       // claim it when the dialog opened, because the question can't have changed since the user read it.
-      await report(me(), { id, lease: null }, 'complete', { result: choice ?? answer });
+      await report(me(), { id, lease: null, escalated: null }, 'complete', {
+        result: choice ?? answer,
+      });
       return 'The answer was saved.';
     },
   });
 }
 
+/** A draft belongs to one question, because a job that was sent back can return with another. */
+function toSubject({ id, escalated }: JobSummary): unknown {
+  return [id, escalated?.since];
+}
+
+/** Repeats the question in a dialog, which covers the page that showed it. */
+function listQuestion({ escalated }: JobSummary): AskedAction['list'] {
+  if (!escalated) return undefined;
+  const title = isQuestion(escalated.reason) ? 'The question' : 'Why it needs a person';
+  return { title, items: [endedWhy(escalated)] };
+}
+
 /** @param typed what the user already typed in the previous form */
-export function askComplete(job: JobSummary, typed = ''): void {
+export async function askComplete(job: JobSummary, typed = ''): Promise<void> {
+  const known = await call('listJobTypes', {}).catch(notifyError);
+  if (!known) return;
+  const schema = known.types.find(({ type }) => type === job.type)?.result_schema;
   ask({
-    subject: job.id,
+    subject: toSubject(job),
     title: `Complete ${nameOfJob(job)}?`,
     effect: 'Use this if you did the work yourself. The job counts as done and does not run again.',
+    list: listQuestion(job),
     warning: hasAsked(job)
       ? 'This does not answer the question. To give a worker your answer, send the job back instead.'
       : undefined,
     confirm: 'Complete the job',
+    schema,
     // Whoever added a task expects an answer.
-    fields: getResultFields({ initial: typed, required: isPullQueue(job.queue) }),
+    fields: schema ? [] : getResultFields({ initial: typed, required: isPullQueue(job.queue) }),
     async run(values) {
-      await report(me(), job, 'complete', { result: readResultFields(values) });
+      const result = schema ? readForm(schema, values) : readResultFields(values);
+      await report(me(), job, 'complete', { result });
       return 'The job is complete.';
     },
   });
@@ -98,7 +119,7 @@ export function askSendBack(
 ): void {
   const createAction = (from?: string, anyway?: true): AskedAction => ({
     title: `Send ${nameOfJob(job)} back?`,
-    subject: job.id,
+    subject: toSubject(job),
     effect: `The job goes back to “${job.queue}” with a full set of attempts. ${stepsAfterRetry(from)}`,
     confirm: isBoardQuestion(job) ? 'Send the answer' : 'Send it back',
     fields: [
@@ -117,7 +138,8 @@ export function askSendBack(
       return 'The job is back in its queue.';
     },
   });
-  ask(withSteps(job, fromStep, createAction));
+  const action = withSteps(job, fromStep, createAction);
+  ask({ ...action, list: action.list ?? listQuestion(job) });
 }
 
 /** Opens a dialog to record whether a step with an unknown outcome actually happened. */
@@ -160,7 +182,7 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
         <Answers id={job.id} text={question.message} choices={question.choices} />
       ) : hasAsked(job) ? (
         <>
-          {mine && <Button onClick={() => askComplete(job)}>Complete</Button>}
+          {mine && <Button onClick={() => void askComplete(job)}>Complete</Button>}
           <Button key="answer" class="primary" onClick={() => askSendBack(job)}>
             Answer and send back
           </Button>
@@ -168,7 +190,7 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
       ) : mine ? (
         <>
           <Button onClick={() => askSendBack(job)}>Send back</Button>
-          <Button class="primary" onClick={() => askComplete(job)}>
+          <Button class="primary" onClick={() => void askComplete(job)}>
             Complete
           </Button>
         </>
@@ -270,8 +292,7 @@ function HoldButtons(props: { readonly job: JobSummary; readonly class: string }
   const { mine, mayAct, now } = useHolder(job);
   const announce = (work: Promise<unknown>, message: string): void =>
     void work.then(() => notify(message), notifyError);
-  const take = (): void =>
-    announce(takeJob(me(), { job_id: job.id }), 'You have the job for an hour.');
+  const take = (): void => announce(takeJob(me(), job), 'You have the job for an hour.');
   const release = (): void =>
     announce(report(me(), job, 'release', {}), 'Released. Others can take it.');
   // A heartbeat only renews the lease if its `step` is higher than the last one, so use the current time.

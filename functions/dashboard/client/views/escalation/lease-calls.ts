@@ -20,29 +20,53 @@ export function getHolder({ lease }: JobSummary, now: number): string | undefine
   return lease !== null && Date.parse(lease.expires_at) > now ? lease.owner : undefined;
 }
 
-/** Claims the given job, or the longest-waiting job if none is specified. Throws a `Problem` if no job is available. */
-export async function takeJob(
-  holder: Holder,
-  wanted: { readonly job_id?: string; readonly queues?: string[] },
-): Promise<{ readonly id: string; readonly fencing_token: string }> {
+/** A job as the user saw it. `escalated` tells its question from a later one. */
+export type SeenJob = Pick<JobSummary, 'id' | 'lease'> & {
+  readonly escalated: { readonly since: string } | null;
+};
+
+const TAKEN = 'Someone else has taken this job, or it no longer needs a person.';
+
+/** Claims the job that has waited longest. Throws a `Problem` if no job is available. */
+export async function takeOldest(holder: Holder, queue: string | undefined): Promise<string> {
+  const job = await claim(holder, queue === undefined ? {} : { queues: [queue] });
+  if (job === undefined) throw new Problem(TAKEN);
+  return job.id;
+}
+
+/** Claims a job, unless it has changed since the user saw it. Throws a `Problem` that says why not. */
+export async function takeJob(holder: Holder, { id, escalated }: SeenJob) {
+  const job = await claim(holder, { job_id: id, escalated_since: escalated?.since });
+  if (job !== undefined) return job;
+  const now = await holder.call('getJob', { id }).catch(() => undefined);
+  if (!now?.escalated) throw new Problem(TAKEN);
+  if (escalated && now.escalated.since !== escalated.since)
+    throw new Problem(
+      'Someone else was first, and the job has come back with something new. Nothing was sent. Open the job again to read it.',
+    );
+  if (now.lease) throw new Problem(TAKEN);
+  throw new Problem('This job is internal, so only the app’s code can finish it or send it back.');
+}
+
+async function claim(holder: Holder, wanted: ApiInput<'claimFromQueues'>) {
   const { jobs } = await holder.call('claimFromQueues', {
     ...wanted,
     as_person: true,
     claim_id: holder.newUuid(),
     lease_seconds: LEASE_SECONDS,
   });
-  if (jobs[0] !== undefined) return jobs[0];
-  throw new Problem('Someone else has taken this job, or it no longer needs a person.');
+  return jobs[0];
 }
 
 /** Ends or renews the user's lease on a job. If they don't hold the lease, it claims the job first. */
 export async function report<Verb extends 'complete' | 'heartbeat' | 'release' | 'sendBack'>(
   holder: Holder,
-  { id, lease }: Pick<JobSummary, 'id' | 'lease'>,
+  job: SeenJob,
   verb: Verb,
   body: Omit<ApiInput<`${Verb}Lease`>, 'id' | 'fencing_token'>,
 ): Promise<void> {
+  const { id, lease } = job;
   const { fencing_token } =
-    lease?.owner === holder.session.actor ? lease : await takeJob(holder, { job_id: id });
+    lease?.owner === holder.session.actor ? lease : await takeJob(holder, job);
   await holder.call(`${verb}Lease`, { ...body, id, fencing_token } as ApiInput<`${Verb}Lease`>);
 }

@@ -4,7 +4,7 @@ import type { Change, ChangePage } from '../../../../../shared/api/history.ts';
 import { describeLimit } from '../../../../../shared/health/wait-reason.ts';
 import type { LogEvent } from '../../../../../shared/history/schemas.ts';
 import { CHANGE_TYPES } from '../../../../../shared/history/event-types.ts';
-import { pathToEvents } from '../../actions.ts';
+import { pathToChanged } from '../../actions.ts';
 import { stored } from '../../browser-ports.ts';
 import { ask, call, clock, may, session } from '../../dashboard-state.ts';
 import { fitsLog } from '../../event-log.ts';
@@ -240,11 +240,10 @@ function Subject({ change }: { readonly change: Change }) {
   if (count === null) return queueLink;
   if (id === null || type === 'jobs_deleted') {
     const jobs = plural(count, jobType ? `${jobType} job` : 'job');
-    const hasEvents = ['retried', 'cancelled', 'edited'].includes(type);
+    const to = pathToChanged([change], queue);
     return (
       <>
-        {hasEvents ? <Link to={pathToEvents(type, change.actor, queue)}>{jobs}</Link> : jobs} in{' '}
-        {queueLink}
+        {to ? <Link to={to}>{jobs}</Link> : jobs} in {queueLink}
       </>
     );
   }

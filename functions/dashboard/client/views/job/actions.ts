@@ -1,15 +1,17 @@
 /** Dialogs for acting on a single job, the selected jobs or an entire error group. */
+import { OUTCOME_TEXTS } from '../../../../../shared/actions/outcomes.ts';
 import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import { resolveMatching, toDryRun } from '../../../../../shared/client/resolve-matching.ts';
 import type { DryRun, ActionResponse } from '../../../../../shared/api/actions.ts';
 import type { RetriesRun } from '../../../../../shared/api/jobs.ts';
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { waitsInStep } from '../../../../../shared/jobs/states.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import {
   nameOfJob,
   nameOfJobs,
-  pathToEvents,
+  pathToChanged,
   REASON,
   requireChange,
   startedUndos,
@@ -29,7 +31,6 @@ import {
   notifyError,
   session,
   type AskedAction,
-  type NextPage,
 } from '../../dashboard-state.ts';
 import {
   localInput,
@@ -42,7 +43,7 @@ import {
   wholeNumber,
 } from '../../parts/format.ts';
 import { PRIORITY_NAMES } from '../../parts/job-fields.tsx';
-import { waitsInStep } from '../../parts/state.tsx';
+import { describeCodeWait } from '../../parts/state.tsx';
 import { isRejected, Problem } from '../../problem.ts';
 import { jobPath } from '../../router.ts';
 import { idempotent, inParts, progressText, stoppedText } from './in-parts.ts';
@@ -50,6 +51,9 @@ import { MAX_NAMES, withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'cancel';
+type StoppedJob = NamedJob & {
+  readonly [Side in 'dead' | 'escalated']?: { readonly since: string } | null;
+};
 type ResolvedJob = ActionResponse['results'][number];
 
 /**
@@ -58,13 +62,21 @@ type ResolvedJob = ActionResponse['results'][number];
  */
 const CANCELS_PER_CALL = 20;
 
+const NEW_NUMBER = 'The number has changed, so nothing has happened yet. Confirm the new number.';
+
 const getIds = (jobs: readonly NamedJob[]): string[] => jobs.map(({ id }) => id);
 
 /** Jobs leave the list in which they were found, so the result of a decision links to them. */
-function showResolved(decision: Decision, count: number, queue?: string): NextPage | undefined {
+function showResolved(decision: Decision, count: number, queue?: string): AskedAction['next'] {
   if (count === 1) return undefined;
-  const type = decision === 'retry' ? 'retried' : 'cancelled';
-  return { label: 'Show them', to: pathToEvents(type, session.actor, queue) };
+  return async () => {
+    const { changes } = await call('listChanges', { actor: session.actor, queue, limit: 1 });
+    const type = decision === 'retry' ? 'retried' : 'cancelled';
+    // An action in several queues is one change for each.
+    const own = changes.filter((change) => change.type === type);
+    const to = pathToChanged(own, own.length === 1 ? own[0]?.queue : undefined);
+    return to === undefined ? undefined : { label: 'Show them', to };
+  };
 }
 
 function resolve(decision: Decision, body: object, options?: SendOptions): Promise<ActionResponse> {
@@ -87,10 +99,12 @@ export async function askRetry(job: Job, fromStep?: string): Promise<void> {
 }
 
 /** The dialog for a job that waits for other code. */
-export function goOnAction(job: Job): AskedAction {
+export function goOnAction(job: JobSummary): AskedAction {
+  const fingerprint = job.last_error?.fingerprint;
   return {
-    ...resolveAction('retry', [job], { anyway: true }),
+    ...resolveAction('retry', [job], { anyway: true, expected_fingerprint: fingerprint }),
     title: `Retry ${nameOfJob(job)} anyway?`,
+    list: { title: 'Why it waits', items: [describeCodeWait(job)] },
     ...(job.last_error?.code === 'unknown_field'
       ? {
           effect: "The job runs without the fields that the running code doesn't know.",
@@ -107,17 +121,23 @@ export function goOnAction(job: Job): AskedAction {
   };
 }
 
-/** Opens the dialog for all jobs of this job's type that wait for other code for the same reason. */
-export async function askGoOnAll(job: Job): Promise<void> {
+/**
+ * Opens the dialog for all jobs of this job's type that wait for code at the same steps or field.
+ *
+ * @param typed the reason that the user already typed in the previous dialog
+ */
+export async function askGoOnAll(job: JobSummary, typed?: string): Promise<void> {
   const { queue, type } = job;
-  const isField = job.last_error?.code === 'unknown_field';
-  const filter = { queue, type, waits_for_code: isField ? 'unknown_field' : 'step_not_reached' };
+  const { code, fingerprint } = job.last_error ?? {};
+  const filter = { queue, type, fingerprint, waits_for_code: code };
+  const how = { filter, anyway: true, expected_fingerprint: fingerprint };
   const send = (body: object, options?: SendOptions) =>
-    resolve('retry', { filter, anyway: true, ...body }, options);
+    resolve('retry', { ...how, ...body }, options);
   const found = await send({ dry_run: true }).then(toDryRun).catch(notifyError);
   if (!found) return;
   const { count } = found;
   if (count === 0) return notify('These jobs no longer wait for code.');
+  const [reasonField] = wording('retry', count).fields;
   const once = idempotent<ActionResponse>();
   const total: ActionResponse = { count: 0, results: [] };
   const one = goOnAction(job);
@@ -127,16 +147,24 @@ export async function askGoOnAll(job: Job): Promise<void> {
     subject: filter,
     effect: `${one.effect.replace('The job', 'Each job')} If the number changes before you confirm, nothing happens.`,
     confirm: `Retry ${theJobs(count)} anyway`,
+    warning: typed ? `${NEW_NUMBER} ${one.warning}` : one.warning,
+    fields: [{ ...reasonField, initial: typed ?? '' }],
     next: showResolved('retry', count, queue),
     async run({ reason = '' }, progress) {
-      await resolveMatching(
-        total,
-        (cursor) => once((options) => send({ reason, expected_count: count, cursor }, options)),
-        () => {
-          progress(progressText(total.count + total.results.length, count));
-          return true;
-        },
-      );
+      try {
+        await resolveMatching(
+          total,
+          (cursor) => once((options) => send({ reason, expected_count: count, cursor }, options)),
+          () => {
+            progress(progressText(total.count + total.results.length, count));
+            return true;
+          },
+        );
+      } catch (error) {
+        if (!isRejected(error, 'count_mismatch') || total.next_cursor) throw error;
+        await askGoOnAll(job, reason);
+        return '';
+      }
       return resultText('retry', total.results, total.count);
     },
   });
@@ -144,9 +172,16 @@ export async function askGoOnAll(job: Job): Promise<void> {
 
 export function resolveAction(
   decision: Decision,
-  jobs: readonly NamedJob[],
-  how: { readonly from_step?: string | undefined; readonly anyway?: true | undefined } = {},
+  jobs: readonly StoppedJob[],
+  how: {
+    readonly from_step?: string | undefined;
+    readonly anyway?: true | undefined;
+    readonly expected_fingerprint?: string | undefined;
+  } = {},
 ): AskedAction {
+  // A job that a colleague has retried meanwhile may have stopped again, for another reason.
+  const times = jobs.flatMap((job) => (job.dead ?? job.escalated)?.since ?? []).toSorted();
+  const seen = decision === 'retry' ? { stopped_until: times.at(-1) } : {};
   const { run, getLeft } = inParts<ResolvedJob, NamedJob>(jobs, MAX_RESOLVED_JOBS);
   const once = idempotent<ActionResponse>();
   return {
@@ -158,9 +193,11 @@ export function resolveAction(
     dismiss: decision === 'cancel' ? 'Go back' : undefined,
     async run({ reason = '' }, progress) {
       const outcomes = await run(async (part) => {
-        const body = { jobs: getIds(part), reason, ...how };
+        const body = { jobs: getIds(part), reason, ...how, ...seen };
         return (await once((options) => resolve(decision, body, options))).results;
       }, progress);
+      if (outcomes.length === 1 && outcomes[0]?.outcome === 'changed')
+        throw new Problem(OUTCOME_TEXTS['changed'] ?? '');
       return resultText(decision, outcomes) + stoppedText(getLeft().length);
     },
   };
@@ -206,7 +243,7 @@ export async function askResolveGroup(
     effect: `${type ? `${onlyType(type, queue)}. ` : errorsText(found)}${words.effect} If the number changes before you confirm, nothing happens.`,
     list: fingerprint ? listMessages(found) : undefined,
     warning: typed
-      ? 'The number has changed, so nothing has happened yet. Confirm the new number.'
+      ? NEW_NUMBER
       : job?.retry?.refused
         ? 'At least one of these jobs cannot be retried here. Its page says what you can do.'
         : undefined,
@@ -300,7 +337,12 @@ export async function askResolveChildren(decision: Decision, job: Job): Promise<
   const dead = lists.flatMap(({ children }) => children);
   if (dead.length === 0) return notify('None of its children in your queues is dead.');
   // Deduplicate by id, because children that were spawned with the same key refer to the same job.
-  const jobs = new Map(dead.map(({ id, type }) => [id, { id, type: type ?? '' }]));
+  const jobs = new Map(
+    dead.map(({ id, type, times: { ended_at: since } }) => [
+      id,
+      { id, type: type ?? '', dead: since ? { since } : null },
+    ]),
+  );
   ask({
     ...resolveAction(decision, [...jobs.values()]),
     warning:
@@ -367,6 +409,7 @@ function resultText(
       count('not_undone'),
       'a retry would repeat work that was not undone. Choose Retry on the job’s page to see which steps',
     ) +
+    skipped(count('changed'), 'stopped again in the meantime') +
     skipped(count('dedup_key_taken'), 'another job has the same dedup key') +
     skipped(count('not_dead') + count('not_found'), 'no longer dead')
   );
@@ -488,7 +531,7 @@ function edit(
 }
 
 export function cancelAction(jobs: Jobs): AskedAction {
-  const { run, getLeft } = inParts<boolean, JobSummary>(jobs, CANCELS_PER_CALL);
+  const { run, getLeft } = inParts<string, JobSummary>(jobs, CANCELS_PER_CALL);
   let undos = 0;
   const once = idempotent<ActionResponse>();
   return {
@@ -503,16 +546,23 @@ export function cancelAction(jobs: Jobs): AskedAction {
     danger: true,
     fields: [{ ...REASON, required: false }],
     async run({ reason }, progress) {
-      const changed = await run(async (part) => {
+      const outcomes = await run(async (part) => {
         const body = { jobs: getIds(part), reason: reason || undefined };
         const { results } = await once((options) => call('cancelJobs', body, options));
         for (const result of results) undos += result.undos ?? 0;
-        return results.map(({ outcome }) => outcome !== 'already_ended' && outcome !== 'not_found');
+        return results.map(({ outcome }) => outcome);
       }, progress);
-      const count = changed.filter(Boolean).length;
+      const count = (...names: string[]): number =>
+        outcomes.filter((outcome) => names.includes(outcome)).length;
+      const [gone, running] = [count('already_ended', 'not_found'), count('cancel_requested')];
+      const ended = outcomes.length - gone - running;
+      const parts = [
+        (ended > 0 || running === 0) && `${plural(ended, 'job')} cancelled.`,
+        running > 0 && `${plural(running, 'running job was', 'running jobs were')} asked to stop.`,
+      ];
       return (
-        `${plural(count, 'job')} cancelled.` +
-        skipped(changed.length - count, 'started or ended in the meantime') +
+        parts.filter(Boolean).join(' ') +
+        skipped(gone, 'started or ended in the meantime') +
         startedUndos(undos) +
         stoppedText(getLeft().length)
       );

@@ -4,10 +4,15 @@ import { useRef } from 'preact/hooks';
 import {
   describeLine,
   describeMissingCode,
-  NO_WORKER_ADVICE,
+  waitsForCode,
 } from '../../../../../shared/health/wait-reason.ts';
 import type { Job } from '../../../../../shared/jobs/schemas.ts';
-import { describeAttempts, describeStop, isPending } from '../../../../../shared/jobs/states.ts';
+import {
+  describeAttempts,
+  describeStop,
+  isPending,
+  waitsInStep,
+} from '../../../../../shared/jobs/states.ts';
 import { millis, span } from '../../../../../shared/lib/durations.ts';
 import { isReservedType } from '../../../../../shared/lib/names.ts';
 import { getTypeWarning } from '../../../../../shared/lib/suggest.ts';
@@ -34,6 +39,7 @@ import {
   Link,
   LoadStatus,
   Moment,
+  NeedsScope,
 } from '../../parts/parts.tsx';
 import {
   canReschedule,
@@ -41,11 +47,11 @@ import {
   setbackText,
   waitingFor,
   waitsForTime,
-  waitsInStep,
 } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../../router.ts';
 import { EscalationActions } from '../escalation/decisions.tsx';
+import { adviseOnNoWorker } from '../queue/status.tsx';
 import {
   askGoOnAll,
   askResolveChildren,
@@ -346,6 +352,7 @@ function JobAnswer({ job }: { readonly job: Job }) {
             Open the limit
           </Link>
         )}
+        {(dead ?? (job.dead_children > 0 || waitsForCode(job))) && <NeedsScope />}
         {replacedBy && <Link to={jobPath(replacedBy)}>Open that job</Link>}
       </Answer>
       {note && (
@@ -391,7 +398,7 @@ function toSentences(job: Job, now: number): Sentence[] {
       setbackText(job, now),
       describeBranches(job) ?? waitingFor(job, now, job.wait_reason),
       isDebouncing(job) && 'Debounced: a newer job with the same key would replace it',
-      job.wait_reason?.cause === 'no_worker' && NO_WORKER_ADVICE,
+      job.wait_reason?.cause === 'no_worker' && adviseOnNoWorker(job.queue),
       job.wait_reason?.cause === 'no_handler' && error,
       describeMissingCode(job),
       job.attempts.at(-1)?.outcome === 'failed' && error && `Last error: ${error}`,
@@ -517,7 +524,7 @@ function JobActions({ job }: { readonly job: Job }) {
           Run now
         </Button>
       )}
-      {state && job.wait_reason?.cause === 'other_code' && (
+      {state && waitsForCode(job) && (
         <>
           <Button onClick={() => ask(goOnAction(job))}>Retry anyway</Button>
           <Button onClick={() => void askGoOnAll(job)}>Retry all like it</Button>

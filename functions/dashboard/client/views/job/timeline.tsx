@@ -462,6 +462,8 @@ function AddedJobs({ job, axis, reach }: JobsProps) {
   );
 }
 
-function describeOrder([first]: readonly JobChild[]): string {
-  return first?.state === 'dead' ? 'Dead first, then the slowest' : 'Slowest first';
+function describeOrder(jobs: readonly JobChild[]): string {
+  if (jobs[0]?.state === 'dead') return 'Dead first, then the slowest';
+  const hasOpen = jobs.some(({ times }) => times.ended_at === null);
+  return hasOpen ? 'Unfinished first, then the slowest' : 'Slowest first';
 }

@@ -208,7 +208,8 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
       const result = readResultFields(typed);
       // Claim the job so that a colleague can't answer at the same time. Claiming it also lets this user answer without the
       // `operate` scope.
-      const lease = escalated && may('human') && (await takeJob(me(), { job_id: id }));
+      const lease =
+        escalated && may('human') && (await takeJob(me(), { id, lease: null, escalated }));
       await call('resolveStep', { id, name: OUTCOME_STEP, happened, result });
       if (lease)
         await call('sendBackLease', { id, fencing_token: lease.fencing_token, note: outcome });

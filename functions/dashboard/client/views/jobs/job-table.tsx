@@ -1,7 +1,12 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary, WaitReason } from '../../../../../shared/jobs/schemas.ts';
-import { describeAttempts, isPending, withoutStep } from '../../../../../shared/jobs/states.ts';
+import {
+  describeAttempts,
+  isPending,
+  withoutStep,
+  waitsInStep,
+} from '../../../../../shared/jobs/states.ts';
 import { millis, span } from '../../../../../shared/lib/durations.ts';
 import { previewOfJob } from '../../actions.ts';
 import { clock, go, may, overview } from '../../dashboard-state.ts';
@@ -11,12 +16,12 @@ import { Columns } from '../../parts/page.tsx';
 import { endedWhy, isQuestion, Link } from '../../parts/parts.tsx';
 import { Check } from '../../parts/selection.tsx';
 import {
+  describeCodeWait,
   getLook,
   lacksHandler,
   setbackText,
   State,
   waitingFor,
-  waitsInStep,
 } from '../../parts/state.tsx';
 import { jobPath } from '../../router.ts';
 import type { ListState, StillList } from './still-list.ts';
@@ -199,6 +204,8 @@ function JobCells({ job }: { readonly job: JobSummary }) {
       <td class="j-state">
         {job.dead_children > 0 ? (
           <State look="late">Blocked</State>
+        ) : job.waiting_for === 'code' ? (
+          <State look="late">Needs code</State>
         ) : (
           <State look={getLook(job, now)} />
         )}
@@ -229,6 +236,7 @@ function JobCells({ job }: { readonly job: JobSummary }) {
 function latest(job: JobSummary, now: number, reason: WaitReason | null | undefined): string {
   if (lacksHandler(job) && job.waiting_for !== 'pause')
     return `No worker had a handler for the type ${job.type}`;
+  if (job.waiting_for === 'code') return describeCodeWait(job);
   if (job.state === 'retrying' && job.last_error?.message)
     return `${job.last_error.message} · ${waitingFor(job, now, reason)}`;
   if (isPending(job.state)) return waitingFor(job, now, reason);

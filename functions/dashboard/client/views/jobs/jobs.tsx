@@ -1,6 +1,7 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import { splitWords } from '../../../../../shared/jobs/search-text.ts';
 import { isCounted, isPending, JOB_STATES } from '../../../../../shared/jobs/states.ts';
 import { canRetry } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
@@ -25,7 +26,7 @@ import { useEventPath } from '../events.tsx';
 import { askBackfill, mayBackfill } from './backfill.ts';
 import { JobTable } from './job-table.tsx';
 import { MatchCount } from './match-count.tsx';
-import { SEARCH_HELP, toFilter, TOKENS, toWords, withTyped } from './search.ts';
+import { SEARCH_HELP, toFilter, TOKENS, withTyped } from './search.ts';
 import { MAX_FRESH_JOBS, useStillList, type ListState, type StillList } from './still-list.ts';
 
 export function JobsView({ query }: { readonly query: Filters }) {
@@ -203,7 +204,7 @@ function SearchBox({ filter }: { readonly filter: Filters }) {
 }
 
 function toTokens(filter: Filters, now: number) {
-  const words = toWords(filter['search']);
+  const words = splitWords(filter['search']);
   return [
     ...TOKENS.flatMap(([label, name]) => {
       const value = filter[name];

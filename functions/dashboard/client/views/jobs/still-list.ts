@@ -92,7 +92,7 @@ function createStillList(filter: Filters) {
   /** @param searched whether the jobs are known to pass the filters that only the server can check */
   function apply(
     jobs: readonly JobSummary[],
-    searched = !filter['search'] && !filter['past_error'],
+    searched = !filter['search'] && !filter['past_error'] && !filter['change'],
   ): void {
     const was = state.peek();
     if (was.page === undefined || jobs.length === 0) return;

@@ -35,8 +35,9 @@ import {
   wholeNumber,
 } from '../../parts/format.ts';
 import { SearchGap } from '../../parts/found-jobs.tsx';
+import { ifCurrent, VerdictAge } from '../../parts/freshness.tsx';
 import { Icon } from '../../parts/icon.tsx';
-import { Answer, Columns, Head } from '../../parts/page.tsx';
+import { Columns, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading, LoadStatus } from '../../parts/parts.tsx';
 import { getStateLook, Ring, State } from '../../parts/state.tsx';
 import { isRejected } from '../../problem.ts';
@@ -58,7 +59,7 @@ import {
   getStatus,
   NO_PROBLEM,
   PauseButton,
-  ProblemLink,
+  ProblemList,
   whyWaiting,
 } from './status.tsx';
 import { TaskLists } from './task-lists.tsx';
@@ -94,6 +95,11 @@ export function QueueView({ name, query }: { readonly name: string; readonly que
           </Link>
         )}
       </Head>
+      {queue && (
+        <a class="to-settings" href="#settings-title">
+          Limits and settings
+        </a>
+      )}
       {isMissing && (
         <Empty title="No queue has this name">
           <Link to={pathTo('overview')}>All queues</Link>
@@ -186,18 +192,26 @@ function Summary(props: { readonly queue: QueueOverview; readonly groups: readon
     queue.paused !== null ||
     problems.some(({ kind }) => kind === 'no_worker');
   return (
-    <Answer>
-      {problems.map((problem) => (
-        <ProblemLink key={problem.kind} problem={problem} />
-      ))}
-      {(problems.length === 0 || queue.paused) && <strong>{status?.title ?? NO_PROBLEM}. </strong>}
-      {status?.detail ||
-        [
-          `${counted(queue.running)} running, ${counted(queue.queued)} queued`,
-          ...describeHeld(queue),
-        ].join(', ')}
-      .{!isSaid && ` ${why}.`}
-    </Answer>
+    <div class="answer">
+      <p>
+        <strong>
+          {problems.length === 0 || queue.paused
+            ? (status?.title ?? ifCurrent(NO_PROBLEM))
+            : `${plural(problems.length, 'problem needs', 'problems need')} attention`}
+          .
+        </strong>
+        <VerdictAge />
+      </p>
+      <ProblemList problems={problems} />
+      <p class="aside">
+        {status?.detail ||
+          [
+            `${counted(queue.running)} running, ${counted(queue.queued)} queued`,
+            ...describeHeld(queue),
+          ].join(', ')}
+        .{!isSaid && ` ${why}.`}
+      </p>
+    </div>
   );
 }
 

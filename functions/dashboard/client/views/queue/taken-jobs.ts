@@ -23,6 +23,7 @@ import {
   session,
 } from '../../dashboard-state.ts';
 import { getDraft } from '../../drafts.ts';
+import { describeRefusal, type Refusal, type Texts } from '../../parts/schema-values.ts';
 import { describe, isRejected } from '../../problem.ts';
 
 /**
@@ -48,6 +49,10 @@ export interface TakenJob {
   readonly state: 'held' | 'unreachable' | 'unconfirmed' | 'cancelling' | 'lost';
   /** The result, or the reason for a failure or a release, as far as the user has typed it. */
   readonly text: string;
+  /** The fields of the result, if it has a schema. `text` is then only the reason. */
+  readonly form?: Texts | undefined;
+  /** Why the last report was refused. It is stored, because a later heartbeat may have sent it. */
+  readonly refusal?: Refusal | undefined;
   /** Whether the user has chosen to send the result as JSON. */
   readonly isJson?: boolean | undefined;
   /**
@@ -109,8 +114,7 @@ export function keepTakenJobs(): void {
 
 async function renew({ job, state, report }: TakenJob): Promise<void> {
   if (state === 'lost' || reporting.has(getLeaseKey(job))) return;
-  if (report)
-    return await reportJob(job, report).catch((error: unknown) => notify(describe(error).what));
+  if (report) return await reportJob(job, report);
   // A heartbeat only renews the lease if its `step` is higher than the last one. The time still is after a reload.
   const beat = { id: job.id, fencing_token: job.fencing_token, step: Math.floor(clock.peek()) };
   const next = await call('heartbeatLease', beat).then(
@@ -134,7 +138,8 @@ export async function takeNextJob(queue: string): Promise<boolean> {
   if (job === undefined) return false;
   // A user who takes a lost task again keeps the text that they had typed.
   const lost = getTakenJobs().find((taken) => taken.job.id === job.id);
-  const taken: TakenJob = { job, state: 'held', text: lost?.text ?? '', isJson: lost?.isJson };
+  const { text = '', isJson, form } = lost ?? {};
+  const taken: TakenJob = { job, state: 'held', text, isJson, form };
   if (!findTaken(job)) setTakenJobs([taken, ...getTakenJobs().filter((other) => other !== lost)]);
   loadOverview();
   return true;
@@ -150,9 +155,7 @@ const OUTCOMES: Readonly<Record<string, string>> = {
 
 /**
  * Ends the lease with a report, and tells the user the outcome. If the lease was already lost, it marks the job as lost. Without an
- * answer, the report is repeated in place of each heartbeat.
- *
- * @throws {LeaseholdApiError} if the report is invalid. The user then still has the job, and can change their text
+ * answer, the report is repeated in place of each heartbeat. After a refusal, the user still has the job, and can change her text.
  */
 export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
   // Another tab may have reported in the meantime.
@@ -160,7 +163,7 @@ export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
   if (taken === undefined) return;
   const report = taken.report ?? wanted;
   reporting.add(getLeaseKey(job));
-  change(job, { report });
+  change(job, { report, refusal: undefined });
   try {
     const end = await call(report.name, {
       ...report.body,
@@ -171,18 +174,28 @@ export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
     loadOverview();
     notify(OUTCOMES[end.outcome] ?? 'Released. Others can take it.');
   } catch (error) {
-    if (isRejected(error, 400, 413, 422)) {
-      change(job, { state: 'held', report: undefined });
-      throw error;
-    }
-    change(job, { state: isLost(error) ? 'lost' : 'unconfirmed' });
+    if (isRejected(error, 400, 413, 422)) refuse(taken, error);
+    else change(job, { state: isLost(error) ? 'lost' : 'unconfirmed' });
   } finally {
     reporting.delete(getLeaseKey(job));
   }
 }
 
+/** Keeps the reason why a report can't be stored, until the user sends the next one. */
+export function refuse({ job, form = {} }: TakenJob, error: unknown): void {
+  const refusal = job.result_schema
+    ? describeRefusal(job.result_schema, form, error)
+    : { fields: {}, what: describe(error).what };
+  const state = findTaken(job)?.state === 'cancelling' ? 'cancelling' : 'held';
+  change(job, { state, report: undefined, refusal });
+}
+
 export function saveDraft(job: LeasedJob, draft: Partial<Pick<TakenJob, 'text' | 'isJson'>>): void {
   change(job, draft);
+}
+
+export function saveField(job: LeasedJob, key: string, text: string): void {
+  change(job, { form: { ...findTaken(job)?.form, [key]: text } });
 }
 
 export function dismissJob(job: LeasedJob): void {

@@ -5,6 +5,7 @@
 import { span } from '../../../../../shared/lib/durations.ts';
 import type { CappedCount } from '../../../../../shared/lib/fields.ts';
 import type { Board, BoardTask, QueueOverview } from '../../../../../shared/queues/schemas.ts';
+import { stored } from '../../browser-ports.ts';
 import { clock, session } from '../../dashboard-state.ts';
 import { countForPerson, total } from '../../health.ts';
 import { counted, plural, secondsSince, sentence, shortId } from '../../parts/format.ts';
@@ -121,8 +122,8 @@ const BLANK_TITLES = /^\{("(title|subject)": (null|" *")(, )?)+/;
 function Task({ task, queue }: { readonly task: BoardTask; readonly queue?: string | undefined }) {
   const { id, priority, text } = task;
   const by = task.by === session.actor ? `${task.by} (you)` : task.by;
-  const title =
-    task.title ?? task.payload_preview?.replace(BLANK_TITLES, '').replace(/^\{|\}$|^null$|"/g, '');
+  const preview = stored('hide_payload').value === '' ? task.payload_preview : undefined;
+  const title = task.title ?? preview?.replace(BLANK_TITLES, '').replace(/^\{|\}$|^null$|"/g, '');
   const to =
     task.state === 'escalated' ? pathTo('needs-a-person', { queue, job: id }) : jobPath(id);
   return (

@@ -5,9 +5,19 @@ import { orOn, type ApiInput } from '../../../../../shared/client/connection.ts'
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
 import type { ScheduleAnswer } from '../../../../../shared/schedules/schemas.ts';
 import { cronProblem, zoneProblem } from '../../../../../shared/schedules/cron.ts';
-import { slotTimes } from '../../../../../shared/schedules/slots.ts';
-import { ask, call, clock, go, may, notify, overview } from '../../dashboard-state.ts';
-import { useChanges, useLoaded } from '../../hooks.ts';
+import {
+  ask,
+  call,
+  clock,
+  go,
+  may,
+  mount,
+  notify,
+  overview,
+  session,
+} from '../../dashboard-state.ts';
+import { getDraft } from '../../drafts.ts';
+import { useChanges, useLoaded, useResource, type Loaded } from '../../hooks.ts';
 import { Choice } from '../../parts/filters.tsx';
 import {
   Field,
@@ -24,22 +34,24 @@ import { runText, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { chooseQueue, JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
 import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
-import { Problem } from '../../problem.ts';
-import { jobPath, pathTo } from '../../router.ts';
+import { isRejected, Problem } from '../../problem.ts';
+import { jobPath, pathTo, withQuery } from '../../router.ts';
 
 interface Props {
   /** The schedule to edit, or undefined when creating a schedule. */
   readonly schedule?: ScheduleAnswer | undefined;
   readonly changed: () => void;
+  /** Whether someone has deleted the schedule. Its form stays, with what the user has typed. */
+  readonly isGone?: boolean;
 }
 
 export function EditSchedule({ name, changed }: Props & { readonly name: string }) {
   const { value, error, reload } = useLoaded('getSchedule', { name });
   useChanges(({ events }) => {
-    if (events.some(({ type }) => type.startsWith('schedule_') && type !== 'schedule_deleted'))
-      reload();
+    if (events.some(({ type }) => type.startsWith('schedule_'))) reload();
   });
-  if (value) return <ScheduleForm schedule={value} changed={changed} />;
+  if (value)
+    return <ScheduleForm schedule={value} changed={changed} isGone={isRejected(error, 404)} />;
   return (
     <div class="edit">
       {error === undefined ? <Loading /> : <Failure error={error} retry={reload} />}
@@ -47,7 +59,7 @@ export function EditSchedule({ name, changed }: Props & { readonly name: string 
   );
 }
 
-export function ScheduleForm({ schedule, changed }: Props) {
+export function ScheduleForm({ schedule, changed, isGone }: Props) {
   const known = useLoaded('listJobTypes', {}).value?.types ?? [];
   const form: Form = useForm(schedule ? SCHEDULE_FIELDS : { ...NAME_FIELD, ...SCHEDULE_FIELDS }, {
     prefix: 'schedule-',
@@ -63,9 +75,10 @@ export function ScheduleForm({ schedule, changed }: Props) {
         }),
       };
       const name = schedule?.name ?? form.text('name').trim();
+      const hasEdits = Object.keys(values).length > 0;
       if (!schedule) await create(name, { payload: null, ...values });
-      else if (Object.keys(values).length > 0) await call('editSchedule', { ...values, name });
-      notify(`${name} saved.`);
+      else if (hasEdits) await call('editSchedule', { ...values, name });
+      notify(hasEdits ? `${name} saved.` : 'Nothing was changed.');
       go(pathTo('schedules'));
       document.querySelector('h1')?.focus();
       changed();
@@ -75,6 +88,11 @@ export function ScheduleForm({ schedule, changed }: Props) {
   return (
     <form class="edit drawer" aria-labelledby="edit-title" onSubmit={submit}>
       <FormHead schedule={schedule} changed={changed} />
+      {isGone && (
+        <p class="note watch" role="alert">
+          This schedule has been deleted, so it cannot be saved.
+        </p>
+      )}
       {schedule?.from_code && (
         <p class="note">
           This schedule comes from the app's code. Your changes to its time, type and queue last
@@ -124,8 +142,13 @@ export function ScheduleForm({ schedule, changed }: Props) {
 /** Creates a schedule. Checks that the name is free first, because the PUT request would overwrite an existing schedule. */
 async function create(name: string, request: object): Promise<void> {
   const other = await orOn('not_found', undefined, call('getSchedule', { name }));
-  if (other) throw new Problem(`${name} already exists. Choose another name.`, 'name');
+  // After a lost response, the schedule that we find is the one that the user is creating.
+  const unanswered = getDraft<true>('new schedule', name);
+  if (other && !(unanswered.peek() && other.created_by === session.actor))
+    throw new Problem(`${name} already exists. Choose another name.`, 'name');
+  unanswered.set(true);
   await call('putSchedule', { ...request, name } as ApiInput<'putSchedule'>);
+  unanswered.set(undefined);
 }
 
 function FormHead({ schedule, changed }: Props) {
@@ -214,6 +237,9 @@ function askDelete({ name }: ScheduleAnswer, done: () => void): void {
 
 const NAME_FIELD: Fields = { name: { label: 'Name', required: true } };
 
+/** With a unique key, a schedule would run only once. */
+const { unique_key: _, ...OPTIONS } = JOB_OPTIONS;
+
 const MORE_FIELDS: Fields = {
   overlap: {
     label: 'If the last job is still running',
@@ -224,7 +250,7 @@ const MORE_FIELDS: Fields = {
     options: { latest: 'Run the latest', all: 'Run all', skip: 'Skip them' },
   },
   missed_limit: { label: 'Maximum catch-up runs', kind: 'number' },
-  ...JOB_OPTIONS,
+  ...OPTIONS,
 };
 
 export const SCHEDULE_FIELDS: Fields = {
@@ -282,12 +308,13 @@ function Preview(props: {
   readonly isPaused: boolean;
 }) {
   const { cron, timeZone, isPaused } = props;
-  const runs = nextRuns({ cron, time_zone: timeZone }, clock.peek(), { count: 5 });
+  const { value: runs } = useRuns(cron, timeZone);
+  const inCron = cronProblem(cron) ?? (runs?.length === 0 ? 'has no more runs' : undefined);
   const inZone = zoneProblem(timeZone);
   return (
     <div class="said">
       <p aria-live="polite">
-        {runs.length > 0 ? (
+        {!inZone && !inCron ? (
           <>
             <b>{cronWords(cron)}</b>
             {timeZone !== viewerZone() && ` (${timeZone})`}
@@ -295,20 +322,18 @@ function Preview(props: {
         ) : inZone ? (
           `The time zone ${inZone}.`
         ) : (
-          `The cron expression ${cronProblem(cron) ?? 'has no more runs'}.`
+          `The cron expression ${inCron}.`
         )}
       </p>
       {isPaused && <p>Paused. It does not run until you resume it.</p>}
       <ol aria-label="Next runs">
-        {(isPaused ? [] : runs).map((run) => (
+        {(isPaused ? [] : runs)?.map((run) => (
           <li key={run}>{runText(run, timeZone)}</li>
         ))}
       </ol>
     </div>
   );
 }
-
-// Helpers that describe a cron expression and compute its run times. The server uses the same code to compute the times.
 
 /** Describes a cron expression: "30 7 * * 1" → "Every Monday at 07:30". Falls back to the expression itself. */
 export function cronWords(cron: string): string {
@@ -323,21 +348,19 @@ export function cronWords(cron: string): string {
 }
 
 /**
- * Returns the run times after `afterMs` in epoch milliseconds, skipping any within `gapMs` of the previous run. Returns an empty
- * array if the cron expression or time zone is invalid.
+ * Loads the next five run times in epoch milliseconds, or with `week`, at most one per hour for seven
+ * days. The list is empty if the cron expression or time zone is invalid.
+ *
+ * @param week the hour in which the week begins. It loads again when that changes
  */
-export function nextRuns(
-  { cron, time_zone }: { readonly cron: string; readonly time_zone: string },
-  afterMs: number,
-  { count = Infinity, untilMs = Infinity, gapMs = 0 },
-): readonly number[] {
-  if (cronProblem(cron) ?? zoneProblem(time_zone)) return [];
-  const times = slotTimes(cron, time_zone);
-  const runs: number[] = [];
-  let next = times.nextAfter(afterMs);
-  while (next !== null && next <= untilMs && runs.length < count) {
-    runs.push(next);
-    next = times.nextAfter(next + gapMs);
-  }
-  return runs;
+export function useRuns(cron: string, time_zone: string, week?: string): Loaded<number[]> {
+  const path = withQuery(`${mount.dashboard}/schedule-runs`, { cron, time_zone, week });
+  return useResource([path], {
+    async load(signal) {
+      if (cronProblem(cron) ?? zoneProblem(time_zone)) return [];
+      const response = await fetch(path, { signal });
+      if (!response.ok) throw new Problem('The run times could not be loaded.');
+      return (await response.json()) as number[];
+    },
+  });
 }

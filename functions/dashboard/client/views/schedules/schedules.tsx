@@ -1,18 +1,20 @@
-import { useMemo } from 'preact/hooks';
+import { useRef } from 'preact/hooks';
 
 import type { ApiResult } from '../../../../../shared/client/connection.ts';
 import type { ScheduleSummary } from '../../../../../shared/schedules/schemas.ts';
 import { call, clock, may } from '../../dashboard-state.ts';
-import { useReloads, useResource } from '../../hooks.ts';
+import { useReloads, useResource, useTicks } from '../../hooks.ts';
 import { dayText, midnight, runText, plural, shortId, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { Answer, Columns, Head } from '../../parts/page.tsx';
 import { Ago, Button, Empty, Failure, Link, Loading } from '../../parts/parts.tsx';
 import { State } from '../../parts/state.tsx';
 import { jobPath, pathTo, type Filters } from '../../router.ts';
-import { cronWords, EditSchedule, nextRuns, ScheduleForm } from './schedule-form.tsx';
+import { cronWords, EditSchedule, ScheduleForm, useRuns } from './schedule-form.tsx';
 
 type Page = ApiResult<'listSchedules'>;
+
+const DUE_POLL_MS = 5000;
 
 /** The Schedules page. It is sorted by name, so that a row doesn't move when its schedule runs. */
 export function SchedulesView({ query }: { readonly query: Filters }) {
@@ -30,6 +32,17 @@ export function SchedulesView({ query }: { readonly query: Filters }) {
     { reload, isBusy },
     ({ type, actor }) => type.startsWith('schedule_') || actor.startsWith('schedule:'),
   );
+  // A skipped run writes no event, so look again once a run is due.
+  const checkedAt = useRef(0);
+  useTicks(() => {
+    const now = clock.peek();
+    const isDue = schedules.some(
+      ({ paused, failure, next_slot_at: at }) => !paused && !failure && Date.parse(at ?? '') < now,
+    );
+    if (!isDue || isBusy() || now - checkedAt.current < DUE_POLL_MS) return;
+    checkedAt.current = now;
+    reload();
+  });
   const nothing = loading ? (
     <Loading />
   ) : (
@@ -202,10 +215,8 @@ function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] })
 }
 
 function Row({ schedule, now }: { readonly schedule: ScheduleSummary; readonly now: number }) {
-  const runs = useMemo(
-    () => nextRuns(schedule, now, { untilMs: now + WEEK_MS, gapMs: HOUR_MS - 1 }),
-    [schedule.cron, schedule.time_zone, now],
-  );
+  const hour = String(Math.floor(now / HOUR_MS));
+  const runs = useRuns(schedule.cron, schedule.time_zone, hour).value ?? [];
   const [look, path] = schedule.paused
     ? ['off', 'M0 7H168']
     : runs.length >= WEEK_MS / HOUR_MS

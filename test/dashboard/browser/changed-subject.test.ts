@@ -1,0 +1,184 @@
+/** An action applies to what the person saw, also if its subject changes while she decides. */
+import type { Page } from 'playwright-core';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+
+import { SCOPES } from '../../../shared/lib/names.ts';
+import { createAgent, type Agent } from './support/agent.ts';
+import { withBrowser } from './support/chromium.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
+import { addDeadJobs, addJobs, confirm, openLive, press } from './support/job-pages.ts';
+
+const see = (page: Page, text: string) => page.getByText(text).first().waitFor();
+
+withBrowser('a subject that changes', () => {
+  let dashboard: DashboardHarness;
+  let agent: Agent;
+  beforeAll(async () => {
+    dashboard = await createDashboardHarness();
+    agent = await createAgent(dashboard, 'sam');
+  });
+  afterAll(() => dashboard.close());
+
+  async function open(path: string, scopes: readonly string[] = SCOPES): Promise<Page> {
+    const { page, close } = await dashboard.person({ subject: 'maria', scopes: [...scopes] });
+    onTestFinished(close);
+    await openLive(page, path);
+    return page;
+  }
+  const query = (text: string, values?: unknown[]) =>
+    dashboard.deployment.database.pool.query(text, values);
+  const retry = (job: string | undefined, anyway?: true) =>
+    agent.call('POST', '/v1/jobs/retry', { job, reason: 'Mine', anyway });
+
+  /** Claims the queue's next job, which then waits for code. */
+  async function stop(queue: string, step: string): Promise<string> {
+    const { id } = await agent.claim(queue);
+    const message = `The job called "pay" without reaching the step "${step}". Mark it.`;
+    await query(
+      `select leasehold.decline(job_id, owner, fencing_token, $2) from leasehold.job_state where job_id = $1`,
+      [id, { code: 'step_not_reached', message }],
+    );
+    await query(`select leasehold.edit_job($1, now() + '1 h', null, 'test')`, [id]);
+    return id;
+  }
+  const ASKS = {
+    start: async (queue: string) => {
+      await addJobs(agent, queue, 1);
+      const held = await agent.claim(queue);
+      await held.ask('Shall I refund it?');
+      return held.id;
+    },
+    change: async (queue: string, id: string) => {
+      await retry(id);
+      await (await agent.claim(queue)).ask('Shall I close the account?');
+    },
+  };
+  const DIES = {
+    start: async (queue: string) => (await addDeadJobs(agent, queue, 1, 'No paper'))[0] ?? '',
+    change: async (queue: string, id: string) => {
+      await retry(id);
+      await (await agent.claim(queue)).fail('handler_error', 'Charged, but not shipped');
+    },
+  };
+  const STOPS = {
+    start: async (queue: string) => {
+      await addJobs(agent, queue, 1);
+      return await stop(queue, 'screen');
+    },
+    change: async (queue: string, id: string) => {
+      await retry(id, true);
+      await stop(queue, 'charge');
+    },
+  };
+
+  test.for([
+    ['Answer and send back', 'Your answer', 'Send the answer', ASKS, 'come back with something'],
+    ['Retry', 'What changed?', 'Retry the job', ASKS, 'has run since you saw it'],
+    ['Retry', 'What changed?', 'Retry the job', DIES, 'has run since you saw it'],
+    ['Retry anyway', 'What changed?', 'Retry anyway', STOPS, 'has run since you saw it'],
+  ] as const)('%s is refused, and keeps its text', async ([button, field, send, job, refusal]) => {
+    const queue = `q${crypto.randomUUID()}`;
+    const id = await job.start(queue);
+    const page = await open(`/jobs/${id}`);
+    await press(page, button);
+    const dialog = page.getByRole('dialog');
+    await dialog.getByLabel(field).fill('Yes, go ahead');
+    await job.change(queue, id);
+    const before = await dashboard.worker.job(id);
+    await press(dialog, send);
+    await dialog.getByText(refusal).waitFor();
+    expect(await dialog.getByLabel(field).inputValue()).toBe('Yes, go ahead');
+    const { state, attempts, run_at } = before;
+    expect(await dashboard.worker.job(id)).toMatchObject({ state, attempts, run_at, lease: null });
+  });
+
+  test('a dialog shows its question, and its draft stays with that question', async () => {
+    const id = await ASKS.start('drafts');
+    const page = await open(`/jobs/${id}`);
+    const dialog = page.getByRole('dialog');
+    await press(page, 'Answer and send back');
+    await dialog.getByText('Shall I refund it?').waitFor();
+    await dialog.getByLabel('Your answer').fill('Yes, go ahead');
+    await page.keyboard.press('Escape');
+    await ASKS.change('drafts', id);
+    await page.locator('.answer').getByText('close the account').waitFor();
+    await press(page, 'Answer and send back');
+    expect(await dialog.getByLabel('Your answer').inputValue()).toBe('');
+  });
+
+  test('jobs that wait for code are grouped by their steps, and retried by group', async () => {
+    await addJobs(agent, 'code', 4);
+    const [first, paid] = [await stop('code', 'screen'), await stop('code', 'charge')];
+    await stop('code', 'screen');
+    const page = await open('/jobs?queue=code');
+    const row = page.locator(`#row-${first}`);
+    await row.getByText('Needs code').waitFor();
+    await row.getByText('without reaching the step "screen".').waitFor();
+    await openLive(page, `/jobs/${first}`);
+    await page.getByRole('button', { name: 'Retry anyway' }).waitFor();
+    expect(await page.getByRole('button', { name: 'Run now' }).count()).toBe(0);
+
+    await openLive(page, '/errors?queue=code');
+    const group = page.getByRole('listitem').filter({ hasText: 'step "screen"' });
+    await group.getByRole('link', { name: '2 jobs' }).waitFor();
+    await press(group, 'Retry anyway');
+    await page.getByLabel('What changed?').fill('It is gone');
+    await stop('code', 'screen');
+    await press(page.getByRole('dialog'), 'Retry 2 jobs anyway');
+    await see(page, 'The number has changed');
+    await confirm(page, 'Retry 3 jobs anyway');
+    await see(page, '3 jobs will run again.');
+    expect(await dashboard.worker.job(paid)).toMatchObject({ waiting_for: 'code' });
+    await see(await open(`/jobs/${paid}`, ['read']), 'you need the “operate” scope');
+  });
+
+  test('History lists just the jobs of one action, as they are now', async () => {
+    const ids = await addDeadJobs(agent, 'twice', 5, 'No');
+    await agent.call('POST', '/v1/jobs/retry', { jobs: ids.slice(0, 2), reason: 'First' });
+    await agent.call('POST', '/v1/jobs/retry', { jobs: ids.slice(2), reason: 'Second' });
+    await (await agent.claim('twice')).complete();
+    const page = await open('/history?queue=twice');
+    await page.getByRole('link', { name: '2 payment.refund jobs' }).click();
+    await page.locator('.jobs').getByText('Succeeded').waitFor();
+    const rows = await page.locator('[id^=row-]').evaluateAll((all) => all.map(({ id }) => id));
+    expect(rows).toEqual([`row-${ids[1]}`, `row-${ids[0]}`]);
+  });
+
+  test('a running job is only asked to stop, and the notice says so', async () => {
+    await addJobs(agent, 'busy', 3);
+    await agent.claim('busy');
+    const page = await open('/jobs?queue=busy');
+    await page.setViewportSize({ width: 390, height: 800 });
+    await page.getByLabel('Select all rows').click();
+    await press(page, 'Cancel jobs');
+    await confirm(page, 'Cancel 3 jobs');
+    expect(await page.locator('.notice').innerText()).toContain(
+      '2 jobs cancelled. 1 running job was asked to stop.',
+    );
+  });
+
+  test('what a row, a timeline and a payload print finds their job', async () => {
+    const payload = { crates: 6, customer: 'Linh Nguyễn', from: 'Tom <tom@old.invalid>' };
+    const [id] = await addJobs(agent, 'pasted', 1, { payload });
+    await (await agent.claim('pasted')).fail('no_route', 'The carrier has no route, sorry.');
+    const page = await open('/jobs?queue=pasted');
+    const row = page.locator(`#row-${id}`);
+    const texts = [
+      await row.locator('small').innerText(),
+      await row.locator('.j-what').innerText(),
+    ];
+    await openLive(page, `/jobs/${id}`);
+    const timeline = page.getByRole('region', { name: 'Timeline' });
+    texts.push(await timeline.getByText('The carrier has no route').first().innerText());
+    texts.push(JSON.stringify(payload, null, 1).replaceAll('\n', ''), 'no_route: The carrier…');
+    texts.push('nguyen,', '<tom@old.invalid>', 'since:30 min "crates": 6');
+    for (const text of texts) {
+      await openLive(page, '/jobs');
+      await page.getByLabel('Add a filter').fill(text);
+      await page.keyboard.press('Enter');
+      await page.waitForURL(/search=/);
+      await row.or(page.getByText('No jobs match')).waitFor();
+      expect(await row.count(), `a search for ${text}`).toBe(1);
+    }
+  });
+});

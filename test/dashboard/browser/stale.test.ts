@@ -1,0 +1,60 @@
+/** While the database is away, no page claims that all is well, or that it is current. */
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+
+import { asAdmin } from '../../support/server.ts';
+import { createAgent } from './support/agent.ts';
+import { withBrowser } from './support/chromium.ts';
+import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
+import { addJobs, openLive } from './support/job-pages.ts';
+
+const CLAIMS =
+  /\bLive\b|No problems found|Keeping up|Idle|up to date ·|No new jobs|Idempotency-Key|(?<!When we last heard: )(?:No jobs are dead|No events are)/;
+
+withBrowser('a dashboard without its database', () => {
+  let dashboard: DashboardHarness;
+  beforeAll(async () => {
+    dashboard = await createDashboardHarness();
+  });
+  afterAll(() => dashboard.close());
+
+  test('each page says that it is out of date, and recovers', { timeout: 180_000 }, async () => {
+    const agent = await createAgent(dashboard, 'agent');
+    const [id] = await addJobs(agent, 'tasks', 2);
+    await (await agent.claim('tasks')).complete();
+    await agent.claim('tasks', 600);
+    await agent.call('PUT', '/v1/queues/mails', {});
+    const paths = ['', '/errors', '/jobs', `/jobs/${id}`, '/needs-a-person', '/boards']
+      .concat(['/queues/tasks', '/queues/mails', '/schedules', '/limits', '/workers', '/outbox'])
+      .concat(['/history', '/new-job']);
+    const { context } = await dashboard.person();
+    const tabs = [];
+    for (const path of paths) {
+      const page = await context.newPage();
+      await openLive(page, path);
+      await expect.poll(() => page.getByText('Loading …').count(), { timeout: 20_000 }).toBe(0);
+      tabs.push({ path, page, banner: page.getByText('This page is out of date.') });
+    }
+    expect(await tabs[0]?.page.locator('body').innerText()).toMatch(/Keeping up/);
+
+    const { name } = dashboard.deployment.database;
+    const allow = async (isAllowed: boolean) => {
+      await asAdmin(`alter database ${name} allow_connections ${isAllowed}`);
+    };
+    onTestFinished(() => allow(true));
+    await allow(false);
+    await asAdmin(
+      `select pg_terminate_backend(pid) from pg_stat_activity where datname = '${name}'`,
+    );
+    for (const { path, page, banner } of tabs) {
+      await banner.waitFor({ timeout: 60_000 });
+      expect(await page.locator('body').innerText(), `the page ${path}`).not.toMatch(CLAIMS);
+    }
+
+    await allow(true);
+    for (const { page, banner } of tabs) {
+      await banner.waitFor({ state: 'detached', timeout: 60_000 });
+      await page.getByText('Live', { exact: true }).waitFor();
+      await page.locator('.failure').first().waitFor({ state: 'detached' });
+    }
+  });
+});
