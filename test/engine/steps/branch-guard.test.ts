@@ -42,7 +42,6 @@ describe('after a refund for an error outside of steps', () => {
     ['wait', saga((ctx) => ctx.sleep('rest', '1 day'))],
     ['add a child', saga((ctx) => ctx.call('child', double, 1))],
     ['return', saga(() => undefined)],
-    ['return before its first step', (ctx) => ctx.fencingToken !== '1' || saga(ship)(ctx)],
     ['run an inserted step', saga((ctx) => step(ctx, '+ship'))],
     [
       'end its iteration',

@@ -87,6 +87,17 @@ describe('a job that has stopped', () => {
   });
 });
 
+test('after an error outside of steps, a return before the first call still ends the job', async () => {
+  await start(async (ctx) => {
+    await step(ctx, 'charge');
+    await ctx.sleep('pause', '1 min');
+    throw new Error('The database is gone.');
+  });
+  await runLater();
+  deploy(() => 'no longer needed');
+  expect(await runLater()).toMatchObject(SUCCEEDED);
+});
+
 describe('after an error outside of steps, with a wait still open', () => {
   const order =
     (lookup: () => unknown): Script =>
