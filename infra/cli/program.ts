@@ -28,7 +28,7 @@ import { eventCommands } from './commands/events.ts';
 import { jobCommands } from './commands/jobs.ts';
 import { listEventsCommand } from './commands/published-events.ts';
 import { queueCommands } from './commands/queues.ts';
-import { rerunManyCommand } from './commands/rerun-many.ts';
+import { rerunCommand } from './commands/rerun.ts';
 import { retryCommands } from './commands/retry.ts';
 import { setupCommands } from './commands/setup.ts';
 import { wakeCommand } from './commands/wake.ts';
@@ -38,7 +38,7 @@ import { painter, printable, printableJson } from './terminal.ts';
 import type { Terminal } from './terminal.ts';
 
 const GROUPS: readonly (readonly [heading: string, commands: readonly Register[]])[] = [
-  ['Jobs:', [enqueueCommand, jobCommands, retryCommands, rerunManyCommand]],
+  ['Jobs:', [enqueueCommand, jobCommands, retryCommands, rerunCommand]],
   ['Events:', [eventCommands, listEventsCommand]],
   ['Queues:', [queueCommands]],
   ['Everything else:', [apiCommand]],

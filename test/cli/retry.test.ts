@@ -32,13 +32,13 @@ const stateOf = async (id: string): Promise<string | undefined> =>
   (await cli.client.api.getJob({ id }))?.state;
 const withReason = ['--reason', 'the user is back'];
 
-test('rerun-many previews a backfill, and its id makes it safe to repeat', async () => {
+test('rerun previews a backfill, and its id makes it safe to repeat', async () => {
   const sync = defineJob({ type: 'sync', run: () => undefined });
   const jobs = leasehold({ jobs: [sync], database: app.database.pool });
   await jobs.enqueue([sync.job(), sync.job()]);
   await jobs.runDue();
   await advanceAllClocks(app.database.pool, '1 min');
-  const command = ['rerun-many', 'sync', '--per-second', '1'];
+  const command = ['rerun', '--succeeded', 'sync', '--per-second', '1'];
   expect((await cli.run([...command, '--dry-run'])).out).toMatch(
     /^Matching: 2 jobs\. 2 would run again\.\nThe last one is due at /,
   );

@@ -1,12 +1,12 @@
-/** The `retry` and `rerun` commands. */
+/** The `retry` command. */
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import { resolveMatching, toDryRun } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
 import type { DryRun, ActionResponse } from '../../../shared/api/actions.ts';
-import { ERROR_HELP, findFingerprint, JOB_HELP, parseJob, rejectTypos, wholeId } from '../cli.ts';
+import { ERROR_HELP, findFingerprint, parseJob, rejectTypos, wholeId } from '../cli.ts';
 import type { Cli, Register } from '../cli.ts';
-import { EXIT, notFound, rejected, usageError } from '../errors.ts';
+import { EXIT, rejected, usageError } from '../errors.ts';
 import { repeatsText } from '../job-text.ts';
 import { pastTime, SINCE_HELP, wholeNumber } from '../options.ts';
 import { printable, table } from '../terminal.ts';
@@ -23,13 +23,6 @@ Examples
   leasehold retry 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the mail server is back'
   leasehold retry --error 'Gateway answered 401' --dry-run
   leasehold retry --queue emails --expect 42 --reason 'the mail server is back'`;
-
-const RERUN_HELP = `
-All steps run again, with new idempotency keys, so use rerun when the old job has undone its work. The new job takes over the
-dedup, unique and ordering keys. The old job is marked as replaced. The new job does not get its signals and events.
-
-Example
-  leasehold rerun 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the parcel service is back'`;
 
 const HANDLED_ADVICE = `
 error_handled: the handler or the parent job continued after the error, for example by issuing a refund.
@@ -74,13 +67,6 @@ export const retryCommands: Register = (program) => {
     )
     .addHelpText('after', HELP)
     .runs(retry);
-  program
-    .command('rerun')
-    .description('run a dead or escalated job again as a new job')
-    .argument('<job>', JOB_HELP)
-    .option('--reason <text>', 'reason to record in the log; required')
-    .addHelpText('after', RERUN_HELP)
-    .runs(rerun, { takesKey: true });
 };
 
 interface RetryOptions {
@@ -159,15 +145,6 @@ async function retry(cli: Cli, ids: readonly string[], options: RetryOptions): P
     },
   );
   report(cli, total);
-}
-
-async function rerun(cli: Cli, id: string, options: { readonly reason?: string }): Promise<void> {
-  const reason = requireReason(options);
-  const added = await cli.client().api.rerunJob({ job: parseJob(id), reason });
-  const { outcome = '' } = added;
-  if (outcome === 'not_found') throw notFound(`job ${id}`);
-  if (outcome !== 'added') throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);
-  cli.print(added, () => `Added job ${added.id}, which replaces ${id}.\n`);
 }
 
 /** Warns about `--anyway` and `--from-step`. Unlike a normal retry, they can send the handler down a different branch. */

@@ -1,27 +1,29 @@
-/** The `rerun-many` command, which runs a backfill. */
-import { describeSkipped } from '../../../shared/actions/outcomes.ts';
+/** The `rerun` command, which replaces one job or runs a backfill. */
+import { describeSkipped, OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
 import type { BackfillResponse } from '../../../shared/api/actions.ts';
 import { countReruns, sendBackfill } from '../../../shared/client/resolve-matching.ts';
 import { defined } from '../../../shared/lib/collections.ts';
 import { MAX_MATCHING_JOBS, MAX_RETRIES_PER_SECOND } from '../../../shared/lib/limits.ts';
 import { createIds } from '../../../shared/lib/web-ports.ts';
-import { rejectTypos } from '../cli.ts';
+import { JOB_HELP, parseJob, rejectTypos } from '../cli.ts';
 import type { Cli, Register } from '../cli.ts';
-import { rejected, usageError } from '../errors.ts';
+import { notFound, rejected, usageError } from '../errors.ts';
 import { pastTime, SINCE_HELP, wholeNumber } from '../options.ts';
 import { jobsText, requireReason } from './retry.ts';
 
 const HELP = `
-Each job runs from its first step, with new idempotency keys. Jobs that are not safe to repeat are
-left out and counted. The command prints its id first. If it is interrupted, repeat it with that
---id within a day, and no job runs twice. Without --id, it starts another backfill.
+All steps run again, with new idempotency keys, so use rerun when the old job has undone its work. The new job takes over the
+dedup, unique and ordering keys. The old job is marked as replaced. The new job does not get its signals and events.
+
+--succeeded runs a backfill, oldest first. Jobs that are not safe to repeat are left out and counted. It prints its id first. If
+it is interrupted, repeat it with that --id within a day, and no job runs twice. Without --id, it starts another backfill.
 
 Examples
-  leasehold rerun-many invoice.build --since 7d --per-second 20 --dry-run
-  leasehold rerun-many invoice.build --since 7d --per-second 20 --reason 'the tax rate was wrong'`;
+  leasehold rerun 0193a1b2-c3d4-7e5f-8a6b-0123456789ab --reason 'the parcel service is back'
+  leasehold rerun --succeeded invoice.build --since 7d --per-second 20 --dry-run`;
 
 interface Options extends Partial<
-  Record<'id' | 'reason' | 'queue' | 'tag' | 'since' | 'until', string>
+  Record<'succeeded' | 'id' | 'reason' | 'queue' | 'tag' | 'since' | 'until', string>
 > {
   readonly perSecond?: number;
   readonly expect?: number;
@@ -29,11 +31,12 @@ interface Options extends Partial<
   readonly yes?: boolean;
 }
 
-export const rerunManyCommand: Register = (program) => {
+export const rerunCommand: Register = (program) => {
   program
-    .command('rerun-many')
-    .description('run the succeeded jobs of one type again, oldest first')
-    .argument('<type>', "the jobs' type")
+    .command('rerun')
+    .description('run a dead or escalated job again as a new job, or run a backfill')
+    .argument('[job]', JOB_HELP)
+    .option('--succeeded <type>', 'run the succeeded jobs of this type again')
     .option('--reason <text>', 'reason to record in the log; required except with --dry-run')
     .option('--queue <queue>', 'filter: jobs in this queue')
     .option('--tag <tag>', 'filter: jobs with this tag')
@@ -53,8 +56,23 @@ export const rerunManyCommand: Register = (program) => {
     .option('--dry-run', 'only show what would run, and until when')
     .option('--yes', 'do not ask for confirmation')
     .addHelpText('after', HELP)
-    .runs(rerunMany);
+    .runs(rerun, { takesKey: true });
 };
+
+async function rerun(cli: Cli, id: string | undefined, options: Options): Promise<void> {
+  const { succeeded: type, reason: _reason, ...ofBackfill } = options;
+  if (id === undefined && type !== undefined) return await rerunMany(cli, type, options);
+  if (id === undefined || type !== undefined)
+    throw usageError('Pass either a job id or --succeeded <type>.');
+  // A dry run that was ignored would run the job.
+  if (Object.keys(ofBackfill).length > 0) throw usageError('With a job id, pass only --reason.');
+  const reason = requireReason(options);
+  const added = await cli.client().api.rerunJob({ job: parseJob(id), reason });
+  const { outcome = '' } = added;
+  if (outcome === 'not_found') throw notFound(`job ${id}`);
+  if (outcome !== 'added') throw rejected(outcome, OUTCOME_TEXTS[outcome] ?? outcome);
+  cli.print(added, () => `Added job ${added.id}, which replaces ${id}.\n`);
+}
 
 async function rerunMany(cli: Cli, type: string, options: Options): Promise<void> {
   const { now, ask } = cli.terminal;
