@@ -149,6 +149,8 @@ export async function snooze(
 /**
  * Sends a report for a lease. We send no `Idempotency-Key`, because the fencing token already makes the report idempotent, and a
  * key would double the cost.
+ *
+ * @internal
  */
 export async function report<Name extends CallName>(
   { '~connection': { send } }: Connected,

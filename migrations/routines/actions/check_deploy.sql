@@ -23,7 +23,7 @@ as $$
   ),
   places as (
     select j.type, array_agg(p.job_id order by p.job_id) as ids, md5(concat(j.schema_version, p.keeps_branch, (
-      select string_agg(distinct t.state || regexp_replace(t.name, '[^\s/]*\d[^\s/]*', '#', 'g'), ',') from leasehold.steps t where t.job_id = p.job_id
+      select string_agg(distinct t.state || regexp_replace(t.name, e'[^\\s/]*\\d[^\\s/]*', '#', 'g'), ',') from leasehold.steps t where t.job_id = p.job_id
     ), (
       select string_agg(f.key || jsonb_typeof(f.value), ',')
       from jsonb_each(case jsonb_typeof(j.payload) when 'object' then j.payload else jsonb_build_object('', j.payload) end) f

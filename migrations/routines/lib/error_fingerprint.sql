@@ -40,6 +40,16 @@ begin
 end
 $$;
 
+-- leasehold.waits_for_code: returns whether a job that was declined with this error code waits for
+-- other code. The error's message then gives the reason, and is shown as a problem. Internal.
+--   step_not_reached  the replay didn't reach a stored step (see shared/steps/branch-guard.ts)
+--   unknown_field     newer code gave the payload a field that the worker's schema lacks
+create or replace function leasehold.waits_for_code(p_code text) returns boolean
+language sql
+immutable
+parallel safe
+return p_code in ('step_not_reached', 'unknown_field');
+
 -- leasehold.error_matches: returns true if a fingerprint matches a filter. A bare error code matches that code in any step.
 -- Internal.
 create or replace function leasehold.error_matches(p_fingerprint text, p_filter text) returns boolean

@@ -46,7 +46,11 @@ const { app, agent: connect } = await withAgents(await useApp({ resetPer: 'file'
 await addJob(app, 'first');
 await waitForStableLog(app.database.sql);
 const logStart = (await app.call('GET', '/v1/events')).body['next_cursor'] as string;
-const targets = [...(await fillQueue('other')), ...(await fillQueue('mine')), await addEvent()];
+const targets = [
+  ...(await fillQueue('other')),
+  ...(await fillQueue('mine')),
+  ...(await addEvents()),
+];
 // Limits belong to no queue, so a caller with limited queues sees none of their keys.
 await app.database.pool.query(
   `insert into leasehold.limits (id, concurrency) values ('mine', 1), ('mine:MARK-other', 2)`,
@@ -156,8 +160,11 @@ async function findFaults(
       if (result.ok && caller.queues === undefined) break;
     }
   }
-  // Rejections alone prove nothing. No single scope may store or run a schedule, and none may watch a job: that takes a watch token.
-  if (['putSchedule', 'runSchedule', 'watchJob'].includes(name) || results.some(({ ok }) => ok))
+  // Rejections alone prove nothing. No single scope may store or run a schedule, or run a backfill, and none may watch a job: that takes a watch token.
+  if (
+    ['putSchedule', 'runSchedule', 'rerunJobs', 'watchJob'].includes(name) ||
+    results.some(({ ok }) => ok)
+  )
     return faults;
   return [...new Set(results.map(({ text }) => text.replace(/"request_id.*/, '')))];
 }
@@ -285,7 +292,7 @@ async function fillQueue(queue: string): Promise<Fields[]> {
 }
 
 /** Events belong to no queue, so a caller with limited queues sees none. */
-async function addEvent(): Promise<Fields> {
+async function addEvents(): Promise<Fields[]> {
   const body = {
     aggregate_type: 'order',
     aggregate_id: '1',
@@ -293,7 +300,10 @@ async function addEvent(): Promise<Fields> {
     payload: `MARK-other${LINK}`,
   };
   const added = await app.call('POST', '/v1/outbox/events', { body });
-  return { id: added.body['id'], queue: 'other' };
+  const published = await app.call('POST', '/v1/events', {
+    body: { type: body.type, payload: body.payload, tags: ['MARK-other'] },
+  });
+  return [added, published].map((event) => ({ id: event.body['id'], queue: 'other' }));
 }
 
 /** @returns a function that undoes all changes since now, so that each call meets the same data */

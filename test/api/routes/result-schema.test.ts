@@ -73,7 +73,7 @@ test("a person's wrong result is refused too", async () => {
   expect(refused.body).toMatchObject({ problems: WRONG });
 });
 
-test('a claim carries the JSON Schema of what to send, if JSON Schema can say it', async () => {
+test('a claim carries the JSON Schema of what to send, with a date as text', async () => {
   await add();
   await add(null, 'dated');
   const [first, second] = await claim(2);
@@ -84,7 +84,7 @@ test('a claim carries the JSON Schema of what to send, if JSON Schema can say it
       required: ['euros'],
     },
   });
-  expect(second).not.toHaveProperty('result_schema');
+  expect(second).toMatchObject({ result_schema: { type: 'string', format: 'date-time' } });
 });
 
 test('an agent gets the schema, and can correct its result', async () => {

@@ -135,6 +135,9 @@ withBrowser("a pull queue's lists", () => {
     async () => {
       const queue = 'crowded';
       await create(queue);
+      // Without a job there are no charts, and a slow page would draw them after the first task.
+      await add(queue, { title: 'earlier' });
+      await (await agent.claim(queue)).complete();
       const pages: Page[] = [];
       const requests: string[] = [];
       for (let viewer = 0; viewer < 4; viewer++) {

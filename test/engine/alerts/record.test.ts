@@ -112,7 +112,7 @@ test('a hundred queues share their alerts', async () => {
     { status: 'resolved', queues },
   ]);
   expect(alerts[2]?.message).toMatch(
-    /^Resolved after 3 min. At its worst:\n.*q100\.\n.*q101\.\n(?:.*another queue\.\n){18}And 80 more\.$/,
+    /^Resolved after 3 min. At its worst:\n.*q100\.\n.*q101\.\n(?:.*another queue\.\n){18}And 80 more\.\nTo see the name .*$/,
   );
 });
 

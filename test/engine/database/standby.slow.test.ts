@@ -148,6 +148,7 @@ const WRITES: Write[] = [
   ['retry', dead, request],
   ['rerun', dead],
   ['rerun_succeeded', succeeded],
+  ['rerun_many', () => succeeded().then((job) => ({ ...job, job_ids: [job.job_id] }))],
   ['cancel_dead', dead],
   ['note_dead_job', dead],
   ['delete_jobs', dead],

@@ -13,7 +13,7 @@ import { useApp } from '../../support/app.ts';
 import { breaksInvariant } from '../../support/audit.ts';
 import { withJobs } from '../../support/with-jobs.ts';
 
-type State = 'new' | 'dead' | 'retrying' | 'waiting' | 'asking';
+type State = 'new' | 'dead' | 'retrying' | 'waiting' | 'asking' | 'done';
 const placed = defineEvent({
   type: 'placed',
   schema: unchecked<State>(),
@@ -25,6 +25,7 @@ const order = defineJob({
   on: [placed],
   run: async ({ payload }, ctx) => {
     if (payload === 'dead') throw new PermanentError('No.', { code: 'no' });
+    if (payload === 'done') return;
     if (payload === 'retrying') throw new Error('Later.');
     await (payload === 'asking' ? ctx.askPerson('go', 'Well?') : ctx.waitFor('go'));
   },
@@ -80,6 +81,11 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
   ['answer', 'asking', (id) => jobs.answer(id, 'go', 'yes')],
   ['retry', 'dead', (id) => jobs.retry(id)],
   ['rerun', 'dead', (id) => jobs.rerun(id)],
+  [
+    'rerunMany',
+    'done',
+    (id) => jobs.rerunMany({ where: { type: order, tag: id } }, { id: uuidv7(), reason: 'Tax' }),
+  ],
   ['cancel of a dead job', 'dead', (id) => jobs.cancel(id, { state: 'dead' })],
   ['queues', 'new', () => jobs.queues.pause(order)],
   ['queues.resume', 'new', () => jobs.queues.pause(order).then(() => jobs.queues.resume(order))],
@@ -146,7 +152,8 @@ const CALLS: [string, State, (id: string) => Promise<unknown>][] = [
 ];
 
 /** These only read, build an entry of the app's list, or run the app's code. If the app's own commit gets no response, its driver throws. */
-const OTHERS = /^(?:~|get|list|count|attempts$|\w+Query$|watch|result$|wake$|runDue$|transaction$)/;
+const OTHERS =
+  /^(?:~|get|list|count|attempts$|events$|\w+Query$|watch|result$|wake$|runDue$|transaction$)/;
 
 test('the table has every call that writes', () => {
   const missing = Object.keys(jobs).filter(
@@ -164,7 +171,8 @@ for (const [name, state, call] of CALLS) {
         breaksInvariant('accepted_is_kept');
         await app.database.pool.query('delete from leasehold.job_state');
         await jobs.queues.resume(order);
-        const { id } = await jobs.enqueue(order, state, { dedupKey: 'key' });
+        const id = uuidv7();
+        await jobs.enqueue(order, state, { id, dedupKey: 'key', tags: [id] });
         if (state !== 'new') await fixture.work('order');
         await fixture.wakeUps();
         const { sql, sent } = app.deps();

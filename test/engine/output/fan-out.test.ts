@@ -70,8 +70,8 @@ test('a join that has ended counts until the joins beside it end, and no longer'
     expect.poll(() => jobs.get(job), { timeout: 10_000 }).toMatchObject(status);
   await until({ state: 'waiting', children: { total: 3, succeeded: 0 } });
   gates.open('front');
-  const done = `select count(*)::int from leasehold.steps where kind = 'join' and state = 'done'`;
-  await expect.poll(() => db.select(done), { timeout: 10_000 }).toEqual([1]);
+  const done = `select count(*)::int from leasehold.steps where job_id = $1 and kind = 'join' and state = 'done'`;
+  await expect.poll(() => db.select(done, job.id), { timeout: 10_000 }).toEqual([1]);
   expect(await jobs.get(job)).toMatchObject({ children: { total: 3, succeeded: 1 } });
   gates.open('body');
   await until({ children: { total: 1, succeeded: 0 } });

@@ -71,18 +71,14 @@ test.for(templates)('$path has no fixed name that a second stack would need too'
 test.for(templates.filter(({ path }) => path.startsWith('docs/')))(
   '$path takes the auth secret and the stage as parameters',
   ({ text }) => {
-    expect(parseTemplate(text)).toMatchObject({
-      Parameters: { AuthSecret: { NoEcho: true }, Stage: { Default: 'production' } },
-      Globals: {
-        Function: {
-          Environment: {
-            Variables: {
-              LEASEHOLD_AUTH_SECRET: { Ref: 'AuthSecret' },
-              LEASEHOLD_ENVIRONMENT: { Ref: 'Stage' },
-            },
-          },
-        },
-      },
-    });
+    const template = parseTemplate(text) as unknown as Node;
+    const parameters = template['Parameters'] as Node;
+    const withVariables = [...nodesOf(template)].filter((node) => 'LEASEHOLD_AUTH_SECRET' in node);
+    expect(withVariables.length).toBeGreaterThan(0);
+    for (const variables of withVariables) {
+      const find = (name: string) => parameters[String((variables[name] as Node)['Ref'])];
+      expect(find('LEASEHOLD_AUTH_SECRET')).toMatchObject({ NoEcho: true });
+      expect(find('LEASEHOLD_ENVIRONMENT')).toMatchObject({ Default: 'production' });
+    }
   },
 );

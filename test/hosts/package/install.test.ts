@@ -50,7 +50,6 @@ describe('the npm package', { timeout: LONG_MS }, () => {
     const bundled = [
       '@preact/signals',
       '@preact/signals-core',
-      'croner',
       'cronstrue',
       'hono',
       'preact',

@@ -38,7 +38,7 @@ const TABLE = [
   ['the check of a step',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
   ['a step with an undo',    'retrying sleep -',                  'begun', 'stays',   'starts', 'timer',  '-',    'late'],
   ['a handler',              'scheduled time no_handler',         'new',   'expired', 'starts', 'timer',  'no_worker unknown_type', 'late no_worker unknown_type'],
-  ['other code',             'scheduled time other_code',         'begun', 'stays',   'starts', 'timer',  'waiting_for_code', 'late waiting_for_code'],
+  ['other code',             'scheduled code other_code',         'begun', 'stays',   'starts', 'timer',  'waiting_for_code', 'late waiting_for_code'],
   ['a pause',                'queued pause pause',                'new',   'expired', 'waits',  'commit', '-',    'late'],
   ['a slot of its queue',    'queued - concurrency_limit',        'new',   'expired', 'waits',  'commit', '-',    'late'],
   ['the rate of its queue',  'queued - rate_limit',               'new',   'expired', 'waits',  'timer',  '-',    'late'],

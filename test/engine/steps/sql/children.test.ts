@@ -13,7 +13,7 @@ const scene = withQueue(db);
 
 const outcomes = ({ result }: { result: string | null }): unknown => JSON.parse(result ?? 'null');
 
-test('leasehold.job_span: children are ordered by how long they ran, not by when they ended', async () => {
+test('leasehold.job_span: unfinished children come first, and the others by how long they ran', async () => {
   const job = await scene.start();
   const { job_id } = job;
   await scene.spawn(job, [{}, {}, {}]);
@@ -25,7 +25,7 @@ test('leasehold.job_span: children are ordered by how long they ran, not by when
   for (const child of [slow, quick]) await callSql(db.sql, 'complete', child);
   expect(
     await callSql(db.sql, 'list_children', { job_id, step: 'parts', order: 'slowest' }),
-  ).toMatchObject([{ id: slow.job_id }, { id: quick.job_id }, { times: { duration_ms: null } }]);
+  ).toMatchObject([{ times: { duration_ms: null } }, { id: slow.job_id }, { id: quick.job_id }]);
   expect(
     await scene.value(`leasehold.get_job($1) -> 'duration_ms'`, slow.job_id),
   ).toBeGreaterThanOrEqual(70_000);
