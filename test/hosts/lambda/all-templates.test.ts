@@ -76,7 +76,7 @@ test.for(templates.filter(({ path }) => path.startsWith('docs/')))(
     const withVariables = [...nodesOf(template)].filter((node) => 'LEASEHOLD_AUTH_SECRET' in node);
     expect(withVariables.length).toBeGreaterThan(0);
     for (const variables of withVariables) {
-      const find = (name: string) => parameters[String((variables[name] as Node)['Ref'])];
+      const find = (name: string) => parameters[(variables[name] as { Ref: string }).Ref];
       expect(find('LEASEHOLD_AUTH_SECRET')).toMatchObject({ NoEcho: true });
       expect(find('LEASEHOLD_ENVIRONMENT')).toMatchObject({ Default: 'production' });
     }
