@@ -115,7 +115,7 @@ export async function signOut(mount: Mount, release: () => Promise<boolean>): Pr
   const response = await fetch(`${mount.dashboard}/sign-out`, { method: 'POST' }).catch(() => null);
   if (!response?.ok) {
     // The session may have ended anyway, and then nobody would delete the drafts. But if the
-    // releases failed too, we are offline, and she needs the record of her leases to end them.
+    // releases failed too, we are offline, and keep the record of the leases to end them later.
     deleteDrafts(mount.api, ...(isReleased ? [] : ['taken']));
     browserStorage.write(getSignOutName(mount), before);
     tab = 'open';

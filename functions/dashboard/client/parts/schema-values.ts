@@ -13,7 +13,7 @@ import { readJson } from './format.ts';
 export type Texts = Readonly<Record<string, string>>;
 export type Path = readonly string[];
 
-/** The texts of a person who writes the whole result as JSON, and of her choice to do so. */
+/** The texts of a person who writes the whole result as JSON, and of the choice to do so. */
 export const JSON_TEXT = 'json';
 export const USES_JSON = 'uses json';
 

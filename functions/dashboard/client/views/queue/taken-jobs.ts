@@ -155,7 +155,7 @@ const OUTCOMES: Readonly<Record<string, string>> = {
 
 /**
  * Ends the lease with a report, and tells the user the outcome. If the lease was already lost, it marks the job as lost. Without an
- * answer, the report is repeated in place of each heartbeat. After a refusal, the user still has the job, and can change her text.
+ * answer, the report is repeated in place of each heartbeat. After a refusal, the user still has the job, and can change the text.
  */
 export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
   // Another tab may have reported in the meantime.
