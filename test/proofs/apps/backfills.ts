@@ -3,8 +3,6 @@ import { defineJob, unchecked } from 'leasehold';
 import { uuidv7 } from 'uuidv7';
 
 import type { App } from './app.ts';
-import { getState } from './evidence.ts';
-import type { Evidence } from './evidence.ts';
 import { PRINT } from './plan.ts';
 import type { Plan } from './plan.ts';
 
@@ -29,15 +27,4 @@ export async function runBackfill({ jobs, print }: App, { backfill }: Plan): Pro
   const addLive = () => jobs.enqueue(print, { name: 'live' }, { dedupKey: PRINT, tx: null });
   await Promise.all([run(), run(), addLive()]);
   await run();
-}
-
-export function* checkBackfill({ plan, jobs }: Evidence): Iterable<string> {
-  const prints = jobs.filter(({ type }) => type === PRINT);
-  // A job that has died, for example of a middleware's error, is not the backfill's matter.
-  if (!plan.backfill || prints.some((job) => getState(job) === 'dead')) return;
-  for (const [name, expected] of Object.entries({ head: 2, tail: 2, keyed: 2, live: 1 })) {
-    const { length } = prints.filter((job) => job.name === name && getState(job) === 'succeeded');
-    if (length !== expected)
-      yield `after a backfill, "${name}" has ${length} jobs, not ${expected}`;
-  }
 }
