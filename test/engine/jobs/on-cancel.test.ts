@@ -121,6 +121,26 @@ test('onCancel does not run for a job that succeeds or dies, until the dead one 
   expect(calls).toMatchObject([{ reason: 'cancelled' }]);
 });
 
+test('a retried job whose only step had failed has not begun, so a newer one replaces it', async () => {
+  const { job, jobs, calls } = createApp('retried', {
+    run: ({ payload }, ctx) =>
+      ctx.step('read', () => {
+        if (payload.file === FILE.file) throw new PermanentError('Unreadable.');
+      }),
+  });
+  const { id } = await jobs.enqueue(job, FILE, { dedupKey: 'import' });
+  await jobs.runDue();
+  expect(await jobs.retry(id)).toMatchObject({ outcome: 'retried' });
+  const newer = await jobs.enqueue(
+    job,
+    { file: 'b.csv' },
+    { dedupKey: 'import', onDuplicate: 'replace' },
+  );
+  await jobs.runDue();
+  expect(calls).toMatchObject([{ id, reason: 'replaced' }]);
+  expect(await jobs.get(newer.id)).toMatchObject({ state: 'succeeded' });
+});
+
 test('in a function, onCancel starts by itself', { tags: 'slow' }, async () => {
   const { job, calls } = createApp('function', {
     run: async ({ id }, ctx) => {

@@ -681,7 +681,10 @@ async function waitForRest(
     const { rows } = await observer.query<{ count: string; pauses: boolean }>({
       name: 'events',
       // If a handler outlives its attempt, as on a slow machine, its job pauses for 30 s.
+      // The watch of a handler that leaves out a step also takes longer there (shared/steps/gaps.ts).
       text: `select count(*), exists (
+          select from leasehold.job_state s join leasehold.steps t using (job_id)
+          where t.watched_by = s.fencing_token and s.run_at > now()) or exists (
           select from leasehold.job_state s join leasehold.job_events e using (job_id)
           where e.error ->> 'code' in ('run_deadline_exceeded', 'no_progress', 'lease_expired')
             and s.run_at between now() and e.at + interval '31 s') as pauses

@@ -37,6 +37,8 @@ const QUEUE = { timeout_seconds: 30, backoff_initial_ms: 4000, backoff_max_ms: 2
 interface JobState {
   readonly due_ms: number;
   readonly is_leased: boolean;
+  /** Whether the job is suspended only while its last process watches the handler. */
+  readonly is_watched: boolean;
   readonly had_outage: boolean;
   readonly waits_for_code: boolean;
   /** Only of a dead job. */
@@ -126,9 +128,11 @@ export class Trial {
       } else if (state.due_ms > 0) {
         // A handler that has failed of the outage needs none of its calls until the job's backoff is over.
         const backsOff = state.had_outage && this.#trace.thrown?.message === OUTAGE;
+        // Like a lease, a watch has to run out if its process is gone.
+        const isTaken = state.is_leased || (state.is_watched && this.#fate === 'crashed');
         if (state.waits_for_code && !state.is_leased)
           witness.fault('stopped: the job waits for other code');
-        else if (!state.is_leased && !backsOff) this.#checkRest(state.steps);
+        else if (!isTaken && !backsOff) this.#checkRest(state.steps);
         await new Promise<void>((resolve) => {
           this.#wake = resolve;
           // Round up, because even a paused clock creeps.
@@ -144,6 +148,7 @@ export class Trial {
       name: 'state',
       text: `select date_part('epoch', s.run_at - clock_timestamp()) * 1000 as due_ms,
           s.lane = leasehold.lane('leased') as is_leased,
+          exists (select from leasehold.steps where job_id = $1 and watched_by = s.fencing_token) as is_watched,
           exists (select from leasehold.attempts where job_id = $1 and error_code = 'outage') as had_outage,
           leasehold.declined_with($1) is not null as waits_for_code,
           case when s.stop_reason is not null then s.error end as error,
