@@ -40,6 +40,10 @@ describe('how the answer of the receiver decides about an event', () => {
     expect(outcomeOf(429)).toMatchObject({ outcome: 'failed', retryAfterMs: 1000 });
   });
 
+  test('429: the other ways to say "wait" count too', () => {
+    expect(outcomeOf(429, '', { 'retry-after-ms': '8000' })).toMatchObject({ retryAfterMs: 8000 });
+  });
+
   test.each([0, 301, 302, 307, 308])(
     '%i: the redirect is not followed, and the event is sent again',
     (status) => {
