@@ -63,7 +63,7 @@ const REMEDIES: Readonly<Record<string, string>> = {
 export async function dryRun(app: App, stored: StoredJob, env: object): Promise<Stop | undefined> {
   const { handlers } = app;
   const { type, schema_version: version } = stored;
-  const job = handlers.definition(type) ?? handlers.definition(type.replace(/\.\w+$/, ''));
+  const job = findDefinition(app, type);
   const definition = job && handlers.getQueue(job.queue)?.find(type);
   if (!job || !definition) return toStop('unknown_type', `The code has no handler for "${type}".`);
   if (definition.schemaVersions?.includes(version) === false)
@@ -73,9 +73,20 @@ export async function dryRun(app: App, stored: StoredJob, env: object): Promise<
     const list = checked.problems.map(({ path, message }) => `${path}: ${message}`).join('; ');
     return toStop('invalid_payload', `The payload does not match its schema: ${list}`);
   }
+  const held = stored.steps.find(({ undo_type: undo }) => undo && !handlers.definition(undo));
+  if (held)
+    return toStop(
+      'unknown_type',
+      `The code lacks "${held.undo_type}", which undoes "${held.name}".`,
+    );
   // A limit of the whole job has a row without a name.
   if (stored.steps.every(({ name }) => name === '')) return undefined;
   return (await replay(app, job, stored, env)) ?? (await checkChildren(app, stored));
+}
+
+/** The job of a hook belongs to the definition that has the hook. */
+export function findDefinition({ handlers }: App, type: string): Job | undefined {
+  return handlers.definition(type) ?? handlers.definition(type.replace(/\.on(?:Dead|Cancel)$/, ''));
 }
 
 async function replay(

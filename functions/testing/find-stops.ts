@@ -6,7 +6,7 @@ import type { Sql } from '../../shared/lib/ports.ts';
 import { openAppDatabase } from '../platforms/node/app-database.ts';
 import { useTestHost } from '../platforms/node/test-host.ts';
 import type { DeployProblem } from './deploy-problem.ts';
-import { dryRun } from './dry-run.ts';
+import { dryRun, findDefinition } from './dry-run.ts';
 import type { StoredJob } from './dry-run.ts';
 
 /** Names with an address or a word in them give each job its own place, so we take the fullest. */
@@ -31,7 +31,7 @@ export async function findStops(jobs: object): Promise<DeployProblem[]> {
     const { sql } = deps;
     await checkSchema(sql);
     const places = (await listPlaces(sql)).filter(({ type, app }) => {
-      const known = deps.handlers.definition(type.replace(/\.on(?:Dead|Cancel)$/, ''));
+      const known = findDefinition(deps, type);
       // A definition without a handler says that another deployment runs the type.
       const { run, runBatch } = known?.['~options'] ?? {};
       const isOwn = known ? (run ?? runBatch) : app === (deps.config.appName ?? '');

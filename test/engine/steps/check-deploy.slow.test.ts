@@ -86,6 +86,15 @@ test('a since that names no reached call is found', async () => {
     expect(await checkDeploy(boot([campaign('tips', since)]))).toEqual([]);
 });
 
+test("an undo's type is needed while a job holds that undo", async () => {
+  const refund = defineJob({ type: 'refund', run: () => 1, find: () => true });
+  const saga = order('charge', { undo: refund.job() });
+  const { id, problems } = await check([saga, refund], [order('charge')]);
+  const missing = { code: 'unknown_type', message: expect.stringContaining('"refund"') };
+  expect(problems).toMatchObject([{ id, ...missing }]);
+  expect(await checkDeploy(boot([order('charge'), refund]))).toEqual([]);
+});
+
 test('a type that another deployment runs is left alone', async () => {
   const { problems } = await check([order('charge')], [other, defineJob({ type: 'flow' })]);
   expect(problems).toEqual([]);
