@@ -21,6 +21,7 @@ import { findStopped, getStates, hasOnly, jobFilter, notFound } from '../actions
 import type { Outcome, Result } from '../actions/select.ts';
 import type { Ref } from '../jobs/keys.ts';
 import { jobOptions, messageCounts, retryRepeats } from '../jobs/schemas.ts';
+import type { Job } from '../jobs/schemas.ts';
 import {
   arrayOf,
   checkedUuid,
@@ -417,7 +418,7 @@ export const ACTION_API = {
       route: 'POST /v1/jobs/cancel',
       ...selecting,
       summary: 'Cancel jobs',
-      description: `Cancels each job and all its descendants. After the response, none of them starts. A waiting job ends immediately (\`cancelled\`). A running job is notified at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, the newer job is cancelled. A token needs access only to the job's own queue. The scope \`human\` allows only the id of one \`job\` that you have claimed. An id also cancels a dead job. So does a key that no waiting or running job holds: it cancels all dead and escalated jobs that had it. With the \`state\` \`dead\`, only dead jobs are cancelled, and a filter matches them only then. Such a call needs a \`reason\`, and a filter needs \`expected_count\`. A filter matches \`onDead\` and \`onCancel\` jobs only if \`type\` specifies them, and never an undo or the question about a pivot. ${FILTER_RULES}`,
+      description: `Cancels each job and all its descendants. After the response, none of them starts. A waiting job ends immediately (\`cancelled\`). A running job is notified at its next write or heartbeat, and ends as cancelled even if the worker reports success (\`cancel_requested\`). If a newer job has replaced it, the newer job is cancelled. A token needs access only to the job's own queue. The scope \`human\` allows only the id of one \`job\` that you have claimed. An id also cancels a dead job. So does a key that no waiting or running job holds: it cancels all dead and escalated jobs that had it. With the \`state\` \`dead\`, only dead jobs are cancelled. Such a call needs a \`reason\`, and a filter needs \`expected_count\`. Without a \`state\`, a filter matches dead jobs only if it has a \`tag\`. A filter matches \`onDead\` and \`onCancel\` jobs only if \`type\` specifies them, and never an undo or the question about a pivot. ${FILTER_RULES}`,
       access: ['operate', 'human'],
       body: cancelRequest,
       example: { job: JOB_ID, reason: 'ordered twice' },
@@ -505,7 +506,8 @@ export const ACTION_API = {
     async (request, call) => {
       if (request.state !== undefined) requireScope(call, 'enqueue');
       return await changeOne(call, request.job, ['added'], async (job) => {
-        await requirePublicRef(call, job);
+        const [found] = await requirePublicRef(call, job);
+        if (request.state !== undefined) requireQueueOfType(call, found?.type);
         return await rerun(call, { ...request, job });
       });
     },
@@ -533,6 +535,7 @@ export const ACTION_API = {
       const { type, queue } = request.filter;
       if (queue !== undefined) requireQueue(call, queue);
       if (type !== undefined) await requirePublicInDatabase(call, { type, queue: queue ?? type });
+      requireQueueOfType(call, type);
       const reason = request.reason ?? 'A dry run.';
       return { body: await rerunMany(call, { ...request, reason, by_token: true }) };
     },
@@ -609,10 +612,16 @@ export function toRef(call: CallContext, job: JobRef): Ref {
   return { ...job, queue, ...(job.unique_key && onlyQueues && { only_queues: onlyQueues }) };
 }
 
-async function requirePublicRef(call: CallContext, job: Ref): Promise<void> {
+async function requirePublicRef(call: CallContext, job: Ref): Promise<(Job | undefined)[]> {
   if (typeof job !== 'string') await requirePublicInDatabase(call, { queue: job.queue });
-  for (const id of await allowedJobs(call, await findStopped(call, job)))
-    await requirePublicJob(call, id);
+  const ids = await allowedJobs(call, await findStopped(call, job));
+  return await Promise.all(ids.map((id) => requirePublicJob(call, id)));
+}
+
+/** A succeeded job stays in its queue if a deploy moves its type, but it runs again in the new one. */
+function requireQueueOfType(call: CallContext, type = ''): void {
+  const queue = call.handlers.definition(type)?.queue;
+  if (queue !== undefined) requireQueue(call, queue, `of "${type}"`);
 }
 
 async function changeOne<Name extends string>(

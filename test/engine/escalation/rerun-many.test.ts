@@ -242,8 +242,7 @@ describe('over HTTP', () => {
     const body = { filter: { type: 'mail' }, id: await send(['a']), expected_count: 1 };
     for (const scope of ['operate', 'enqueue'])
       expect((await post(body, { scope })).status).toBe(403);
-    const hidden = await post({ ...body, dry_run: true }, { queues: ['other'] });
-    expect(hidden.body).toMatchObject({ count: 0, results: [] });
+    expect((await post({ ...body, dry_run: true }, { queues: ['other'] })).status).toBe(403);
     expect((await post({ ...body, filter: { type: 'secret' } })).status).toBe(403);
     expect((await post({ ...body, expected_count: undefined })).body).toMatchObject({
       code: 'invalid_request',
@@ -255,6 +254,20 @@ describe('over HTTP', () => {
     expect(await run()).toEqual(['a']);
     const { changes } = (await app.call('GET', '/v1/changes')).body;
     expect(changes).toContainEqual(expect.objectContaining({ type: 'rerun', reason: 'Fixed.' }));
+  });
+
+  test('it needs the queue to which the type has moved, and so does one rerun', async () => {
+    const old = defineJob({ type: 'mail', queue: 'old', run: () => undefined });
+    jobs = start([old]);
+    const { id: job } = await jobs.enqueue(old);
+    const body = { filter: { type: 'mail' }, id: await settle(), expected_count: 1 };
+    const token = { scope: 'operate enqueue', queues: ['old'] };
+    const one = { body: { job, state: 'succeeded', reason: 'Fixed.' }, ...token };
+    expect((await post(body, token)).status).toBe(403);
+    expect((await app.call('POST', '/v1/jobs/rerun', one)).status).toBe(403);
+    expect((await post(body, { ...token, queues: ['old', 'mail'] })).body).toMatchObject({
+      count: 1,
+    });
   });
 
   test('a cursor leads through a long backfill, at one pace', { tags: 'slow' }, async () => {
