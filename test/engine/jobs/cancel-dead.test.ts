@@ -54,6 +54,10 @@ const CANCELS = {
   'its id': ({ jobs, id }) => jobs.cancel(id),
   'its key': ({ jobs, ship }) => jobs.cancel({ job: ship, dedupKey: '1' }),
   'a filter': ({ jobs }) => jobs.cancelMany({ where: { tag: 'order:1', state: 'dead' } }),
+  'its tag': ({ jobs }) => jobs.cancelMany({ where: { tag: 'order:1' } }, { expectedCount: 1 }),
+  'its tag, in a transaction': ({ jobs }) =>
+    jobs.transaction(pool, (tx) => jobs.cancelMany({ where: { tag: 'order:1' } }, { tx })),
+  'its tag and key': ({ jobs }) => jobs.cancelMany({ where: { tag: 'order:1', dedupKey: '1' } }),
   'a transaction': ({ id }) => select(`select leasehold.cancel_at_commit($1, 'shop')`, id),
   'an event': ({ jobs }) => jobs.publish(withdrawn, { order: '1' }),
   'an event from SQL': () =>
@@ -79,6 +83,26 @@ describe.each(Object.keys(CANCELS))('a dead job that is cancelled by %s', (way) 
     await app.jobs.runDue();
     expect(ran).toEqual(expected);
   });
+});
+
+test.each([{ queue: 'ship' }, { type: 'ship' }, { tag: 'order:1', state: 'queued' }])(
+  'clearing the backlog of %j leaves the dead jobs',
+  async (where) => {
+    const { jobs } = await kill({});
+    expect(await jobs.cancelMany({ where }, { dryRun: true })).toMatchObject({ count: 0 });
+    await jobs.cancelMany({ where });
+    expect(await jobs.count({ queue: 'ship' })).toMatchObject({ dead: 2 });
+  },
+);
+
+test('a cancel by tag counts and logs a dead job once, and spares its onDead job', async () => {
+  const { jobs, ship } = deploy({ onDead: () => Promise.reject(new PermanentError('No mail.')) });
+  await jobs.enqueue(ship, { order: '1' });
+  await jobs.runDue();
+  expect(await jobs.cancelMany({ where: { tag: 'order:1' } })).toMatchObject({ count: 1 });
+  expect(await jobs.list({ state: 'dead' })).toMatchObject({ jobs: [{ type: 'ship.onDead' }] });
+  const logged = `select type from leasehold.queue_events where type = 'cancelled'`;
+  expect(await select(logged)).toHaveLength(1);
 });
 
 test.each([

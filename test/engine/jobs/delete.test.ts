@@ -115,7 +115,8 @@ test('after a delete by tag, no table has anything of the jobs', async () => {
   await post('jobs/run-retries', { queue: 'pulled', dry_run: true });
   await post('jobs/retry', { filter: { queue: 'fail' }, dry_run: true });
   await pool.query('select leasehold.roll_up_stats(10000)');
-  await jobs.cancelMany({ where: { tag: secret } });
+  // This leaves the dead job for the delete.
+  await jobs.cancelMany({ where: { tag: secret, state: ['waiting', 'retrying', 'queued'] } });
   expect((await search()).join(' ')).toBe(
     'children idempotency_keys job_events job_state job_tags jobs output_chunks outputs signals steps',
   );

@@ -38,7 +38,7 @@ export type Fact =
   | { kind: 'asked'; id: string; since: number; willRetry: boolean }
   | { kind: 'told'; id: string; hook: string }
   | { kind: 'cancelling' | 'rescheduling' | 'stalled'; id: string }
-  | { kind: 'cancelled'; id: string; since: number; isByTag: boolean }
+  | { kind: 'cancelled'; id: string; isByTag: boolean }
   /** `copied`: a loop has done all its iterations. `looking`: code outside of steps begins beside a wait. */
   | { kind: 'copied' | 'looking'; id: string }
   /** Old code has run a job with a field that it doesn't know. */

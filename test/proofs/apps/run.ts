@@ -366,10 +366,8 @@ async function disturb(
   };
   const cancel = async (ids: readonly string[], work: () => Promise<unknown>): Promise<void> => {
     for (const id of ids) note({ kind: 'cancelling', id });
-    const since = Date.now();
     await work();
-    for (const id of ids)
-      note({ kind: 'cancelled', id, since, isByTag: disturbance.do !== 'cancel' });
+    for (const id of ids) note({ kind: 'cancelled', id, isByTag: disturbance.do !== 'cancel' });
   };
   switch (disturbance.do) {
     case 'cancel':

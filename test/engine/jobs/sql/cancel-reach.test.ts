@@ -17,9 +17,10 @@ import { withQueue } from '../../../support/sql/with-queue.ts';
 const db = await useDatabase();
 const scene = withQueue(db);
 
-test('a cancel by filter takes only live jobs that match all of it', async () => {
+test('a cancel by filter takes only jobs that match all of it, and with a tag the dead ones too', async () => {
   const tags = ['a'];
   await addDead(db.sql, { tags });
+  await addDead(db.sql, { tags: ['b'] });
   for (const other of [{ queue: 'other' }, { type: 'other' }, { tags: ['b'] }])
     await addJob(db.sql, { tags, ...other });
   const id = await addJob(db.sql, { tags });
@@ -27,7 +28,8 @@ test('a cancel by filter takes only live jobs that match all of it', async () =>
   expect(await callRow(db.sql, 'cancel_matching', { ...filter, only: ['other'] })).toMatchObject({
     count: 0,
   });
-  expect(await callRow(db.sql, 'cancel_matching', filter)).toEqual({ count: 1, more: false });
+  expect(await callRow(db.sql, 'cancel_matching', filter)).toEqual({ count: 2, more: true });
+  expect(await callRow(db.sql, 'cancel_matching', filter)).toEqual({ count: 0, more: false });
   expect(await rowOf(db.pool, id)).toEqual({});
 });
 
