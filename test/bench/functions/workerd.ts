@@ -11,6 +11,7 @@ import pg from 'pg';
 
 import type { App } from '../../hosts/package/support/app.ts';
 import { startWorker } from '../../support/start-worker.ts';
+import { openDatabaseTime } from '../job-cost/backend-time.ts';
 import { migrateWith } from '../package/measure.ts';
 import { TIMEOUT_MS } from '../support/app-process.ts';
 import type { BenchDatabase } from '../support/bench-database.ts';
@@ -43,6 +44,8 @@ export interface Measured extends Billed {
   readonly startMs: number;
   readonly peak: number;
   readonly statements: number;
+  /** The processor time of Postgres's backends for each job, with its enqueue and its wake-ups. */
+  readonly postgresMicros: number;
 }
 
 export interface Race {
@@ -86,6 +89,10 @@ export async function raceOnWorkerd(
     await database.pool.query(isMinimal ? MINIMAL_SCHEMA + APP_SCHEMA : APP_SCHEMA);
     const endpoint = await startEndpoint(database, connections);
     stops.push(endpoint.close);
+    const observer = await database.connect();
+    stops.push(() => observer.end());
+    // The other figures also work with a Postgres on another machine.
+    const readMicros = await openDatabaseTime(observer).catch(() => async () => NaN);
     const entry = `test/hosts/cloudflare/workers/race-${isMinimal ? 'minimal' : 'leasehold'}.ts`;
     const external = ['cloudflare:*', 'node:*'];
     const worker = await startWorker({
@@ -101,7 +108,7 @@ export async function raceOnWorkerd(
       log: (line) => progress.print(`${system}: ${line}`),
     });
     stops.push(worker.stop);
-    const run = (load: WorkerdLoad) => measure(system, worker.url, endpoint, load);
+    const run = (load: WorkerdLoad) => measure(system, worker.url, endpoint, readMicros, load);
     for (const load of WARM_UP) await run({ ...load, jobs: Math.ceil(load.jobs * scale) });
     return { name: system, run };
   };
@@ -129,6 +136,7 @@ async function measure(
   system: SystemName,
   url: string,
   { state }: Endpoint,
+  readMicros: () => Promise<number>,
   load: WorkerdLoad,
 ): Promise<Measured> {
   const { name, jobs, gapMs, roundTripMs = ROUND_TRIP_MS } = load;
@@ -142,6 +150,7 @@ async function measure(
   };
   const handlers = load.kind === 'fails-once' ? 2 * jobs : jobs;
   await call('/take');
+  await readMicros();
   Object.assign(state, { roundTripMs, statements: 0 });
   const deadline = Date.now() + TIMEOUT_MS;
   if (gapMs === undefined) await call('/add', load);
@@ -163,6 +172,7 @@ async function measure(
     startMs: median(runs.map(({ addedAt, startedAt }) => startedAt - addedAt)),
     peak,
     statements: state.statements / jobs,
+    postgresMicros: (await readMicros()) / jobs,
     objectRequests: objectRequests / jobs,
     storageWrites: storageWrites / jobs,
   };
