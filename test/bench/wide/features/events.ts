@@ -4,9 +4,9 @@ import { processInOrder, processOnce } from '../../../../functions/package/inbox
 import { defineEvent, defineJob, unchecked } from '../../../../functions/package/index.ts';
 import { publisher } from '../../../../functions/package/relay.ts';
 import { runOnce } from '../../../../functions/package/testing.ts';
-import { each, range } from '../feature.ts';
+import { each, range, sumPages } from '../feature.ts';
 import type { Feature, Round } from '../feature.ts';
-import { addJobs, countEnded, countRows, items, plain } from '../jobs.ts';
+import { addJobs, countEnded, countRows, items, plain, settle } from '../jobs.ts';
 import type { Item } from '../jobs.ts';
 import { pgBoss, plainSql } from '../peers.ts';
 
@@ -55,6 +55,16 @@ const toEvent = (item: Item) => ({
   payload: { ...item },
 });
 const countEvents = countRows('leasehold.outbox_events');
+
+async function leaveReceipts(round: Round): Promise<void> {
+  const published = await round.jobs.publish(items(round).map((item) => placed.event(item)));
+  for (const { id } of published) round.ids.push(id);
+  await settle(round);
+}
+
+function assertHeard(receipt: { readonly listeners: readonly unknown[] } | undefined): void {
+  assert.equal(receipt?.listeners.length, LISTENERS.length);
+}
 
 const insertEach = plainSql(({ sql, ...shape }) =>
   each(items(shape), (item) =>
@@ -106,6 +116,50 @@ export const EVENTS: readonly Feature[] = [
       return (await jobs.count({ type: 'listener-0' })).succeeded;
     },
     peer: insertEach,
+  },
+  {
+    name: 'receipt-get',
+    size: 20,
+    app: { jobs: LISTENERS },
+    prepare: leaveReceipts,
+    code: ({ jobs, ids }) => each(ids, async (id) => assertHeard(await jobs.events.get(id))),
+    http: ({ api, ids }) =>
+      each(ids, async (id) => assertHeard(await api.getPublishedEvent({ id }))),
+    sql: ({ sql, ids }) =>
+      each(ids, async (id) => {
+        const [row] = await sql<{ listeners: [] }>(
+          `select leasehold.get_published_event($1) -> 'listeners' as listeners`,
+          [id],
+        );
+        assertHeard(row);
+      }),
+    cli: ({ cli, ids }) => each(ids, async (id) => assertHeard(await cli(['get', id]))),
+  },
+  {
+    name: 'receipt-list',
+    size: 200,
+    app: { jobs: LISTENERS },
+    prepare: leaveReceipts,
+    code: ({ jobs }) =>
+      sumPages<string>(async (cursor) => {
+        const page = await jobs.events.list({ limit: 200, cursor });
+        return [page.events.length, page.nextCursor];
+      }),
+    http: ({ api }) =>
+      sumPages<string>(async (cursor) => {
+        const page = await api.listPublishedEvents({ limit: 200, cursor });
+        return [page.events.length, page.next_cursor];
+      }),
+    sql: ({ sql }) =>
+      sumPages<string>(async (cursor) => {
+        const [page] = await sql<{ events: unknown[]; cursor: string | null }>(
+          `select p -> 'events' as events, p ->> 'next_cursor' as cursor
+           from leasehold.list_published_events('{}', 200, $1) p`,
+          [cursor ?? null],
+        );
+        return [page?.events.length ?? 0, page?.cursor];
+      }),
+    cli: async ({ cli }) => (await cli<{ events: unknown[] }>(['events', '--all'])).events.length,
   },
   {
     name: 'publish-to-waits',

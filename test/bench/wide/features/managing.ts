@@ -1,3 +1,4 @@
+import { uuidv7 } from 'uuidv7';
 import { defineJob } from '../../../../functions/package/index.ts';
 import { each, range, sumPages } from '../feature.ts';
 import type { Feature, Round } from '../feature.ts';
@@ -6,6 +7,8 @@ import { plainSql, RECORD } from '../peers.ts';
 
 const reason = 'Asked for by the benchmark.';
 const CHILDREN = 20;
+/** The most jobs that `leasehold.rerun_many` takes. */
+const BACKFILL_PAGE = 1000;
 const parent = defineJob({
   type: 'parent',
   run: async (_, ctx) => {
@@ -31,6 +34,10 @@ const sqlUpdateEach = plainSql(
     ),
   true,
 );
+const sqlCopy = plainSql(async ({ sql }) => {
+  const copy = `insert into jobs (key, payload) select key, payload from jobs where queue = 'plain' returning id, state`;
+  return (await sql(`with changed as (${copy}) ${RECORD} returning job_id`)).length;
+}, true);
 const sqlDelete = plainSql(async ({ sql }) => {
   await sql(`delete from history where job_id in (select id from jobs where queue = 'plain')`);
   return (await sql(`delete from jobs where queue = 'plain' returning id`)).length;
@@ -137,6 +144,30 @@ export const MANAGING: readonly Feature[] = [
     mcp: ({ mcp, ids }) =>
       each(ids, (id) => mcp('retry', { job_id: id, reason, idempotency_key: id })),
     peer: sqlUpdateEach,
+  },
+  {
+    name: 'backfill',
+    size: 200,
+    prepare: (round) => addJobs(round, 'succeeded'),
+    code: ({ jobs }) => jobs.rerunMany({ where: { type: plain } }, { id: uuidv7(), reason }),
+    http: ({ api, n }) => {
+      const request = { filter: { type: 'plain' }, id: uuidv7(), reason, expected_count: n };
+      return sumPages<string>(async (cursor) => {
+        const page = await api.rerunJobs({ ...request, cursor });
+        return [page.count, page.next_cursor];
+      });
+    },
+    sql: async ({ sql, ids }) => {
+      const id = uuidv7();
+      for (let at = 0; at < ids.length; at += BACKFILL_PAGE) {
+        const page = JSON.stringify(ids.slice(at, at + BACKFILL_PAGE));
+        await sql(`select from leasehold.rerun_many($1, $2, $3, 'bench')`, [page, id, reason]);
+      }
+    },
+    cli: ({ cli, n }) =>
+      cli(['rerun', '--succeeded', 'plain', '--expect', `${n}`, '--reason', reason]),
+    count: async ({ jobs }) => (await jobs.count()).queued,
+    peer: sqlCopy,
   },
   {
     name: 'delete',
