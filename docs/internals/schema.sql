@@ -1408,7 +1408,6 @@ create table leasehold.launches (
   -- True if other jobs are waiting for this worker's slot.
   is_limited boolean not null default false
 );
-create index launches_by_time on leasehold.launches (expires_at);
 create index launches_by_queue on leasehold.launches (queue, expires_at);
 
 -- Tells claims where to start scanning the claim index. Each starting point, or "watermark", is a time at or before the earliest
@@ -1441,6 +1440,8 @@ create table leasehold.claim_watermarks (
   lease_seconds int,
   lease_watermark timestamptz,
   early_leases uuid[],
+  -- The expires_at where scans for the queue's launches start, to skip dead entries.
+  launch_watermark timestamptz,
   primary key (queue, id)
 ) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
 create index claim_watermarks_by_age on leasehold.claim_watermarks (at);

@@ -70,7 +70,7 @@ export async function runWork(
     },
     // A workflow that pauses between steps needs a new worker. If there is no sign of a backlog, start that worker directly.
     // Otherwise let the dispatcher decide what runs next, so that long workflows can't starve other queues.
-    handsOver: () => isPoke && !isOld,
+    isAlone: () => isPoke && !isOld,
     onEnd: (job, outcome) => ended.push({ ...outcome, job }),
     onClaimError: (error) => failures.push(error),
   });
@@ -98,10 +98,10 @@ export interface SqlWorkerOptions extends Omit<
   readonly handOver?: HandOver | undefined;
   readonly onClaim?: (first: ClaimedJob) => void;
   /**
-   * Called when a job pauses between steps. Returns true to start the job's next worker directly, or false to leave that to the
-   * dispatcher.
+   * Returns true if a job that pauses between steps may start its next worker directly, or false to
+   * leave that to the dispatcher.
    */
-  readonly handsOver?: () => boolean;
+  readonly isAlone?: () => boolean;
   readonly onEnd?: WorkerOptions['onEnd'];
   /** Called if a claim fails. By default, the error is logged and the dispatcher tries again. */
   readonly onClaimError?: WorkerOptions['onClaimError'];
@@ -150,9 +150,7 @@ export function createWorker(deps: DispatchDeps, options: SqlWorkerOptions): Wor
       store,
       getQueue: (queue) => handlers.getQueue(queue),
       onEnd: (job, outcome) => {
-        if (outcome.isPaused && !outcome.nextQueue && options.handsOver?.())
-          wakeHere(deps, { queues: [job.queue] });
-        else wakeSuccessors(job, outcome);
+        wakeSuccessors(job, outcome, options.isAlone?.());
         // If the job has ended, notify any `jobs.result` callers in this process. An outcome without a next run time usually
         // means that the job has ended. The exception is a job that is suspended while it waits for a limit.
         if (!outcome.runAt && outcome.outcome !== 'suspended') noteLocalEnd(job.job_id);

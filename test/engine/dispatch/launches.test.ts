@@ -2,7 +2,8 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 
 import { callValue } from '../../../shared/database/call-sql.ts';
-import { tick, wake } from '../../../shared/dispatch/dispatcher.ts';
+import { dispatch, tick, wake } from '../../../shared/dispatch/dispatcher.ts';
+import { MANY_WORKERS } from '../../../shared/dispatch/launches.ts';
 import type { JobPage } from '../../../shared/jobs/schemas.ts';
 import { DEFAULT_MAX_CONCURRENCY, MAX_RETRY_MS, MIN_POLL_MS } from '../../../shared/lib/limits.ts';
 import type { Metrics } from '../../../shared/metrics/metrics.ts';
@@ -49,6 +50,18 @@ describe('the dispatcher launches the difference', () => {
     expect(await launched()).toEqual({});
     await host.finish(3);
     expect(await launched()).toEqual({ a: 3 });
+  });
+
+  test.for([
+    [MANY_WORKERS, MANY_WORKERS, true],
+    [MANY_WORKERS + 1, MANY_WORKERS, undefined],
+    [MANY_WORKERS - 1, MANY_WORKERS, undefined],
+  ] as const)('with %i slots and %i jobs, is_crowded is %s', async ([maxConcurrency, jobs, is]) => {
+    await add('a', jobs);
+    const deps = host.deps();
+    await dispatch({ ...deps, config: { ...deps.config, maxConcurrency } });
+    const flags = app.launched.map((task) => task.task === 'work' && task.is_crowded);
+    expect(new Set(flags)).toEqual(new Set([is]));
   });
 
   test('runBatch needs one launch per batch, and a batch takes one slot', async () => {

@@ -204,9 +204,9 @@ export function passSlot(name: string, isEarly = false): Call {
     const { memory } = app;
     const launchId = isEarly ? SAME_ID : app.id(`l${name}`);
     const [row] = await app.query(`
-      with reported as materialized (select * from ${toCall('complete', { ...app.forget(app.held(name)) })})
-      select * from reported,
-        leasehold.pass_slot('["q"]', 100, (select '${launchId}'::uuid from reported having bool_and(outcome = 'succeeded')), 32, 7, ${isEarly}, null)`);
+      select * from ${toCall('complete', { ...app.forget(app.held(name)) })},
+        leasehold.pass_slot('["q"]', 100, case when outcome = 'succeeded' then '${launchId}'::uuid end, 32, 7, ${isEarly}, null,
+          case when keyed_queue is null then 'q' end)`);
     if (row?.['next_queue'] && !isEarly) await app.claim({ launch_id: launchId });
     const watchdogMs = memory.nowMs + 30_000;
     memory.timerMs = Math.min(memory.timerMs, row?.['more_due'] ? 0 : watchdogMs);

@@ -249,6 +249,8 @@ async function keys({ run, add, start, claim, claimMany, complete, completeAll, 
   await complete(await claim());
   const slot = { served: [MAIN], slots: 1000, launch_id: uuidv7(), few: 32, seed: 1 };
   await callSql(c.sql, 'pass_slot', { ...slot, is_early: false, key: null });
+  const chain = { launch_id: uuidv7(), is_early: true, key: null, queue: MAIN };
+  await callSql(c.sql, 'pass_slot', { ...slot, ...chain });
   await completeAll(await claimMany(1));
   await complete(await claim());
 

@@ -30,9 +30,13 @@ async function value(text: string): Promise<unknown> {
   return rows[0]?.[0];
 }
 
-/** How many entries or pages of the claim index a statement reads. */
-async function cost(text: string, what = 'tuples_returned'): Promise<number> {
-  const counter = `select pg_stat_get_xact_${what}('leasehold.job_state_claim'::regclass)::int`;
+/** How many entries or pages of an index a statement reads. */
+async function cost(
+  text: string,
+  what = 'tuples_returned',
+  index = 'job_state_claim',
+): Promise<number> {
+  const counter = `select pg_stat_get_xact_${what}('leasehold.${index}'::regclass)::int`;
   await session.query('begin');
   const before = Number(await value(counter));
   await value(text);
@@ -106,6 +110,28 @@ describe('behind an open transaction', () => {
       `select leasehold.overview(jsonb_build_array($queue)) -> 'queues'`,
     );
     expect(overview).toMatchObject([{ due: { count: 2 }, running: { count: 2 } }]);
+  });
+
+  test(`no reader steps over ${JOBS} launches that have ended, and none misses a live one`, async () => {
+    const launch = (count: number) => `
+      select array_agg(launch_id) from leasehold.add_launches(
+        jsonb_build_array(jsonb_build_object('queue', $queue, 'weight', 1, 'slots', 0, 'missing', ${count}, 'seconds', 10)),
+        (select jsonb_agg(gen_random_uuid()) from generate_series(1, ${count})), 1)`;
+    const arrive = (ids: unknown) => `
+      select count(*) from unnest('{${String(ids)}}'::uuid[]) id,
+        leasehold.claim_as_app($queue, 'w', id, 600, p_launch_id => id)`;
+    const readLaunches = dueQueues('launching, (overdue_since is not null)::int');
+    await runJobs();
+    await value(arrive(await value(launch(JOBS))));
+    await value(add(3));
+    // This one is lost, so it must outlast the refreshes.
+    await value(launch(1));
+    await poll(3);
+    const inTime = await value(launch(1));
+    expect(await value(readLaunches)).toEqual([1, 1]);
+    for (const reader of [readLaunches, arrive(inTime)])
+      expect(await cost(reader, 'tuples_returned', 'launches_by_queue')).toBeLessThan(50);
+    expect(await value(readLaunches)).toEqual([0, 0]);
   });
 
   test('the dispatcher keeps the watermarks of a queue from which no worker claims any more', async () => {

@@ -271,6 +271,18 @@ export const LEASE_SCENES: Scenes = {
     },
     races: (a, b) => a !== b,
   },
+  // The report doesn't count, so the early claim must notice what has changed.
+  counted_chain: {
+    queue: { concurrency: 2 },
+    given: [start('a'), start('b'), add('c'), add('d'), poll],
+    calls: {
+      pass_early: inTurn(passSlot('a', true), claim({ launch_id: SAME_ID, is_early: true })),
+      pause: pauseQueue,
+      lower: configure({ concurrency: 1 }),
+      limit_rate: configure({ rate_limit_units: 1, rate_limit_per_ms: 60_000 }),
+    },
+    races: (a, b) => a !== b && [a, b].includes('pass_early'),
+  },
   cancel_batch: {
     given: [start('a'), add('b')],
     calls: {
