@@ -31,7 +31,7 @@ const OTHER_TIMES = {
   'goes into the next check for alerts':
     'alerts(fired_at sent_at gone_at) job_types(refused_since refused_until) outbox_owner(refused_since refused_until)',
   'only matters to a call that comes anyway': `job_state(retry_until) idempotency_keys(claimed_until) maintenance(at restart_at)
-    limit_flows(min_due_at) ended_sessions(expires_at) processes(expires_at) claim_watermarks(watermarks lease_watermark)`,
+    limit_flows(min_due_at) ended_sessions(expires_at) processes(expires_at) claim_watermarks(watermarks lease_watermark launch_watermark)`,
   'records what has happened': `installation(rejected_at) migrations(run_on) queues(created_at paused_at) jobs(created_at)
     job_state(started_at cancel_requested_at stopped_at) job_events(at since run_at) queue_events(at) stats(at first_at last_at)
     backlog_stats(at) worker_stats(first_at last_at) tickets(since joined_at) limit_flows(joined_at served_at stalled_at passed_at) steps(started_at ended_at)
