@@ -80,7 +80,11 @@ function raceTables(races: readonly Race[], systems: readonly SystemName[]): Tab
   return [
     bySystem('Jobs per second on workerd, median (min–max)', backlogs, 'jobsPerSecond'),
     bySystem('From adding a job to its start on workerd, ms, median (min–max)', lone, 'startMs'),
-    bySystem("Postgres's time per job on workerd, µs, median (min–max)", backlogs, 'postgresMicros'),
+    bySystem(
+      "Postgres's time per job on workerd, µs, median (min–max)",
+      backlogs,
+      'postgresMicros',
+    ),
     {
       title: 'On workerd, medians',
       columns: [
