@@ -53,7 +53,7 @@ test('a signed query and a header arrive unchanged', async () => {
 });
 
 const EURO = Buffer.from('€');
-test.for<[string, Case['respond'], string | undefined]>([
+test.for<[string, Case['respond'], unknown]>([
   ['204', (response) => response.writeHead(204).end(), ''],
   [
     '200 with broken JSON',
@@ -63,7 +63,7 @@ test.for<[string, Case['respond'], string | undefined]>([
   [
     '202 that is compressed, although nobody asked',
     (response) => response.writeHead(202, { 'content-encoding': 'gzip' }).end(gzipSync('ok')),
-    undefined,
+    expect.any(String),
   ],
   [
     '200 whose chunks split a character',
@@ -74,11 +74,11 @@ test.for<[string, Case['respond'], string | undefined]>([
     '200 whose body breaks off',
     (response) =>
       response.writeHead(200, { 'content-length': 99 }).write('o', () => response.destroy()),
-    undefined,
+    expect.any(String),
   ],
 ])('a %s is a success', async ([, respond, body]) => {
   const { job } = await send({ respond });
-  expect(job).toMatchObject({ state: 'succeeded', result: { body: body ?? expect.any(String) } });
+  expect(job).toMatchObject({ state: 'succeeded', result: { body } });
 });
 
 test('a POST is retried after a 502', async () => {
