@@ -96,6 +96,10 @@ const jobRef = z.union([jobId, jobKey], stating(REF_RULE)).meta({ description: R
 const reason = textForPeople(1, MAX_REASON_CHARS);
 const flag = z.boolean(stating('must be true or false')).optional();
 
+const stoppedUntil = instant
+  .optional()
+  .describe('leaves a job alone, as `changed`, if it died or was escalated after this time');
+
 const selection = z.strictObject(
   {
     job: jobRef.optional(),
@@ -130,7 +134,14 @@ const cancelRequest = named(
       unless_started: flag.meta({
         description: 'skips a job that is running, or has recorded a step or a wait',
       }),
+      stopped_until: stoppedUntil.describe(
+        'cancels only a job that has been dead or escalated since this time or earlier. Another is `changed`, or `not_dead`. It needs the id of one `job`, or the `state` `dead`',
+      ),
     })
+    .refine(
+      (request) => !request.stopped_until || typeof request.job === 'string' || isOfDeadJobs(request),
+      { path: ['stopped_until'], message: 'needs the id of one "job", or the "state" "dead"' },
+    )
     .superRefine((request, context) =>
       checkSelection(request, context, isOfDeadJobs(request) ? ['expected_count', 'reason'] : []),
     )
@@ -147,9 +158,7 @@ const retryRequest = named(
       }),
       from_step: stepName.optional(),
       anyway: flag,
-      stopped_until: instant
-        .optional()
-        .describe('leaves a job alone, as `changed`, if it died or was escalated after this time'),
+      stopped_until: stoppedUntil,
       expected_fingerprint: reportedTextFilter(MAX_FINGERPRINT_CHARS)
         .optional()
         .describe('leaves a job alone, as `changed`, if its last error has another fingerprint'),
@@ -227,6 +236,7 @@ const rerunRequest = named(
         .optional()
         .meta({ description: 'makes the call take only a succeeded job' }),
       id: jobId.optional().meta({ description: "is the new job's id, a version 7 UUID" }),
+      stopped_until: stoppedUntil,
     },
     stating('must be an object with "job" and "reason"'),
   ),

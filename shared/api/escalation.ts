@@ -25,6 +25,7 @@ import { job, jobPage } from '../jobs/schemas.ts';
 import type { JobPage } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
+  instant,
   jobId,
   keyText,
   named,
@@ -44,13 +45,16 @@ const noteDeadJobRequest = named(
       {
         owner: keyText(MAX_OWNER_CHARS).optional(),
         note: textForPeople(0, MAX_NOTE_CHARS).optional(),
+        stopped_until: instant
+          .optional()
+          .describe('makes the call fail with `job_changed` if the job stopped after this time'),
       },
       stating('must be an object with "owner" or "note"'),
     )
     .refine((request) => request.owner !== undefined || request.note !== undefined, {
       message: 'must have "owner" or "note"',
     })
-    .meta({ minProperties: 1 }),
+    .meta({ minProperties: 1, anyOf: [{ required: ['owner'] }, { required: ['note'] }] }),
 );
 
 const listQuery = z.strictObject({
@@ -94,14 +98,15 @@ export const DEAD_JOB_API = {
       body: noteDeadJobRequest,
       example: { owner: 'ada', note: 'Asked the bank, ticket 4711.' },
       responses: { 200: { description: 'The updated job.', body: job } },
-      errors: ['not_found'],
+      errors: ['not_found', 'job_changed'],
     },
-    async ({ id, owner = null, note = null }, call) => {
-      const args = { job_id: id, owner, note, actor: call.actor };
-      if (!(await callValue(call.sql, 'note_dead_job', args))) throw notDead();
-      const noted = await getVisibleJob(call, id);
-      if (noted === undefined) throw notDead();
-      return { body: noted };
+    async ({ id, owner = null, note = null, stopped_until }, call) => {
+      const args = { job_id: id, owner, note, stopped_until, actor: call.actor };
+      const isNoted = await callValue(call.sql, 'note_dead_job', args);
+      const now = await getVisibleJob(call, id);
+      if (isNoted && now) return { body: now };
+      if (!stopped_until || !now) throw notDead();
+      throw new LeaseholdError('job_changed', 'The job has moved on since you saw it. Nothing was changed.');
     },
   ),
 };

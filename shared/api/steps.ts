@@ -10,11 +10,13 @@ import { operation } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callSql, callValue } from '../database/call-sql.ts';
 import { readTogether } from '../jobs/read-together.ts';
-import { CHILD_STATES } from '../jobs/schemas.ts';
+import { CHILD_STATES, STEP_STATES } from '../jobs/schemas.ts';
 import type { Job } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
   count,
+  fencingToken,
+  instant,
   instantText,
   jobId,
   jsonWithin,
@@ -65,6 +67,15 @@ const resolveStepRequest = named(
         name: stepName,
         happened: z.boolean(stating('must be true or false')),
         result: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
+        expected_step: z
+          .strictObject(
+            { state: oneOf(STEP_STATES), fencing_token: fencingToken, ended_at: instant.nullable() },
+            stating('must be an object with "state", "fencing_token" and "ended_at"'),
+          )
+          .optional()
+          .describe(
+            'has these fields of the step, as you read them. If someone has answered since, or the step has run again, the call fails with `job_changed`',
+          ),
       },
       stating('must be an object with "name" and "happened"'),
     )
@@ -80,7 +91,7 @@ const resolvedStep = named(
   z.object({ job_id: uuidText, name: z.string(), happened: z.boolean() }),
 );
 
-type Resolution = 'resolved' | 'running' | 'known' | 'not_found';
+type Resolution = 'resolved' | 'running' | 'known' | 'changed' | 'not_found';
 export type JobTrace = z.infer<typeof jobTrace>;
 export type JobChild = z.infer<typeof jobChild>;
 
@@ -134,14 +145,14 @@ export const STEP_API = {
       body: resolveStepRequest,
       example: { name: 'charge', happened: true, result: { charge: 'ch_1' } },
       responses: { 200: { description: 'The outcome is recorded.', body: resolvedStep } },
-      errors: ['not_found', 'job_running', 'step_known'],
+      errors: ['not_found', 'job_running', 'step_known', 'job_changed'],
     },
-    async ({ id: job_id, name, happened, result }, call) => {
+    async ({ id: job_id, name, happened, result, expected_step }, call) => {
       await requireOperatorOrLease(call, job_id);
       if (result !== undefined) await requirePublicJob(call, job_id);
       const step = { job_id, name, happened };
       const json = result === undefined ? null : JSON.stringify(result);
-      const args = { ...step, result: json, actor: call.actor };
+      const args = { ...step, result: json, expected_step, actor: call.actor };
       const outcome: Resolution = await callValue(call.sql, 'resolve_step', args);
       switch (outcome) {
         case 'resolved':
@@ -157,6 +168,11 @@ export const STEP_API = {
           throw new LeaseholdError(
             'step_known',
             'The outcome of this step is already known. Only an uncertain step can be resolved.',
+          );
+        case 'changed':
+          throw new LeaseholdError(
+            'job_changed',
+            'Since you saw this step, someone has answered, or it has run again. Nothing was changed.',
           );
         case 'not_found':
           throw new LeaseholdError('not_found', 'The job has no step with this name.');

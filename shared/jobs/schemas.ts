@@ -210,6 +210,8 @@ const jobAttempt = named(
   }),
 );
 
+export const STEP_STATES = ['done','failed','open','waiting','retrying','running','uncertain','withdrawn'] as const;
+
 const jobStep = named(
   'JobStep',
   z.object({
@@ -219,16 +221,7 @@ const jobStep = named(
      * `open` is an unfinished wait or loop, and a job can have several at a time. A step is `withdrawn` if its branch lost a
      * `ctx.race` or the job ended first. It's `uncertain` if an attempt started it but never reported an outcome.
      */
-    state: openEnum([
-      'done',
-      'failed',
-      'open',
-      'waiting',
-      'retrying',
-      'running',
-      'uncertain',
-      'withdrawn',
-    ]),
+    state: openEnum(STEP_STATES),
     /** The limit that the step is waiting for, if its state is `waiting`. */
     limit: awaitedLimit,
     caught: z.boolean().meta({

@@ -80,6 +80,11 @@ export const PROBLEMS = {
     title: 'The step already has a different result',
     remedy: 'To run it again, retry the job with "from_step".',
   },
+  job_changed: {
+    status: 409,
+    title: 'The job has changed since you read it',
+    remedy: 'Read what has happened, and then decide again.',
+  },
   queue_in_use: {
     status: 409,
     title: 'The queue is in use',

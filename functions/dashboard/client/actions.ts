@@ -2,7 +2,7 @@
 import type { ActionResponse } from '../../../shared/api/actions.ts';
 import type { Change } from '../../../shared/api/history.ts';
 import { OUTCOME_TEXTS } from '../../../shared/actions/outcomes.ts';
-import type { Job, JobSummary } from '../../../shared/jobs/schemas.ts';
+import type { Job, JobSummary, STEP_STATES } from '../../../shared/jobs/schemas.ts';
 import { stored } from './browser-ports.ts';
 import { ask, call, may, overview, session, type AskedAction } from './dashboard-state.ts';
 import { getTaskTitle, plural, shortId, stepTitle } from './parts/format.ts';
@@ -54,9 +54,34 @@ export function isPullQueue(queue: string | undefined): boolean {
   return overview.value?.queues.find(({ name }) => name === queue)?.delivery === 'pull';
 }
 
+/** The times at which a job died or was escalated. */
+export type StoppedJob = {
+  readonly [Side in 'dead' | 'escalated']?: { readonly since: string } | null;
+};
+
+/**
+ * Returns the precondition of an action on stopped jobs. A colleague may retry one while the dialog
+ * is open, and it may stop again for another reason.
+ */
+export function asSeen(...jobs: readonly StoppedJob[]): { stopped_until: string | undefined } {
+  const times = jobs.flatMap((job) => (job.dead ?? job.escalated)?.since ?? []);
+  return { stopped_until: times.toSorted().at(-1) };
+}
+
+/** Returns the fields that name a step in `resolveStep`, and refuse it if it has changed. */
+export function asSeenStep({ id, steps }: Job, name: string) {
+  const step = steps.find((one) => one.name === name);
+  const expected_step = step && {
+    state: step.state as (typeof STEP_STATES)[number],
+    fencing_token: step.fencing_token,
+    ended_at: step.ended_at,
+  };
+  return { id, name, expected_step };
+}
+
 export function askCancel(job: JobSummary & Partial<Job>): void {
   const runs = job.state === 'running';
-  const hasEnded = job.state === 'succeeded' || job.state === 'dead';
+  const hasEnded = job.state === 'succeeded';
   const isQuestion = job.escalated?.reason === 'question';
   const own = isQuestion
     ? 'The question is withdrawn, and the job that asked it goes on without an answer.'
@@ -74,9 +99,8 @@ export function askCancel(job: JobSummary & Partial<Job>): void {
     (skip_undos?: true): AskedAction['run'] =>
     async ({ reason }) => {
       if (skip_undos && !reason) throw new Problem('Enter a reason to skip the undos.', 'reason');
-      const done = requireChange(
-        await call('cancelJobs', { job: job.id, reason: reason || undefined, skip_undos }),
-      );
+      const request = { job: job.id, reason: reason || undefined, skip_undos, ...asSeen(job) };
+      const done = requireChange(await call('cancelJobs', request));
       // The job may have passed a pivot while the dialog was open, so read the pivot from the response.
       const saga = startedUndos(done.undos) + (done.pivot ? ` ${pivotText(done.pivot)}` : '');
       if (isQuestion) return 'The question was withdrawn.';
@@ -164,6 +188,7 @@ export function askAssign(job: JobSummary): void {
       if (owner === now?.owner && note === (now?.note ?? '')) return '';
       await call('noteDeadJob', {
         id: job.id,
+        ...asSeen(job),
         // Send only the fields that the user changed, to avoid overwriting a colleague's edit to the other field.
         ...(owner !== now?.owner && { owner }),
         ...(note !== (now?.note ?? '') && { note }),

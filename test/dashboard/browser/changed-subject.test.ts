@@ -2,6 +2,7 @@
 import type { Page } from 'playwright-core';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
+import type { Job } from '../../../shared/jobs/schemas.ts';
 import { SCOPES } from '../../../shared/lib/names.ts';
 import { createAgent, type Agent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
@@ -71,12 +72,55 @@ withBrowser('a subject that changes', () => {
     },
   };
 
+  /** The job has a step that may or may not have happened. */
+  async function crash(queue: string): Promise<string> {
+    const held = await agent.claim(queue);
+    await held.step('charge', 'begun');
+    await held.fail('crashed', 'No answer from the bank');
+    return held.id;
+  }
+  const resolve = (id: string, happened: boolean) =>
+    agent.call('POST', `/v1/jobs/${id}/resolve-step`, { name: 'charge', happened });
+  const CRASHES = {
+    start: async (queue: string) => {
+      await addJobs(agent, queue, 1);
+      return await crash(queue);
+    },
+    change: async (queue: string, id: string) => {
+      await resolve(id, false);
+      await retry(id);
+      await crash(queue);
+    },
+  };
+  const held = (change: (queue: string, id: string) => Promise<unknown>) => ({
+    start: async (queue: string) => {
+      const id = await ASKS.start(queue);
+      await query(`select leasehold.claim_as_person('maria', gen_random_uuid(), null, $1)`, [id]);
+      return id;
+    },
+    change: async (queue: string, id: string) => {
+      await query(
+        `select leasehold.release(job_id, owner, fencing_token) from leasehold.job_state where job_id = $1`,
+        [id],
+      );
+      await change(queue, id);
+    },
+  });
+  const MOVED = 'has moved on since you saw it';
+
   test.for([
-    ['Answer and send back', 'Your answer', 'Send the answer', ASKS, 'come back with something'],
-    ['Retry', 'What changed?', 'Retry the job', ASKS, 'has run since you saw it'],
-    ['Retry', 'What changed?', 'Retry the job', DIES, 'has run since you saw it'],
-    ['Retry anyway', 'What changed?', 'Retry anyway', STOPS, 'has run since you saw it'],
-  ] as const)('%s is refused, and keeps its text', async ([button, field, send, job, refusal]) => {
+    ['Answer and send back', 'Your answer', 'Send the answer', 'come back with something', ASKS],
+    ['Complete', 'Result', 'Complete the job', 'come back with something', held(ASKS.change)],
+    ['Retry', 'What changed?', 'Retry the job', MOVED, ASKS],
+    ['Retry', 'What changed?', 'Retry the job', MOVED, DIES],
+    ['Retry anyway', 'What changed?', 'Retry anyway', MOVED, STOPS],
+    ['Cancel', 'Reason', 'Cancel the job', MOVED, DIES],
+    ['Cancel', 'Reason', 'Cancel the job', MOVED, held(ASKS.change)],
+    ['Cancel', 'Reason', 'Cancel the job', MOVED, held((_queue, id) => retry(id))],
+    ['Assign', 'Note', 'Save', MOVED, ASKS],
+    ['Assign', 'Note', 'Save', MOVED, DIES],
+    ['It happened', 'Result', 'It happened', 'it has run again', CRASHES],
+  ] as const)('%s is refused, and keeps its text', async ([button, field, send, refusal, job]) => {
     const queue = `q${crypto.randomUUID()}`;
     const id = await job.start(queue);
     const page = await open(`/jobs/${id}`);
@@ -84,12 +128,36 @@ withBrowser('a subject that changes', () => {
     const dialog = page.getByRole('dialog');
     await dialog.getByLabel(field).fill('Yes, go ahead');
     await job.change(queue, id);
-    const before = await dashboard.worker.job(id);
+    const { state, attempts, run_at, steps, dead, escalated } = await dashboard.worker.job(id);
     await press(dialog, send);
-    await dialog.getByText(refusal).waitFor();
+    await dialog.getByRole('alert').getByText(refusal).waitFor();
     expect(await dialog.getByLabel(field).inputValue()).toBe('Yes, go ahead');
-    const { state, attempts, run_at } = before;
-    expect(await dashboard.worker.job(id)).toMatchObject({ state, attempts, run_at, lease: null });
+    const before = { state, attempts, run_at, steps, dead, escalated, lease: null };
+    expect(await dashboard.worker.job(id)).toMatchObject(before);
+  });
+
+  test('a rerun leaves a job alone that has died again', async () => {
+    const job = await DIES.start('rerun');
+    const rerun = async (seen: Job) => {
+      const body = { job, reason: 'Again', stopped_until: seen.dead?.since };
+      return await agent.call('POST', '/v1/jobs/rerun', body);
+    };
+    const first = await dashboard.worker.job(job);
+    await DIES.change('rerun', job);
+    expect(await rerun(first)).toMatchObject({ outcome: 'changed' });
+    expect(await rerun(await dashboard.worker.job(job))).toMatchObject({ outcome: 'added' });
+  });
+
+  test('the dialog says that a dead job is cancelled with its children', async () => {
+    await addJobs(agent, 'parent', 1);
+    const parent = await agent.claim('parent');
+    await parent.spawn('mails', 'children', 2);
+    await parent.fail('handler_error', 'No paper');
+    const page = await open(`/jobs/${parent.id}`);
+    await press(page, 'Cancel with children');
+    await see(page, 'The job will be cancelled');
+    await confirm(page, 'Cancel the job');
+    expect((await dashboard.worker.job(parent.id)).state).toBe('cancelled');
   });
 
   test('a dialog shows its question, and its draft stays with that question', async () => {

@@ -2,7 +2,7 @@
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { span } from '../../../../../shared/lib/durations.ts';
 import { MAX_NOTE_CHARS } from '../../../../../shared/lib/limits.ts';
-import { askAssign, askCancel, isPullQueue, nameOfJob, stepsAfterRetry } from '../../actions.ts';
+import { askAssign, askCancel, asSeenStep, isPullQueue, nameOfJob, stepsAfterRetry } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import {
   ask,
@@ -143,7 +143,8 @@ export function askSendBack(
 }
 
 /** Opens a dialog to record whether a step with an unknown outcome actually happened. */
-export function askResolveStep({ id, undos }: Job, name: string, happened: boolean): void {
+export function askResolveStep(job: Job, name: string, happened: boolean): void {
+  const { id, undos } = job;
   const outcome = happened ? 'happened' : 'did not happen';
   const final = undos.some((one) => one.step === name && !one.is_pivot) ? '' : ' This is final.';
   ask({
@@ -156,7 +157,8 @@ export function askResolveStep({ id, undos }: Job, name: string, happened: boole
     danger: !happened,
     fields: happened ? getResultFields() : [],
     async run(values) {
-      await call('resolveStep', { id, name, happened, result: readResultFields(values) });
+      const result = readResultFields(values);
+      await call('resolveStep', { ...asSeenStep(job, name), happened, result });
       return `Recorded that “${name}” ${outcome}.`;
     },
   });

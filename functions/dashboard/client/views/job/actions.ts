@@ -9,6 +9,7 @@ import { waitsInStep } from '../../../../../shared/jobs/states.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
 import {
+  asSeen,
   nameOfJob,
   nameOfJobs,
   pathToChanged,
@@ -19,6 +20,7 @@ import {
   stepsAfterRetry,
   theJobs,
   type NamedJob,
+  type StoppedJob,
 } from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import {
@@ -51,9 +53,6 @@ import { MAX_NAMES, withSteps } from './retry.ts';
 import { getAwaitedSignals, holdsUpJob } from './timeline-entries.ts';
 
 type Decision = 'retry' | 'cancel';
-type StoppedJob = NamedJob & {
-  readonly [Side in 'dead' | 'escalated']?: { readonly since: string } | null;
-};
 type ResolvedJob = ActionResponse['results'][number];
 
 /**
@@ -172,16 +171,14 @@ export async function askGoOnAll(job: JobSummary, typed?: string): Promise<void>
 
 export function resolveAction(
   decision: Decision,
-  jobs: readonly StoppedJob[],
+  jobs: readonly (NamedJob & StoppedJob)[],
   how: {
     readonly from_step?: string | undefined;
     readonly anyway?: true | undefined;
     readonly expected_fingerprint?: string | undefined;
   } = {},
 ): AskedAction {
-  // A job that a colleague has retried meanwhile may have stopped again, for another reason.
-  const times = jobs.flatMap((job) => (job.dead ?? job.escalated)?.since ?? []).toSorted();
-  const seen = decision === 'retry' ? { stopped_until: times.at(-1) } : {};
+  const seen = asSeen(...jobs);
   const { run, getLeft } = inParts<ResolvedJob, NamedJob>(jobs, MAX_RESOLVED_JOBS);
   const once = idempotent<ActionResponse>();
   return {
@@ -249,7 +246,7 @@ export async function askResolveGroup(
         : undefined,
     fields: [{ ...words.fields[0], initial: typed ?? '' }],
     instead:
-      decision === 'retry' && count > 1 ? [{ label: 'Try one first', run: tryOne(found) }] : [],
+      count > 1 && job ? [{ label: 'Try one first', run: tryOne(job) }] : [],
     async run({ reason = '' }, progress) {
       const isOpen = (): boolean => asked.peek() === action;
       try {
@@ -360,11 +357,12 @@ function errorsText({ errors }: DryRun): string {
 }
 
 /** Returns an action that retries one sample job and opens its page, so that the user can watch it run. */
-function tryOne({ sample: [id = ''] }: DryRun): AskedAction['run'] {
+function tryOne(job: Job): AskedAction['run'] {
   const once = idempotent<ActionResponse>();
   return async ({ reason = '' }) => {
-    const { results } = await once((options) => call('retryJobs', { jobs: [id], reason }, options));
-    go(jobPath(id));
+    const request = { jobs: [job.id], reason, ...asSeen(job) };
+    const { results } = await once((options) => call('retryJobs', request, options));
+    go(jobPath(job.id));
     return resultText('retry', results);
   };
 }

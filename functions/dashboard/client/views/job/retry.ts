@@ -7,7 +7,7 @@
 import { UNDONE_BY } from '../../../../../shared/health/wait-reason.ts';
 import type { Job, JobSummary, JobUndo } from '../../../../../shared/jobs/schemas.ts';
 import { createIds } from '../../../../../shared/lib/web-ports.ts';
-import { nameOfJob, REASON, requireChange } from '../../actions.ts';
+import { asSeen, nameOfJob, REASON, requireChange } from '../../actions.ts';
 import { call, clock, go, may, type AskedAction } from '../../dashboard-state.ts';
 import { stepTitle, wholeNumber } from '../../parts/format.ts';
 import { jobPath } from '../../router.ts';
@@ -210,7 +210,8 @@ function warnOfLostResults({ steps = [] }: Partial<Job>): string | undefined {
 /** Returns an action that reruns the job as a new job. Repeating the request is safe, because it returns the same new job. */
 function runAsNewJob(job: JobSummary): AskedAction['run'] {
   return async ({ reason, note = '' }) => {
-    const { id } = requireChange(await call('rerunJob', { job: job.id, reason: reason ?? note }));
+    const request = { job: job.id, reason: reason ?? note, ...asSeen(job) };
+    const { id } = requireChange(await call('rerunJob', request));
     go(jobPath(id ?? job.id));
     return 'This new job replaces the old one.';
   };

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 
 import type { Job, JobUndo } from '../../../../../shared/jobs/schemas.ts';
-import { requireChange } from '../../actions.ts';
+import { asSeen, asSeenStep, requireChange } from '../../actions.ts';
 import { ask, call, clock, may } from '../../dashboard-state.ts';
 import { useChanges, useLoaded } from '../../hooks.ts';
 import { OUTCOME_STEP, plural, relative } from '../../parts/format.ts';
@@ -192,7 +192,8 @@ export function OutcomeButtons({ job }: { readonly job: Job }) {
  * Opens a dialog that records whether the step happened and then retries the undo. Recording the outcome is idempotent, so the
  * user can safely confirm again after an error.
  */
-function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened: boolean): void {
+function askOutcome(job: Job, happened: boolean): void {
+  const { id, type, undoes, escalated, dead, state } = job;
   const outcome = `“${undoes?.step}” ${happened ? 'happened' : 'did not happen'}`;
   const hint = `What the step would have returned. The undo gets it as undoes.result, so leave it empty only if the undo doesn't read it. ${RESULT_HINT}`;
   ask({
@@ -210,13 +211,13 @@ function askOutcome({ id, type, undoes, escalated, dead, state }: Job, happened:
       // `operate` scope.
       const lease =
         escalated && may('human') && (await takeJob(me(), { id, lease: null, escalated }));
-      await call('resolveStep', { id, name: OUTCOME_STEP, happened, result });
+      await call('resolveStep', { ...asSeenStep(job, OUTCOME_STEP), happened, result });
       if (lease)
         await call('sendBackLease', { id, fencing_token: lease.fencing_token, note: outcome });
       else if (state === 'retrying')
         await call('rescheduleJob', { job: id, run_at: new Date(clock.peek()).toISOString() });
       else if (escalated || dead)
-        requireChange(await call('retryJobs', { job: id, reason: outcome }));
+        requireChange(await call('retryJobs', { job: id, reason: outcome, ...asSeen(job) }));
       return happened
         ? `Saved. Watch ${type} on the saga’s page. If it fails, you can correct your answer there.`
         : 'The outcome was saved, and the undos will continue.';
